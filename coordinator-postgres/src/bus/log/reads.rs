@@ -118,10 +118,11 @@ impl ReadCache {
 
     fn completed(&mut self, key: ReadKey, answer: &ReadResult) {
         self.in_flight.remove(&key);
-        if let Ok(batch) = answer
-            && !batch.rows.is_empty()
-            && key.2.is_none_or(|identity| identity == batch.identity)
-        {
+        let Ok(batch) = answer else { return };
+        // A subscriber must not be served from a log that is known to have been replaced (U15).
+        self.recent
+            .retain(|(_, cached)| cached.identity == batch.identity);
+        if !batch.rows.is_empty() && key.2.is_none_or(|identity| identity == batch.identity) {
             self.recent.push_back((key, batch.clone()));
         }
         let bytes = |recent: &VecDeque<(ReadKey, Arc<LogBatch>)>| -> usize {

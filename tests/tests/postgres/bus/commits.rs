@@ -395,8 +395,9 @@ async fn another_log_is_told_and_read_from_a_minute_back() {
         let mut ann = Publisher::new(bus.clone());
         let mut feed = subscribe(&bus, "news", Start::Now).await;
         ann.publish("news", "one").await;
-        ann.publish("news", "two").await;
         let (_, cursor) = feed.with_cursor().await;
+        // Read by itself, so that the process has cached what follows the cursor in the old log.
+        ann.publish("news", "two").await;
         feed.with_cursor().await;
         let reborn = kit.sql("update {schema}.identity set birth = gen_random_uuid()");
         kit.client().await.batch_execute(&reborn).await.unwrap();
