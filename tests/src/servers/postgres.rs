@@ -4,9 +4,11 @@ use std::env;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use coordinator_core::BoxError;
 use coordinator_servers as local;
 use coordinator_servers::{Binaries, Error, POSTGRES_URL, Stop, Template};
 use tokio::task;
+use tokio_postgres::NoTls;
 
 use super::blocking::{blocking, unpanicked};
 use super::settings::Settings;
@@ -162,6 +164,27 @@ impl Postgres {
             server.reload()
         };
         self.with(set).await
+    }
+
+    /// Makes commits wait for the standby, and returns when they do.
+    pub async fn make_standby_synchronous(&self) -> Result<(), BoxError> {
+        const UNTIL_SYNCHRONOUS: &str = "
+            set statement_timeout = '60s';
+            do $$ begin
+                while not exists (select from pg_stat_replication where sync_state = 'sync' and state = 'streaming') loop
+                    perform pg_sleep(0.01), pg_stat_clear_snapshot();
+                end loop;
+            end $$";
+        self.set(&[("synchronous_standby_names", "standby")])
+            .await?;
+        // Each process of the server reads the setting in its own time, and commits wait only once
+        // the checkpointer has. It was signalled before the second session is accepted.
+        for statement in [UNTIL_SYNCHRONOUS, "checkpoint; checkpoint"] {
+            let (client, connection) = tokio_postgres::connect(&self.url(), NoTls).await?;
+            task::spawn(connection);
+            client.batch_execute(statement).await?;
+        }
+        Ok(())
     }
 
     /// Writes a file into the folder of its data: a certificate, a key, or who may enter

@@ -86,8 +86,9 @@ async fn a_standby_follows_and_can_be_promoted() -> Tested {
     client.batch_execute("CREATE TABLE t (a int)").await?;
     let standby = Postgres::standby_of(&primary, primary.port(), &[]).await?;
     primary
-        .set(&[("synchronous_standby_names", "standby")])
-        .await?;
+        .make_standby_synchronous()
+        .await
+        .map_err(anyhow::Error::from_boxed)?;
     client
         .batch_execute("SET synchronous_commit = remote_apply; INSERT INTO t VALUES (1)")
         .await?;

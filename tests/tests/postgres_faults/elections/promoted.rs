@@ -92,8 +92,9 @@ async fn i8_a_primary_that_is_cut_off_from_its_standby_renews_nothing() -> Teste
         let stream = Proxy::to(primary.address())?;
         let standby = Postgres::standby_of(&primary, stream.port(), &[]).await?;
         primary
-            .set(&[("synchronous_standby_names", "standby")])
-            .await?;
+            .make_standby_synchronous()
+            .await
+            .map_err(anyhow::Error::from_boxed)?;
         let place = Place::on(&primary)
             .leases(leases)
             .with("max_ttl_seconds", "2");
