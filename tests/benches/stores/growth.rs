@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use anyhow::{Context, bail};
-use coordinator_node::{Backend, Incoming, Node, ShardConfig, Topic};
+use coordinator_node::{Backend, Incoming, LockGuard, Node, ShardConfig, Topic};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -16,6 +17,9 @@ use crate::run::Effort;
 
 /// So many things are asked for at a time.
 const AT_ONCE: usize = 64;
+
+/// How often few and many are measured.
+const TURNS: usize = 7;
 
 pub(crate) async fn measure(
     effort: Effort,
@@ -28,46 +32,53 @@ pub(crate) async fn measure(
     let node = node.start().await?;
     let mut figures = Vec::new();
 
-    let mut held = hold(&node, 0, few).await?;
-    let beside_few = lock(&node, rounds).await?;
-    held.extend(hold(&node, few, many).await?);
-    let beside_many = lock(&node, rounds).await?;
+    // In turns: one series takes a fraction of a second, and the machine's speed changes by more
+    // than the growth does.
+    let held = hold(&node, 0, few).await?;
+    let mut pairs = Vec::new();
+    for _ in 0..TURNS {
+        let beside_few = lock(&node, rounds).await?;
+        let more = hold(&node, few, many).await?;
+        pairs.push((beside_few, lock(&node, rounds).await?));
+        release(more).await?;
+    }
+    release(held).await?;
     figures.push(grown(
         &format!("a lock taken and given back: beside {few} that are held (raw), beside {many}"),
-        beside_few,
-        beside_many,
+        &pairs,
     ));
-    drop(held);
 
-    let mut heard = subscribe(&node, 0, few).await?;
-    let beside_few = publish(&node, rounds).await?;
-    heard.extend(subscribe(&node, few, many).await?);
-    let beside_many = publish(&node, rounds).await?;
+    let heard = subscribe(&node, 0, few).await?;
+    let mut pairs = Vec::new();
+    for _ in 0..TURNS {
+        // So many that the median lies after the end of the last turn's subscriptions.
+        let beside_few = publish(&node, 10 * rounds).await?;
+        let _more = subscribe(&node, few, many).await?;
+        pairs.push((beside_few, publish(&node, 10 * rounds).await?));
+    }
+    drop(heard);
     figures.push(grown(
         &format!("published and heard: beside {few} topics that are heard (raw), beside {many}"),
-        beside_few,
-        beside_many,
+        &pairs,
     ));
-    drop(heard);
 
     let few = 256;
     let many = if effort.is_quick { 2_560 } else { 25_600 };
     let (of_few, of_many) = (serve(&node, few).await?, serve(&node, many).await?);
     figures.push(grown(
         &format!("until a member works on all shards of a new keyspace: of {few} (raw), of {many}"),
-        of_few,
-        of_many,
+        &[(of_few, of_many)],
     ));
     // All work on shards is ended here, and not drained.
     drop(node.shutdown().await);
     Ok(figures)
 }
 
-fn grown(what: &str, few: f64, many: f64) -> Figure {
-    Figure::paired(what, Unit::Seconds, &[(few, many)], Target::Nothing)
+fn grown(what: &str, pairs: &[(f64, f64)]) -> Figure {
+    Figure::paired(what, Unit::Seconds, pairs, Target::Nothing)
 }
 
-async fn hold(node: &Node, from: usize, to: usize) -> anyhow::Result<Vec<impl Sized + use<>>> {
+async fn hold(node: &Node, from: usize, to: usize) -> anyhow::Result<Vec<LockGuard>> {
     let mut held = Vec::with_capacity(to - from);
     for first in (from..to).step_by(AT_ONCE) {
         let mut asked = JoinSet::new();
@@ -80,6 +91,13 @@ async fn hold(node: &Node, from: usize, to: usize) -> anyhow::Result<Vec<impl Si
         }
     }
     Ok(held)
+}
+
+async fn release(held: Vec<LockGuard>) -> anyhow::Result<()> {
+    let held = stream::iter(held).map(Ok);
+    Ok(held
+        .try_for_each_concurrent(AT_ONCE, LockGuard::release)
+        .await?)
 }
 
 /// The median.
