@@ -10,7 +10,7 @@ pub struct Mutex<T>(sync::Mutex<T>);
 
 impl<T> Mutex<T> {
     /// A mutex with this data.
-    pub fn new(data: T) -> Self {
+    pub const fn new(data: T) -> Self {
         Self(sync::Mutex::new(data))
     }
 

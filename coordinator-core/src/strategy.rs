@@ -91,6 +91,31 @@ impl<'a> PlacementInput<'a> {
 ///
 /// The planner itself checks what safety needs. A wrong result moves shards needlessly or leaves
 /// them without an owner, and never gives one to two members.
+///
+/// # Example
+/// [`Sticky`] and [`Rendezvous`] are ready for `ShardConfig::strategy`. This one prefers a zone.
+/// Users of `coordinator-node` find its types in `coordinator_node::core`.
+///
+/// ```
+/// # use coordinator_core::{Candidate, MemberIndex, PlacementInput, Sticky, Strategy};
+/// #[derive(Debug)]
+/// struct PreferZone(&'static str);
+///
+/// impl Strategy for PreferZone {
+///     fn target(&self, input: &PlacementInput<'_>) -> Vec<Option<MemberIndex>> {
+///         let is_near = |member: &Candidate<'_>| member.zone == Some(self.0);
+///         let mut members = input.candidates.to_vec();
+///         if members.iter().any(|member| is_near(member) && member.receives && member.weight > 0) {
+///             members.iter_mut().filter(|member| !is_near(member)).for_each(|far| far.weight = 0);
+///         }
+///         Sticky::new().target(&PlacementInput::new(&members, input.held))
+///     }
+/// }
+///
+/// let members = [Candidate::new("a").zone("east"), Candidate::new("b").zone("west")];
+/// let owners = PreferZone("west").target(&PlacementInput::new(&members, &[None; 2]));
+/// assert_eq!(owners, [Some(1), Some(1)]);
+/// ```
 pub trait Strategy: Send + Sync + fmt::Debug + 'static {
     /// The member that should own each shard.
     fn target(&self, input: &PlacementInput<'_>) -> Vec<Option<MemberIndex>>;

@@ -10,6 +10,18 @@ use crate::names::{BadName, check_name};
 
 /// A named topic with messages of one type. Declare it once, as a `const`, and use it on both
 /// sides, so that subscribers expect the type that publishers send.
+///
+/// # Example
+/// ```
+/// # use coordinator_core::Topic;
+/// const CHANGED: Topic<String> = Topic::new("changed"); // or `Bytes`, `Json<T>`, any `Payload`
+/// const TRIGGERS: Topic<String> = Topic::channel("my_events"); // NOTIFY my_events, '…'
+/// let of_tenant = Topic::<String>::named(format!("tenant/{}", 42));
+/// ```
+///
+/// `&CHANGED` borrows a temporary copy, which is enough for `publish` and `subscribe`: their futures
+/// do not borrow it. For an `async fn` of your own in `try_join!` or `spawn`, pass the topic by
+/// value, or declare it as a `static`.
 pub struct Topic<T = Bytes> {
     name: TopicName,
     is_channel: bool,

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use tracing::info;
 
 use crate::clock::SystemClock;
-use crate::connect::connect;
+use crate::connect::{StoreHandle, connect_store};
 use crate::context::{Context, ContextParts, guarantees};
 use crate::errors::{ConnectError, StartError};
 use crate::members::check_metadata;
@@ -31,6 +31,24 @@ pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 type Shutdown = Pin<Box<dyn Future<Output = ()> + Send + 'static>>;
 
 /// The configuration of a node. [`NodeBuilder::start`] makes the node a member of its group.
+///
+/// # Example
+/// ```
+/// # use std::time::Duration;
+/// use coordinator_node::{Node, StartError};
+///
+/// # #[cfg(feature = "signal")]
+/// async fn start(url: &str) -> Result<Node, StartError> {
+///     Node::builder("billing")
+///         .url(url) // postgres://user@host/database, redis://host, memory:
+///         .member("billing-0") // optional: a name that outlasts restarts
+///         .metadata("http", "10.0.0.7:8080")
+///         .wait_for_store(Duration::from_secs(60))
+///         .shutdown_on(coordinator_node::signal::terminate()) // feature `signal`
+///         .start()
+///         .await
+/// }
+/// ```
 #[must_use = "a node begins with `start`"]
 pub struct NodeBuilder {
     group: Group,
@@ -151,10 +169,11 @@ impl NodeBuilder {
     /// answer.
     pub async fn start(mut self) -> Result<Node, StartError> {
         let trust = self.check()?;
-        let backend = self.take_backend().await?;
+        let (backend, store) = self.take_backend().await?;
         self.check_parts(&backend)?;
         let shutdown_on = self.shutdown_on.take();
-        let node = self.assemble(backend, trust).await?;
+        let inner = Arc::new(self.assemble(backend, trust).await?);
+        let node = Node { inner, store };
         if let Some(signal) = shutdown_on {
             node.shut_down_on(signal);
         }
@@ -177,9 +196,9 @@ impl NodeBuilder {
         Trust::new(self.ttl).map_err(|error| self.rejected("ttl", error))
     }
 
-    async fn take_backend(&mut self) -> Result<Backend, StartError> {
+    async fn take_backend(&mut self) -> Result<(Backend, StoreHandle), StartError> {
         match (self.backend.take(), self.url.take()) {
-            (Some(backend), None) => Ok(backend),
+            (Some(backend), None) => Ok((backend, None)),
             (None, Some(url)) => Ok(connect_within(&url, self.wait_for_store).await?),
             (Some(_), Some(url)) => {
                 let url = without_passwords(&url);
@@ -232,7 +251,7 @@ impl NodeBuilder {
         })
     }
 
-    async fn assemble(self, backend: Backend, trust: Trust) -> Result<Node, StartError> {
+    async fn assemble(self, backend: Backend, trust: Trust) -> Result<NodeInner, StartError> {
         let random = match backend.seed {
             Some(seed) => StdRng::seed_from_u64(seed),
             None => StdRng::try_from_rng(&mut rand::rngs::SysRng)
@@ -256,10 +275,7 @@ impl NodeBuilder {
             required: self.required,
             random,
         }));
-        let inner = NodeInner::start(context, self.profile).await?;
-        Ok(Node {
-            inner: Arc::new(inner),
-        })
+        NodeInner::start(context, self.profile).await
     }
 
     fn rejected(&self, what: &'static str, source: impl Into<BoxError>) -> StartError {
@@ -297,12 +313,15 @@ impl Node {
 }
 
 /// Connects, and retries for up to `max_wait` while the store does not answer.
-async fn connect_within(url: &str, max_wait: Duration) -> Result<Backend, ConnectError> {
+async fn connect_within(
+    url: &str,
+    max_wait: Duration,
+) -> Result<(Backend, StoreHandle), ConnectError> {
     let began = Instant::now();
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
     loop {
         // Boxed, because this future is large and would be a part of every start.
-        let error = match Box::pin(connect(url)).await {
+        let error = match Box::pin(connect_store(url)).await {
             Err(error @ ConnectError::Unavailable { .. }) => error,
             connected => return connected,
         };

@@ -1,23 +1,4 @@
 //! The cluster bus: typed messages to every member of the group, with reports of missing ones.
-//!
-//! ```no_run
-//! # use std::collections::BTreeSet;
-//! # use coordinator_node::{Bus, BusError, Incoming, Topic};
-//! /// Names of articles whose price has changed.
-//! const CHANGED: Topic<String> = Topic::new("changed");
-//!
-//! async fn forget_what_changed(bus: &Bus, known: &mut BTreeSet<String>) -> Result<(), BusError> {
-//!     let mut changes = bus.subscribe(&CHANGED).await?;
-//!     bus.publish(&CHANGED, &"4711".to_owned()).await?;
-//!     while let Some(change) = changes.next().await {
-//!         match change {
-//!             Incoming::Message(changed) => drop(known.remove(&changed.payload)),
-//!             Incoming::Gap(_) | Incoming::Malformed(_) => known.clear(), // all may have changed
-//!         }
-//!     }
-//!     Ok(())
-//! }
-//! ```
 
 mod feed;
 mod flusher;
@@ -31,9 +12,10 @@ mod tests;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::Mutex;
 use coordinator_core::{BoxError, BusError, Bytes, ClusterBus, Payload, Start, Topic, scoped};
 use tokio::time::timeout;
 use tracing::warn;
@@ -94,7 +76,7 @@ impl BusRuntime {
     /// even if messages were still waiting in it (H17). Idempotent.
     pub(crate) async fn close(&self) {
         self.shared.outgoing.close();
-        let flusher = lock(&self.flusher).take();
+        let flusher = self.flusher.lock().take();
         if let Some(mut flusher) = flusher
             && timeout(FLUSH_TIMEOUT, &mut flusher).await.is_err()
         {
@@ -109,6 +91,25 @@ impl BusRuntime {
 /// The bus of a node, as users see it. Cheap to clone.
 ///
 /// Topics belong to the node's group: another group's topic of the same name is another topic.
+///
+/// # Example
+/// [`Subscription`] shows the other side.
+///
+/// ```
+/// use coordinator_node::{BusError, Node, Topic};
+///
+/// const CHANGED: Topic<String> = Topic::new("changed");
+///
+/// async fn announce(node: &Node, articles: &[String]) -> Result<(), BusError> {
+///     // All are queued first, so that they leave together.
+///     let bus = node.bus();
+///     let sent: Vec<_> = articles.iter().map(|name| bus.publish(&CHANGED, name)).collect();
+///     for accepted in sent {
+///         accepted.await?;
+///     }
+///     Ok(())
+/// }
+/// ```
 #[derive(Clone)]
 pub struct Bus {
     shared: Result<Arc<Inner>, Missing>,
@@ -275,7 +276,7 @@ impl Inner {
             return topic.untyped();
         }
         let name = topic.name();
-        let mut wire_topics = lock(&self.wire_topics);
+        let mut wire_topics = self.wire_topics.lock();
         if let Some(wire) = wire_topics.get(name) {
             return wire.clone();
         }
@@ -310,7 +311,7 @@ impl Inner {
         start: Start,
         queue: Arc<Queue>,
     ) -> Result<Arc<TopicFeed>, ShutDown> {
-        let mut feeds = lock(&self.feeds);
+        let mut feeds = self.feeds.lock();
         if feeds.closed {
             return Err(ShutDown);
         }
@@ -335,7 +336,7 @@ impl Inner {
 
     /// Detaches a subscriber's queue. A feed without subscribers ends.
     fn leave_feed(&self, feed: &Arc<TopicFeed>, queue: &Arc<Queue>) {
-        let mut feeds = lock(&self.feeds);
+        let mut feeds = self.feeds.lock();
         if !feed.detach(queue) {
             return;
         }
@@ -350,7 +351,7 @@ impl Inner {
 
     fn close_feeds(&self) {
         let ended = {
-            let mut feeds = lock(&self.feeds);
+            let mut feeds = self.feeds.lock();
             let closed = Feeds {
                 closed: true,
                 ..Feeds::default()
@@ -361,8 +362,4 @@ impl Inner {
             feed.close();
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

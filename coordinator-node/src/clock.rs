@@ -2,11 +2,12 @@
 
 mod watched;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 use std::time::Instant;
 use std::time::{Duration, SystemTime};
 
+use coordinator_backend_kit::Mutex;
 use coordinator_core::{Clock, Moment};
 
 pub(crate) use self::watched::WatchedClock;
@@ -72,7 +73,7 @@ impl SystemClock {
 
 impl Clock for SystemClock {
     fn now(&self) -> Moment {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         *last = last.next(self.origin.elapsed(), SystemTime::now());
         Moment::since_origin(last.base + last.lead)
     }

@@ -1,5 +1,8 @@
 //! Backends by URL, chosen at run time.
 
+use std::any::Any;
+use std::sync::Arc;
+
 use coordinator_core::{Backend, without_passwords};
 
 use crate::errors::ConnectError;
@@ -16,23 +19,42 @@ use crate::errors::ConnectError;
 /// A text that is no such URL, a backend that this build leaves out, or a store that does not
 /// answer. Messages hold no password.
 pub async fn connect(url: &str) -> Result<Backend, ConnectError> {
+    Ok(connect_store(url).await?.0)
+}
+
+/// The store's own type, such as `PostgresBackend`, if a backend was made of one by URL.
+pub(crate) type StoreHandle = Option<Arc<dyn Any + Send + Sync>>;
+
+#[allow(
+    clippy::unused_async,
+    reason = "only the stores that features add are awaited"
+)]
+pub(crate) async fn connect_store(url: &str) -> Result<(Backend, StoreHandle), ConnectError> {
     match url.split_once(':') {
         #[cfg(feature = "memory")]
-        Some(("memory", name)) => Ok(memory(name)),
+        Some(("memory", name)) => Ok((memory(name), None)),
         #[cfg(not(feature = "memory"))]
         Some(("memory", _)) => Err(ConnectError::MissingFeature {
             scheme: "memory".into(),
             feature: "memory",
         }),
         #[cfg(feature = "postgres")]
-        _ if is_postgres(url) => postgres(url).await,
+        _ if is_postgres(url) => {
+            use coordinator_postgres::{ConnectError, PostgresBackend, PostgresConfig};
+            let store = async { PostgresBackend::connect(PostgresConfig::from_url(url)?).await };
+            connected(url, store.await, ConnectError::is_transient)
+        }
         #[cfg(not(feature = "postgres"))]
         _ if is_postgres(url) => Err(ConnectError::MissingFeature {
             scheme: "postgres".into(),
             feature: "postgres",
         }),
         #[cfg(feature = "redis")]
-        Some((scheme, _)) if is_redis(scheme) => redis(url).await,
+        Some((scheme, _)) if is_redis(scheme) => {
+            use coordinator_redis::{ConnectError, RedisBackend, RedisConfig};
+            let store = async { RedisBackend::connect(RedisConfig::from_url(url)?).await };
+            connected(url, store.await, ConnectError::is_transient)
+        }
         #[cfg(not(feature = "redis"))]
         Some((scheme, _)) if is_redis(scheme) => Err(ConnectError::MissingFeature {
             scheme: "redis".into(),
@@ -60,44 +82,24 @@ fn is_redis(scheme: &str) -> bool {
     scheme.starts_with("redis") || scheme.starts_with("valkey") || scheme == "unix"
 }
 
-#[cfg(feature = "redis")]
-async fn redis(url: &str) -> Result<Backend, ConnectError> {
-    use coordinator_redis::{RedisBackend, RedisConfig};
-
-    let connected = match RedisConfig::from_url(url) {
-        Ok(config) => RedisBackend::connect(config).await,
-        Err(error) => Err(error),
-    };
-    connected.map(Backend::from).map_err(|error| {
-        let url = without_passwords(url);
-        if error.is_transient() {
-            let source = error.into();
-            ConnectError::Unavailable { url, source }
-        } else {
-            let source = error.into();
-            ConnectError::Rejected { url, source }
-        }
-    })
-}
-
-#[cfg(feature = "postgres")]
-async fn postgres(url: &str) -> Result<Backend, ConnectError> {
-    use coordinator_postgres::{PostgresBackend, PostgresConfig};
-
-    let connected = match PostgresConfig::from_url(url) {
-        Ok(config) => PostgresBackend::connect(config).await,
-        Err(error) => Err(error),
-    };
-    connected.map(Backend::from).map_err(|error| {
-        let url = without_passwords(url);
-        if error.is_transient() {
-            let source = error.into();
-            ConnectError::Unavailable { url, source }
-        } else {
-            let source = error.into();
-            ConnectError::Rejected { url, source }
-        }
-    })
+#[cfg(any(feature = "postgres", feature = "redis"))]
+fn connected<E: Into<coordinator_core::BoxError>>(
+    url: &str,
+    store: Result<impl Into<Backend> + Clone + Any + Send + Sync, E>,
+    is_transient: fn(&E) -> bool,
+) -> Result<(Backend, StoreHandle), ConnectError> {
+    let url = without_passwords(url);
+    match store {
+        Ok(store) => Ok((store.clone().into(), Some(Arc::new(store)))),
+        Err(error) if is_transient(&error) => Err(ConnectError::Unavailable {
+            url,
+            source: error.into(),
+        }),
+        Err(error) => Err(ConnectError::Rejected {
+            url,
+            source: error.into(),
+        }),
+    }
 }
 
 /// Returns the store of this name, which all connections in this process share. It lives as long as
@@ -105,13 +107,13 @@ async fn postgres(url: &str) -> Result<Backend, ConnectError> {
 #[cfg(feature = "memory")]
 fn memory(name: &str) -> Backend {
     use std::collections::BTreeMap;
-    use std::sync::{Mutex, PoisonError};
 
+    use coordinator_backend_kit::Mutex;
     use coordinator_memory::MemoryStore;
 
     static STORES: Mutex<BTreeMap<String, (MemoryStore, u64)>> = Mutex::new(BTreeMap::new());
 
-    let mut stores = STORES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut stores = STORES.lock();
     let (store, connections) = stores
         .entry(name.to_owned())
         .or_insert_with(|| (MemoryStore::new(), 0));

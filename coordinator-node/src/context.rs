@@ -1,21 +1,21 @@
 //! The state that every part of a node needs: its identity, its clock, its tasks, and its two
 //! shutdown signals.
 
-use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use coordinator_backend_kit::Mutex;
 use coordinator_core::trust::Trust;
 use coordinator_core::{
     Backend, ClaimId, Clock, Group, Guarantee, Guarantees, Instance, MemberId, Moment,
 };
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
-use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use crate::active_work::ActiveWork;
 use crate::clock::{SteadyClock, WatchedClock};
 use crate::tasks::Tasks;
 
@@ -115,24 +115,24 @@ impl Context {
     /// if the node is shutting down.
     pub(crate) fn cut_short(&self, name: &str) {
         if self.draining.is_cancelled() {
-            lock(&self.cut_short).push(name.to_owned());
+            self.cut_short.lock().push(name.to_owned());
         }
     }
 
     /// The names of all work that was cut short by the shutdown so far.
     pub(crate) fn all_cut_short(&self) -> Vec<String> {
-        lock(&self.cut_short).clone()
+        self.cut_short.lock().clone()
     }
 
     /// Notes that the store grants nothing for this long: it is new, or may have lost its memory
     /// (I2).
     pub(crate) fn note_quarantine(&self, ends_within: Duration) {
-        *lock(&self.quarantined_until) = Some(self.now() + ends_within);
+        *self.quarantined_until.lock() = Some(self.now() + ends_within);
     }
 
     /// How long the store still grants nothing, as it last reported.
     pub(crate) fn quarantine(&self) -> Option<Duration> {
-        let until = *lock(&self.quarantined_until);
+        let until = *self.quarantined_until.lock();
         let left = until.map(|until| until.since(self.now()));
         left.filter(|left| !left.is_zero())
     }
@@ -154,7 +154,7 @@ impl Context {
 
     /// Returns a new random generator for one state machine or driver.
     pub(crate) fn fork_random(&self) -> StdRng {
-        let mut random = self.random.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut random = self.random.lock();
         StdRng::seed_from_u64(random.next_u64())
     }
 }
@@ -169,81 +169,6 @@ impl fmt::Debug for Context {
     }
 }
 
-/// All work in progress, by name: terms, held locks, shards.
-#[derive(Default)]
-pub(crate) struct ActiveWork {
-    entries: Arc<Mutex<BTreeMap<u64, Entry>>>,
-    next: AtomicU64,
-    ended: Arc<Notify>,
-}
-
-struct Entry {
-    name: String,
-    drain_timeout: Duration,
-}
-
-impl ActiveWork {
-    /// Registers work, which counts as in progress until the ticket is dropped. When it is asked to
-    /// finish, it does so within `drain_timeout`.
-    pub(crate) fn begin(&self, name: impl Into<String>, drain_timeout: Duration) -> WorkTicket {
-        let id = self.next.fetch_add(1, Ordering::Relaxed);
-        lock(&self.entries).insert(
-            id,
-            Entry {
-                name: name.into(),
-                drain_timeout,
-            },
-        );
-        WorkTicket {
-            id,
-            entries: self.entries.clone(),
-            ended: self.ended.clone(),
-        }
-    }
-
-    /// The names of the work in progress.
-    pub(crate) fn names(&self) -> Vec<String> {
-        lock(&self.entries)
-            .values()
-            .map(|entry| entry.name.clone())
-            .collect()
-    }
-
-    /// The longest drain timeout of the work in progress.
-    pub(crate) fn max_drain_timeout(&self) -> Duration {
-        lock(&self.entries)
-            .values()
-            .map(|entry| entry.drain_timeout)
-            .max()
-            .unwrap_or_default()
-    }
-
-    /// Waits until no work is in progress.
-    pub(crate) async fn idle(&self) {
-        loop {
-            let ended = self.ended.notified();
-            if lock(&self.entries).is_empty() {
-                return;
-            }
-            ended.await;
-        }
-    }
-}
-
-/// Registers some work as in progress until it is dropped.
-pub(crate) struct WorkTicket {
-    id: u64,
-    entries: Arc<Mutex<BTreeMap<u64, Entry>>>,
-    ended: Arc<Notify>,
-}
-
-impl Drop for WorkTicket {
-    fn drop(&mut self) {
-        lock(&self.entries).remove(&self.id);
-        self.ended.notify_waiters();
-    }
-}
-
 /// The guarantees that were found for each part of the backend that grants leases.
 pub(crate) fn guarantees(backend: &Backend) -> Vec<Guarantees> {
     let locks = backend.locks.as_ref().map(|part| part.guarantees());
@@ -254,8 +179,4 @@ pub(crate) fn guarantees(backend: &Backend) -> Vec<Guarantees> {
         .into_iter()
         .flatten()
         .collect()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -6,9 +6,10 @@ mod observer;
 mod transfer;
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::Mutex;
 use coordinator_core::machine::lease::Patience;
 use coordinator_core::trust::Trust;
 use coordinator_core::{FencingToken, Key, LockBackend, LostCause, Moment};
@@ -24,6 +25,29 @@ use crate::node_inner::NodeInner;
 use crate::vote::{LiveLocks, Quorum, VoteConfig, Votes};
 
 /// One election. Cheap to clone.
+///
+/// # Example
+/// The work is called once for each term, so it borrows what it needs: write `async |term|`, without
+/// `move`. State that it changes belongs inside it, or behind an atomic or a mutex.
+///
+/// ```
+/// # use std::time::Duration;
+/// use coordinator_node::{Node, RunError};
+/// # use coordinator_node::{FencingToken, WorkResult};
+/// # struct Pool;
+/// # async fn run_due_jobs(_: &Pool, _: FencingToken) -> WorkResult { Ok(()) }
+///
+/// async fn schedule(node: &Node, pool: Pool) -> Result<(), RunError> {
+///     node.election("scheduler")
+///         .run(async |term| {
+///             while term.tick(Duration::from_secs(60)).await {
+///                 run_due_jobs(&pool, term.token()?).await?;
+///             }
+///             Ok(())
+///         })
+///         .await
+/// }
+/// ```
 #[derive(Clone)]
 pub struct Election {
     node: Arc<NodeInner>,
@@ -88,7 +112,16 @@ impl Election {
     /// # Errors
     /// The work's own error, work that was cut short by the node's shutdown, or the reason why
     /// campaigning is not possible here.
-    pub async fn run<F, Fut>(&self, mut work: F) -> Result<(), RunError>
+    pub fn run<F, Fut>(&self, work: F) -> impl Future<Output = Result<(), RunError>> + use<F, Fut>
+    where
+        F: FnMut(Leadership) -> Fut,
+        Fut: Future<Output = WorkResult>,
+    {
+        // A future that borrowed `node.election(…)` would outlive it in `try_join!` and `select!`.
+        self.clone().run_terms(work)
+    }
+
+    async fn run_terms<F, Fut>(self, mut work: F) -> Result<(), RunError>
     where
         F: FnMut(Leadership) -> Fut,
         Fut: Future<Output = WorkResult>,
@@ -136,7 +169,11 @@ impl Election {
     /// # Errors
     /// Only errors that waiting cannot mend: a setting that is not allowed, a backend without
     /// locks, or a node that shuts down.
-    pub async fn campaign(&self) -> Result<Leadership, AcquireError> {
+    pub fn campaign(&self) -> impl Future<Output = Result<Leadership, AcquireError>> + use<> {
+        self.clone().until_elected()
+    }
+
+    async fn until_elected(self) -> Result<Leadership, AcquireError> {
         let trust = self.check()?;
         let LeaseSource { locks, votes } = self.source(&trust)?;
         if self.inner.config.priority > 0 && !self.node.handovers.has_bus() {
@@ -293,10 +330,7 @@ impl Election {
     }
 
     fn history(&self) -> std::sync::MutexGuard<'_, ElectionHistory> {
-        self.inner
-            .history
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.inner.history.lock()
     }
 }
 

@@ -5,9 +5,10 @@
 //! harm; the lease alone decides who leads (W7).
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
+use coordinator_backend_kit::Mutex;
 use coordinator_core::{Bytes, Key, MemberId, Moment, Topic, scoped};
 use tracing::{debug, info};
 
@@ -216,7 +217,7 @@ impl Handovers {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

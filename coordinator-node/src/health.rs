@@ -4,10 +4,24 @@ use std::time::Duration;
 
 use coordinator_core::{Guarantee, LostCause};
 
+use crate::active_work::FailingShard;
 use crate::members::MemberSource;
 use crate::node_inner::NodeInner;
 
 /// The state of a node at one moment. [`Health::is_ready`] sums it up.
+///
+/// # Example
+/// ```
+/// use coordinator_node::Node;
+///
+/// fn readiness(node: &Node) -> u16 {
+///     let health = node.health();
+///     for failing in &health.failing {
+///         eprintln!("{}/{}: {}", failing.keyspace, failing.shard, failing.error);
+///     }
+///     if health.is_ready() { 200 } else { 503 }
+/// }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Health {
@@ -17,6 +31,10 @@ pub struct Health {
     pub membership: MembershipHealth,
     /// The terms, locks and shards that the node holds, including those that are draining.
     pub work: Vec<String>,
+    /// The owned shards whose work has failed, and is being restarted. A shard is listed until its
+    /// work has run for two minutes without a failure, has ended well, or the shard has moved. The
+    /// node counts as ready all the same: one bad record should not take it out of service.
+    pub failing: Vec<FailingShard>,
     /// A required guarantee that the store no longer gives. No new lease is granted until the store
     /// gives it again.
     pub missing: Option<Guarantee>,
@@ -58,6 +76,7 @@ impl Health {
             draining: context.draining.is_cancelled(),
             membership: membership_health(node),
             work: context.work.names(),
+            failing: context.work.failing(context.now()),
             missing: context.missing_guarantee(),
             quarantine: context.quarantine(),
         }

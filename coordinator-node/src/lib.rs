@@ -4,28 +4,32 @@
 //! A process starts one [`Node`], which makes it a member of a group. The node gives access to
 //! everything else:
 //!
-//! | you need | you call |
-//! |---|---|
-//! | exactly one process runs the scheduler | [`Node::election`] |
-//! | one process at a time changes account 42, and late writes are refused | [`Node::lock`] |
-//! | the live members, with their metadata | [`Node::members`] |
-//! | 256 shards split among the processes, never with two owners | [`Node::run_shards`] |
-//! | messages to everyone, and a report of those that were missed | [`Node::bus`] |
+//! | you want | you call | examples |
+//! |---|---|---|
+//! | to connect, and to shut down on a signal | [`Node::builder`] | [`NodeBuilder`], [`connect()`] |
+//! | exactly one process to run the scheduler | [`Node::election`] | [`Election`], [`ElectionConfig`], [`Leadership`] |
+//! | to know who leads | [`Election::observe`] | [`Observer`] |
+//! | a leader over nothing but a bus | [`ElectionConfig::by_vote`] | [`Quorum`] |
+//! | one process at a time to change account 42, and late writes refused | [`Node::lock`] | [`Lock`], [`LockGuard`] |
+//! | the live members, with their metadata | [`Node::members`] | [`Members`] |
+//! | 256 shards split among the processes, with checkpoints | [`Node::sharding`] | [`Sharding`], [`ShardConfig`], [`OwnedShard`], [`Strategy`] |
+//! | each process to be "part 2 of 5" | [`Sharding::run_dense`] | [`DenseShard`] |
+//! | to send a request to the owner of a key | [`Node::router`] | [`Router`] |
+//! | to tell everyone, and to know what was missed | [`Node::bus`] | [`Bus`], [`Topic`], [`Subscription`] |
+//! | a readiness probe | [`Node::health`] | [`Health`] |
+//! | fenced writes to the store itself, or an outbox | `Node::postgres`, `Node::redis` | the crates `postgres` and `redis`, see [Features](#features) |
 //!
-//! ```
-//! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! ```no_run
+//! # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! use std::time::Duration;
 //!
-//! use coordinator_memory::MemoryStore;
 //! use coordinator_node::Node;
 //!
-//! let store = MemoryStore::new(); // in production: a database or broker that the fleet shares
-//! let node = Node::builder("billing").backend(store.connect("a")).start().await?;
+//! let node = Node::builder("billing").url("postgres://user@host/database").start().await?;
 //!
 //! node.election("scheduler").run(async |term| {
 //!     while term.tick(Duration::from_secs(60)).await {
 //!         println!("due jobs run under token {}", term.token()?);
-//! #       break;
 //!     }
 //!     Ok(())
 //! }).await?;
@@ -50,14 +54,24 @@
 //!
 //! # Features
 //!
-//! - `json` (default): [`Json`] payloads.
-//! - `memory`, `postgres`, `redis`: the URL schemes of [`connect()`].
-//! - `tls` (default): TLS for backends over a network.
-//! - `signal`: `signal::terminate`.
-//! - `metrics`: the counters of [`telemetry`], through the `metrics` facade.
+//! Items that need a feature appear in this documentation only if it is built with that feature.
+//!
+//! | feature | adds |
+//! |---|---|
+//! | `json` (default) | `Json<T>`: payloads by serde |
+//! | `tls` (default) | TLS for Postgres and Redis |
+//! | `postgres` | URLs `postgres://…`, `Node::postgres`, and the crate `coordinator_node::postgres`: `PostgresConfig`, and `Fence`, `SaveIn` and `Outbox` for transactions of tokio-postgres 0.7 |
+//! | `sqlx` | all of `postgres`, also for transactions and pools of sqlx 0.9 |
+//! | `redis` | URLs `redis://…`, `Node::redis`, and the crate `coordinator_node::redis`: `RedisConfig`, `FencedWrites` |
+//! | `redis-fred` | all of `redis`, and `client=fred` in the URL |
+//! | `memory` | the URL `memory:`, and the crate `coordinator_node::memory`: `MemoryStore`, with virtual time and faults for unit tests |
+//! | `signal` | `signal::terminate()`, which ends at SIGTERM or Ctrl-C, for [`NodeBuilder::shutdown_on`] |
+//! | `metrics` | the counters of [`telemetry`], through the `metrics` facade |
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 // Comments cite rules by their ids, as T1. docs/protocols.md defines them.
 
+mod active_work;
 mod builder;
 mod bus;
 mod clock;
@@ -83,6 +97,7 @@ pub mod telemetry;
 mod vote;
 mod watch;
 
+pub use active_work::FailingShard;
 pub use builder::NodeBuilder;
 #[cfg(feature = "json")]
 pub use bus::Json;
@@ -92,8 +107,17 @@ pub use coordinator_core as core;
 pub use coordinator_core::{
     Backend, BoxError, BusError, Bytes, Cursor, Epoch, FencingToken, Gap, GapCause, Group,
     Guarantee, Guarantees, Key, Keyspace, Lease, LeaseGuard, Lost, LostCause, Member, MemberId,
-    Payload, Position, Routing, ShardGuard, ShardId, Start, Topic,
+    Payload, Position, Rendezvous, Routing, ShardGuard, ShardId, Start, Sticky, Strategy, Topic,
 };
+/// The memory backend, for tests. Needs the feature `memory`.
+#[cfg(feature = "memory")]
+pub use coordinator_memory as memory;
+/// The Postgres backend: its settings, fenced transactions and the outbox. Needs the feature `postgres`.
+#[cfg(feature = "postgres")]
+pub use coordinator_postgres as postgres;
+/// The Redis backend: its settings and fenced writes. Needs the feature `redis`.
+#[cfg(feature = "redis")]
+pub use coordinator_redis as redis;
 pub use election::{Election, ElectionConfig, Leadership, Observer, Term, WorkResult};
 pub use errors::{
     AcquireError, ConnectError, ReleaseError, RunError, SaveError, ShutdownError, StartError,
@@ -108,7 +132,7 @@ pub use lease::LeaseView;
 pub use lock::{Lock, LockConfig, LockGuard};
 pub use members::{BadMetadata, MemberSource, Members};
 pub use node::Node;
-pub use shards::{DenseShard, OwnedShard, Router, Shards};
+pub use shards::{DenseShard, OwnedShard, Router, Sharding, Shards};
 pub use vote::Quorum;
 
 #[deprecated(note = "renamed to `LeaseGuard`")]

@@ -15,6 +15,14 @@ use crate::lease::{
 use crate::node_inner::NodeInner;
 
 /// The configuration of a lock. A bare name is a configuration: `node.lock("nightly-report")`.
+///
+/// # Example
+/// ```
+/// # use std::time::Duration;
+/// use coordinator_node::LockConfig;
+///
+/// let config = LockConfig::new("nightly-report").ttl(Duration::from_secs(30));
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LockConfig {
@@ -84,6 +92,21 @@ impl From<String> for LockConfig {
 }
 
 /// One lock. Cheap to clone.
+///
+/// # Example
+/// ```
+/// use coordinator_node::{Node, RunError};
+/// # async fn settle(_: u64, _: i64) -> Result<u64, std::io::Error> { Ok(0) }
+///
+/// async fn settle_alone(node: &Node, account: u64) -> Result<u64, RunError> {
+///     node.lock(format!("account/{account}"))
+///         .run(async |held| {
+///             // update accounts set due = 0, fence = $2 where id = $1 and fence <= $2
+///             Ok(settle(account, i64::from(held.token()?)).await?)
+///         })
+///         .await
+/// }
+/// ```
 #[derive(Clone)]
 pub struct Lock {
     node: Arc<NodeInner>,
@@ -108,9 +131,12 @@ impl Lock {
     /// # Errors
     /// Only errors that waiting cannot mend: a setting that is not allowed, a backend without
     /// locks, or a node that shuts down.
-    pub async fn acquire(&self) -> Result<LockGuard, AcquireError> {
-        let held = self.campaign(Patience::Wait).await?;
-        held.ok_or_else(|| AcquireError::ShuttingDown { name: self.name() })
+    pub fn acquire(&self) -> impl Future<Output = Result<LockGuard, AcquireError>> + use<> {
+        let lock = self.clone();
+        async move {
+            let held = lock.campaign(Patience::Wait).await?;
+            held.ok_or_else(|| AcquireError::ShuttingDown { name: lock.name() })
+        }
     }
 
     /// Takes the lock if it is free. `None`: another member holds it. Cancel safe, as
@@ -118,8 +144,11 @@ impl Lock {
     ///
     /// # Errors
     /// As for [`Self::acquire`], and [`AcquireError::Unavailable`] if the store does not answer.
-    pub async fn try_acquire(&self) -> Result<Option<LockGuard>, AcquireError> {
-        self.campaign(Patience::Once).await
+    pub fn try_acquire(
+        &self,
+    ) -> impl Future<Output = Result<Option<LockGuard>, AcquireError>> + use<> {
+        let lock = self.clone();
+        async move { lock.campaign(Patience::Once).await }
     }
 
     /// Waits for the lock, runs the work with its guard, and releases the lock. The work is dropped
@@ -130,7 +159,19 @@ impl Lock {
     /// # Errors
     /// The work's own error, the loss of the lock, or the reason why the lock cannot be acquired
     /// here.
-    pub async fn run<T, F, Fut>(&self, work: F) -> Result<T, RunError>
+    pub fn run<T, F, Fut>(
+        &self,
+        work: F,
+    ) -> impl Future<Output = Result<T, RunError>> + use<T, F, Fut>
+    where
+        F: FnOnce(LockGuard) -> Fut,
+        Fut: Future<Output = Result<T, BoxError>>,
+    {
+        // A future that borrowed `node.lock(…)` would outlive it in `try_join!` and `select!`.
+        self.clone().run_locked(work)
+    }
+
+    async fn run_locked<T, F, Fut>(self, work: F) -> Result<T, RunError>
     where
         F: FnOnce(LockGuard) -> Fut,
         Fut: Future<Output = Result<T, BoxError>>,
@@ -221,6 +262,20 @@ impl fmt::Debug for Lock {
 
 /// The guard of a lock that is held. Dropping it says that the work has stopped, and releases the
 /// lock in the background.
+///
+/// # Example
+/// ```
+/// use coordinator_node::{Node, WorkResult};
+/// # async fn write_report(_: coordinator_node::FencingToken) -> WorkResult { Ok(()) }
+///
+/// async fn report_unless_busy(node: &Node) -> WorkResult {
+///     let Some(held) = node.lock("report").try_acquire().await? else {
+///         return Ok(()); // another process is at it
+///     };
+///     held.run(write_report(held.token()?)).await??; // dropped if the lock is lost
+///     Ok(held.release().await?)
+/// }
+/// ```
 #[must_use = "dropping the guard releases the lock"]
 pub struct LockGuard {
     held: HeldLease,

@@ -8,8 +8,9 @@ mod handle;
 mod roster;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
+use coordinator_backend_kit::Mutex;
 use coordinator_core::{
     Incarnation, Keyspace, KeyspaceReport, LostCause, MemoryId, Moment, Profile, Report, Snapshot,
 };
@@ -318,7 +319,7 @@ impl Membership {
 
 impl Inner {
     fn pending(&self) -> MutexGuard<'_, PendingRequests> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use coordinator_core::{Group, Guarantees, MemberId};
 
 use crate::bus::Bus;
+use crate::connect::StoreHandle;
 use crate::context::guarantees;
 use crate::election::{Election, ElectionConfig};
 use crate::errors::ShutdownError;
@@ -22,9 +23,38 @@ use crate::node_inner::NodeInner;
 ///
 /// # Runtime
 /// Everything runs as tokio tasks of the runtime in which the node was started.
+///
+/// # Example
+/// One node serves all jobs of a process. [`NodeBuilder`](crate::NodeBuilder) shows how to start it.
+///
+/// ```
+/// # use std::time::Duration;
+/// use coordinator_node::{Node, WorkResult};
+///
+/// async fn serve(node: Node) -> WorkResult {
+///     let worked = tokio::try_join!(
+///         node.election("scheduler").run(async |term| {
+///             while term.tick(Duration::from_secs(60)).await { /* one process is here */ }
+///             Ok(())
+///         }),
+///         node.sharding("orders").run(async |shard| {
+///             while shard.tick(Duration::from_secs(1)).await { /* one process for each shard */ }
+///             Ok(())
+///         }),
+///     );
+///     node.shutdown().await?; // also after an error, so that others take over at once
+///     worked?;
+///     Ok(())
+/// }
+/// ```
 #[derive(Clone)]
 pub struct Node {
     pub(crate) inner: Arc<NodeInner>,
+    #[cfg_attr(
+        not(any(feature = "postgres", feature = "redis")),
+        expect(dead_code, reason = "only these stores have a handle")
+    )]
+    pub(crate) store: StoreHandle,
 }
 
 impl Node {
@@ -57,6 +87,38 @@ impl Node {
     /// The live members of the group, this one included.
     pub fn members(&self) -> Members {
         Members::new(&self.inner.membership)
+    }
+
+    /// The Postgres store that [`NodeBuilder::url`](crate::NodeBuilder::url) has connected to, for
+    /// its outbox. `None` with another store, or if the node was given a backend: then keep a clone
+    /// of that. Needs the feature `postgres`.
+    ///
+    /// ```
+    /// # use coordinator_node::{Node, postgres::Outbox};
+    /// fn outbox(node: &Node) -> Option<Outbox> {
+    ///     node.postgres()?.outbox(node.group(), node.id())
+    /// }
+    /// ```
+    #[cfg(feature = "postgres")]
+    pub fn postgres(&self) -> Option<&coordinator_postgres::PostgresBackend> {
+        self.store.as_ref()?.downcast_ref()
+    }
+
+    /// The Redis store that [`NodeBuilder::url`](crate::NodeBuilder::url) has connected to, for
+    /// fenced writes. `None` with another store, or if the node was given a backend: then keep a
+    /// clone of that. Needs the feature `redis`.
+    ///
+    /// ```
+    /// # use coordinator_node::{Leadership, Node, WorkResult};
+    /// async fn report(node: &Node, term: &Leadership) -> WorkResult {
+    ///     let redis = node.redis().ok_or("this job needs a `redis:` URL")?;
+    ///     redis.fenced(term).set("report", "done").apply().await?;
+    ///     Ok(())
+    /// }
+    /// ```
+    #[cfg(feature = "redis")]
+    pub fn redis(&self) -> Option<&coordinator_redis::RedisBackend> {
+        self.store.as_ref()?.downcast_ref()
     }
 
     /// The state of the node at this moment.

@@ -5,6 +5,7 @@ mod guard;
 mod manual;
 mod router;
 mod run;
+mod sharding;
 
 use std::future::Future;
 
@@ -13,19 +14,32 @@ use coordinator_core::{BoxError, Keyspace, Layout};
 pub use guard::{DenseShard, OwnedShard};
 pub use manual::Shards;
 pub use router::Router;
+pub use sharding::Sharding;
 
 use crate::errors::{AcquireError, RunError};
 use crate::keyspace::ShardConfig;
 use crate::node::Node;
 
 impl Node {
+    /// A keyspace that is split among the members that serve it: each shard has at most one owner.
+    pub fn sharding(&self, config: impl Into<ShardConfig>) -> Sharding {
+        Sharding {
+            node: self.inner.clone(),
+            config: config.into(),
+        }
+    }
+
     /// Splits a keyspace among the members that serve it, and runs `work` on each shard that this
     /// member owns. Each shard has a task of its own: started when the shard is granted, asked to
     /// drain when it is revoked, and dropped at the drain timeout or the end of trust. The shard
     /// passes to another member only when its work and its guard are gone.
     ///
+    /// `work` is a function, or a closure that returns a future of its own. For an `async move`
+    /// closure that captures something, use [`Node::sharding`].
+    ///
     /// Work that returns `Ok` without being asked to finish is done with the shard until the shard
-    /// is granted anew. Work that fails or panics is started again, see [`ShardConfig::on_error`].
+    /// is granted anew. Work that fails or panics is started again, see [`ShardConfig::on_error`];
+    /// its error is logged as a warning, and shown in [`Health::failing`](crate::Health::failing).
     /// Long computations and blocking calls belong into `spawn_blocking`: on a blocked runtime
     /// leases expire, and the work is restarted forever.
     ///

@@ -12,9 +12,10 @@ mod outbox;
 mod voter;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::Mutex;
 use coordinator_core::machine::vote::Electorate;
 use coordinator_core::trust::Trust;
 use coordinator_core::{BoxError, Key, MemberId};
@@ -32,6 +33,15 @@ pub(crate) const VOTE_WINDOW: Duration = Duration::from_secs(2);
 const ROUND_TRIP: Duration = Duration::from_millis(5);
 
 /// The kinds of election by vote: see [`ElectionConfig::by_vote`](crate::ElectionConfig::by_vote).
+///
+/// # Example
+/// ```
+/// use coordinator_node::{ElectionConfig, Quorum};
+///
+/// // Each voter starts its node under its name: `.member("edge-0")`.
+/// let voters = Quorum::fixed(["edge-0", "edge-1", "edge-2"]);
+/// let config = ElectionConfig::new("router").by_vote(voters);
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Quorum {
     /// A majority of these members decides, by their static names. **Safe**: there are never two
@@ -121,7 +131,7 @@ impl Voters {
         let VoteConfig {
             key, quorum, trust, ..
         } = config;
-        let mut voters = self.voters.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut voters = self.voters.lock();
         if let Some(registered) = voters.get(key) {
             // The margin concerns only the leader.
             if registered.quorum != *quorum || registered.trust.ttl() != trust.ttl() {

@@ -12,6 +12,7 @@ mod support;
 
 mod bad_input;
 mod bus;
+mod closures;
 mod election;
 mod handoff;
 mod late_join;

@@ -372,6 +372,45 @@ async fn work_that_fails_or_panics_is_started_again_while_the_shard_is_held() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_failing_shard_shows_in_the_health_until_it_recovers_or_is_given_up() {
+    let store = MemoryStore::new();
+    let a = node(&store, "a").await;
+    let faults = Arc::new(tokio::sync::Semaphore::new(3));
+    let met = faults.clone();
+    tokio::spawn(a.sharding(orders()).run(async move |shard| {
+        let Some(fault) = shard.until_drain(met.acquire()).await else {
+            return Ok(());
+        };
+        fault?.forget();
+        Err(anyhow::anyhow!("no such table")
+            .context("cannot read orders")
+            .into())
+    }));
+    let mut plan = Plan::new(&store, "orders", TWO);
+    plan.say(&[Say::Free, Say::Owned("a")]).await;
+    let failing = || -> Vec<String> {
+        let all = a.health().failing.into_iter();
+        all.map(|one| {
+            format!(
+                "{}/{} {}: {}",
+                one.keyspace, one.shard, one.failures, one.error
+            )
+        })
+        .collect()
+    };
+    pass(110.0).await;
+    assert_eq!(failing(), ["orders/1 3: cannot read orders: no such table"]);
+    assert!(a.health().is_ready());
+    pass(20.0).await;
+    assert!(failing().is_empty());
+    faults.add_permits(1);
+    pass(1.0).await;
+    assert_eq!(failing(), ["orders/1 1: cannot read orders: no such table"]);
+    a.shutdown().await.unwrap();
+    assert!(failing().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_failure_ends_run_shards_where_that_is_wanted() {
     let store = MemoryStore::new();
     let a = node(&store, "a").await;

@@ -2,9 +2,10 @@
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::Mutex;
 use coordinator_core::machine::stream::{Receipt, Receiver};
 use coordinator_core::{
     BusError, ClusterBus, Cursor, ErrorKind, Feed, FeedEvent, Frame, GapCause, Moment, Start, Topic,
@@ -16,7 +17,6 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, trace, warn};
 
-use super::lock;
 use super::outgoing::Failure;
 use super::queue::{Chunk, Event, Queue};
 use crate::context::Context;
@@ -72,12 +72,12 @@ impl TopicFeed {
     }
 
     pub(super) fn attach(&self, queue: Arc<Queue>) {
-        lock(&self.queues).push(queue);
+        self.queues.lock().push(queue);
     }
 
     /// Detaches a queue. Returns whether none is left.
     pub(super) fn detach(&self, queue: &Arc<Queue>) -> bool {
-        let mut queues = lock(&self.queues);
+        let mut queues = self.queues.lock();
         queues.retain(|other| !Arc::ptr_eq(other, queue));
         queues.is_empty()
     }
@@ -90,7 +90,7 @@ impl TopicFeed {
     /// Ends the feed, and all its subscriptions.
     pub(super) fn close(&self) {
         self.end();
-        for queue in lock(&self.queues).iter() {
+        for queue in self.queues.lock().iter() {
             queue.close();
         }
     }
@@ -131,7 +131,7 @@ impl TopicFeed {
         let chunk = Chunk::new(events);
         let mut of_others = None;
         let (mut queued, mut dropped) = (0, 0);
-        for queue in lock(&self.queues).iter() {
+        for queue in self.queues.lock().iter() {
             let wanted = if queue.others_only {
                 of_others.get_or_insert_with(|| chunk.of_others())
             } else {
@@ -154,7 +154,7 @@ impl TopicFeed {
         if !self.backpressure {
             return CHUNK_EVENTS;
         }
-        let queue = lock(&self.queues).first().cloned();
+        let queue = self.queues.lock().first().cloned();
         match queue {
             Some(queue) => queue.room().await.min(CHUNK_EVENTS),
             None => CHUNK_EVENTS,

@@ -60,6 +60,20 @@ impl fmt::Debug for Malformed {
 }
 
 /// A payload that is encoded as JSON by serde: `Topic<Json<PriceChanged>>`.
+///
+/// # Example
+/// ```
+/// use coordinator_node::{Bus, BusError, Json, Topic};
+///
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Price { cents: u64 }
+///
+/// const PRICES: Topic<Json<Price>> = Topic::new("prices");
+///
+/// async fn announce(bus: &Bus, cents: u64) -> Result<(), BusError> {
+///     bus.publish(&PRICES, &Json(Price { cents })).await
+/// }
+/// ```
 #[cfg(feature = "json")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Json<T>(pub T);

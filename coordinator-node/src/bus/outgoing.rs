@@ -6,15 +6,14 @@ use std::error::Error;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use coordinator_backend_kit::Mutex;
 use coordinator_core::{BoxError, BusError, Bytes, Moment, Topic};
 use tokio::sync::{Notify, Semaphore, TryAcquireError};
 use tokio::time::timeout;
-
-use super::lock;
 
 /// The capacity of the publish queue in bytes (U8).
 const QUEUE_BYTES: u32 = 16 * 1024 * 1024;
@@ -114,7 +113,7 @@ impl Outgoing {
     }
 
     fn push(&self, now: impl FnOnce() -> Moment, entry: Entry) -> Enqueued {
-        let mut batches = lock(&self.batches);
+        let mut batches = self.batches.lock();
         if batches.closed {
             self.free(entry.cost());
             return Enqueued::Closed;
@@ -137,7 +136,7 @@ impl Outgoing {
     }
 
     pub(super) fn next(&self) -> Next {
-        let mut batches = lock(&self.batches);
+        let mut batches = self.batches.lock();
         match batches.waiting.pop_front() {
             Some(batch) => Next::Batch(batch),
             None if batches.closed => Next::Closed,
@@ -147,7 +146,7 @@ impl Outgoing {
 
     /// The number of queued messages.
     pub(super) fn depth(&self) -> usize {
-        let batches = lock(&self.batches);
+        let batches = self.batches.lock();
         batches
             .waiting
             .iter()
@@ -163,14 +162,14 @@ impl Outgoing {
 
     /// Accepts no more messages. The queued ones are still sent.
     pub(super) fn close(&self) {
-        lock(&self.batches).closed = true;
+        self.batches.lock().closed = true;
         self.arrived.notify_one();
     }
 
     /// Sends nothing any more. The publishers of queued messages get an error.
     pub(super) fn abandon(&self) {
         let waiting = {
-            let mut batches = lock(&self.batches);
+            let mut batches = self.batches.lock();
             batches.closed = true;
             std::mem::take(&mut batches.waiting)
         };
@@ -364,7 +363,7 @@ impl BatchCompletion {
     fn complete(&self, outcome: Outcome) {
         // Only the first outcome counts. `Batch::drop` reports another one.
         if self.outcome.set(outcome).is_ok() {
-            let wakers = std::mem::take(&mut *lock(&self.wakers));
+            let wakers = std::mem::take(&mut *self.wakers.lock());
             wakers.into_iter().for_each(Waker::wake);
         }
     }
@@ -392,7 +391,7 @@ impl PublishReceipt {
     }
 
     fn register(&mut self, waker: &Waker) {
-        let mut wakers = lock(&self.completion.wakers);
+        let mut wakers = self.completion.wakers.lock();
         if let Some(ours) = self.slot.and_then(|slot| wakers.get_mut(slot)) {
             ours.clone_from(waker);
         } else {

@@ -3,14 +3,13 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
+use coordinator_backend_kit::Mutex;
 use coordinator_core::{BadFrame, Bytes, Cursor, Gap, GapCause, MemberId};
 use tokio::sync::Notify;
-
-use super::lock;
 
 /// The default capacity in messages …
 pub(super) const QUEUE_MESSAGES: usize = 1_024;
@@ -144,7 +143,7 @@ impl Queue {
 
     /// Queues the events that fit. The newest are dropped, and counted.
     pub(super) fn push(&self, chunk: &Arc<Chunk>) -> Pushed {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if self.is_closed() || chunk.len() == 0 {
             return Pushed {
                 queued: 0,
@@ -173,7 +172,7 @@ impl Queue {
 
     /// Takes the oldest item. `None`: the queue is closed.
     pub(super) fn poll_pop(&self, cx: &mut Context<'_>) -> Poll<Option<Item>> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if self.is_closed() {
             return Poll::Ready(None);
         }
@@ -196,7 +195,7 @@ impl Queue {
         loop {
             let drained = self.drained.notified();
             let (messages, bytes) = {
-                let state = lock(&self.state);
+                let state = self.state.lock();
                 (state.messages, state.bytes)
             };
             if messages < self.max_messages && (bytes < QUEUE_BYTES || messages == 0) {
@@ -208,7 +207,7 @@ impl Queue {
 
     /// Removes all queued events.
     pub(super) fn clear(&self) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.items.clear();
         (state.messages, state.bytes) = (0, 0);
     }
@@ -217,7 +216,7 @@ impl Queue {
     pub(super) fn close(&self) {
         self.closed.store(true, Ordering::Release);
         self.clear();
-        let waker = lock(&self.state).waker.take();
+        let waker = self.state.lock().waker.take();
         if let Some(waker) = waker {
             waker.wake();
         }

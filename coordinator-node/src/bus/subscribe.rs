@@ -147,6 +147,29 @@ impl<T: Payload> IntoFuture for Subscribe<T> {
 }
 
 /// Yields the messages of a topic. Dropping it unsubscribes.
+///
+/// # Example
+/// A cache that is told of changes:
+///
+/// ```
+/// use coordinator_node::{BusError, Incoming, Node, Topic};
+/// # use std::{collections::BTreeMap, sync::Mutex};
+///
+/// const CHANGED: Topic<String> = Topic::new("changed");
+///
+/// async fn invalidate(node: &Node, cache: &Mutex<BTreeMap<String, u64>>) -> Result<(), BusError> {
+///     let mut changes = node.bus().subscribe(&CHANGED).await?;
+///     cache.lock().unwrap().clear(); // earlier changes are not delivered
+///     while let Some(change) = changes.next().await {
+///         let mut cache = cache.lock().unwrap();
+///         match change {
+///             Incoming::Message(changed) => drop(cache.remove(&changed.payload)),
+///             Incoming::Gap(_) | Incoming::Malformed(_) => cache.clear(), // all may have changed
+///         }
+///     }
+///     Ok(())
+/// }
+/// ```
 #[must_use = "dropping a subscription unsubscribes"]
 pub struct Subscription<T> {
     bus: Arc<Inner>,

@@ -7,6 +7,17 @@ use crate::lease::{check_spans, trust};
 use crate::vote::{Quorum, VOTE_WINDOW};
 
 /// The configuration of an election. A bare name is a configuration: `node.election("scheduler")`.
+///
+/// # Example
+/// ```
+/// # use std::time::Duration;
+/// use coordinator_node::ElectionConfig;
+///
+/// let config = ElectionConfig::new("scheduler")
+///     .ttl(Duration::from_secs(3)) // a frozen leader is replaced within 3 s
+///     .stall_limit(Duration::from_secs(120)) // and so is one whose work is stuck for 2 minutes
+///     .drain_timeout(Duration::from_secs(20));
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ElectionConfig {

@@ -14,6 +14,20 @@ pub type WorkResult = Result<(), BoxError>;
 
 /// The guard of a leader's term. Dropping it says that the work has stopped, and releases the lease
 /// in the background.
+///
+/// # Example
+/// [`Election::run`](crate::Election::run) passes it to the work. For a single term, campaign by hand:
+///
+/// ```
+/// use coordinator_node::{Node, WorkResult};
+/// # async fn compact(_: coordinator_node::FencingToken) -> WorkResult { Ok(()) }
+///
+/// async fn lead_once(node: &Node) -> WorkResult {
+///     let term = node.election("compactor").campaign().await?;
+///     term.run(compact(term.token()?)).await??; // dropped if the lease is lost
+///     Ok(term.resign().await?)
+/// }
+/// ```
 #[must_use = "dropping the leadership resigns"]
 pub struct Leadership {
     held: HeldLease,

@@ -25,6 +25,21 @@ pub struct Term {
 
 /// Observes who leads. The observer shows the store's state with a small delay: act on a
 /// [`super::Leadership`], never on this.
+///
+/// # Example
+/// ```
+/// use coordinator_node::Node;
+///
+/// async fn follow(node: &Node) {
+///     let mut observer = node.election("scheduler").observe();
+///     while observer.changed().await {
+///         match observer.current() {
+///             Some(term) => println!("{} leads", term.leader),
+///             None => println!("nobody leads"),
+///         }
+///     }
+/// }
+/// ```
 pub struct Observer {
     terms: watch::Receiver<Option<Term>>,
     task: Option<Handle<()>>,

@@ -26,6 +26,17 @@ pub enum OnError {
 /// `shards` and `routing` belong to the keyspace: a member with other values is refused. For
 /// `grace_period`, `strategy` and `reshard_interval`, the values of the member that plans count for
 /// all. Any member may plan, so configure all members alike.
+///
+/// # Example
+/// ```
+/// # use std::time::Duration;
+/// use coordinator_node::{OnError, ShardConfig};
+///
+/// let config = ShardConfig::new("orders", 64)
+///     .grace_period(Duration::from_secs(30)) // a restart under the same name moves nothing
+///     .drain_timeout(Duration::from_secs(20))
+///     .on_error(OnError::Stop);
+/// ```
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ShardConfig {

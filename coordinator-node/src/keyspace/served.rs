@@ -1,9 +1,10 @@
 //! The state that the driver of a keyspace shares with its services, shard leases and guards.
 
 use std::any::Any;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use coordinator_backend_kit::Mutex;
 use coordinator_core::{AssignmentStore, Keyspace, Layout, Mismatch, StoreId};
 use tokio::sync::Notify;
 
@@ -104,23 +105,23 @@ impl ServedKeyspace {
 
     /// Reserves the keyspace for one service. `false`: another service has it.
     pub(crate) fn reserve(&self) -> bool {
-        !std::mem::replace(&mut *lock(&self.reserved), true)
+        !std::mem::replace(&mut *self.reserved.lock(), true)
     }
 
     pub(crate) fn unreserve(&self) {
-        *lock(&self.reserved) = false;
+        *self.reserved.lock() = false;
     }
 
     pub(crate) fn serve(&self, request: ServeRequest) {
         // An earlier refusal concerns another service.
         self.state.send_modify(|state| state.refused = None);
-        lock(&self.commands).serve = Some(request);
+        self.commands.lock().serve = Some(request);
         self.commands_added.notify_one();
     }
 
     pub(crate) fn stop(&self, how: Stop) {
         let withdrawn = {
-            let mut commands = lock(&self.commands);
+            let mut commands = self.commands.lock();
             commands.stop = Some(how);
             // If the driver has not seen the request to serve yet, it never will.
             commands.serve.take()
@@ -131,25 +132,21 @@ impl ServedKeyspace {
     }
 
     pub(crate) fn lease_dropped(&self, id: GrantId) {
-        lock(&self.commands).dropped_leases.push(id);
+        self.commands.lock().dropped_leases.push(id);
         self.commands_added.notify_one();
     }
 
     /// Asks the driver to read the document again.
     pub(crate) fn reload(&self) {
-        lock(&self.commands).reload = true;
+        self.commands.lock().reload = true;
         self.commands_added.notify_one();
     }
 
     pub(crate) fn take_commands(&self) -> PendingCommands {
-        std::mem::take(&mut *lock(&self.commands))
+        std::mem::take(&mut *self.commands.lock())
     }
 
     pub(crate) fn next_save(&self) -> u64 {
         self.saves.fetch_add(1, Ordering::Relaxed)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,9 +1,10 @@
 //! One service of a keyspace by this node, from its first check until all its work has ended.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::Mutex;
 use coordinator_core::{
     AssignmentError, AssignmentStore, Backoff, BoxError, Document, Keyspace, Layout,
 };
@@ -39,7 +40,7 @@ impl Keyspaces {
         keyspace: &Keyspace,
         store: Arc<dyn AssignmentStore>,
     ) -> Arc<ServedKeyspace> {
-        let mut handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut handles = self.handles.lock();
         if let Some(served) = handles.get(keyspace) {
             return served.clone();
         }

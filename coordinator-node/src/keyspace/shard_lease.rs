@@ -9,7 +9,7 @@ use coordinator_core::{
 };
 
 use super::served::{KeepAlive, ServedKeyspace};
-use crate::context::WorkTicket;
+use crate::active_work::WorkTicket;
 use crate::lease::{LeaseState, LeaseStateParts};
 
 /// The id of a run.
@@ -33,7 +33,7 @@ pub(crate) struct ShardLease {
     /// Keeps the node alive as long as its guards.
     _node: KeepAlive,
     /// Shutdown waits for it.
-    _ticket: WorkTicket,
+    pub(crate) ticket: WorkTicket,
 }
 
 /// The parts of a [`ShardLease`].
@@ -74,7 +74,7 @@ impl ShardLease {
             claimed: AtomicBool::new(false),
             _members: context.backend.members.clone(),
             _node: node.clone(),
-            _ticket: context
+            ticket: context
                 .work
                 .begin(format!("shard {name}"), grant.drain_timeout),
         })

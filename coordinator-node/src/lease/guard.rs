@@ -95,6 +95,16 @@ pub(crate) use impl_lease_guard;
 /// A read-only view of a lease for helper tasks, with the same methods as the guard. It does not
 /// keep the lease alive: the term ends when the guard is dropped, and then every view reports the
 /// loss.
+///
+/// # Example
+/// ```
+/// use coordinator_node::Leadership;
+///
+/// fn report_the_end(term: &Leadership) {
+///     let view = term.view();
+///     tokio::spawn(async move { println!("{}", view.lost().await) });
+/// }
+/// ```
 #[derive(Clone)]
 pub struct LeaseView(Arc<LeaseState>);
 

@@ -3,10 +3,11 @@
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
+use coordinator_backend_kit::Mutex;
 use coordinator_core::{BoxError, Clock, FencingToken, Lease, Lost, LostCause, Moment};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -281,10 +282,7 @@ impl LeaseState {
     /// Returns `true` at once, then every `period`; `false` when the work should finish or the
     /// lease is lost.
     pub(crate) async fn tick(&self, period: Duration) -> bool {
-        let due = *self
-            .next_tick
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let due = *self.next_tick.lock();
         let due = due.unwrap_or_else(|| self.clock.now());
         let ticked = self.until_drain(self.clock.sleep_until(Some(due)));
         if ticked.await.is_none() {
@@ -294,10 +292,7 @@ impl LeaseState {
         tokio::task::coop::consume_budget().await;
         // Missed ticks are not made up for.
         let next = (due + period).max(self.clock.now());
-        *self
-            .next_tick
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = Some(next);
+        *self.next_tick.lock() = Some(next);
         true
     }
 

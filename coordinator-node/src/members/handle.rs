@@ -62,6 +62,20 @@ pub enum MemberSource {
 /// says that it is isolated. The `incarnation` of a member counts the lives that *this* node has
 /// seen, so it means nothing to others; its `report` is empty. Every heartbeat goes to all members
 /// and carries the metadata: in a fleet of N, that is N² deliveries every third of a ttl.
+///
+/// # Example
+/// ```
+/// use coordinator_node::Node;
+///
+/// async fn follow(node: &Node) {
+///     let mut members = node.members();
+///     while members.changed().await {
+///         for member in members.current() {
+///             println!("{} is at {:?}", member.id, member.profile.metadata.get("http"));
+///         }
+///     }
+/// }
+/// ```
 #[derive(Clone)]
 pub struct Members {
     membership: Membership,

@@ -13,6 +13,30 @@ use crate::lease::{LeaseState, impl_lease_guard};
 ///
 /// Dropping it says that the work on the shard has stopped, which acks a revocation. If it is
 /// dropped without being asked to drain, nobody works on the shard until it is revoked.
+///
+/// # Example
+/// ```
+/// use coordinator_node::{OwnedShard, WorkResult};
+/// # struct Order { offset: u64, customer: String }
+/// # async fn order_after(_: u64) -> Order { std::future::pending().await }
+/// # async fn ship(_: &Order) -> WorkResult { Ok(()) }
+///
+/// /// For `node.run_shards("orders", ship_orders)`.
+/// async fn ship_orders(shard: OwnedShard) -> WorkResult {
+///     let mut offset: u64 = shard.load().await?.unwrap_or(0);
+///     // Only the wait is cut short: an order that was begun is finished before the shard moves.
+///     while let Some(order) = shard.until_drain(order_after(offset)).await {
+///         offset = order.offset;
+///         if shard.owns(&order.customer) {
+///             ship(&order).await?;
+///             shard.save(offset).await?;
+///         }
+///     }
+///     Ok(())
+/// }
+/// ```
+/// After a crash, the next owner repeats what was done since the last `save`. To commit the position
+/// together with the work, see `SaveIn` of the Postgres backend, or `fenced_with_position` of Redis.
 #[must_use = "dropping it says that the work has stopped"]
 #[derive(Debug)]
 pub struct OwnedShard {
@@ -28,6 +52,23 @@ pub struct OwnedShard {
 /// The parts of one cut share its [`epoch`](Self::epoch), but not always a token: a member that
 /// returns within the grace period has a higher one. So store the highest token beside each
 /// resource that a part writes to, and not once for all parts.
+///
+/// # Example
+/// ```
+/// # use std::time::Duration;
+/// use coordinator_node::{Node, RunError};
+///
+/// async fn poll_feeds(node: &Node) -> Result<(), RunError> {
+///     node.sharding("feeds")
+///         .run_dense(async |part| {
+///             while part.tick(Duration::from_secs(5)).await {
+///                 println!("poll feeds where id % {} = {}", part.count(), part.index());
+///             }
+///             Ok(())
+///         })
+///         .await
+/// }
+/// ```
 #[must_use = "dropping it says that the work has stopped"]
 #[derive(Debug)]
 pub struct DenseShard {

@@ -1,8 +1,9 @@
 //! Shards without a task for each: `Node::shards`.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
+use coordinator_backend_kit::Mutex;
 use coordinator_core::Layout;
 use tokio::sync::Notify;
 
@@ -17,6 +18,23 @@ use crate::node_inner::NodeInner;
 /// A shard that is revoked before it was taken by [`Self::next`] is given back automatically. When
 /// this value is dropped, the node no longer serves the keyspace, and the shards that were taken
 /// are asked to drain.
+///
+/// # Example
+/// ```
+/// use coordinator_node::{AcquireError, Node};
+///
+/// async fn serve(node: &Node) -> Result<(), AcquireError> {
+///     let mut shards = node.shards("rooms").await?;
+///     while let Some(shard) = shards.next().await {
+///         tokio::spawn(async move {
+///             println!("open room {}", shard.id());
+///             let _ = shard.until_drain(std::future::pending::<()>()).await;
+///             println!("close room {}", shard.id()); // it moves on when `shard` is dropped
+///         });
+///     }
+///     Ok(())
+/// }
+/// ```
 #[must_use = "dropped, the node serves the keyspace no longer"]
 #[derive(Debug)]
 pub struct Shards {
@@ -75,7 +93,7 @@ struct Queue {
 
 impl Queue {
     fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<ShardLease>>> {
-        self.leases.lock().unwrap_or_else(PoisonError::into_inner)
+        self.leases.lock()
     }
 }
 

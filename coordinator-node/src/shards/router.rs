@@ -17,6 +17,21 @@ use crate::watch;
 ///
 /// The answer comes from the newest assignment that this node has read. By the time a request
 /// arrives, the shard may have another owner: the receiver must check with its own guard.
+///
+/// # Example
+/// ```
+/// use coordinator_node::{MemberId, Router};
+///
+/// /// Make the router once, by `node.router("orders")`, and keep it. `None`: the node has shut down.
+/// async fn owner(router: &mut Router, customer: &str) -> Option<MemberId> {
+///     loop {
+///         let owner = router.owner_of(customer);
+///         if owner.is_some() || !router.changed().await {
+///             return owner;
+///         }
+///     }
+/// }
+/// ```
 #[derive(Clone)]
 pub struct Router {
     shared: Arc<Reader>,

@@ -2,19 +2,26 @@
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+use std::time::Duration;
 
-use coordinator_core::{Backoff, BoxError, Layout, LostCause};
+use coordinator_backend_kit::Mutex;
+use coordinator_core::{Backoff, BoxError, Layout, LostCause, with_causes};
 use futures_util::FutureExt;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::guard::Guard;
+use crate::active_work::FailingShard;
 use crate::errors::{AcquireError, RunError};
 use crate::keyspace::{GrantId, OnError, Service, ShardConfig, ShardHandler, ShardLease, Stop};
 use crate::node_inner::NodeInner;
 use crate::tasks::panic_message;
 use crate::telemetry;
+
+/// Restarted work that has run this long has recovered. It is longer than the usual timeouts of
+/// pools and requests, so that work that runs into one each time keeps counting as failing.
+const RECOVERED_AFTER: Duration = Duration::from_secs(120);
 
 /// Serves a keyspace until the node shuts down, the keyspace is refused, or work fails for good.
 pub(super) async fn run<G, F, Fut>(
@@ -57,11 +64,7 @@ where
         ended = service.ended() => ended,
     };
     service.finish().await;
-    let failure = runner
-        .failure
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .take();
+    let failure = runner.failure.lock().take();
     match failure {
         Some(failure) => Err(failure),
         None => Ok(ended?),
@@ -103,19 +106,35 @@ where
 {
     /// Runs the work, and restarts it if it fails, for as long as the shard is held.
     async fn run_with_restarts(&self, lease: Arc<ShardLease>) {
-        let mut backoff = Backoff::new(self.config.restart_after, self.config.restart_at_most);
-        let mut random = lease.served.context.fork_random();
-        while let Err(error) = self.run_once(&lease).await {
-            let keyspace = lease.served.keyspace.as_str();
+        let context = &lease.served.context;
+        let new_backoff = || Backoff::new(self.config.restart_after, self.config.restart_at_most);
+        let (mut backoff, mut failures, mut recovered_at) = (new_backoff(), 0_u32, context.now());
+        let mut random = context.fork_random();
+        while let Err(source) = self.run_once(&lease).await {
+            let (keyspace, shard) = (lease.served.keyspace.as_str(), lease.shard);
+            let error = with_causes(&*source);
             if lease.state.lease().is_err() {
-                debug!(%keyspace, shard = %lease.shard, error = %error, "the work failed after the loss");
+                debug!(%keyspace, %shard, %error, "the work failed after the loss");
                 return;
             }
-            warn!(%keyspace, shard = %lease.shard, error = %error, "the work failed");
-            if self.config.on_error == OnError::Stop {
-                return self.fail(&lease, error);
+            if context.now() >= recovered_at {
+                (backoff, failures) = (new_backoff(), 0);
             }
-            let pause = tokio::time::sleep(backoff.next(&mut random));
+            failures = failures.saturating_add(1);
+            warn!(%keyspace, %shard, failures, %error, "the work failed");
+            if self.config.on_error == OnError::Stop {
+                return self.fail(&lease, source);
+            }
+            let pause = backoff.next(&mut random);
+            recovered_at = context.now() + pause + RECOVERED_AFTER;
+            let failure = FailingShard {
+                keyspace: keyspace.into(),
+                shard,
+                failures,
+                error,
+            };
+            lease.ticket.report(failure, recovered_at);
+            let pause = tokio::time::sleep(pause);
             if lease.state.until_drain(pause).await.is_none() {
                 return;
             }
@@ -155,7 +174,7 @@ where
 
     /// Only the first failure is returned.
     fn record_failure(&self, error: RunError) {
-        let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failure = self.failure.lock();
         failure.get_or_insert(error);
     }
 }

@@ -1,7 +1,8 @@
 //! Elections in which the vote chooses the member that asks, and the store decides.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use coordinator_backend_kit::Mutex;
 use coordinator_core::async_trait;
 use coordinator_core::{
     Acquisition, Claim, ClaimId, ErrorKind, FencingToken, Guarantees, Holder, Key, LockBackend,
@@ -49,7 +50,7 @@ impl LiveLocks {
     }
 
     fn state(&self) -> std::sync::MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// The term that this claim has won by vote.

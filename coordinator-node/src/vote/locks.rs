@@ -1,7 +1,8 @@
 //! A lock backend for a single key, based on votes.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
+use coordinator_backend_kit::Mutex;
 use coordinator_core::async_trait;
 use coordinator_core::machine::vote::VoterStatus;
 use coordinator_core::trust::Trust;
@@ -91,7 +92,7 @@ impl Votes {
     }
 
     fn current(&self) -> MutexGuard<'_, CurrentClaim> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+        self.current.lock()
     }
 
     fn check(&self, claim: &Claim) -> Result<(), LockError> {

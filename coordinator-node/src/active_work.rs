@@ -1,0 +1,124 @@
+//! The work in progress on a node: shutdown waits for it, and the health shows it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use coordinator_backend_kit::Mutex;
+use coordinator_core::{Keyspace, Moment, ShardId};
+use tokio::sync::Notify;
+
+/// An owned shard whose work has failed or panicked: see [`Health::failing`](crate::Health::failing).
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FailingShard {
+    /// The keyspace.
+    pub keyspace: Keyspace,
+    /// The shard.
+    pub shard: ShardId,
+    /// How often the work has failed in a row.
+    pub failures: u32,
+    /// The last error, with its causes.
+    pub error: String,
+}
+
+/// All work in progress, by name: terms, held locks, shards.
+#[derive(Default)]
+pub(crate) struct ActiveWork {
+    entries: Arc<Mutex<BTreeMap<u64, Entry>>>,
+    next: AtomicU64,
+    ended: Arc<Notify>,
+}
+
+struct Entry {
+    name: String,
+    drain_timeout: Duration,
+    /// The last failure, and until when it is shown.
+    failure: Option<Box<(FailingShard, Moment)>>,
+}
+
+impl ActiveWork {
+    /// Registers work, which counts as in progress until the ticket is dropped. When it is asked to
+    /// finish, it does so within `drain_timeout`.
+    pub(crate) fn begin(&self, name: impl Into<String>, drain_timeout: Duration) -> WorkTicket {
+        let id = self.next.fetch_add(1, Ordering::Relaxed);
+        self.entries.lock().insert(
+            id,
+            Entry {
+                name: name.into(),
+                drain_timeout,
+                failure: None,
+            },
+        );
+        WorkTicket {
+            id,
+            entries: self.entries.clone(),
+            ended: self.ended.clone(),
+        }
+    }
+
+    /// The names of the work in progress.
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.entries
+            .lock()
+            .values()
+            .map(|entry| entry.name.clone())
+            .collect()
+    }
+
+    /// The shards whose work has failed, and has not recovered yet.
+    pub(crate) fn failing(&self, now: Moment) -> Vec<FailingShard> {
+        self.entries
+            .lock()
+            .values()
+            .filter_map(|entry| entry.failure.as_deref())
+            .filter(|(_, until)| now < *until)
+            .map(|(failure, _)| failure.clone())
+            .collect()
+    }
+
+    /// The longest drain timeout of the work in progress.
+    pub(crate) fn max_drain_timeout(&self) -> Duration {
+        self.entries
+            .lock()
+            .values()
+            .map(|entry| entry.drain_timeout)
+            .max()
+            .unwrap_or_default()
+    }
+
+    /// Waits until no work is in progress.
+    pub(crate) async fn idle(&self) {
+        loop {
+            let ended = self.ended.notified();
+            if self.entries.lock().is_empty() {
+                return;
+            }
+            ended.await;
+        }
+    }
+}
+
+/// Registers some work as in progress until it is dropped.
+pub(crate) struct WorkTicket {
+    id: u64,
+    entries: Arc<Mutex<BTreeMap<u64, Entry>>>,
+    ended: Arc<Notify>,
+}
+
+impl WorkTicket {
+    /// Shows a failure of this work in the node's health.
+    pub(crate) fn report(&self, failure: FailingShard, until: Moment) {
+        if let Some(entry) = self.entries.lock().get_mut(&self.id) {
+            entry.failure = Some(Box::new((failure, until)));
+        }
+    }
+}
+
+impl Drop for WorkTicket {
+    fn drop(&mut self) {
+        self.entries.lock().remove(&self.id);
+        self.ended.notify_waiters();
+    }
+}

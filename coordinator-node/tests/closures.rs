@@ -1,0 +1,80 @@
+//! The forms in which people write their work compile, and run.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
+
+use coordinator_memory::MemoryStore;
+use coordinator_node::{BusError, Incoming, Node, ShardConfig, Topic};
+
+use crate::fleet::until;
+use crate::support::{node, within};
+
+#[tokio::test(start_paused = true)]
+async fn work_on_shards_owns_what_it_captures() {
+    let a = node(&MemoryStore::new(), "a").await;
+    let seen = Arc::new(Mutex::new(Vec::new()));
+    let (pool, other) = (seen.clone(), seen.clone());
+    let fixed = a
+        .sharding(ShardConfig::new("orders", 3))
+        .run(async move |shard| {
+            pool.lock().unwrap().push(shard.id().get());
+            shard.draining().await;
+            Ok(())
+        });
+    let dense = a.sharding("feeds").run_dense(async move |part| {
+        other.lock().unwrap().push(100 + part.index());
+        part.draining().await;
+        Ok(())
+    });
+    let running = tokio::spawn(async { tokio::try_join!(fixed, dense) });
+    within(10.0, until(|| seen.lock().unwrap().len() == 4)).await;
+    a.shutdown().await.unwrap();
+    running.await.unwrap().unwrap();
+    seen.lock().unwrap().sort_unstable();
+    assert_eq!(*seen.lock().unwrap(), [0, 1, 2, 100]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn run_shards_takes_a_closure_that_cannot_be_cloned() {
+    let a = node(&MemoryStore::new(), "a").await;
+    let calls = AtomicU32::new(0);
+    let (sender, mut numbers) = tokio::sync::mpsc::unbounded_channel();
+    let work = move |_| {
+        sender.send(calls.fetch_add(1, Ordering::Relaxed)).unwrap();
+        async { Ok(()) }
+    };
+    tokio::spawn(async move { a.run_shards(ShardConfig::new("orders", 2), work).await });
+    assert_eq!(within(10.0, numbers.recv()).await, Some(0));
+    assert_eq!(within(10.0, numbers.recv()).await, Some(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn elections_and_locks_need_no_variable_in_try_join_and_spawn() {
+    let a = node(&MemoryStore::new(), "a").await;
+    let ((), answer) = tokio::try_join!(
+        a.election("e").run(async |_| Ok(())),
+        a.lock("l").run(async |_| Ok(42)),
+    )
+    .unwrap();
+    assert_eq!(answer, 42);
+    let _held = tokio::try_join!(a.election("e").campaign(), a.lock("l").acquire()).unwrap();
+    let second = tokio::spawn(a.lock("l").try_acquire());
+    assert!(second.await.unwrap().unwrap().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn topics_live_long_enough_in_try_join() {
+    const NEWS: Topic<String> = Topic::new("news");
+    static SPORT: Topic<String> = Topic::new("sport");
+    async fn say(node: &Node, topic: &Topic<String>) -> Result<(), BusError> {
+        node.bus().publish(topic, &"hello".to_owned()).await
+    }
+    let a = node(&MemoryStore::new(), "a").await;
+    let (news, sport) =
+        tokio::try_join!(a.bus().subscribe(&NEWS), a.bus().subscribe(&SPORT)).unwrap();
+    tokio::try_join!(a.bus().publish(&NEWS, &"hello".to_owned()), say(&a, &SPORT)).unwrap();
+    for mut heard in [news, sport] {
+        let next = within(1.0, heard.next()).await;
+        assert!(matches!(next, Some(Incoming::Message(message)) if message.payload == "hello"));
+    }
+}
