@@ -18,6 +18,19 @@ use crate::members::Members;
 /// A connection to one schema of one Postgres database. It implements all that a node needs.
 ///
 /// Cheap to clone. Its sessions end when the last clone, and every part made from it, is dropped.
+///
+/// # Examples
+/// ```no_run
+/// use coordinator_node::Node;
+/// use coordinator_postgres::PostgresBackend;
+///
+/// # async fn start() -> anyhow::Result<()> {
+/// let backend = PostgresBackend::connect("postgres://user@localhost/database?spill=always").await?;
+/// let outbox = backend.outbox("billing", "worker-1");
+/// let node = Node::builder("billing").member("worker-1").backend(backend).start().await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug, Clone)]
 pub struct PostgresBackend {
     connections: Arc<Connections>,

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use coordinator_core::trust::MAX_TTL;
 use coordinator_core::{end_of_login, percent_decoded};
-use sqlx::PgPool;
 
 use crate::error::ConnectError;
 use crate::session::pairs_of_text;
@@ -76,6 +75,19 @@ pub enum Cursors {
 
 /// How to reach the store, and how to use it: see [`PostgresBackend::connect`].
 ///
+/// # Examples
+/// ```
+/// use std::time::Duration;
+///
+/// use coordinator_postgres::{PostgresConfig, Spill};
+///
+/// let config = PostgresConfig::from_url("postgres://user@localhost/database?schema=staging")?
+///     .spill(Spill::Always)
+///     .retention(Duration::from_hours(72));
+/// assert_eq!(config.schema, "staging");
+/// # Ok::<(), coordinator_postgres::ConnectError>(())
+/// ```
+///
 /// [`PostgresBackend::connect`]: crate::PostgresBackend::connect
 #[derive(Clone)]
 #[non_exhaustive]
@@ -88,7 +100,10 @@ pub struct PostgresConfig {
     /// `coordinator` by default.
     pub schema: String,
     /// The application's pool, for bulk reads. Without one, a small one is opened when needed.
-    pub pool: Option<PgPool>,
+    /// Needs the feature `sqlx`.
+    #[cfg(feature = "sqlx")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "sqlx")))]
+    pub pool: Option<sqlx::PgPool>,
     /// How to send messages that are too large for one NOTIFY.
     pub spill: Spill,
     /// How positions in the durable log are numbered.
@@ -133,9 +148,11 @@ pub struct PostgresConfig {
 /// Omits the URL, because it may contain a password.
 impl fmt::Debug for PostgresConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PostgresConfig")
-            .field("schema", &self.schema)
-            .field("pool", &self.pool)
+        let mut fields = f.debug_struct("PostgresConfig");
+        fields.field("schema", &self.schema);
+        #[cfg(feature = "sqlx")]
+        fields.field("pool", &self.pool);
+        fields
             .field("spill", &self.spill)
             .field("cursors", &self.cursors)
             .field("leases", &self.leases)
@@ -160,6 +177,7 @@ impl PostgresConfig {
         Self {
             url: url.into(),
             schema: "coordinator".to_owned(),
+            #[cfg(feature = "sqlx")]
             pool: None,
             spill: Spill::default(),
             cursors: Cursors::default(),
@@ -395,8 +413,10 @@ impl PostgresConfig {
         self
     }
 
-    /// Sets the application's pool, for bulk reads.
-    pub fn pool(mut self, pool: PgPool) -> Self {
+    /// Sets the application's pool, for bulk reads. Needs the feature `sqlx`.
+    #[cfg(feature = "sqlx")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "sqlx")))]
+    pub fn pool(mut self, pool: sqlx::PgPool) -> Self {
         self.pool = Some(pool);
         self
     }

@@ -6,31 +6,10 @@ use std::str::FromStr;
 
 use coordinator_backend_kit::check_position;
 use coordinator_core::{BoxError, FencingToken, Key, Lease, LeaseGuard, Lost, ShardGuard, StoreId};
-use sqlx::{AssertSqlSafe, PgConnection, PgTransaction, Row};
 
 use crate::names::Schema;
-
-/// An open transaction of Postgres: `sqlx::PgTransaction`. Sealed.
-#[diagnostic::on_unimplemented(
-    message = "a fence holds for a transaction, and `{Self}` is none",
-    label = "begin a transaction, and pass `&mut tx`",
-    note = "`let mut tx = pool.begin().await?;`, then `held.fence(&mut tx).await?;`"
-)]
-pub trait PgTx: sealed::Sealed + Send {
-    #[doc(hidden)]
-    fn connection(&mut self) -> &mut PgConnection;
-}
-
-mod sealed {
-    pub trait Sealed {}
-    impl Sealed for sqlx::PgTransaction<'_> {}
-}
-
-impl PgTx for PgTransaction<'_> {
-    fn connection(&mut self) -> &mut PgConnection {
-        self
-    }
-}
+use crate::query::{Param, QueryError};
+use crate::transaction::{PgTx, query_one};
 
 /// Why a transaction was not fenced. Do not commit it.
 #[derive(Debug, thiserror::Error)]
@@ -106,6 +85,21 @@ pub enum FenceError {
 }
 
 /// Fences transactions. Implemented for every guard of a lease that a Postgres store has granted.
+///
+/// # Examples
+/// With sqlx, which needs the feature `sqlx`. [`PgTx`] lists the other kinds of transaction.
+/// ```
+/// use coordinator_node::LockGuard;
+/// use coordinator_postgres::Fence as _;
+///
+/// # #[cfg(feature = "sqlx")]
+/// async fn pay(held: &LockGuard, pool: &sqlx::PgPool) -> anyhow::Result<()> {
+///     let mut tx = pool.begin().await?;
+///     sqlx::query("update accounts set due = 0 where id = 42").execute(&mut *tx).await?;
+///     held.fence(&mut tx).await?; // refused if another holder has taken over
+///     Ok(tx.commit().await?)
+/// }
+/// ```
 pub trait Fence: LeaseGuard {
     /// `async fn fence(&self, tx: &mut impl PgTx) -> Result<(), FenceError>`
     ///
@@ -136,6 +130,23 @@ impl<H: LeaseGuard + ?Sized> Fence for H {}
 ///
 /// Use either these or `load` and `save` for one shard: a `save` that was given up may still arrive
 /// later.
+///
+/// # Examples
+/// With tokio-postgres. [`PgTx`] lists the other kinds of transaction.
+/// ```
+/// use coordinator_node::OwnedShard;
+/// use coordinator_postgres::SaveIn as _;
+///
+/// /// Bills each period once, even if the shard changes its owner.
+/// async fn bill_next(shard: &OwnedShard, client: &mut tokio_postgres::Client) -> anyhow::Result<()> {
+///     let mut tx = client.transaction().await?;
+///     let period: i64 = shard.load_in(&mut tx).await?.unwrap_or(0);
+///     let bill = "insert into bills select id, $1, fee from accounts where shard = $2";
+///     tx.execute(bill, &[&period, &i32::from(shard.id().get())]).await?;
+///     shard.save_in(&mut tx, period + 1).await?;
+///     Ok(tx.commit().await?)
+/// }
+/// ```
 pub trait SaveIn: ShardGuard {
     /// `async fn load_in<P: FromStr>(&self, tx: &mut impl PgTx) -> Result<Option<P>, FenceError>`
     ///
@@ -248,31 +259,22 @@ async fn call(
     statement: String,
     position: Option<&str>,
 ) -> Result<Option<String>, FenceError> {
-    let mut query = sqlx::query(AssertSqlSafe(statement))
-        .bind(&location.cluster)
-        .bind(&location.database)
-        .bind(lease.key.as_str())
-        .bind(i64::from(lease.token));
-    if let Some(position) = position {
-        query = query.bind(position);
+    let (key, token) = (lease.key.as_str(), i64::from(lease.token));
+    let mut params: Vec<&dyn Param> = vec![&location.cluster, &location.database, &key, &token];
+    if let Some(position) = &position {
+        params.push(position);
     }
-    let row = query.fetch_one(tx.connection()).await;
-    let answer = row.and_then(|row| row.try_get::<Option<String>, _>(1));
+    let row = query_one(tx, &statement, &params).await;
+    let answer = row.and_then(|row| row.try_get(1));
     answer.map_err(|error| fence_error(lease, error))
 }
 
 /// Converts an error of the statement.
-fn fence_error(lease: &Lease, error: sqlx::Error) -> FenceError {
+fn fence_error(lease: &Lease, error: QueryError) -> FenceError {
     let key = lease.key.clone();
-    let server_error = error.as_database_error();
-    let code = server_error.and_then(sqlx::error::DatabaseError::code);
-    let server_error = server_error.and_then(|server_error| {
-        server_error.try_downcast_ref::<sqlx::postgres::PgDatabaseError>()
-    });
-    let detail = server_error
-        .and_then(sqlx::postgres::PgDatabaseError::detail)
-        .unwrap_or_default();
-    match code.as_deref() {
+    let (code, detail) = error.server_error().unzip();
+    let detail = detail.flatten().unwrap_or_default();
+    match code {
         Some("CO002") => FenceError::Refused {
             key,
             token: lease.token,
@@ -290,15 +292,15 @@ fn fence_error(lease: &Lease, error: sqlx::Error) -> FenceError {
         },
         Some("40001" | "40P01") => FenceError::Conflict {
             key,
-            source: error.into(),
+            source: error.into_source(),
         },
         Some(code) if !code.starts_with("08") && !code.starts_with("57") => FenceError::Rejected {
             key,
-            source: error.into(),
+            source: error.into_source(),
         },
         Some(_) | None => FenceError::Unavailable {
             key,
-            source: error.into(),
+            source: error.into_source(),
         },
     }
 }

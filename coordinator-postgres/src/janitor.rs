@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngExt as _;
-use sqlx::{AssertSqlSafe, Row as _};
 use tokio::time::sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -79,14 +78,14 @@ impl CleanupTask {
     /// Deletes one batch. Returns whether there is more to delete.
     async fn clean_batch(&self) -> Result<bool, StoreError> {
         let interval = i64::try_from(self.interval.as_millis()).unwrap_or(i64::MAX);
-        let query = sqlx::query(AssertSqlSafe(self.statement.as_str()))
-            .bind(self.lock_key)
-            .bind(interval);
-        let rows = self.pool.rows(query).await?;
+        let rows = self
+            .pool
+            .rows(&self.statement, &[&self.lock_key, &interval])
+            .await?;
         let Some(row) = rows.first() else {
             return Ok(false);
         };
-        let gone: i64 = row.try_get(0).map_err(StoreError::from)?;
+        let gone: i64 = row.try_get(0)?;
         if gone > 0 {
             tracing::debug!(gone, "rows that nobody needs are deleted");
         }

@@ -1,4 +1,5 @@
 #![doc = include_str!("../README.md")]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 // Comments cite rules by their ids, as T1. docs/protocols.md defines them.
 
@@ -19,6 +20,7 @@ mod members;
 mod names;
 mod notifier;
 mod pool;
+mod query;
 mod reconnecting_session;
 mod role;
 mod row_lock_retry;
@@ -27,11 +29,13 @@ mod server_info;
 mod session;
 mod store_error;
 mod store_info;
+mod transaction;
 
 pub use backend::PostgresBackend;
 pub use bus::Outbox;
 pub use config::{Cursors, Leases, PostgresConfig, Spill, Takeover};
 pub use error::ConnectError;
-pub use fence::{Fence, FenceError, PgTx, SaveIn};
+pub use fence::{Fence, FenceError, SaveIn};
 pub use role::role_sql;
 pub use schema::migration_sql;
+pub use transaction::PgTx;

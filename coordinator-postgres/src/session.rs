@@ -1,4 +1,4 @@
-//! A session of our own: dialled and monitored here, and never shared with a pool.
+//! A session of our own: dialled and monitored here, and never shared with the application.
 
 mod backend_pid;
 mod passwords;
@@ -23,9 +23,9 @@ use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{AsyncMessage, Client, Connection, Notification, Row};
 use tracing::trace;
 
-pub(crate) use socket::{HostAddress, SocketAddrs};
-pub(crate) use target::{DISABLE_TRANSACTION_TIMEOUT, Target, Timeouts};
-pub(crate) use url::{ConnectionParams, pairs_of_text};
+pub(crate) use socket::SocketAddrs;
+pub(crate) use target::{Target, Timeouts};
+pub(crate) use url::pairs_of_text;
 
 use crate::store_error::StoreError;
 

@@ -61,27 +61,6 @@ impl RequestError for StoreError {
     }
 }
 
-/// For the pool's statements, which are read-only, repeatable, or part of the caller's transaction:
-/// an unknown outcome counts as no effect.
-impl From<sqlx::Error> for StoreError {
-    fn from(error: sqlx::Error) -> Self {
-        let code = match &error {
-            sqlx::Error::Database(server_error) => server_error.code(),
-            _ => None,
-        };
-        let state = code.as_deref().map(SqlState::from_code);
-        let source = match state.as_ref().and_then(advice) {
-            Some(advice) => format!("{error}: {advice}"),
-            None => error.to_string(),
-        };
-        if state.as_ref().map(kind_of) == Some(ErrorKind::Rejected) {
-            Self::rejected(source)
-        } else {
-            Self::unavailable(source)
-        }
-    }
-}
-
 impl fmt::Display for StoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.source.fmt(f)
@@ -115,7 +94,7 @@ pub(crate) fn kind_of_error(error: &tokio_postgres::Error) -> ErrorKind {
 }
 
 /// Classified by error class: <https://www.postgresql.org/docs/current/errcodes-appendix.html>.
-fn kind_of(state: &SqlState) -> ErrorKind {
+pub(crate) fn kind_of(state: &SqlState) -> ErrorKind {
     match &state.code()[..2] {
         // A cancelled statement is rolled back.
         _ if *state == SqlState::QUERY_CANCELED => ErrorKind::Unavailable,

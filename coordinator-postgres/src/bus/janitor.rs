@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sqlx::{AssertSqlSafe, Row as _};
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -13,6 +12,7 @@ use crate::config::{Cursors, PostgresConfig, Spill};
 use crate::janitor::sleep_with_jitter;
 use crate::names::Schema;
 use crate::pool::Pool;
+use crate::query::Param;
 use crate::store_error::StoreError;
 
 /// The bounds of the interval for the log, which depends on its retention.
@@ -124,22 +124,18 @@ impl LogCleaner {
 
     /// Deletes one batch, and returns the number of rows.
     async fn clean_batch(&self, kind: CleanupKind) -> Result<i64, StoreError> {
-        let statement = match kind {
-            CleanupKind::Log => self.schema.sql("select {schema}.log_keep($1, $2, $3)"),
-            CleanupKind::AbandonedLog => self.schema.sql("select {schema}.log_clean_left($1)"),
-            CleanupKind::SpilledPayloads => self.schema.sql("select {schema}.spill_clean($1)"),
+        let retention = i64::try_from(self.retention.as_millis()).unwrap_or(i64::MAX);
+        let (statement, params): (_, &[&dyn Param]) = match kind {
+            CleanupKind::Log => (
+                "select {schema}.log_keep($1, $2, $3)",
+                &[&self.lock_key, &retention, &self.uses_counter],
+            ),
+            CleanupKind::AbandonedLog => ("select {schema}.log_clean_left($1)", &[&self.lock_key]),
+            CleanupKind::SpilledPayloads => ("select {schema}.spill_clean($1)", &[&self.lock_key]),
         };
-        let query = sqlx::query(AssertSqlSafe(statement)).bind(self.lock_key);
-        let query = match kind {
-            CleanupKind::Log => {
-                let retention = i64::try_from(self.retention.as_millis()).unwrap_or(i64::MAX);
-                query.bind(retention).bind(self.uses_counter)
-            }
-            CleanupKind::AbandonedLog | CleanupKind::SpilledPayloads => query,
-        };
-        let rows = self.pool.rows(query).await?;
+        let rows = self.pool.rows(&self.schema.sql(statement), params).await?;
         let count = rows.first().map(|row| row.try_get(0)).transpose();
-        Ok(count.map_err(StoreError::from)?.unwrap_or(0))
+        Ok(count?.unwrap_or(0))
     }
 }
 

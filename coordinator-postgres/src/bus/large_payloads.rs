@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use coordinator_backend_kit::{SharedSubscribers, lenient_timeout, payload_timeout};
 use coordinator_core::{Bytes, ErrorKind, Topic};
-use sqlx::{AssertSqlSafe, Row as _};
 use tokio::time::sleep;
 
 use super::MAX_PAYLOAD_BYTES;
@@ -61,12 +60,11 @@ async fn fetch(
     statement: &str,
     pool: &Pool,
 ) -> Result<Option<Bytes>, StoreError> {
-    let query = sqlx::query(AssertSqlSafe(statement.to_owned())).bind(request.reference.row);
-    let rows = pool.rows(query).await?;
+    let rows = pool.rows(statement, &[&request.reference.row]).await?;
     let Some(row) = rows.first() else {
         return Ok(None);
     };
-    let payload: Vec<u8> = row.try_get(0).map_err(StoreError::from)?;
+    let payload: Vec<u8> = row.try_get(0)?;
     let is_complete = payload.len() as u64 == request.reference.bytes;
     Ok(is_complete.then(|| Bytes::from(payload)))
 }

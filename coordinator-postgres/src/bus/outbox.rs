@@ -8,13 +8,13 @@ use std::sync::Arc;
 use coordinator_backend_kit::RequestError as _;
 use coordinator_core::{BusError, Frame, Group, Instance, MemberId, Payload, Topic, scoped};
 use rand::Rng as _;
-use sqlx::{AssertSqlSafe, Row as _};
 
 use super::PostgresBus;
 use super::publisher::NewLogRow;
 use crate::config::Spill;
-use crate::fence::PgTx;
+use crate::query::Param;
 use crate::store_error::StoreError;
+use crate::transaction::{PgTx, query_one};
 pub(super) use commit_watcher::CommitWatcher;
 
 const INSERT: &str = "insert into {schema}.log \
@@ -31,6 +31,22 @@ const INSERT: &str = "insert into {schema}.log \
 ///
 /// Messages of one transaction keep their order. Messages of different transactions arrive in the
 /// order in which the transactions began to write.
+///
+/// # Examples
+/// With tokio-postgres. [`PgTx`] lists the other kinds of transaction.
+/// ```
+/// use coordinator_node::Topic;
+/// use coordinator_postgres::Outbox;
+///
+/// const SHIPPED: Topic<String> = Topic::new("shipped");
+///
+/// async fn ship(outbox: &Outbox, client: &mut tokio_postgres::Client, order: String) -> anyhow::Result<()> {
+///     let mut tx = client.transaction().await?;
+///     tx.execute("update orders set shipped = true where id = $1", &[&order]).await?;
+///     outbox.publish(&mut tx, &SHIPPED, &order).await?;
+///     Ok(tx.commit().await?)
+/// }
+/// ```
 #[derive(Clone)]
 pub struct Outbox {
     bus: Arc<PostgresBus>,
@@ -80,19 +96,18 @@ impl Outbox {
 
     async fn insert(&self, tx: &mut impl PgTx, row: &NewLogRow) -> Result<u64, StoreError> {
         let insert = self.bus.connections.sql(INSERT);
-        let query = sqlx::query(AssertSqlSafe(insert))
-            .bind(row.topic.to_string())
-            .bind(&row.name)
-            .bind(&row.origin)
-            .bind(row.instance.to_string())
-            .bind(row.stream)
-            .bind(row.sequence)
-            .bind(row.age)
-            .bind(&row.payload.0[..]);
-        // The connection may lead through a pooler.
-        let row = query.persistent(false).fetch_one(tx.connection()).await;
-        let row = row.map_err(StoreError::from)?;
-        let xid: &str = row.try_get(0).map_err(StoreError::from)?;
+        let params: [&dyn Param; _] = [
+            &row.topic.to_string(),
+            &row.name.as_slice(),
+            &row.origin.as_slice(),
+            &row.instance.to_string(),
+            &row.stream,
+            &row.sequence,
+            &row.age,
+            &&row.payload.0[..],
+        ];
+        let row = query_one(tx, &insert, &params).await?;
+        let xid: &str = row.try_get(0)?;
         xid.parse().map_err(StoreError::rejected)
     }
 }

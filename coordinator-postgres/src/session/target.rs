@@ -36,7 +36,7 @@ const CHECK_INTERVAL: &str = "client_connection_check_interval";
 
 /// A limit that the role has (since Postgres 17) is meant for the application's transactions, not
 /// for ours. Older servers refuse a session that sets it at startup.
-pub(crate) const DISABLE_TRANSACTION_TIMEOUT: &str = "select pg_catalog.set_config('transaction_timeout', '0', false) \
+const DISABLE_TRANSACTION_TIMEOUT: &str = "select pg_catalog.set_config('transaction_timeout', '0', false) \
     where pg_catalog.current_setting('transaction_timeout', true) is not null";
 
 /// The server's timeouts for one of our sessions.
@@ -78,6 +78,15 @@ impl Target {
     pub(crate) fn current_host(&self) -> (usize, usize) {
         let control_sessions = self.control_sessions.load(Ordering::Relaxed);
         (self.last_host.load(Ordering::Relaxed), control_sessions)
+    }
+
+    /// A copy that dials only the host with this index.
+    pub(crate) fn with_only_host(&self, index: usize) -> Self {
+        let mut target = self.clone();
+        target.params.host_addresses =
+            Vec::from_iter(self.params.host_addresses.get(index).cloned());
+        target.last_host = Arc::default();
+        target
     }
 
     /// Counts a new control session.

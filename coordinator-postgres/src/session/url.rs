@@ -61,6 +61,7 @@ pub(crate) struct ConnectionParams {
     pub(crate) config: Config,
     /// In the order in which they are dialled.
     pub(crate) host_addresses: Vec<HostAddress>,
+    #[cfg_attr(not(feature = "tls"), allow(dead_code, reason = "only TLS reads them"))]
     pub(crate) tls_options: TlsOptions,
 }
 

@@ -1,5 +1,7 @@
 //! Fenced transactions: F1 to F4, C2.
 
+mod clients;
+
 use std::time::{Duration, Instant};
 
 use coordinator_core::{

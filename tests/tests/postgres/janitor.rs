@@ -10,7 +10,7 @@ use coordinator_core::{
     Swap, Swapped,
 };
 use coordinator_postgres::PostgresConfig;
-use coordinator_tests::servers::{Schema, fresh_schema};
+use coordinator_tests::servers::{PgBouncer, Pooling, Schema, fresh_schema};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::Client;
 
@@ -507,6 +507,28 @@ async fn a_process_cleans_up_at_whichever_host_lets_it_in() {
         sleep(Duration::from_millis(50)).await;
     }
     drop(cleaner);
+}
+
+/// Our own pool works although the pooler resets the session after each transaction.
+#[tokio::test]
+async fn a_process_cleans_up_through_a_pooler() {
+    let Some(place) = Place::new().await else {
+        return;
+    };
+    let settings = [("server_reset_query_always", "1")];
+    let pooler = PgBouncer::start(place.schema.url(), Pooling::Transaction, &settings).await;
+    let Some(pooler) = pooler.expect("a pooler that starts") else {
+        return;
+    };
+    place.join("g", "expires").await;
+    place.age(9 * 24).await;
+    let config = PostgresConfig::new(pooler.url()).clean_every(Duration::from_millis(100));
+    let _cleaner = connect(&place.schema, config).await;
+    let limit = Instant::now() + Duration::from_secs(20);
+    while dead(&place).await == 0 {
+        assert!(Instant::now() < limit, "{:?}", place.counts().await);
+        sleep(Duration::from_millis(50)).await;
+    }
 }
 
 /// How many tombstones there are, of those who were long due.

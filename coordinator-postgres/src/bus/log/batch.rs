@@ -1,12 +1,11 @@
 //! The result of one read of the log.
 
 use coordinator_core::{Bytes, Frame, FrameKind, Instance, MemberId};
-use sqlx::Row as _;
-use sqlx::postgres::PgRow;
 use uuid::Uuid;
 
 use super::cursor::LogIdentity;
 use super::position::{LogTopics, Snapshot};
+use crate::query::{QueryError, Row};
 
 /// Rows in order, and the state of the log.
 #[derive(Debug, Clone)]
@@ -42,7 +41,7 @@ pub(super) struct LogRow {
 
 impl LogBatch {
     /// Reads the server's answer. `None` if it is empty, which does not happen with our functions.
-    pub(super) fn of(rows: &[PgRow], log_topics: &LogTopics) -> Result<Option<Self>, sqlx::Error> {
+    pub(super) fn of(rows: &[Row], log_topics: &LogTopics) -> Result<Option<Self>, QueryError> {
         let Some(first) = rows.first() else {
             return Ok(None);
         };
@@ -64,8 +63,8 @@ impl LogBatch {
     }
 }
 
-fn floor(row: &PgRow) -> Result<Option<Floor>, sqlx::Error> {
-    let Some(xid) = row.try_get::<Option<&str>, _>(2)? else {
+fn floor(row: &Row) -> Result<Option<Floor>, QueryError> {
+    let Some(xid) = row.try_get::<Option<&str>>(2)? else {
         return Ok(None);
     };
     Ok(Some(Floor {
@@ -75,8 +74,8 @@ fn floor(row: &PgRow) -> Result<Option<Floor>, sqlx::Error> {
     }))
 }
 
-fn log_row(row: &PgRow, log_topics: &LogTopics) -> Result<Option<LogRow>, sqlx::Error> {
-    let Some(xid) = row.try_get::<Option<&str>, _>(7)? else {
+fn log_row(row: &Row, log_topics: &LogTopics) -> Result<Option<LogRow>, QueryError> {
+    let Some(xid) = row.try_get::<Option<&str>>(7)? else {
         return Ok(None);
     };
     let id = Uuid::from_bytes(uuid_bytes(row.try_get(6)?));
@@ -92,9 +91,9 @@ fn log_row(row: &PgRow, log_topics: &LogTopics) -> Result<Option<LogRow>, sqlx::
         instance,
         Bytes::from(payload),
     );
-    frame.stream = row.try_get::<i64, _>(13)?.unsigned_abs();
-    frame.sequence = row.try_get::<i64, _>(14)?.unsigned_abs();
-    frame.age = std::time::Duration::from_micros(row.try_get::<i64, _>(15)?.unsigned_abs());
+    frame.stream = row.try_get::<i64>(13)?.unsigned_abs();
+    frame.sequence = row.try_get::<i64>(14)?.unsigned_abs();
+    frame.age = std::time::Duration::from_micros(row.try_get::<i64>(15)?.unsigned_abs());
     if row.try_get(16)? {
         frame.kind = FrameKind::Beacon;
     }

@@ -2,15 +2,13 @@
 
 use std::sync::Arc;
 
-use sqlx::postgres::PgRow;
-use sqlx::{AssertSqlSafe, Row as _};
-
 use super::batch::LogBatch;
 use super::cursor::LogIdentity;
 use super::position::{LogPosition, LogTopics};
 use crate::config::Cursors;
 use crate::names::Schema;
-use crate::pool::{Pool, Query};
+use crate::pool::Pool;
+use crate::query::{Param, QueryError, Row};
 use crate::store_error::StoreError;
 
 /// The most rows of one read, and about the most bytes.
@@ -72,24 +70,20 @@ impl Statements {
         log_topics: &LogTopics,
         position: &LogPosition,
     ) -> Result<LogBatch, StoreError> {
-        let query = sqlx::query(AssertSqlSafe(self.read.as_str()))
-            .bind(log_topics.ids())
-            .bind(log_topics.names());
-        let query = match position {
-            LogPosition::Watermark { xid, id } => query.bind(xid.to_string()).bind(id),
-            LogPosition::Numbers(numbers) => query.bind(numbers),
+        let (ids, names) = (log_topics.ids(), log_topics.names());
+        let params: &[&dyn Param] = match position {
+            LogPosition::Watermark { xid, id } => {
+                &[&ids, &names, &xid.to_string(), id, &MAX_ROWS, &MAX_BYTES]
+            }
+            LogPosition::Numbers(numbers) => &[&ids, &names, numbers, &MAX_ROWS, &MAX_BYTES],
         };
-        let rows = self.rows(query.bind(MAX_ROWS).bind(MAX_BYTES)).await?;
-        LogBatch::of(&rows, log_topics)
-            .map_err(StoreError::from)?
-            .ok_or_else(nothing)
+        let rows = self.pool.rows(&self.read, params).await?;
+        LogBatch::of(&rows, log_topics)?.ok_or_else(nothing)
     }
 
     pub(super) async fn head(&self, log_topics: &LogTopics) -> Result<LogHead, StoreError> {
-        let query = sqlx::query(AssertSqlSafe(self.head.as_str()))
-            .bind(log_topics.ids())
-            .bind(self.cursors == Cursors::Counter);
-        let rows = self.rows(query).await?;
+        let (ids, uses_counter) = (log_topics.ids(), self.cursors == Cursors::Counter);
+        let rows = self.pool.rows(&self.head, &[&ids, &uses_counter]).await?;
         head_of(rows.first().ok_or_else(nothing)?).map_err(StoreError::from)
     }
 
@@ -99,52 +93,42 @@ impl Statements {
         log_topics: &LogTopics,
         since: i64,
     ) -> Result<LogPosition, StoreError> {
-        let query = sqlx::query(AssertSqlSafe(self.rewind.as_str()))
-            .bind(log_topics.ids())
-            .bind(since);
-        let rows = self.rows(query).await?;
+        let ids = log_topics.ids();
+        let rows = self.pool.rows(&self.rewind, &[&ids, &since]).await?;
         let row = rows.first().ok_or_else(nothing)?;
         position_of(row, self.cursors).map_err(StoreError::from)
     }
 
     /// Numbers the rows that have no number yet (U12).
     pub(super) async fn number(&self, log_topics: &LogTopics) -> Result<(), StoreError> {
-        let query = sqlx::query(AssertSqlSafe(self.number.as_str())).bind(log_topics.ids());
-        self.rows(query).await.map(drop)
+        let ids = log_topics.ids();
+        self.pool.rows(&self.number, &[&ids]).await.map(drop)
     }
 
     /// Describes the transaction that holds back the watermark (U16).
     pub(super) async fn blocker(&self) -> Result<String, StoreError> {
-        let rows = self
-            .rows(sqlx::query(AssertSqlSafe(self.blocker.as_str())))
-            .await?;
+        let rows = self.pool.rows(&self.blocker, &[]).await?;
         let row = rows.first().ok_or_else(nothing)?;
         row.try_get(0).map_err(StoreError::from)
     }
-
-    async fn rows(&self, query: Query<'_>) -> Result<Vec<PgRow>, StoreError> {
-        self.pool.rows(query).await
-    }
 }
 
-fn head_of(row: &PgRow) -> Result<LogHead, sqlx::Error> {
+fn head_of(row: &Row) -> Result<LogHead, QueryError> {
     Ok(LogHead {
         identity: LogIdentity::of(row.try_get(0)?),
         snapshot: row.try_get(1)?,
-        numbers: row.try_get::<Option<_>, _>(2)?.unwrap_or_default(),
+        numbers: row.try_get::<Option<_>>(2)?.unwrap_or_default(),
         at: row.try_get(3)?,
     })
 }
 
-fn position_of(row: &PgRow, cursors: Cursors) -> Result<LogPosition, sqlx::Error> {
+fn position_of(row: &Row, cursors: Cursors) -> Result<LogPosition, QueryError> {
     Ok(match cursors {
         Cursors::Watermark => LogPosition::Watermark {
-            xid: row.try_get::<&str, _>(0)?.parse().unwrap_or(0),
+            xid: row.try_get::<&str>(0)?.parse().unwrap_or(0),
             id: row.try_get(1)?,
         },
-        Cursors::Counter => {
-            LogPosition::Numbers(row.try_get::<Option<_>, _>(2)?.unwrap_or_default())
-        }
+        Cursors::Counter => LogPosition::Numbers(row.try_get::<Option<_>>(2)?.unwrap_or_default()),
     })
 }
 

@@ -6,7 +6,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
-use sqlx::{AssertSqlSafe, Row as _};
 use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 
@@ -102,7 +101,7 @@ impl WatchTask {
         while let Some(next_check) = self.next() {
             sleep_until(next_check).await;
             let due = self.due();
-            let ended = self.ended(&due).await.unwrap_or_else(|error| {
+            let ended = self.ended(due).await.unwrap_or_else(|error| {
                 tracing::debug!(%error, "cannot look after the outbox's transactions");
                 BTreeMap::new()
             });
@@ -147,16 +146,11 @@ impl WatchTask {
     }
 
     /// Returns those that have ended, and whether they were committed.
-    async fn ended(&self, due: &[String]) -> Result<BTreeMap<u64, bool>, StoreError> {
-        let query = sqlx::query(AssertSqlSafe(STATUS)).bind(due);
+    async fn ended(&self, due: Vec<String>) -> Result<BTreeMap<u64, bool>, StoreError> {
         let mut ended = BTreeMap::new();
-        for row in self.pool.rows(query).await? {
-            let read = row.try_get::<&str, _>(0).and_then(|xid| {
-                let status = row.try_get::<Option<&str>, _>(1)?;
-                Ok((xid.parse().unwrap_or(0), status.map(str::to_owned)))
-            });
-            let (xid, status) = read.map_err(StoreError::from)?;
-            match status.as_deref() {
+        for row in self.pool.rows(STATUS, &[&due]).await? {
+            let xid = row.try_get::<&str>(0)?.parse().unwrap_or(0);
+            match row.try_get(1)? {
                 Some("in progress") => {}
                 // `None`: it ended so long ago that the server has forgotten it. Readers have
                 // polled since.

@@ -1,0 +1,150 @@
+//! Parameters, rows and errors of statements that run on tokio-postgres or on sqlx, whichever the
+//! application's transaction or pool belongs to.
+
+use coordinator_core::{BoxError, ErrorKind};
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::{FromSql, ToSql, Type};
+
+use crate::store_error::{ErrorWithAdvice, StoreError, kind_of};
+
+#[cfg(feature = "sqlx")]
+type SqlxQuery = sqlx::query::Query<'static, sqlx::Postgres, sqlx::postgres::PgArguments>;
+
+/// A value that both client libraries can send.
+pub(crate) trait Param: Sync {
+    fn typed(&self) -> (&(dyn ToSql + Sync), Type);
+    #[cfg(feature = "sqlx")]
+    fn bind_to(&self, query: SqlxQuery) -> SqlxQuery;
+}
+
+macro_rules! params {
+    ($($rust:ty => $sql:ident,)*) => {$(
+        impl Param for $rust {
+            fn typed(&self) -> (&(dyn ToSql + Sync), Type) {
+                (self, Type::$sql)
+            }
+
+            #[cfg(feature = "sqlx")]
+            fn bind_to(&self, query: SqlxQuery) -> SqlxQuery {
+                query.bind(self)
+            }
+        }
+    )*};
+}
+
+params! {
+    bool => BOOL,
+    i32 => INT4,
+    i64 => INT8,
+    &str => TEXT,
+    String => TEXT,
+    &[u8] => BYTEA,
+    Vec<i64> => INT8_ARRAY,
+    Vec<String> => TEXT_ARRAY,
+    Vec<Vec<u8>> => BYTEA_ARRAY,
+}
+
+/// The parameters in the form of tokio-postgres.
+pub(crate) fn typed<'a>(params: &[&'a dyn Param]) -> Vec<(&'a (dyn ToSql + Sync), Type)> {
+    params.iter().map(|param| param.typed()).collect()
+}
+
+/// The statement and its parameters in the form of sqlx.
+#[cfg(feature = "sqlx")]
+pub(crate) fn for_sqlx(statement: &str, params: &[&dyn Param]) -> SqlxQuery {
+    let query = sqlx::query(sqlx::AssertSqlSafe(statement));
+    params
+        .iter()
+        .fold(query, |query, param| param.bind_to(query))
+}
+
+/// A row of either client library.
+pub(crate) enum Row {
+    TokioPostgres(tokio_postgres::Row),
+    #[cfg(feature = "sqlx")]
+    Sqlx(sqlx::postgres::PgRow),
+}
+
+impl Row {
+    pub(crate) fn try_get<'a, T>(&'a self, column: usize) -> Result<T, QueryError>
+    where
+        T: FromSql<'a> + FromSqlx<'a>,
+    {
+        match self {
+            Self::TokioPostgres(row) => Ok(row.try_get(column)?),
+            #[cfg(feature = "sqlx")]
+            Self::Sqlx(row) => Ok(sqlx::Row::try_get(row, column)?),
+        }
+    }
+}
+
+/// A value that sqlx can read. A trait of its own, because a bound cannot depend on a feature.
+#[cfg(feature = "sqlx")]
+pub(crate) trait FromSqlx<'a>:
+    sqlx::Decode<'a, sqlx::Postgres> + sqlx::Type<sqlx::Postgres>
+{
+}
+#[cfg(feature = "sqlx")]
+impl<'a, T: sqlx::Decode<'a, sqlx::Postgres> + sqlx::Type<sqlx::Postgres>> FromSqlx<'a> for T {}
+#[cfg(not(feature = "sqlx"))]
+use FromSql as FromSqlx;
+
+/// An error of either client library.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum QueryError {
+    #[error(transparent)]
+    TokioPostgres(#[from] tokio_postgres::Error),
+    #[cfg(feature = "sqlx")]
+    #[error(transparent)]
+    Sqlx(#[from] sqlx::Error),
+}
+
+impl QueryError {
+    /// The code and the detail, if the error is the server's.
+    pub(crate) fn server_error(&self) -> Option<(&str, Option<&str>)> {
+        match self {
+            Self::TokioPostgres(error) => {
+                let error = error.as_db_error()?;
+                Some((error.code().code(), error.detail()))
+            }
+            #[cfg(feature = "sqlx")]
+            Self::Sqlx(error) => {
+                let error: &sqlx::postgres::PgDatabaseError =
+                    error.as_database_error()?.try_downcast_ref()?;
+                Some((error.code(), error.detail()))
+            }
+        }
+    }
+
+    /// The library's own error, so that the application can downcast it.
+    pub(crate) fn into_source(self) -> BoxError {
+        match self {
+            Self::TokioPostgres(error) => error.into(),
+            #[cfg(feature = "sqlx")]
+            Self::Sqlx(error) => error.into(),
+        }
+    }
+}
+
+/// These statements are read-only, repeatable, or part of the caller's transaction, so an unknown
+/// outcome counts as no effect.
+impl From<QueryError> for StoreError {
+    fn from(error: QueryError) -> Self {
+        let state = error
+            .server_error()
+            .map(|(code, _)| SqlState::from_code(code));
+        let source: BoxError = match error {
+            QueryError::TokioPostgres(error) => ErrorWithAdvice(error).into(),
+            #[cfg(feature = "sqlx")]
+            QueryError::Sqlx(error) => match state.as_ref().and_then(crate::store_error::advice) {
+                Some(advice) => format!("{error}: {advice}").into(),
+                None => error.to_string().into(),
+            },
+        };
+        if state.as_ref().map(kind_of) == Some(ErrorKind::Rejected) {
+            Self::rejected(source)
+        } else {
+            Self::unavailable(source)
+        }
+    }
+}

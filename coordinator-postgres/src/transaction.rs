@@ -1,0 +1,76 @@
+//! Transactions of the application.
+
+use crate::query::{self, Param, QueryError, Row};
+use sealed::{Connection, Sealed};
+
+/// An open transaction of Postgres. Sealed.
+///
+/// | transaction | pass it as |
+/// |---|---|
+/// | `tokio_postgres::Transaction` (0.7) | `&mut tx` |
+/// | `deadpool_postgres::Transaction`, which wraps the above | `&mut *tx` |
+/// | `sqlx::PgTransaction` (0.9), with the feature `sqlx` | `&mut tx` |
+///
+/// Its connection may lead through a pooler, also in transaction mode.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a transaction that Coordinator can use",
+    label = "begin a transaction, and pass `&mut tx`",
+    note = "pass a transaction of tokio-postgres 0.7 or sqlx 0.9 as `&mut tx`, and one of deadpool-postgres as `&mut *tx`",
+    note = "a transaction of sqlx needs the feature `sqlx` of coordinator-node or coordinator-postgres"
+)]
+pub trait PgTx: Sealed + Send {}
+
+impl PgTx for tokio_postgres::Transaction<'_> {}
+
+#[cfg(feature = "sqlx")]
+#[cfg_attr(docsrs, doc(cfg(feature = "sqlx")))]
+impl PgTx for sqlx::PgTransaction<'_> {}
+
+/// Runs a statement that returns one row.
+pub(crate) async fn query_one(
+    tx: &mut impl PgTx,
+    statement: &str,
+    params: &[&dyn Param],
+) -> Result<Row, QueryError> {
+    match tx.connection() {
+        Connection::TokioPostgres(client) => {
+            let params = query::typed(params);
+            let row = client.query_typed_one(statement, &params).await?;
+            Ok(Row::TokioPostgres(row))
+        }
+        #[cfg(feature = "sqlx")]
+        Connection::Sqlx(connection) => {
+            // A named statement saves sqlx a round trip, but a pooler may lose it. Names are safe
+            // on a connection where the application uses them itself.
+            let uses_names = sqlx::Connection::cached_statements_size(connection) > 0;
+            let query = query::for_sqlx(statement, params).persistent(uses_names);
+            Ok(Row::Sqlx(query.fetch_one(connection).await?))
+        }
+    }
+}
+
+mod sealed {
+    pub trait Sealed {
+        fn connection(&mut self) -> Connection<'_>;
+    }
+
+    #[derive(Debug)]
+    pub enum Connection<'a> {
+        TokioPostgres(&'a tokio_postgres::Client),
+        #[cfg(feature = "sqlx")]
+        Sqlx(&'a mut sqlx::PgConnection),
+    }
+
+    impl Sealed for tokio_postgres::Transaction<'_> {
+        fn connection(&mut self) -> Connection<'_> {
+            Connection::TokioPostgres(self.client())
+        }
+    }
+
+    #[cfg(feature = "sqlx")]
+    impl Sealed for sqlx::PgTransaction<'_> {
+        fn connection(&mut self) -> Connection<'_> {
+            Connection::Sqlx(self)
+        }
+    }
+}

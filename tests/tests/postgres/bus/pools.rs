@@ -1,0 +1,99 @@
+//! The connections that read stored messages: the application's pool, or a few of our own.
+
+use std::time::Duration;
+
+use coordinator_core::{BusError, Start, Topic};
+use coordinator_postgres::{Cursors, Spill};
+use futures_util::future::join_all;
+use sqlx::PgPool;
+use tokio::time::{self, Instant, sleep};
+use tokio_postgres::Client;
+
+use super::kit::{Kit, Publisher, SOON, subscribe};
+
+/// The server's processes for the backend's own pool.
+async fn readers(kit: &Kit, client: &Client) -> Vec<i32> {
+    let readers = "select pid from pg_stat_activity where application_name = $1 \
+        and query ~ 'log_(here|read|keep)|select payload|sweep|plan_cache_mode' order by pid";
+    let rows = client.query(readers, &[&kit.config.application_name]).await;
+    rows.expect("rows").iter().map(|row| row.get(0)).collect()
+}
+
+/// Slows down the statement that the pool runs for each new subscription with [`Cursors::Counter`].
+async fn delay_subscriptions(kit: &Kit, client: &Client, delay: Duration) {
+    let replace = kit.sql(&format!(
+        "create or replace function {{schema}}.log_number(topics uuid[]) returns bigint \
+         language sql as 'select 0 from pg_sleep({})'",
+        delay.as_secs_f64()
+    ));
+    client.batch_execute(&replace).await.expect("a function");
+}
+
+#[tokio::test]
+async fn a_given_pool_reads_stored_messages_and_no_other_is_opened() {
+    for (spill, cursors) in [
+        (Spill::Overflow, Cursors::Watermark),
+        (Spill::Always, Cursors::Watermark),
+        (Spill::Always, Cursors::Counter),
+    ] {
+        let Some(kit) = Kit::new(|config| {
+            let pool = PgPool::connect_lazy(&config.url).unwrap();
+            config.pool(pool).spill(spill).cursors(cursors)
+        }) else {
+            return;
+        };
+        let bus = kit.bus().await;
+        let mut feed = subscribe(&bus, "t", Start::Now).await;
+        let sent = Publisher::new(bus.clone())
+            .publish("t", vec![7; 200_000])
+            .await;
+        assert_eq!(feed.frame().await.payload, sent.payload);
+        assert_eq!(readers(&kit, &kit.client().await).await.len(), 0);
+        kit.config.pool.as_ref().unwrap().close().await;
+    }
+}
+
+#[tokio::test]
+async fn our_own_pool_opens_two_connections_and_closes_idle_ones() {
+    let Some(kit) = Kit::durable(Cursors::Counter) else {
+        return;
+    };
+    let (bus, client) = (kit.bus().await, kit.client().await);
+    delay_subscriptions(&kit, &client, Duration::from_millis(100)).await;
+    join_all((0..8).map(|_| subscribe(&bus, "t", Start::Now))).await;
+    let opened = readers(&kit, &client).await;
+    assert_eq!(opened.len(), 2);
+    time::pause();
+    time::advance(Duration::from_secs(60)).await;
+    time::resume();
+    // A janitor may be using one of them.
+    let limit = Instant::now() + SOON;
+    while readers(&kit, &client).await == opened {
+        assert!(Instant::now() < limit, "both are still open");
+        sleep(Duration::from_millis(20)).await;
+    }
+    subscribe(&bus, "t", Start::Now).await;
+}
+
+#[tokio::test]
+async fn a_read_that_hangs_fails_in_time_and_its_connection_is_closed() {
+    let Some(kit) = Kit::durable(Cursors::Counter) else {
+        return;
+    };
+    let (bus, client) = (kit.bus().await, kit.client().await);
+    delay_subscriptions(&kit, &client, Duration::from_secs(60)).await;
+    let limit = Instant::now() + 2 * SOON;
+    let failed = bus
+        .subscribe(&[Topic::named("t")], Start::Now)
+        .await
+        .map(drop);
+    assert!(
+        matches!(failed, Err(BusError::Unavailable { .. })),
+        "{failed:?}"
+    );
+    let hanging = kit.sql("select from pg_stat_activity where application_name = '{schema}' and wait_event = 'PgSleep'");
+    while client.execute(&hanging, &[]).await.unwrap() > 0 {
+        assert!(Instant::now() < limit, "the statement still runs");
+        sleep(Duration::from_millis(50)).await;
+    }
+}
