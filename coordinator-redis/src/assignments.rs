@@ -14,7 +14,7 @@ use crate::members::{life_of, member_keys};
 use crate::names::Tag;
 use crate::netstring::Netstrings;
 use crate::notifier::NotificationTopic;
-use crate::reply::{Read, Value, or_empty, part, quarantined, verdict};
+use crate::reply::{Value, or_empty, part, quarantined, verdict};
 use crate::script::Script;
 use crate::store_error::StoreError;
 

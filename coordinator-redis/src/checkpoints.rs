@@ -9,7 +9,7 @@ use coordinator_core::{Checkpoint, FencingToken, Group, Keyspace, Load, Position
 
 use crate::connections::Connections;
 use crate::names::Tag;
-use crate::reply::{Read, Value, part, verdict};
+use crate::reply::{Value, part, verdict};
 use crate::script::Script;
 use crate::store_error::StoreError;
 
@@ -71,7 +71,7 @@ impl CheckpointRequests for Checkpoints {
         let answer = self.run(&LOAD, group, keyspace, args).await?;
         match verdict(&answer)? {
             ("loaded", parts) => {
-                let position = parts.first().map(Read::text).transpose()?;
+                let position = parts.first().map(Value::text).transpose()?;
                 Ok(Load::Loaded(position.map(Position::new)))
             }
             ("fenced", parts) => Ok(Load::Fenced {
@@ -94,7 +94,7 @@ impl CheckpointRequests for Checkpoints {
             ("saved", _) => Ok(Save::Saved),
             ("superseded", _) => Ok(Save::Superseded),
             ("fenced", parts) => Ok(Save::Fenced {
-                by: parts.first().map(Read::token).transpose()?,
+                by: parts.first().map(Value::token).transpose()?,
             }),
             (other, _) => Err(StoreError::unreadable(other)),
         }

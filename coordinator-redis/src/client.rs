@@ -1,8 +1,8 @@
 //! The interface between the rest of the crate and the client libraries.
 //!
-//! A client library provides a [`Client`] of one server, through a [`ClientFactory`]. How several
-//! servers work together (a primary and its replicas, a cluster) is implemented here, once for all
-//! libraries.
+//! A client library provides connections: see [`library`]. The [`Client`] of one server, and how
+//! several servers work together (a primary and its replicas, a cluster), are implemented once for
+//! all libraries.
 
 mod acl_hint;
 mod cluster;
@@ -12,13 +12,16 @@ mod event_queue;
 pub(crate) mod fake;
 #[cfg(feature = "client-fred")]
 mod fred;
+mod library;
 mod listener_command;
-mod loading;
+mod listener_task;
 mod outage;
 mod primary;
 mod pubsub;
 mod redis;
+mod refresher;
 mod sentinel;
+mod server;
 mod subscription_router;
 #[cfg(feature = "tls")]
 mod tls;
@@ -30,7 +33,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use crate::config::{ClientKind, RedisConfig};
-use crate::endpoint::{Endpoint, Host, Topology};
+use crate::endpoint::{Endpoint, Host, Login, Topology};
 use crate::error::ConnectError;
 use crate::reply::Value;
 use crate::script::Script;
@@ -38,7 +41,7 @@ use crate::store_error::StoreError;
 
 pub(crate) use acl_hint::AclHintClient;
 pub(crate) use event_queue::{EventReceiver, EventSender, event_queue};
-pub(crate) use outage::Outage;
+pub(crate) use listener_command::SubscriptionControl;
 pub(crate) use pubsub::{PubSubMode, PubSubModeReceiver};
 
 /// The factory for the configured client library.
@@ -89,6 +92,21 @@ pub(crate) enum ServerKind {
     Node,
     /// A Sentinel, which has its own password and no databases.
     Sentinel,
+}
+
+impl ServerKind {
+    /// The login and the database for a server of this kind.
+    fn login(self, endpoint: &Endpoint) -> (&Login, i64) {
+        match (&endpoint.topology, self) {
+            (Topology::Sentinel { login, .. }, Self::Sentinel) => (login, 0),
+            _ => (&endpoint.login, endpoint.database),
+        }
+    }
+}
+
+/// Whether the answer to `INFO replication` is that of a replica.
+fn is_replica(info: &str) -> bool {
+    info.contains("role:slave")
 }
 
 /// Connects to the store at an endpoint, whatever its topology.
@@ -143,14 +161,11 @@ pub(crate) trait Client: fmt::Debug + Send + Sync {
 
     /// Runs commands, as one pipeline per server. The second word of each command is its key. The
     /// answers are in order.
-    async fn pipeline(
-        &self,
-        commands: Vec<Vec<Bytes>>,
-    ) -> Result<Vec<Result<Value, StoreError>>, StoreError>;
+    async fn pipeline(&self, commands: Vec<Vec<Bytes>>) -> Answers<Value>;
 
     /// Opens a connection that receives messages and reconnects by itself. A cluster follows
     /// changes of `mode`; cluster nodes and other servers use its current value.
-    async fn listen(&self, mode: PubSubModeReceiver) -> Result<Listener, StoreError>;
+    async fn listen(self: Arc<Self>, mode: PubSubModeReceiver) -> Result<Listener, StoreError>;
 
     /// Runs commands without keys on each server that accepts writes.
     async fn run_on_primaries(
@@ -167,6 +182,17 @@ pub(crate) trait Client: fmt::Debug + Send + Sync {
         false
     }
 }
+
+impl dyn Client + '_ {
+    /// Runs one command. Its second word is its key.
+    pub(crate) async fn command(&self, words: Vec<Bytes>) -> Result<Value, StoreError> {
+        let answer = self.pipeline(vec![words]).await?.pop();
+        answer.unwrap_or_else(|| Err(StoreError::unreadable("nothing")))
+    }
+}
+
+/// The answers to the commands of a pipeline, in order, or the error that has failed all of them.
+pub(crate) type Answers<T> = Result<Vec<Result<T, StoreError>>, StoreError>;
 
 /// The answers of one server, and its address.
 #[derive(Debug)]
@@ -205,29 +231,20 @@ pub(crate) enum ListenEvent {
     SlotMoved(Bytes),
 }
 
-/// Subscribes and unsubscribes the channels of a listener.
-#[async_trait]
-pub(crate) trait SubscriptionControl: fmt::Debug + Send + Sync {
-    /// Returns when the server has confirmed the subscription. A denied channel does not affect the
-    /// others: [`StoreError::Denied`].
-    async fn subscribe(&self, channel: Bytes) -> Result<(), StoreError>;
-    async fn unsubscribe(&self, channel: Bytes) -> Result<(), StoreError>;
-}
-
 /// A connection that receives messages. Dropping it closes the connection.
 #[derive(Debug)]
 pub(crate) struct Listener {
-    control: Arc<dyn SubscriptionControl>,
+    control: SubscriptionControl,
     events: EventReceiver,
 }
 
 impl Listener {
-    pub(crate) fn new(control: Arc<dyn SubscriptionControl>, events: EventReceiver) -> Self {
+    pub(crate) fn new(control: SubscriptionControl, events: EventReceiver) -> Self {
         Self { control, events }
     }
 
     /// The handle that changes the subscriptions, for use while another task takes the events.
-    pub(crate) fn control(&self) -> Arc<dyn SubscriptionControl> {
+    pub(crate) fn control(&self) -> SubscriptionControl {
         self.control.clone()
     }
 

@@ -119,7 +119,7 @@ impl Connections {
         )
         .await?;
         pubsub_mode::check(info.pubsub_mode, &settings, &config)?;
-        let listener = listen(client.as_ref(), &names, &own_channel).await;
+        let listener = listen(client.clone(), &names, &own_channel).await;
         let listener = listener.map_err(|error| unusable(&host, error))?;
         let notifier = Notifier::start(listener, own_channel);
         log_quarantine(&config.namespace, &info);
@@ -289,7 +289,7 @@ impl Connections {
         ];
         let client = self.client.clone();
         tokio::spawn(async move {
-            if let Err(error) = client.pipeline(vec![words.into()]).await {
+            if let Err(error) = client.command(words.into()).await {
                 tracing::debug!(?error, "a hash tag is not in the janitor's index");
             }
         });
@@ -299,8 +299,7 @@ impl Connections {
     pub(crate) async fn forget_tag(&self, tag: &Tag) -> Result<(), StoreError> {
         self.indexed_tags.lock().remove(tag);
         let words: [Bytes; 3] = ["ZREM".into(), self.names.tags_key(), tag.to_string().into()];
-        let answers = self.client.pipeline(vec![words.into()]).await?;
-        answers.into_iter().try_for_each(|answer| answer.map(drop))
+        self.client.command(words.into()).await.map(drop)
     }
 }
 
@@ -342,7 +341,7 @@ impl fmt::Debug for Connections {
 /// Opens the listening connection and subscribes to this process's channel. Also tries the
 /// namespace's channel, so that missing rights show now.
 async fn listen(
-    client: &dyn Client,
+    client: Arc<dyn Client>,
     names: &Names,
     own_channel: &Bytes,
 ) -> Result<Listener, StoreError> {

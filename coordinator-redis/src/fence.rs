@@ -15,7 +15,7 @@ use crate::checkpoints::checkpoints_key;
 use crate::connections::Connections;
 use crate::locks::{group_of, lease_key};
 use crate::netstring::Netstrings;
-use crate::reply::{Read, part, verdict};
+use crate::reply::{Value, part, verdict};
 use crate::script::Script;
 use crate::store_error::StoreError;
 
@@ -211,7 +211,7 @@ impl FencedWrites<'_> {
         read(&lease, &answer)
     }
 
-    async fn run(&self, lease: &Lease) -> Result<crate::reply::Value, StoreError> {
+    async fn run(&self, lease: &Lease) -> Result<Value, StoreError> {
         if self.longest > MAX_COMMAND {
             return Err(StoreError::rejected(format!(
                 "a command has {} fields and values, allowed are {MAX_COMMAND}",
@@ -265,7 +265,7 @@ fn shard_of(key: &Key) -> Option<(&str, &str)> {
     rest.strip_prefix("shard/")?.rsplit_once('/')
 }
 
-fn read(lease: &Lease, answer: &crate::reply::Value) -> Result<Vec<String>, FenceError> {
+fn read(lease: &Lease, answer: &Value) -> Result<Vec<String>, FenceError> {
     let unreadable =
         |error: StoreError| FenceError::from(error.into_lock_error("write under", &lease.key));
     let key = lease.key.clone();
@@ -275,13 +275,13 @@ fn read(lease: &Lease, answer: &crate::reply::Value) -> Result<Vec<String>, Fenc
         "refused" => Err(FenceError::Refused {
             key,
             token: lease.token,
-            higher: part(parts, 0).and_then(Read::token).map_err(unreadable)?,
+            higher: part(parts, 0).and_then(Value::token).map_err(unreadable)?,
         }),
         "no_row" => Err(FenceError::NoRow { key }),
         "wrong_type" => {
             let shown = |index| {
                 let text = part(parts, index)
-                    .and_then(Read::bytes)
+                    .and_then(Value::bytes)
                     .map_err(unreadable)?;
                 Ok::<_, FenceError>(String::from_utf8_lossy(text).into_owned())
             };
@@ -295,7 +295,7 @@ fn read(lease: &Lease, answer: &crate::reply::Value) -> Result<Vec<String>, Fenc
 }
 
 /// The ids of new stream entries. The answers of other commands are empty.
-fn ids(parts: &[crate::reply::Value]) -> Result<Vec<String>, StoreError> {
+fn ids(parts: &[Value]) -> Result<Vec<String>, StoreError> {
     let answers = part(parts, 0)?.list()?.iter();
     let texts = answers.map(|answer| answer.text().map(str::to_owned));
     let texts: Result<Vec<String>, StoreError> = texts.collect();

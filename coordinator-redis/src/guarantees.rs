@@ -10,7 +10,7 @@ use coordinator_core::{Guarantee, Guarantees};
 use crate::client::{Client, ServerReply};
 use crate::config::RedisConfig;
 use crate::error::ConnectError;
-use crate::reply::{Read, Value};
+use crate::reply::Value;
 use crate::store_error::{StoreError, unusable};
 
 /// Inaccuracy of a replica's lag: the server counts it in whole seconds, and checks it once a

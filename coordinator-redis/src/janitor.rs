@@ -19,7 +19,7 @@ use crate::connections::Connections;
 use crate::locks;
 use crate::members::member_keys;
 use crate::names::Tag;
-use crate::reply::{Read, part, verdict};
+use crate::reply::{part, verdict};
 use crate::script::Script;
 use crate::store_error::StoreError;
 

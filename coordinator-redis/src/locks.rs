@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use crate::connections::Connections;
 use crate::names::Tag;
 use crate::notifier::NotificationTopic;
-use crate::reply::{Read, Value, hex, microseconds, or_empty, part, quarantined, verdict};
+use crate::reply::{Value, hex, microseconds, or_empty, part, quarantined, verdict};
 use crate::script::Script;
 use crate::store_error::StoreError;
 use wait_queue::WaiterGuard;

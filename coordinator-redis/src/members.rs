@@ -14,7 +14,7 @@ use coordinator_core::{
 use crate::connections::Connections;
 use crate::names::Tag;
 use crate::notifier::NotificationTopic;
-use crate::reply::{Read, Value, hex, microseconds, or_empty, part, quarantined, verdict};
+use crate::reply::{Value, hex, microseconds, or_empty, part, quarantined, verdict};
 use crate::script::Script;
 use crate::store_error::StoreError;
 

@@ -23,60 +23,23 @@ pub(crate) enum Value {
 }
 
 /// Reads a part of an answer as the expected type.
-pub(crate) trait Read {
-    fn list(&self) -> Result<&[Value], StoreError>;
-    fn bytes(&self) -> Result<&Bytes, StoreError>;
-
-    fn text(&self) -> Result<&str, StoreError> {
-        std::str::from_utf8(self.bytes()?).map_err(|_| StoreError::unreadable("no text"))
-    }
-
-    /// A number, as an integer or in decimal digits.
-    fn number(&self) -> Result<u64, StoreError>;
-
-    /// An optional number; `None` for an empty text.
-    fn maybe_number(&self) -> Result<Option<u64>, StoreError> {
-        match self.bytes() {
-            Ok(text) if text.is_empty() => Ok(None),
-            Ok(_) | Err(_) => self.number().map(Some),
-        }
-    }
-
-    fn token(&self) -> Result<FencingToken, StoreError> {
-        self.number().map(FencingToken::new)
-    }
-
-    /// A duration in microseconds.
-    fn span(&self) -> Result<Duration, StoreError> {
-        self.number().map(Duration::from_micros)
-    }
-
-    /// An instance in hexadecimal digits; zero for an empty text.
-    fn instance(&self) -> Result<Instance, StoreError> {
-        let text = self.text()?;
-        if text.is_empty() {
-            return Ok(Instance::from_bytes([0; 16]));
-        }
-        text.parse().map_err(|_| StoreError::unreadable(text))
-    }
-}
-
-impl Read for Value {
-    fn list(&self) -> Result<&[Value], StoreError> {
+impl Value {
+    pub(crate) fn list(&self) -> Result<&[Value], StoreError> {
         match self {
             Self::Array(list) => Ok(list),
             other => Err(unexpected("a list", other)),
         }
     }
 
-    fn bytes(&self) -> Result<&Bytes, StoreError> {
+    pub(crate) fn bytes(&self) -> Result<&Bytes, StoreError> {
         match self {
             Self::Bytes(text) => Ok(text),
             other => Err(unexpected("a text", other)),
         }
     }
 
-    fn number(&self) -> Result<u64, StoreError> {
+    /// A number, as an integer or in decimal digits.
+    pub(crate) fn number(&self) -> Result<u64, StoreError> {
         match self {
             Self::Int(number) => u64::try_from(*number).map_err(|_| unexpected("a number", self)),
             other => {
@@ -84,6 +47,36 @@ impl Read for Value {
                 text.parse().map_err(|_| StoreError::unreadable(text))
             }
         }
+    }
+
+    pub(crate) fn text(&self) -> Result<&str, StoreError> {
+        std::str::from_utf8(self.bytes()?).map_err(|_| StoreError::unreadable("no text"))
+    }
+
+    /// An optional number; `None` for an empty text.
+    pub(crate) fn maybe_number(&self) -> Result<Option<u64>, StoreError> {
+        match self.bytes() {
+            Ok(text) if text.is_empty() => Ok(None),
+            Ok(_) | Err(_) => self.number().map(Some),
+        }
+    }
+
+    pub(crate) fn token(&self) -> Result<FencingToken, StoreError> {
+        self.number().map(FencingToken::new)
+    }
+
+    /// A duration in microseconds.
+    pub(crate) fn span(&self) -> Result<Duration, StoreError> {
+        self.number().map(Duration::from_micros)
+    }
+
+    /// An instance in hexadecimal digits; zero for an empty text.
+    pub(crate) fn instance(&self) -> Result<Instance, StoreError> {
+        let text = self.text()?;
+        if text.is_empty() {
+            return Ok(Instance::from_bytes([0; 16]));
+        }
+        text.parse().map_err(|_| StoreError::unreadable(text))
     }
 }
 
@@ -113,7 +106,7 @@ pub(crate) fn part(parts: &[Value], index: usize) -> Result<&Value, StoreError> 
 
 /// The error for a quarantine. The verdict's only part is its length in milliseconds.
 pub(crate) fn quarantined(parts: &[Value]) -> StoreError {
-    match part(parts, 0).and_then(Read::number) {
+    match part(parts, 0).and_then(Value::number) {
         Ok(milliseconds) => StoreError::Quarantined(Duration::from_millis(milliseconds)),
         Err(error) => error,
     }

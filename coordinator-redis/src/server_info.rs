@@ -11,7 +11,7 @@ use crate::error::ConnectError;
 use crate::guarantees::Settings;
 use crate::names::Names;
 use crate::pubsub_mode;
-use crate::reply::{Read, Value, part};
+use crate::reply::{Value, part};
 use crate::script::Script;
 use crate::store_error::{StoreError, unusable};
 

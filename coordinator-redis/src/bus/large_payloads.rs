@@ -31,7 +31,8 @@ pub(super) async fn store(
         Bytes::from_static(b"PX"),
         TTL.as_millis().to_string().into(),
     ];
-    run_one(connections, payload.len(), command).await?;
+    let client = connections.client_for(payload.len()).await?;
+    client.command(command).await?;
     Ok(Reference {
         key,
         bytes: payload.len() as u64,
@@ -67,21 +68,11 @@ async fn fetch(
 ) -> Result<Option<Bytes>, StoreError> {
     let command = vec![Bytes::from_static(b"GET"), reference.key.clone()];
     let bytes = usize::try_from(reference.bytes).unwrap_or(usize::MAX);
-    match run_one(connections, bytes, command).await? {
+    let client = connections.client_for(bytes).await?;
+    match client.command(command).await? {
         Value::Bytes(payload) if payload.len() as u64 == reference.bytes => Ok(Some(payload)),
         _ => Ok(None),
     }
-}
-
-async fn run_one(
-    connections: &Connections,
-    bytes: usize,
-    command: Vec<Bytes>,
-) -> Result<Value, StoreError> {
-    let client = connections.client_for(bytes).await?;
-    let answers = client.pipeline(vec![command]).await?;
-    let answer = answers.into_iter().next();
-    answer.unwrap_or_else(|| Err(StoreError::unreadable("nothing")))
 }
 
 fn log_lost(pending: &PendingFetch, error: &str) -> Option<Bytes> {

@@ -16,7 +16,7 @@ use coordinator_core::relay::Packer;
 use super::database::DatabaseHeader;
 use crate::connections::Connections;
 use crate::names::Tag;
-use crate::reply::{Read as _, Value, part};
+use crate::reply::{Value, part};
 use crate::script::Script;
 use crate::store_error::StoreError;
 pub(super) use feed::LogFeed;

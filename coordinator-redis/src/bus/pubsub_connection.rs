@@ -82,7 +82,7 @@ impl PubSubConnection {
         mode: PubSubModeReceiver,
         handler: Arc<dyn MessageHandler>,
     ) -> Result<Self, StoreError> {
-        let listener = client.listen(mode.clone()).await?;
+        let listener = client.clone().listen(mode.clone()).await?;
         let barrier = Arc::new(SubscribeBarrier::new(names, client.is_cluster()));
         if let Some(own) = barrier.shared_channel() {
             listener.subscribe(own.clone()).await?;
@@ -274,7 +274,7 @@ impl EventTask {
 
 /// Subscribes and unsubscribes channels, one command at a time.
 struct ChannelRefs {
-    channels: Arc<dyn SubscriptionControl>,
+    channels: SubscriptionControl,
     /// The number of subscriptions that use each channel.
     ref_counts: BTreeMap<Bytes, usize>,
     denied: DeniedChannels,

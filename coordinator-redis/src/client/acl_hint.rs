@@ -5,7 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use super::{Client, Listener, PubSubMode, PubSubModeReceiver, ServerReply, SubscriptionControl};
+use super::{Answers, Client, Listener, PubSubMode, PubSubModeReceiver, ServerReply};
 use crate::error::ConnectError;
 use crate::reply::Value;
 use crate::script::Script;
@@ -59,10 +59,7 @@ impl Client for AclHintClient {
         sent.collect()
     }
 
-    async fn pipeline(
-        &self,
-        commands: Vec<Vec<Bytes>>,
-    ) -> Result<Vec<Result<Value, StoreError>>, StoreError> {
+    async fn pipeline(&self, commands: Vec<Vec<Bytes>>) -> Answers<Value> {
         let answers = self.client.pipeline(commands).await;
         let answers = answers.map_err(|error| self.add_hint(error))?.into_iter();
         let answers = answers.map(|answer| answer.map_err(|error| self.add_hint(error)));
@@ -86,32 +83,10 @@ impl Client for AclHintClient {
         self.client.is_cluster()
     }
 
-    async fn listen(&self, mode: PubSubModeReceiver) -> Result<Listener, StoreError> {
-        let Listener { control, events } = match self.client.listen(mode).await {
-            Ok(listener) => listener,
-            Err(error) => return Err(self.add_hint(error)),
-        };
-        let hint = self.hint.clone();
-        let control = Arc::new(AclHintControl { control, hint });
-        Ok(Listener::new(control, events))
-    }
-}
-
-#[derive(Debug)]
-struct AclHintControl {
-    control: Arc<dyn SubscriptionControl>,
-    hint: Arc<str>,
-}
-
-#[async_trait]
-impl SubscriptionControl for AclHintControl {
-    async fn subscribe(&self, channel: Bytes) -> Result<(), StoreError> {
-        let result = self.control.subscribe(channel.clone()).await;
-        result.map_err(|error| error.with_acl_hint(Some(&channel), &self.hint))
-    }
-
-    async fn unsubscribe(&self, channel: Bytes) -> Result<(), StoreError> {
-        let result = self.control.unsubscribe(channel.clone()).await;
-        result.map_err(|error| error.with_acl_hint(Some(&channel), &self.hint))
+    async fn listen(self: Arc<Self>, mode: PubSubModeReceiver) -> Result<Listener, StoreError> {
+        let opened = self.client.clone().listen(mode).await;
+        let mut listener = opened.map_err(|error| self.add_hint(error))?;
+        listener.control.acl_hint = Some(self.hint.clone());
+        Ok(listener)
     }
 }

@@ -11,19 +11,22 @@ mod slots;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use coordinator_backend_kit::Mutex;
 use futures_util::future::{join_all, try_join_all};
-use tokio::sync::{Notify, watch};
-use tokio::time::{sleep, timeout};
+use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::primary::combined_error;
+use super::refresher::Refresher;
 use super::subscription_router::{self, ChannelRoutes};
-use super::{Client, ClientFactory, Listener, PubSubMode, PubSubModeReceiver, ServerReply};
+use super::{
+    Answers, Client, ClientFactory, Listener, PubSubMode, PubSubModeReceiver, ServerReply,
+};
 use crate::endpoint::{Endpoint, Host};
 use crate::error::ConnectError;
 use crate::reply::Value;
@@ -34,8 +37,6 @@ use slots::slot;
 
 /// How often to refresh the slot map if nothing has failed.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
-/// The minimum pause between two refreshes, whatever fails.
-const MIN_PAUSE: Duration = Duration::from_millis(100);
 /// How long a node may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many nodes to ask in one refresh.
@@ -45,14 +46,13 @@ const MAX_REDIRECTS: usize = 5;
 
 /// The nodes, and the slots that they have.
 pub(super) struct Cluster {
-    weak_self: Weak<Cluster>,
     /// The nodes named in the URL, for logs and errors.
     address: String,
     seeds: Vec<Host>,
     map: Mutex<SlotMap>,
     /// Changes with the slot map.
     changed: watch::Sender<u64>,
-    recheck: Arc<Notify>,
+    refresher: Refresher,
     /// How many bytes of messages may wait for a listener.
     listen_bytes: usize,
 }
@@ -65,20 +65,21 @@ impl Cluster {
         listen_bytes: usize,
     ) -> Result<Arc<Self>, ConnectError> {
         let hosts: Vec<String> = endpoint.hosts.iter().map(Host::to_string).collect();
-        let cluster = Arc::new_cyclic(|weak_self| Self {
-            weak_self: weak_self.clone(),
+        let cluster = Arc::new(Self {
             address: hosts.join(","),
             seeds: endpoint.hosts.clone(),
             map: Mutex::new(SlotMap::new(factory)),
             changed: watch::Sender::new(0),
-            recheck: Arc::default(),
+            refresher: Refresher::default(),
             listen_bytes,
         });
         cluster.refresh().await?;
-        tokio::spawn(keep_refreshing(
-            cluster.weak_self.clone(),
-            cluster.recheck.clone(),
-        ));
+        let refresh = |cluster: Arc<Self>| async move {
+            if let Err(error) = cluster.refresh().await {
+                tracing::debug!(%error, "the cluster does not say who has which slots");
+            }
+        };
+        cluster.refresher.start(&cluster, REFRESH_INTERVAL, refresh);
         Ok(cluster)
     }
 
@@ -86,24 +87,16 @@ impl Cluster {
     fn node(&self, slot: u16) -> Result<(u64, Arc<dyn Client>), StoreError> {
         let node = self.map.lock().node(slot);
         node.ok_or_else(|| {
-            self.recheck.notify_one();
+            self.refresher.request();
             StoreError::unavailable(
                 "no node of the cluster is known for the slot: start the primaries that are missing",
             )
         })
     }
 
-    /// Requests a refresh if a call failed, because its node may be gone.
-    fn recheck_on_failure<T>(&self, answer: Result<T, StoreError>) -> Result<T, StoreError> {
-        if let Err(StoreError::Unavailable(_) | StoreError::Indeterminate(_)) = &answer {
-            self.recheck.notify_one();
-        }
-        answer
-    }
-
     /// The node that a redirect names.
     fn redirect_target(&self, to: &Redirect) -> Result<Arc<dyn Client>, StoreError> {
-        self.recheck.notify_one();
+        self.refresher.request();
         let unknown =
             || StoreError::unavailable("the cluster does not say which node has the slot");
         let host = to.host.as_ref().ok_or_else(unknown)?;
@@ -129,10 +122,10 @@ impl Cluster {
             // Both commands go into one write, so that nothing comes between them.
             let asking = to.once.then(|| vec![Bytes::from_static(b"ASKING")]);
             let commands = asking.into_iter().chain([command.to_vec()]).collect();
-            let answers = self.recheck_on_failure(node.pipeline(commands).await)?;
+            let answers = self.refresher.observe(node.pipeline(commands).await)?;
             match answers.into_iter().next_back() {
                 Some(Err(StoreError::Redirected(next))) => to = next,
-                Some(answer) => return self.recheck_on_failure(answer),
+                Some(answer) => return self.refresher.observe(answer),
                 None => return Err(StoreError::unreadable("nothing")),
             }
         }
@@ -161,7 +154,7 @@ impl Cluster {
             let group = indexes
                 .iter()
                 .filter_map(|index| commands.get(*index).cloned());
-            let replies = self.recheck_on_failure(node.pipeline(group.collect()).await);
+            let replies = self.refresher.observe(node.pipeline(group.collect()).await);
             let replies = replies.unwrap_or_else(|error| error.repeated(indexes.len()));
             indexes.into_iter().zip(replies).collect::<Vec<_>>()
         });
@@ -170,7 +163,7 @@ impl Cluster {
                 (Err(StoreError::Redirected(to)), Some(command)) => {
                     self.follow_redirect(to, command).await
                 }
-                (answer, _) => self.recheck_on_failure(answer),
+                (answer, _) => self.refresher.observe(answer),
             };
             if let Some(known) = answers.get_mut(index) {
                 *known = answer;
@@ -222,21 +215,6 @@ impl Cluster {
     }
 }
 
-/// Refreshes the slot map regularly, and soon after a failure, until the client is dropped.
-async fn keep_refreshing(cluster: Weak<Cluster>, recheck: Arc<Notify>) {
-    loop {
-        drop(timeout(REFRESH_INTERVAL, recheck.notified()).await);
-        let Some(cluster) = cluster.upgrade() else {
-            return;
-        };
-        if let Err(error) = cluster.refresh().await {
-            tracing::debug!(%error, "the cluster does not say who has which slots");
-        }
-        drop(cluster);
-        sleep(MIN_PAUSE).await;
-    }
-}
-
 #[async_trait]
 impl Client for Cluster {
     fn address(&self) -> String {
@@ -257,7 +235,7 @@ impl Client for Cluster {
         let (_, node) = self.node(slot(key))?;
         let to = match node.eval(script, keys.clone(), args.clone()).await {
             Err(StoreError::Redirected(to)) => to,
-            answer => return self.recheck_on_failure(answer),
+            answer => return self.refresher.observe(answer),
         };
         // Send the whole script, because the other node may not know its hash.
         let mut command: Vec<Bytes> = vec!["EVAL".into(), script.text().into()];
@@ -271,28 +249,17 @@ impl Client for Cluster {
         mode: PubSubMode,
         batch: Vec<(Bytes, Bytes)>,
     ) -> Vec<Result<(), StoreError>> {
-        let word = Bytes::from_static(mode.publish_command().as_bytes());
-        let commands = batch.into_iter();
-        let commands = commands.map(|(channel, payload)| vec![word.clone(), channel, payload]);
-        let answers = self.run(commands.collect()).await;
+        let answers = self.run(mode.publish_commands(batch)).await;
         answers.into_iter().map(|answer| answer.map(drop)).collect()
     }
 
-    async fn pipeline(
-        &self,
-        commands: Vec<Vec<Bytes>>,
-    ) -> Result<Vec<Result<Value, StoreError>>, StoreError> {
+    async fn pipeline(&self, commands: Vec<Vec<Bytes>>) -> Answers<Value> {
         Ok(self.run(commands).await)
     }
 
-    async fn listen(&self, mode: PubSubModeReceiver) -> Result<Listener, StoreError> {
-        let routes = self.weak_self.upgrade().ok_or_else(StoreError::closed)?;
-        Ok(subscription_router::open(
-            routes,
-            self.changed.subscribe(),
-            mode,
-            self.listen_bytes,
-        ))
+    async fn listen(self: Arc<Self>, mode: PubSubModeReceiver) -> Result<Listener, StoreError> {
+        let (changed, bytes) = (self.changed.subscribe(), self.listen_bytes);
+        Ok(subscription_router::open(self, changed, mode, bytes))
     }
 
     async fn run_on_primaries(
@@ -322,7 +289,7 @@ impl ChannelRoutes for Cluster {
     }
 
     fn request_recheck(&self) {
-        self.recheck.notify_one();
+        self.refresher.request();
     }
 
     fn slot_moved(&self, to: &Redirect) {

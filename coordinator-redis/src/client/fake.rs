@@ -8,7 +8,8 @@ use tokio::sync::mpsc;
 
 use super::listener_command::{ListenerCommand, command_queue};
 use super::{
-    Client, EventSender, ListenEvent, Listener, PubSubMode, PubSubModeReceiver, event_queue,
+    Answers, Client, EventSender, ListenEvent, Listener, PubSubMode, PubSubModeReceiver,
+    event_queue,
 };
 use crate::error::ConnectError;
 use crate::reply::Value;
@@ -97,14 +98,11 @@ impl Client for FakeClient {
         sent.collect()
     }
 
-    async fn pipeline(
-        &self,
-        _: Vec<Vec<Bytes>>,
-    ) -> Result<Vec<Result<Value, StoreError>>, StoreError> {
+    async fn pipeline(&self, _: Vec<Vec<Bytes>>) -> Answers<Value> {
         Err(StoreError::closed())
     }
 
-    async fn listen(&self, _: PubSubModeReceiver) -> Result<Listener, StoreError> {
+    async fn listen(self: Arc<Self>, _: PubSubModeReceiver) -> Result<Listener, StoreError> {
         let (event_sender, event_receiver) = event_queue(1_000_000);
         let (control, commands) = command_queue();
         let event_sender = Arc::new(event_sender);

@@ -2,11 +2,9 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
-use super::SubscriptionControl;
 use crate::store_error::StoreError;
 
 /// How many commands may wait.
@@ -24,38 +22,44 @@ pub(super) struct ListenerCommand {
 }
 
 /// The sending end, and the end of the listener.
-pub(super) fn command_queue() -> (
-    Arc<dyn SubscriptionControl>,
-    mpsc::Receiver<ListenerCommand>,
-) {
+pub(super) fn command_queue() -> (SubscriptionControl, mpsc::Receiver<ListenerCommand>) {
     let (sender, receiver) = mpsc::channel(MAX_WAITING);
-    (Arc::new(CommandSender(sender)), receiver)
+    let acl_hint = None;
+    (SubscriptionControl { sender, acl_hint }, receiver)
 }
 
-#[derive(Debug)]
-struct CommandSender(mpsc::Sender<ListenerCommand>);
-
-impl CommandSender {
-    async fn send(&self, channel: Bytes, subscribe: bool) -> Result<(), StoreError> {
-        let (reply, answer) = oneshot::channel();
-        let command = ListenerCommand {
-            channel,
-            subscribe,
-            reply,
-        };
-        let sent = self.0.send(command).await;
-        sent.map_err(|_| StoreError::closed())?;
-        answer.await.map_err(|_| StoreError::closed())?
-    }
+/// Subscribes and unsubscribes the channels of a listener.
+#[derive(Debug, Clone)]
+pub(crate) struct SubscriptionControl {
+    sender: mpsc::Sender<ListenerCommand>,
+    /// The command that grants all necessary rights, to be named in denials.
+    pub(super) acl_hint: Option<Arc<str>>,
 }
 
-#[async_trait]
-impl SubscriptionControl for CommandSender {
-    async fn subscribe(&self, channel: Bytes) -> Result<(), StoreError> {
+impl SubscriptionControl {
+    /// Returns when the server has confirmed the subscription. A denied channel does not affect the
+    /// others: [`StoreError::Denied`].
+    pub(crate) async fn subscribe(&self, channel: Bytes) -> Result<(), StoreError> {
         self.send(channel, true).await
     }
 
-    async fn unsubscribe(&self, channel: Bytes) -> Result<(), StoreError> {
+    pub(crate) async fn unsubscribe(&self, channel: Bytes) -> Result<(), StoreError> {
         self.send(channel, false).await
+    }
+
+    async fn send(&self, channel: Bytes, subscribe: bool) -> Result<(), StoreError> {
+        let (reply, answer) = oneshot::channel();
+        let command = ListenerCommand {
+            channel: channel.clone(),
+            subscribe,
+            reply,
+        };
+        let sent = self.sender.send(command).await;
+        sent.map_err(|_| StoreError::closed())?;
+        let answer = answer.await.map_err(|_| StoreError::closed())?;
+        answer.map_err(|error| match &self.acl_hint {
+            Some(hint) => error.with_acl_hint(Some(&channel), hint),
+            None => error,
+        })
     }
 }

@@ -9,7 +9,7 @@ const REPEAT_AFTER: Duration = Duration::from_secs(60);
 
 /// The current outage, if there is one.
 #[derive(Debug, Default)]
-pub(crate) struct Outage {
+pub(super) struct Outage {
     began: Option<Instant>,
     attempts: u64,
     last_report: Option<(Instant, Arc<str>)>,
@@ -17,7 +17,7 @@ pub(crate) struct Outage {
 
 impl Outage {
     /// The connection was lost, or an attempt to reconnect failed.
-    pub(crate) fn failed(&mut self, host: &str, why: &str) {
+    pub(super) fn failed(&mut self, host: &str, why: &str) {
         let now = Instant::now();
         let began = *self.began.get_or_insert(now);
         self.attempts += 1;
@@ -34,12 +34,9 @@ impl Outage {
     }
 
     /// The connection works again.
-    pub(crate) fn recovered(&mut self, host: &str) {
-        let Self {
-            began, attempts, ..
-        } = std::mem::take(self);
-        if let Some(began) = began {
-            let after = began.elapsed();
+    pub(super) fn recovered(self, host: &str) {
+        if let Some(began) = self.began {
+            let (attempts, after) = (self.attempts, began.elapsed());
             tracing::info!(host, attempts, ?after, "Redis is heard again");
         }
     }

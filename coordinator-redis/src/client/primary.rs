@@ -3,34 +3,33 @@
 //! server takes over, listeners report a disconnection.
 
 use std::fmt;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use coordinator_backend_kit::Mutex;
 use coordinator_core::with_causes;
-use tokio::sync::{Notify, watch};
-use tokio::time::{sleep, timeout};
+use tokio::sync::watch;
 
+use super::refresher::Refresher;
 use super::sentinel::Sentinels;
 use super::subscription_router::{self, ChannelRoutes};
-use super::{Client, ClientFactory, Listener, PubSubMode, PubSubModeReceiver, ServerKind};
+use super::{
+    Answers, Client, ClientFactory, Listener, PubSubMode, PubSubModeReceiver, ServerKind,
+    is_replica,
+};
 use crate::endpoint::{Endpoint, Host, Topology};
 use crate::error::ConnectError;
-use crate::reply::Read as _;
 use crate::reply::Value;
 use crate::script::Script;
 use crate::store_error::StoreError;
 
 /// How often to check the primary if nothing has failed.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-/// The minimum pause between two checks, whatever fails.
-const MIN_PAUSE: Duration = Duration::from_millis(100);
 
 /// The servers, and the primary among them.
 pub(super) struct PrimaryClient {
-    weak_self: Weak<PrimaryClient>,
     factory: Arc<dyn ClientFactory>,
     /// The addresses of the servers or Sentinels, for logs and errors.
     address: String,
@@ -38,7 +37,7 @@ pub(super) struct PrimaryClient {
     current: Mutex<Current>,
     /// Changes when another server is the primary, or none is known any more.
     changed: watch::Sender<u64>,
-    recheck: Arc<Notify>,
+    refresher: Refresher,
     /// How many bytes of messages may wait for a listener.
     listen_bytes: usize,
 }
@@ -90,21 +89,19 @@ impl PrimaryClient {
                 PrimaryDiscovery::Servers(endpoint.hosts.clone())
             }
         };
-        let client = Arc::new_cyclic(|weak_self| Self {
-            weak_self: weak_self.clone(),
+        let client = Arc::new(Self {
             factory,
             address: hosts.join(","),
             discovery,
             current: Mutex::default(),
             changed: watch::Sender::new(0),
-            recheck: Arc::default(),
+            refresher: Refresher::default(),
             listen_bytes,
         });
         client.set_primary(client.find_primary().await?);
-        tokio::spawn(keep_refreshing(
-            client.weak_self.clone(),
-            client.recheck.clone(),
-        ));
+        client
+            .refresher
+            .start(&client, REFRESH_INTERVAL, Self::refresh);
         Ok(client)
     }
 
@@ -115,14 +112,6 @@ impl PrimaryClient {
     fn primary(&self) -> Result<Arc<dyn Client>, StoreError> {
         let known = self.current_primary().map(|primary| primary.client);
         known.ok_or_else(|| StoreError::unavailable("no primary is known now"))
-    }
-
-    /// Requests a check if a call failed, because another server may be the primary.
-    fn recheck_on_failure<T>(&self, answer: Result<T, StoreError>) -> Result<T, StoreError> {
-        if let Err(StoreError::Unavailable(_) | StoreError::Indeterminate(_)) = &answer {
-            self.recheck.notify_one();
-        }
-        answer
     }
 
     fn set_primary(&self, primary: Primary) {
@@ -188,7 +177,7 @@ impl PrimaryClient {
     }
 
     /// Checks that the known primary still is one, and finds the new one if not.
-    async fn refresh(&self) {
+    async fn refresh(self: Arc<Self>) {
         let known = self.current_primary();
         let role = match &known {
             Some(primary) => role(primary.client.as_ref()).await,
@@ -224,34 +213,12 @@ impl PrimaryClient {
     }
 }
 
-/// Checks the primary regularly, and soon after a failure, until the client is dropped.
-async fn keep_refreshing(client: Weak<PrimaryClient>, recheck: Arc<Notify>) {
-    loop {
-        drop(timeout(REFRESH_INTERVAL, recheck.notified()).await);
-        let Some(client) = client.upgrade() else {
-            return;
-        };
-        client.refresh().await;
-        drop(client);
-        sleep(MIN_PAUSE).await;
-    }
-}
-
 async fn role(client: &dyn Client) -> Role {
-    let question = vec![
-        Bytes::from_static(b"INFO"),
-        Bytes::from_static(b"replication"),
-    ];
-    let Ok(answers) = client.pipeline(vec![question]).await else {
-        return Role::Unknown;
-    };
-    match answers.first() {
-        Some(Ok(answer)) => match answer.text() {
-            Ok(text) if text.contains("role:slave") => Role::Replica,
-            Ok(_) => Role::Primary,
-            Err(_) => Role::Unknown,
-        },
-        _ => Role::Unknown,
+    let question = vec!["INFO".into(), "replication".into()];
+    match client.command(question).await.as_ref().map(Value::text) {
+        Ok(Ok(info)) if is_replica(info) => Role::Replica,
+        Ok(Ok(_)) => Role::Primary,
+        Ok(Err(_)) | Err(_) => Role::Unknown,
     }
 }
 
@@ -287,7 +254,8 @@ impl Client for PrimaryClient {
         keys: Vec<Bytes>,
         args: Vec<Bytes>,
     ) -> Result<Value, StoreError> {
-        self.recheck_on_failure(self.primary()?.eval(script, keys, args).await)
+        self.refresher
+            .observe(self.primary()?.eval(script, keys, args).await)
     }
 
     async fn publish(
@@ -301,25 +269,18 @@ impl Client for PrimaryClient {
         };
         answers
             .into_iter()
-            .map(|answer| self.recheck_on_failure(answer))
+            .map(|answer| self.refresher.observe(answer))
             .collect()
     }
 
-    async fn pipeline(
-        &self,
-        commands: Vec<Vec<Bytes>>,
-    ) -> Result<Vec<Result<Value, StoreError>>, StoreError> {
-        self.recheck_on_failure(self.primary()?.pipeline(commands).await)
+    async fn pipeline(&self, commands: Vec<Vec<Bytes>>) -> Answers<Value> {
+        self.refresher
+            .observe(self.primary()?.pipeline(commands).await)
     }
 
-    async fn listen(&self, mode: PubSubModeReceiver) -> Result<Listener, StoreError> {
-        let routes = self.weak_self.upgrade().ok_or_else(StoreError::closed)?;
-        Ok(subscription_router::open(
-            routes,
-            self.changed.subscribe(),
-            mode,
-            self.listen_bytes,
-        ))
+    async fn listen(self: Arc<Self>, mode: PubSubModeReceiver) -> Result<Listener, StoreError> {
+        let (changed, bytes) = (self.changed.subscribe(), self.listen_bytes);
+        Ok(subscription_router::open(self, changed, mode, bytes))
     }
 }
 
@@ -331,7 +292,7 @@ impl ChannelRoutes for PrimaryClient {
     }
 
     fn request_recheck(&self) {
-        self.recheck.notify_one();
+        self.refresher.request();
     }
 }
 

@@ -1,5 +1,6 @@
 //! The two kinds of pub/sub channels in a cluster.
 
+use bytes::Bytes;
 use tokio::sync::watch;
 
 /// Channels of different kinds are independent, even if they have the same name.
@@ -36,6 +37,12 @@ impl PubSubMode {
             Self::Plain => "PUBLISH",
             Self::Sharded => "SPUBLISH",
         }
+    }
+
+    /// The commands that publish these (channel, payload) pairs.
+    pub(super) fn publish_commands(self, batch: Vec<(Bytes, Bytes)>) -> Vec<Vec<Bytes>> {
+        let command = |(channel, payload)| vec![self.publish_command().into(), channel, payload];
+        batch.into_iter().map(command).collect()
     }
 
     /// A receiver whose mode never changes.

@@ -12,7 +12,7 @@ use super::primary::combined_error;
 use super::{Client, ClientFactory, ServerKind};
 use crate::endpoint::Host;
 use crate::error::ConnectError;
-use crate::reply::{Read as _, Value, part};
+use crate::reply::{Value, part};
 use crate::store_error::StoreError;
 
 /// How long a Sentinel may take to answer.

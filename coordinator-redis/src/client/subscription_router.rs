@@ -163,7 +163,7 @@ impl ServerSubscription {
 
 #[derive(Debug)]
 struct OpenConnection {
-    control: Arc<dyn SubscriptionControl>,
+    control: SubscriptionControl,
     _open: oneshot::Sender<()>,
 }
 

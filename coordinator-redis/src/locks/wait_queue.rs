@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::{LEAVE, LeaseKeys, WAIT};
 use crate::connections::Connections;
 use crate::notifier::{NotificationTopic, TURN};
-use crate::reply::{Read, hex, microseconds, part, verdict};
+use crate::reply::{hex, microseconds, part, verdict};
 use crate::store_error::StoreError;
 
 /// Bounds of the time for which a free lease is reserved for the first waiter. After that it is the

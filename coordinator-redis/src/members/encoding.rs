@@ -10,7 +10,6 @@ use coordinator_core::{
 };
 
 use crate::netstring::{Netstrings, parse_netstrings};
-use crate::reply::Read;
 use crate::reply::Value;
 use crate::store_error::StoreError;
 

@@ -9,7 +9,7 @@ use super::slots::SLOT_COUNT;
 use crate::client::{Client, ClientFactory, ServerKind};
 use crate::endpoint::Host;
 use crate::error::ConnectError;
-use crate::reply::{Read as _, Value, part};
+use crate::reply::{Value, part};
 use crate::store_error::StoreError;
 
 /// One node's view of the cluster.
@@ -90,10 +90,9 @@ impl ClusterView {
 }
 
 async fn is_sentinel(node: &dyn Client) -> bool {
-    let question = ["INFO", "server"].map(Bytes::from).into();
-    let answers = node.pipeline(vec![question]).await.unwrap_or_default();
-    let mut texts = answers.iter().flatten().filter_map(|info| info.text().ok());
-    texts.any(|info| info.contains("_mode:sentinel"))
+    let answer = node.command(vec!["INFO".into(), "server".into()]).await;
+    let info = answer.as_ref().map(Value::text);
+    matches!(info, Ok(Ok(info)) if info.contains("_mode:sentinel"))
 }
 
 fn failed(node: &dyn Client, error: StoreError) -> ConnectError {

@@ -10,6 +10,7 @@ use fred::types::config::{Config, ConnectionConfig, Server, ServerConfig, TcpCon
 
 use super::connection::ConnectOptions;
 use super::value::code_of;
+use crate::client::library::Limits;
 use crate::client::{ServerKind, error_codes};
 use crate::endpoint::{Endpoint, Host, Login, Topology};
 use crate::error::ConnectError;
@@ -19,17 +20,14 @@ const PROBE_AFTER: Duration = Duration::from_secs(5);
 
 const NO_SOCKET: &str = "the client `fred` has no way to a socket: choose the client `redis`";
 
-/// Options from a URL's endpoint, with this timeout and without TLS.
+/// Options from a URL's endpoint, without TLS.
 pub(super) fn from_endpoint(
     endpoint: &Endpoint,
     at: &Host,
     kind: ServerKind,
-    timeout: Duration,
+    limits: Limits,
 ) -> Result<ConnectOptions, ConnectError> {
-    let (login, database) = match (&endpoint.topology, kind) {
-        (Topology::Sentinel { login, .. }, ServerKind::Sentinel) => (login, 0),
-        _ => (&endpoint.login, endpoint.database),
-    };
+    let (login, database) = kind.login(endpoint);
     let database = u8::try_from(database);
     let database = database.map_err(|_| bad("the client `fred` knows databases up to 255"))?;
     let config = Config {
@@ -40,7 +38,7 @@ pub(super) fn from_endpoint(
         database: Some(database).filter(|number| *number > 0),
         ..Config::default()
     };
-    Ok(with_timeout(config, timeout))
+    Ok(with_limits(config, at, limits))
 }
 
 /// Options from the configuration of an application's client, for another address.
@@ -48,7 +46,7 @@ pub(super) fn from_application(
     theirs: &Config,
     at: &Host,
     kind: ServerKind,
-    timeout: Duration,
+    limits: Limits,
 ) -> Result<ConnectOptions, ConnectError> {
     let mut config = Config {
         server: match known(&theirs.server, at) {
@@ -70,15 +68,14 @@ pub(super) fn from_application(
         config.password.clone_from(password);
         config.database = None;
     }
-    Ok(with_timeout(config, timeout))
+    Ok(with_limits(config, at, limits))
 }
 
 /// The server as the application has configured it, if it has: its certificate may be for another
 /// name than the host's.
 fn known(theirs: &ServerConfig, at: &Host) -> Option<Server> {
     let hosts = theirs.hosts();
-    let server = hosts.into_iter().find(|server| host(server) == *at)?;
-    Some(server)
+    hosts.into_iter().find(|server| host(server) == *at)
 }
 
 fn host(server: &Server) -> Host {
@@ -113,11 +110,11 @@ pub(super) fn endpoint(theirs: &Config) -> Result<Endpoint, ConnectError> {
     })
 }
 
-fn with_timeout(config: Config, timeout: Duration) -> ConnectOptions {
+fn with_limits(config: Config, at: &Host, limits: Limits) -> ConnectOptions {
     let connection = ConnectionConfig {
         // Our own timeout fires first, and has the better message.
-        connection_timeout: timeout.saturating_mul(2),
-        internal_command_timeout: timeout.saturating_mul(2),
+        connection_timeout: limits.connect.saturating_mul(2),
+        internal_command_timeout: limits.connect.saturating_mul(2),
         // Do not send a command again, because it may have run.
         max_command_attempts: 1,
         tcp: TcpConfig {
@@ -130,7 +127,8 @@ fn with_timeout(config: Config, timeout: Duration) -> ConnectOptions {
     ConnectOptions {
         config,
         connection,
-        timeout,
+        host: at.clone(),
+        limits,
         timeout_message: "no answer came in time",
     }
 }

@@ -6,6 +6,7 @@
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -24,7 +25,12 @@ use tokio::sync::{broadcast, watch};
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
-use crate::client::{PubSubMode, error_codes};
+use super::value::{code_of, error_text, library_error, read, server_error};
+use crate::client::library::{CallConnection, Limits};
+use crate::client::{Answers, PubSubMode, error_codes, is_replica};
+use crate::endpoint::Host;
+use crate::error::ConnectError;
+use crate::reply::Value;
 use crate::store_error::StoreError;
 
 /// Boxed, because the library's futures take kilobytes each.
@@ -35,7 +41,8 @@ type Boxed<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 pub(super) struct ConnectOptions {
     pub(super) config: Config,
     pub(super) connection: ConnectionConfig,
-    pub(super) timeout: Duration,
+    pub(super) host: Host,
+    pub(super) limits: Limits,
     /// The error message if the server does not answer in time.
     pub(super) timeout_message: &'static str,
 }
@@ -54,6 +61,7 @@ impl ConnectOptions {
 impl fmt::Debug for ConnectOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ConnectOptions")
+            .field("host", &self.host)
             .field("user", &self.config.username)
             .finish_non_exhaustive()
     }
@@ -62,6 +70,9 @@ impl fmt::Debug for ConnectOptions {
 /// A connection. Dropping it closes it.
 pub(super) struct Connection {
     client: Client,
+    /// How long an answer may take.
+    timeout: Duration,
+    is_broken: AtomicBool,
     /// Held while sending.
     send_lock: Mutex<()>,
     ended: watch::Receiver<bool>,
@@ -86,9 +97,13 @@ impl Drop for Driver {
 }
 
 impl Connection {
-    /// Connects. Up to `waiting` received messages are buffered; older ones are dropped. Cancel
-    /// safe.
-    pub(super) async fn connect(options: &ConnectOptions, waiting: usize) -> Result<Self, Error> {
+    /// Connects. `timeout` limits each answer. Up to `waiting` received messages are buffered;
+    /// older ones are dropped. Cancel safe.
+    pub(super) async fn connect(
+        options: &ConnectOptions,
+        timeout: Duration,
+        waiting: usize,
+    ) -> Result<Self, Error> {
         let performance = PerformanceConfig {
             broadcast_channel_capacity: waiting,
             ..PerformanceConfig::default()
@@ -111,7 +126,7 @@ impl Connection {
                 },
             }
         };
-        lenient_timeout(options.timeout, outcome)
+        lenient_timeout(options.limits.connect, outcome)
             .await
             .map_err(timeout_message)?
             .map_err(without_arguments)?;
@@ -123,13 +138,33 @@ impl Connection {
         });
         Ok(Self {
             client,
+            timeout,
+            is_broken: AtomicBool::new(false),
             send_lock: Mutex::default(),
             ended,
             _driver: driver,
         })
     }
 
-    pub(super) fn has_ended(&self) -> bool {
+    /// Whether the server is a read-only replica. If it does not tell, its first refusal of a write
+    /// will.
+    pub(super) async fn is_replica(&self, host: String) -> Result<bool, ConnectError> {
+        let question = self.command(vec!["INFO".into(), "replication".into()]);
+        match self.wait(question).await {
+            Ok(Ok(answer)) => Ok(read(answer).is_ok_and(|info| info.text().is_ok_and(is_replica))),
+            Ok(Err(error)) => Err(error_codes::broken_off(host, error.into())),
+            Err(_) if self.has_ended() => {
+                let source = "it was closed as soon as it was there".into();
+                Err(error_codes::broken_off(host, source))
+            }
+            Err(_) => {
+                let source = "no answer came in time".into();
+                Err(ConnectError::Unreachable { host, source })
+            }
+        }
+    }
+
+    fn has_ended(&self) -> bool {
         *self.ended.borrow()
     }
 
@@ -141,22 +176,18 @@ impl Connection {
     }
 
     /// Waits for answers until the timeout, or the end of the connection.
-    pub(super) async fn wait<T>(
-        &self,
-        timeout: Duration,
-        answers: impl Future<Output = T>,
-    ) -> Result<T, StoreError> {
+    pub(super) async fn wait<T>(&self, answers: impl Future<Output = T>) -> Result<T, StoreError> {
         tokio::select! {
             biased;
             answers = answers => Ok(answers),
             () = self.ended() => Err(StoreError::indeterminate("the connection was lost")),
-            () = sleep(timeout) => Err(StoreError::indeterminate("no answer came in time")),
+            () = sleep(self.timeout) => Err(StoreError::indeterminate("no answer came in time")),
         }
     }
 
     /// Polls each call once, in order, which sends it. Nobody else can send in between. Then waits
     /// for all answers.
-    pub(super) async fn together<F: Future>(&self, calls: Vec<F>) -> Vec<F::Output> {
+    async fn together<F: Future>(&self, calls: Vec<F>) -> Result<Vec<F::Output>, StoreError> {
         let calls = calls.into_iter();
         let mut calls: Vec<_> = calls.map(|call| Box::pin(maybe_done(call))).collect();
         poll_fn(|context| {
@@ -169,11 +200,30 @@ impl Connection {
         })
         .await;
         let mut answers = Vec::with_capacity(calls.len());
-        for mut call in calls {
-            call.as_mut().await;
-            answers.extend(call.as_mut().take_output());
+        let answered = self.wait(async {
+            for mut call in calls {
+                call.as_mut().await;
+                answers.extend(call.as_mut().take_output());
+            }
+            answers
+        });
+        answered
+            .await
+            .map_err(|error| self.handle_error((error, true)))
+    }
+
+    /// Records whether the connection must be closed, and returns the error.
+    fn handle_error(&self, (error, is_broken): (StoreError, bool)) -> StoreError {
+        self.is_broken.fetch_or(is_broken, Ordering::Relaxed);
+        error
+    }
+
+    fn parse_answer(&self, answer: Result<Frame, Error>) -> Result<Value, StoreError> {
+        let frame = answer.map_err(|error| self.handle_error(library_error(error)))?;
+        match error_text(&frame) {
+            Some(error) => Err(self.handle_error(server_error(&error))),
+            None => read(frame),
         }
-        answers
     }
 
     /// Sends a command when first polled. Its words are sent unchanged.
@@ -192,12 +242,7 @@ impl Connection {
     /// never happens with [`command`].
     ///
     /// [`command`]: Self::command
-    pub(super) fn publish(
-        &self,
-        mode: PubSubMode,
-        channel: Bytes,
-        payload: Bytes,
-    ) -> Boxed<'_, ()> {
+    fn publish_one(&self, mode: PubSubMode, channel: Bytes, payload: Bytes) -> Boxed<'_, ()> {
         Box::pin(async move {
             let channel = text(channel)?;
             match mode {
@@ -208,9 +253,7 @@ impl Connection {
     }
 
     /// Sends the request when first polled, without waiting for the server's answer. After the end
-    /// of the connection, the call never returns. See [`ListenConnection`].
-    ///
-    /// [`ListenConnection`]: super::listen_connection::ListenConnection
+    /// of the connection, the call never returns. See [`super::listen_connection`].
     pub(super) fn set_subscribed(&self, channel: Bytes, subscribe: bool) -> Boxed<'_, ()> {
         Box::pin(async move {
             let channel = text(channel)?;
@@ -230,6 +273,44 @@ impl Connection {
     /// The messages that arrive from now on.
     pub(super) fn messages(&self) -> broadcast::Receiver<Message> {
         self.client.message_rx()
+    }
+}
+
+impl CallConnection for Connection {
+    fn is_broken(&self) -> bool {
+        self.is_broken.load(Ordering::Relaxed) || self.has_ended()
+    }
+
+    async fn eval(
+        &self,
+        name: &'static str,
+        script: &str,
+        keys: &[Bytes],
+        args: &[Bytes],
+    ) -> Result<Option<Value>, StoreError> {
+        let (script, count) = (script.to_owned(), keys.len().to_string());
+        let mut words = vec![name.into(), script.into(), count.into()];
+        words.extend(keys.iter().chain(args).cloned());
+        let answer = self.together(vec![self.command(words)]).await?.pop();
+        let answer = answer.ok_or_else(|| StoreError::unreadable("nothing"))?;
+        match answer.as_ref().ok().and_then(error_text) {
+            Some(error) if code_of(&error) == "NOSCRIPT" => Ok(None),
+            Some(_) | None => self.parse_answer(answer).map(Some),
+        }
+    }
+
+    async fn publish(&self, mode: PubSubMode, batch: Vec<(Bytes, Bytes)>) -> Answers<()> {
+        let calls = batch.into_iter();
+        let calls = calls.map(|(channel, payload)| self.publish_one(mode, channel, payload));
+        let answers = self.together(calls.collect()).await?.into_iter();
+        let handle_error = |error| self.handle_error(library_error(error));
+        Ok(answers.map(|answer| answer.map_err(handle_error)).collect())
+    }
+
+    async fn pipeline(&self, commands: Vec<Vec<Bytes>>) -> Answers<Value> {
+        let calls = commands.into_iter().map(|words| self.command(words));
+        let answers = self.together(calls.collect()).await?.into_iter();
+        Ok(answers.map(|answer| self.parse_answer(answer)).collect())
     }
 }
 

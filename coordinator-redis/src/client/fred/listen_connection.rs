@@ -12,107 +12,156 @@
 //! and the library does not report that. So the server is asked for the number of channels that it
 //! serves.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator_backend_kit::lenient_timeout;
-use fred::types::{Message, Resp3Frame as Frame};
-use tokio::sync::broadcast;
+use fred::types::{Message, Resp3Frame as Frame, Value};
+use tokio::sync::broadcast::{self, error::RecvError};
 
 use super::connection::{ConnectOptions, Connection};
 use super::value::{error_text, read, server_error};
-use crate::client::PubSubMode;
-use crate::reply::Read as _;
+use crate::client::library::{MessageStream, PROBE_INTERVAL, SubscribeError, SubscriptionSink};
+use crate::client::{EventSender, ListenEvent, PubSubMode};
 use crate::store_error::StoreError;
 
-/// U5: how long the answer to a probe may take.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long it may take to notice that the server has dropped a sharded channel.
+const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 /// How many messages the library buffers. They are taken as soon as they come, and the library
 /// allocates the whole buffer in advance.
 const MAX_BUFFERED: usize = 1_024;
 
-/// A connection, and the messages that arrive on it.
-pub(super) struct ListenConnection {
-    pub(super) sink: Sink,
-    pub(super) messages: broadcast::Receiver<Message>,
-}
-
 /// The half that subscribes. It handles one request at a time.
 pub(super) struct Sink {
-    pub(super) connection: Connection,
+    connection: Arc<Connection>,
     mode: PubSubMode,
-    timeout: Duration,
     /// The number of the last `PING`.
     last_ping: u64,
 }
 
-impl ListenConnection {
-    pub(super) async fn connect(
-        options: &ConnectOptions,
-        mode: PubSubMode,
-    ) -> Result<Self, StoreError> {
-        let dialled = Connection::connect(options, MAX_BUFFERED).await;
-        let connection = dialled.map_err(|error| StoreError::Unavailable(error.into()))?;
-        let messages = connection.messages();
-        let sink = Sink {
-            connection,
-            mode,
-            timeout: options.timeout,
-            last_ping: 0,
+/// The half that receives.
+pub(super) struct Stream {
+    connection: Arc<Connection>,
+    messages: broadcast::Receiver<Message>,
+}
+
+pub(super) async fn connect(
+    options: &ConnectOptions,
+    mode: PubSubMode,
+) -> Result<(Sink, Stream), StoreError> {
+    let opened = Connection::connect(options, options.limits.connect, MAX_BUFFERED).await;
+    let connection = Arc::new(opened.map_err(StoreError::unavailable)?);
+    let stream = Stream {
+        connection: connection.clone(),
+        messages: connection.messages(),
+    };
+    let sink = Sink {
+        connection,
+        mode,
+        last_ping: 0,
+    };
+    Ok((sink, stream))
+}
+
+impl MessageStream for Stream {
+    async fn forward(&mut self, to: &EventSender) -> Result<(), StoreError> {
+        let received = tokio::select! {
+            biased;
+            received = self.messages.recv() => received,
+            // The last message may have arrived since the first branch was polled.
+            () = self.connection.ended() => if self.messages.is_empty() {
+                Err(RecvError::Closed)
+            } else {
+                self.messages.recv().await
+            },
         };
-        Ok(Self { sink, messages })
+        match received {
+            Ok(message) => {
+                let payload = match message.value {
+                    Value::Bytes(bytes) => bytes,
+                    Value::String(text) => text.into_inner(),
+                    // Payloads are always byte strings.
+                    _ => return Ok(()),
+                };
+                let channel = message.channel.into_inner();
+                to.send(ListenEvent::Message { channel, payload });
+            }
+            Err(RecvError::Lagged(_)) => to.report_overflow(),
+            Err(RecvError::Closed) => {
+                return Err(StoreError::unavailable("the connection was closed"));
+            }
+        }
+        Ok(())
     }
 }
 
-impl Sink {
-    /// Subscribes or unsubscribes. Returns `Ok` when the server has done it. For a plain channel,
-    /// any error but a denial means the end of the connection.
-    pub(super) async fn set_subscribed(
+impl SubscriptionSink for Sink {
+    /// For a plain channel, any error but a denial means the end of the connection.
+    async fn set_subscribed(
         &mut self,
         channel: &Bytes,
         subscribe: bool,
-    ) -> Result<(), StoreError> {
-        let (timeout, ended) = (self.timeout, self.connection.ended());
-        let done = async {
+    ) -> Result<(), SubscribeError> {
+        let ended = self.connection.ended();
+        // Boxed, because the library's futures are large.
+        let done = Box::pin(async {
             match (self.mode, subscribe) {
                 (PubSubMode::Plain, _) => self.set_plain(channel, subscribe).await,
                 (PubSubMode::Sharded, true) => self.subscribe_sharded(channel).await,
                 (PubSubMode::Sharded, false) => self.unsubscribe_sharded(channel).await,
             }
-        };
-        // Boxed, because the library's futures are large.
-        let done = lenient_timeout(timeout, Box::pin(done));
-        tokio::select! {
+        });
+        let done = tokio::select! {
             biased;
-            done = done => match done {
-                Ok(done) => done,
-                Err(_) => Err(StoreError::unavailable("the server did not answer in time")),
-            },
+            done = done => done,
             () = ended => Err(StoreError::unavailable("the listening connection was lost")),
+        };
+        done.map_err(|error| match (&error, self.mode) {
+            (StoreError::Denied(_), _)
+            | (StoreError::Redirected(_) | StoreError::Rejected(_), PubSubMode::Sharded) => {
+                SubscribeError::Refused(error)
+            }
+            _ => SubscribeError::Broken(error),
+        })
+    }
+
+    /// A denial is an answer, too.
+    async fn probe(&mut self, channels: usize) -> Result<(), StoreError> {
+        if self.mode == PubSubMode::Plain {
+            match confirm(&self.connection, &mut self.last_ping).await {
+                Err(StoreError::Denied(_)) => return Ok(()),
+                confirmed => confirmed?,
+            }
+        }
+        self.check_count(channels).await
+    }
+
+    fn probe_interval(&self) -> Duration {
+        match self.mode {
+            PubSubMode::Plain => PROBE_INTERVAL,
+            PubSubMode::Sharded => COUNT_INTERVAL,
         }
     }
 
+    fn may_close_on_refusal(&self) -> bool {
+        self.mode == PubSubMode::Sharded
+    }
+}
+
+impl Sink {
     async fn set_plain(&mut self, channel: &Bytes, subscribe: bool) -> Result<(), StoreError> {
-        let Self {
-            connection,
-            timeout,
-            last_ping,
-            ..
-        } = self;
         // Send the request first and the `PING` second, with nothing between them.
         let (wished, confirmed) = tokio::join!(
             biased;
-            connection.set_subscribed(channel.clone(), subscribe),
-            confirm(connection, *timeout, last_ping),
+            self.connection.set_subscribed(channel.clone(), subscribe),
+            confirm(&self.connection, &mut self.last_ping),
         );
         wished.map_err(|error| StoreError::Unavailable(error.into()))?;
         confirmed
     }
 
     async fn subscribe_sharded(&mut self, channel: &Bytes) -> Result<(), StoreError> {
-        let answer = self
-            .command(vec!["SSUBSCRIBE".into(), channel.clone()])
-            .await?;
+        let answer = command(&self.connection, vec!["SSUBSCRIBE".into(), channel.clone()]).await?;
         if let Some(error) = error_text(&answer) {
             return Err(server_error(&error).0);
         }
@@ -132,35 +181,15 @@ impl Sink {
         let lost = |why: String| StoreError::unavailable(why);
         let left = self.connection.unsubscribe_sharded(channel.clone()).await;
         left.map_err(|error| lost(error.to_string()))?;
-        let done = confirm(&self.connection, self.timeout, &mut self.last_ping).await;
+        let done = confirm(&self.connection, &mut self.last_ping).await;
         done.map_err(|refused| lost(refused.to_string()))
-    }
-
-    async fn command(&self, words: Vec<Bytes>) -> Result<Frame, StoreError> {
-        command(&self.connection, self.timeout, words).await
-    }
-
-    /// Probes the connection, and returns the reason if it no longer works. A denial is an answer,
-    /// too. `channels` is the number of channels that should be subscribed.
-    pub(super) async fn probe(&mut self, channels: usize) -> Option<String> {
-        let probed = async {
-            if self.mode == PubSubMode::Plain {
-                confirm(&self.connection, self.timeout, &mut self.last_ping).await?;
-            }
-            self.check_count(channels).await
-        };
-        match lenient_timeout(PROBE_TIMEOUT, Box::pin(probed)).await {
-            Ok(Ok(()) | Err(StoreError::Denied(_))) => None,
-            Ok(Err(error)) => Some(error.to_string()),
-            Err(_) => Some("the server did not answer a probe in time".to_owned()),
-        }
     }
 
     /// Checks how many channels the server serves. Redis before 7.0.3 does not report the number of
     /// sharded ones: there, a slot that leaves and returns between two refreshes of the slot map
     /// goes unnoticed.
     async fn check_count(&self, channels: usize) -> Result<(), StoreError> {
-        let answer = self.command(vec!["CLIENT".into(), "INFO".into()]).await?;
+        let answer = command(&self.connection, vec!["CLIENT".into(), "INFO".into()]).await?;
         match error_text(&answer) {
             None if parse_count(read(answer)?.text()?, self.mode)
                 .is_none_or(|count| count == channels) =>
@@ -176,31 +205,20 @@ impl Sink {
 }
 
 /// Returns when the server has handled all earlier requests.
-async fn confirm(
-    connection: &Connection,
-    timeout: Duration,
-    last_ping: &mut u64,
-) -> Result<(), StoreError> {
+async fn confirm(connection: &Connection, last_ping: &mut u64) -> Result<(), StoreError> {
     let since = *last_ping + 1;
     loop {
         *last_ping += 1;
         let words = vec!["PING".into(), last_ping.to_string().into()];
-        let answer = command(connection, timeout, words).await?;
-        if let Some(error) = error_text(&answer) {
-            return Err(server_error(&error).0);
-        }
+        let answer = command(connection, words).await?;
         if read(answer)?.number()? >= since {
             return Ok(());
         }
     }
 }
 
-async fn command(
-    connection: &Connection,
-    timeout: Duration,
-    words: Vec<Bytes>,
-) -> Result<Frame, StoreError> {
-    let answer = connection.wait(timeout, connection.command(words)).await;
+async fn command(connection: &Connection, words: Vec<Bytes>) -> Result<Frame, StoreError> {
+    let answer = connection.wait(connection.command(words)).await;
     let lost = || StoreError::unavailable("the listening connection was lost");
     answer.map_err(|_| lost())?.map_err(|_| lost())
 }

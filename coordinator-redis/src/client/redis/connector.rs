@@ -5,83 +5,44 @@ use std::time::Duration;
 
 use coordinator_backend_kit::lenient_timeout;
 use redis::aio::{MultiplexedConnection, PubSub};
-use redis::{AsyncConnectionConfig, Client, PushInfo, RedisError};
-use tokio::sync::mpsc::UnboundedSender;
+use redis::{AsyncConnectionConfig, Client, RedisError};
+use tokio::sync::mpsc::unbounded_channel;
 
-use super::errors::{is_broken_off, without_arguments};
+use super::connection::Connection;
+use super::errors::{connect_error, connect_failed, is_broken_off, without_arguments};
+use super::listen_connection::{PendingUnsubscribes, Sink, Stream};
 #[cfg(feature = "tls")]
 use super::tls_connector::TlsConnector;
+use crate::client::library::{Connector, Limits};
 #[cfg(feature = "tls")]
 use crate::client::tls::TIMEOUT_MESSAGE;
+use crate::client::{PubSubMode, ServerKind};
+use crate::error::ConnectError;
+use crate::store_error::StoreError;
 
 /// How to connect.
 #[derive(Debug, Clone)]
-pub(super) struct Connector {
+pub(super) struct RedisConnector {
     client: Client,
-    timeout: Duration,
+    limits: Limits,
     #[cfg(feature = "tls")]
     tls: Option<TlsConnector>,
 }
 
-impl Connector {
-    /// `timeout` limits each attempt.
-    pub(super) fn new(client: Client, timeout: Duration) -> Self {
+impl RedisConnector {
+    pub(super) fn new(client: Client, limits: Limits) -> Self {
         Self {
             client,
-            timeout,
+            limits,
             #[cfg(feature = "tls")]
             tls: None,
         }
     }
 
-    /// Uses TLS if `tls` is given.
     #[cfg(feature = "tls")]
-    pub(super) fn with_tls(mut self, tls: Option<TlsConnector>) -> Self {
-        self.tls = tls;
+    pub(super) fn with_tls(mut self, tls: TlsConnector) -> Self {
+        self.tls = Some(tls);
         self
-    }
-
-    /// The server's address, for logs and errors.
-    pub(super) fn address(&self) -> String {
-        self.client.get_connection_info().addr().to_string()
-    }
-
-    /// Opens a connection that all calls share. `answer` limits each call.
-    pub(super) async fn connect(
-        &self,
-        answer: Duration,
-    ) -> Result<MultiplexedConnection, RedisError> {
-        self.connect_with_settings(answer, AsyncConnectionConfig::new())
-            .await
-    }
-
-    /// Opens such a connection, whose pub/sub messages go to `push_sender`.
-    pub(super) async fn connect_with_pushes(
-        &self,
-        answer: Duration,
-        push_sender: UnboundedSender<PushInfo>,
-    ) -> Result<MultiplexedConnection, RedisError> {
-        let settings = AsyncConnectionConfig::new().set_push_sender(push_sender);
-        self.connect_with_settings(answer, settings).await
-    }
-
-    async fn connect_with_settings(
-        &self,
-        answer: Duration,
-        settings: AsyncConnectionConfig,
-    ) -> Result<MultiplexedConnection, RedisError> {
-        match self.open(answer, settings).await {
-            Err(error) => Err(self.explain(error).await),
-            connected => connected,
-        }
-    }
-
-    /// Opens a connection for plain pub/sub channels.
-    pub(super) async fn connect_pubsub(&self) -> Result<PubSub, RedisError> {
-        match self.open_pubsub().await {
-            Err(error) => Err(self.explain(error).await),
-            connected => connected,
-        }
     }
 
     /// Replaces the error of a connection that was closed at once by what the server said before, if
@@ -103,19 +64,20 @@ impl Connector {
             ..self.clone()
         };
         let settings = AsyncConnectionConfig::new();
-        match connector.open(self.timeout, settings).await {
+        match connector.open(self.limits.connect, settings).await {
             Err(said) if said.code().is_some() => without_arguments(said),
             Ok(_) | Err(_) => error,
         }
     }
 
+    /// `answer` limits each call.
     async fn open(
         &self,
         answer: Duration,
         settings: AsyncConnectionConfig,
     ) -> Result<MultiplexedConnection, RedisError> {
         let settings = settings
-            .set_connection_timeout(Some(self.timeout))
+            .set_connection_timeout(Some(self.limits.connect))
             .set_response_timeout(Some(answer));
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
@@ -127,6 +89,23 @@ impl Connector {
             .client
             .get_multiplexed_async_connection_with_config(&settings);
         connecting.await
+    }
+
+    async fn open_listening(&self, mode: PubSubMode) -> Result<(Sink, Stream), RedisError> {
+        match mode {
+            PubSubMode::Plain => {
+                let (sink, stream) = self.open_pubsub().await?.split();
+                Ok((Sink::Plain(sink), Stream::Plain(stream)))
+            }
+            PubSubMode::Sharded => {
+                let (push_sender, pushes) = unbounded_channel();
+                let settings = AsyncConnectionConfig::new().set_push_sender(push_sender);
+                let connection = self.open(self.limits.connect, settings).await?;
+                let unsubscribing = PendingUnsubscribes::default();
+                let sink = Sink::Sharded(connection, unsubscribing.clone());
+                Ok((sink, Stream::Sharded(pushes, unsubscribing)))
+            }
+        }
     }
 
     async fn open_pubsub(&self) -> Result<PubSub, RedisError> {
@@ -148,8 +127,43 @@ impl Connector {
         timeout_message: &'static str,
     ) -> Result<T, RedisError> {
         let late = |_| io::Error::new(io::ErrorKind::TimedOut, timeout_message);
-        lenient_timeout(self.timeout, connecting)
+        lenient_timeout(self.limits.connect, connecting)
             .await
             .map_err(late)?
+    }
+}
+
+impl Connector for RedisConnector {
+    type Connection = Connection;
+    type Sink = Sink;
+    type Stream = Stream;
+
+    fn address(&self) -> String {
+        self.client.get_connection_info().addr().to_string()
+    }
+
+    fn limits(&self) -> Limits {
+        self.limits
+    }
+
+    async fn connect(&self, kind: ServerKind) -> Result<Connection, ConnectError> {
+        let host = self.address();
+        let failed = |error| connect_error(&host, error);
+        let opened = self.open(self.limits.answer, AsyncConnectionConfig::new());
+        let mut connection = match opened.await {
+            Ok(multiplexed) => Connection::new(multiplexed),
+            Err(error) => return Err(failed(self.explain(error).await)),
+        };
+        if kind == ServerKind::Primary && connection.is_replica().await.map_err(failed)? {
+            return Err(ConnectError::Replica { host });
+        }
+        Ok(connection)
+    }
+
+    async fn listen(&self, mode: PubSubMode) -> Result<(Sink, Stream), StoreError> {
+        match self.open_listening(mode).await {
+            Ok(halves) => Ok(halves),
+            Err(error) => Err(connect_failed(self.explain(error).await)),
+        }
     }
 }

@@ -6,20 +6,19 @@
 //! slot has moved. So an answer must match its request, and a channel that is dropped without a
 //! request ends the connection.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator_backend_kit::Mutex;
 use futures_util::StreamExt as _;
-use redis::aio::{ConnectionLike as _, MultiplexedConnection, PubSubSink, PubSubStream};
-use redis::{Cmd, PushInfo, PushKind, RedisError, Value};
-use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use redis::aio::{MultiplexedConnection, PubSubSink, PubSubStream};
+use redis::{PushInfo, PushKind, RedisError, Value};
+use tokio::sync::mpsc::UnboundedReceiver;
 
-use super::connector::Connector;
+use super::connection::request;
 use super::errors::connect_failed;
-use crate::client::PubSubMode;
+use crate::client::library::{MessageStream, SubscribeError, SubscriptionSink};
+use crate::client::{EventSender, ListenEvent, PubSubMode};
 use crate::store_error::StoreError;
 
 /// The half that subscribes.
@@ -34,76 +33,38 @@ pub(super) enum Stream {
     Sharded(UnboundedReceiver<PushInfo>, PendingUnsubscribes),
 }
 
-/// Why a subscription failed.
-pub(super) enum SubscribeError {
-    /// The server refused it. The connection still works.
-    Refused(StoreError),
-    /// The connection no longer works.
-    Broken(StoreError),
+/// The requests to unsubscribe whose confirmations the stream has not reached yet. While the stream
+/// lags behind, a channel may occur more than once.
+pub(super) type PendingUnsubscribes = Arc<Mutex<Vec<Vec<u8>>>>;
+
+/// Removes one request for a channel. Returns whether there was one.
+fn take_pending(unsubscribing: &PendingUnsubscribes, channel: &[u8]) -> bool {
+    let mut pending = unsubscribing.lock();
+    let index = pending.iter().position(|other| other == channel);
+    index.map(|index| pending.swap_remove(index)).is_some()
 }
 
-/// The channels whose unsubscription was requested.
-pub(super) type PendingUnsubscribes = Arc<Mutex<BTreeSet<Vec<u8>>>>;
-
-/// Connects. `timeout` limits each answer.
-pub(super) async fn connect(
-    connector: &Connector,
-    mode: PubSubMode,
-    timeout: Duration,
-) -> Result<(Sink, Stream), StoreError> {
-    match mode {
-        PubSubMode::Plain => {
-            let (sink, stream) = connector
-                .connect_pubsub()
-                .await
-                .map_err(connect_failed)?
-                .split();
-            Ok((Sink::Plain(sink), Stream::Plain(stream)))
-        }
-        PubSubMode::Sharded => {
-            let (push_sender, pushes) = unbounded_channel();
-            let connection = connector
-                .connect_with_pushes(timeout, push_sender)
-                .await
-                .map_err(connect_failed)?;
-            let unsubscribing = PendingUnsubscribes::default();
-            let sink = Sink::Sharded(connection, unsubscribing.clone());
-            Ok((sink, Stream::Sharded(pushes, unsubscribing)))
-        }
-    }
-}
-
-impl Sink {
-    /// Returns when the server has confirmed the subscription.
-    pub(super) async fn subscribe(&mut self, channel: &Bytes) -> Result<(), SubscribeError> {
+impl SubscriptionSink for Sink {
+    async fn set_subscribed(
+        &mut self,
+        channel: &Bytes,
+        subscribe: bool,
+    ) -> Result<(), SubscribeError> {
+        let failed = |error| classify(error, PubSubMode::Plain);
         match self {
-            Self::Plain(sink) => sink
-                .subscribe(channel.as_ref())
-                .await
-                .map_err(|error| classify(error, PubSubMode::Plain)),
-            Self::Sharded(connection, _) => {
-                let answer = ask(connection, "SSUBSCRIBE", channel).await;
-                let answer = answer.map_err(|error| classify(error, PubSubMode::Sharded))?;
+            Self::Plain(sink) if subscribe => sink.subscribe(&**channel).await.map_err(failed),
+            Self::Plain(sink) => sink.unsubscribe(&**channel).await.map_err(failed),
+            Self::Sharded(connection, _) if subscribe => {
+                let answer = ask(connection, "SSUBSCRIBE", channel).await?;
                 confirmed(&answer, &PushKind::SSubscribe, channel)
             }
-        }
-    }
-
-    /// Returns when the server sends no more messages of the channel.
-    pub(super) async fn unsubscribe(&mut self, channel: &Bytes) -> Result<(), SubscribeError> {
-        match self {
-            Self::Plain(sink) => sink
-                .unsubscribe(channel.as_ref())
-                .await
-                .map_err(|error| classify(error, PubSubMode::Plain)),
             Self::Sharded(connection, unsubscribing) => {
-                unsubscribing.lock().insert(channel.to_vec());
-                let answer = ask(connection, "SUNSUBSCRIBE", channel).await;
-                match answer.map_err(|error| classify(error, PubSubMode::Sharded)) {
+                unsubscribing.lock().push(channel.to_vec());
+                match ask(connection, "SUNSUBSCRIBE", channel).await {
                     Ok(answer) => confirmed(&answer, &PushKind::SUnsubscribe, channel),
                     // The server no longer has the slot, and sends nothing in any case.
                     Err(SubscribeError::Refused(_)) => {
-                        unsubscribing.lock().remove(channel.as_ref());
+                        take_pending(unsubscribing, channel);
                         Ok(())
                     }
                     Err(broken @ SubscribeError::Broken(_)) => Err(broken),
@@ -112,20 +73,16 @@ impl Sink {
         }
     }
 
-    /// Probes the connection, and returns the reason if it no longer works. An error is an answer,
-    /// too.
-    pub(super) async fn probe(&mut self) -> Option<String> {
+    /// A server's error is an answer, too.
+    async fn probe(&mut self, _channels: usize) -> Result<(), StoreError> {
         let answer = match self {
             Self::Plain(sink) => sink.ping::<Value>().await,
-            Self::Sharded(connection, _) => {
-                connection.req_packed_command(&redis::cmd("PING")).await
-            }
+            Self::Sharded(connection, _) => request(connection, &redis::cmd("PING")).await,
         };
         match answer {
-            Ok(Value::Push { .. }) => Some(UNEXPECTED_UNSUBSCRIBE.to_owned()),
-            Ok(_) => None,
-            Err(error) if error.code().is_some() => None,
-            Err(error) => Some(error.to_string()),
+            Ok(Value::Push { .. }) => Err(StoreError::unavailable(UNEXPECTED_UNSUBSCRIBE)),
+            Err(error) if error.code().is_none() => Err(StoreError::unavailable(error)),
+            Ok(_) | Err(_) => Ok(()),
         }
     }
 }
@@ -136,12 +93,9 @@ async fn ask(
     connection: &mut MultiplexedConnection,
     word: &str,
     channel: &Bytes,
-) -> Result<Value, RedisError> {
-    let command: Cmd = redis::cmd(word).arg(channel.as_ref()).to_owned();
-    match connection.req_packed_command(&command).await? {
-        Value::ServerError(error) => Err(error.into()),
-        answer => Ok(answer),
-    }
+) -> Result<Value, SubscribeError> {
+    let answer = request(connection, redis::cmd(word).arg(channel.as_ref())).await;
+    answer.map_err(|error| classify(error, PubSubMode::Sharded))
 }
 
 /// Checks that the answer belongs to this request.
@@ -174,9 +128,17 @@ fn classify(error: RedisError, mode: PubSubMode) -> SubscribeError {
     }
 }
 
+impl MessageStream for Stream {
+    async fn forward(&mut self, to: &EventSender) -> Result<(), StoreError> {
+        let (channel, payload) = self.next().await.map_err(StoreError::unavailable)?;
+        to.send(ListenEvent::Message { channel, payload });
+        Ok(())
+    }
+}
+
 impl Stream {
     /// The next channel and payload, or the reason why the connection has ended. Cancel safe.
-    pub(super) async fn next(&mut self) -> Result<(Bytes, Bytes), String> {
+    async fn next(&mut self) -> Result<(Bytes, Bytes), String> {
         let closed = || "the connection was closed".to_owned();
         match self {
             Self::Plain(stream) => loop {
@@ -196,7 +158,7 @@ impl Stream {
                     }
                     PushKind::SUnsubscribe => {
                         let channel = first(&data).unwrap_or_default();
-                        if !unsubscribing.lock().remove(channel) {
+                        if !take_pending(unsubscribing, channel) {
                             return Err("another server has a channel's slot now".to_owned());
                         }
                     }
@@ -220,6 +182,8 @@ fn message(data: Vec<Value>) -> Option<(Bytes, Bytes)> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::sync::mpsc::unbounded_channel;
+
     use super::*;
 
     fn text(text: &str) -> Value {
@@ -236,10 +200,12 @@ mod tests {
     async fn a_channel_that_is_given_up_unasked_is_the_end() {
         let (sender, pushes) = unbounded_channel();
         let unsubscribing = PendingUnsubscribes::default();
-        unsubscribing.lock().insert(b"left".to_vec());
+        unsubscribing.lock().extend(vec![b"left".to_vec(); 2]);
         let mut stream = Stream::Sharded(pushes, unsubscribing);
         for (kind, channel) in [
             (PushKind::SSubscribe, "kept"),
+            (PushKind::SUnsubscribe, "left"),
+            (PushKind::SSubscribe, "left"),
             (PushKind::SUnsubscribe, "left"),
             (PushKind::SMessage, "kept"),
             (PushKind::SUnsubscribe, "kept"),

@@ -1,0 +1,131 @@
+//! A connection of the `redis` crate for calls.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use redis::aio::{ConnectionLike as _, MultiplexedConnection};
+use redis::{Cmd, Pipeline, RedisError};
+
+use super::errors::failed;
+use crate::client::library::CallConnection;
+use crate::client::{Answers, PubSubMode, is_replica};
+use crate::reply::Value;
+use crate::store_error::StoreError;
+
+#[derive(Debug)]
+pub(super) struct Connection {
+    multiplexed: MultiplexedConnection,
+    is_broken: AtomicBool,
+}
+
+impl Connection {
+    pub(super) fn new(multiplexed: MultiplexedConnection) -> Self {
+        Self {
+            multiplexed,
+            is_broken: AtomicBool::new(false),
+        }
+    }
+
+    /// Whether the server is a read-only replica. If it does not tell, its first refusal of a write
+    /// will.
+    pub(super) async fn is_replica(&mut self) -> Result<bool, RedisError> {
+        match request(&mut self.multiplexed, redis::cmd("INFO").arg("replication")).await {
+            Ok(answer) => Ok(read(answer).is_ok_and(|info| info.text().is_ok_and(is_replica))),
+            Err(error) if error.code().is_some() => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Classifies the error of a call, and records whether the connection must be closed.
+    fn handle_error(&self, error: RedisError) -> StoreError {
+        let (error, is_broken) = failed(error);
+        self.is_broken.fetch_or(is_broken, Ordering::Relaxed);
+        error
+    }
+}
+
+impl CallConnection for Connection {
+    fn is_broken(&self) -> bool {
+        self.is_broken.load(Ordering::Relaxed)
+    }
+
+    async fn eval(
+        &self,
+        name: &'static str,
+        script: &str,
+        keys: &[Bytes],
+        args: &[Bytes],
+    ) -> Result<Option<Value>, StoreError> {
+        let mut command = redis::cmd(name);
+        command.arg(script).arg(keys.len());
+        for text in keys.iter().chain(args) {
+            command.arg(text.as_ref());
+        }
+        match request(&mut self.multiplexed.clone(), &command).await {
+            Ok(value) => read(value).map(Some),
+            Err(error) if error.code() == Some("NOSCRIPT") => Ok(None),
+            Err(error) => Err(self.handle_error(error)),
+        }
+    }
+
+    async fn publish(&self, mode: PubSubMode, batch: Vec<(Bytes, Bytes)>) -> Answers<()> {
+        let answers = self.pipeline(mode.publish_commands(batch)).await?;
+        Ok(answers.into_iter().map(|answer| answer.map(drop)).collect())
+    }
+
+    async fn pipeline(&self, commands: Vec<Vec<Bytes>>) -> Answers<Value> {
+        let mut pipeline = Pipeline::with_capacity(commands.len());
+        for words in &commands {
+            pipeline.add_command(Cmd::new());
+            for word in words {
+                pipeline.arg(word.as_ref());
+            }
+        }
+        let mut connection = self.multiplexed.clone();
+        let sent = connection.req_packed_commands(&pipeline, 0, commands.len());
+        let answers = sent.await.map_err(|error| self.handle_error(error))?;
+        let answers = answers.into_iter().map(|answer| match answer {
+            redis::Value::ServerError(error) => Err(self.handle_error(error.into())),
+            value => read(value),
+        });
+        Ok(answers.collect())
+    }
+}
+
+/// Sends a command. Returns a server's error as `Err`, although the library may return it as a
+/// value.
+pub(super) async fn request(
+    connection: &mut MultiplexedConnection,
+    command: &Cmd,
+) -> Result<redis::Value, RedisError> {
+    match connection.req_packed_command(command).await? {
+        redis::Value::ServerError(error) => Err(error.into()),
+        answer => Ok(answer),
+    }
+}
+
+fn read(value: redis::Value) -> Result<Value, StoreError> {
+    let list = |list: Vec<redis::Value>| -> Result<Value, StoreError> {
+        let list: Result<_, _> = list.into_iter().map(read).collect();
+        list.map(Value::Array)
+    };
+    Ok(match value {
+        redis::Value::Nil => Value::Nil,
+        redis::Value::Int(number) => Value::Int(number),
+        redis::Value::Boolean(is_so) => Value::Int(is_so.into()),
+        redis::Value::BulkString(text) => Value::Bytes(text.into()),
+        redis::Value::VerbatimString { text, .. } => Value::Bytes(text.into()),
+        redis::Value::Double(number) => Value::Bytes(number.to_string().into()),
+        redis::Value::SimpleString(word) => Value::Status(word),
+        redis::Value::Okay => Value::Status("OK".to_owned()),
+        redis::Value::Array(values) | redis::Value::Set(values) => list(values)?,
+        redis::Value::Map(pairs) => list(
+            pairs
+                .into_iter()
+                .flat_map(|(key, value)| [key, value])
+                .collect(),
+        )?,
+        redis::Value::ServerError(error) => return Err(failed(error.into()).0),
+        other => return Err(StoreError::unreadable(&format!("{other:?}"))),
+    })
+}
