@@ -8,8 +8,6 @@ mod acl_hint;
 mod cluster;
 mod error_codes;
 mod event_queue;
-#[cfg(test)]
-pub(crate) mod fake;
 #[cfg(feature = "client-fred")]
 mod fred;
 mod library;
@@ -23,6 +21,8 @@ mod refresher;
 mod sentinel;
 mod server;
 mod subscription_router;
+#[cfg(test)]
+pub(crate) mod tests;
 #[cfg(feature = "tls")]
 mod tls;
 

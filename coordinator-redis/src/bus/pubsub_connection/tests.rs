@@ -5,7 +5,7 @@ use super::*;
 use crate::bus::database::DatabaseHeader;
 use crate::bus::router::Router;
 use crate::client::PubSubMode;
-use crate::client::fake::{FakeClient, FakeConnection};
+use crate::client::tests::fake::{FakeClient, FakeConnection};
 
 const SUBSCRIBED: Bytes = Bytes::from_static(b"heard");
 const NEW: Bytes = Bytes::from_static(b"new");

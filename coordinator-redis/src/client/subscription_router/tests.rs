@@ -1,7 +1,7 @@
 use tokio::time::timeout;
 
 use super::*;
-use crate::client::fake::{FakeClient, FakeConnection};
+use crate::client::tests::fake::{FakeClient, FakeConnection};
 
 const CHANNEL: Bytes = Bytes::from_static(b"c");
 

@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-use super::listener_command::{ListenerCommand, command_queue};
-use super::{
+use crate::client::listener_command::{ListenerCommand, command_queue};
+use crate::client::{
     Answers, Client, EventSender, ListenEvent, Listener, PubSubMode, PubSubModeReceiver,
     event_queue,
 };

@@ -1,0 +1,3 @@
+//! Support for the tests of modules that use a client.
+
+pub(crate) mod fake;
