@@ -15,29 +15,13 @@ use crate::names::Tag;
 use crate::netstring::Netstrings;
 use crate::notifier::NotificationTopic;
 use crate::reply::{Value, or_empty, part, quarantined, verdict};
-use crate::script::Script;
+use crate::script::{Script, script};
 use crate::store_error::StoreError;
 
-static LOAD: Script = Script::plain(
-    "assignment_load",
-    include_str!("../lua/assignment_load.lua"),
-);
-static EPOCH: Script = Script::plain(
-    "assignment_epoch",
-    include_str!("../lua/assignment_epoch.lua"),
-);
-static LEAD: Script = Script::plain(
-    "assignment_lead",
-    include_str!("../lua/assignment_lead.lua"),
-);
-static SWAP: Script = Script::new(
-    "assignment_swap",
-    concat!(
-        include_str!("../lua/fields.lua"),
-        include_str!("../lua/member_common.lua"),
-        include_str!("../lua/assignment_swap.lua")
-    ),
-);
+static LOAD: Script = script!(plain, [], "assignment_load");
+static EPOCH: Script = script!(plain, [], "assignment_epoch");
+static LEAD: Script = script!(plain, [], "assignment_lead");
+static SWAP: Script = script!(new, ["fields", "member_common"], "assignment_swap");
 
 /// Key of the hash that holds a keyspace's document.
 pub(crate) fn assignment_key(tag: &Tag, keyspace: &str) -> Bytes {

@@ -1,20 +1,20 @@
 //! The bus: packets on pub/sub channels or, if messages are durable, in streams whose new entries
-//! are announced on channels (section 12). A process publishes in one way, and receives both.
+//! are announced on channels (section 8). A process publishes in one way, and receives both.
 
 mod channels;
 mod database;
 mod large_payloads;
+mod live_feed;
 mod log;
 mod publisher;
 mod pubsub_connection;
 mod router;
 mod subscribe_barrier;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{RequestError as _, SubscriberQueue, check_batch, check_topic};
+use coordinator_backend_kit::{RequestError as _, check_batch, check_topic};
 use coordinator_core::{
     BusError, Capabilities, ClusterBus, Feed, FeedEvent, Frame, FrameKind, Start, Topic,
     async_trait,
@@ -26,9 +26,10 @@ use crate::names::Names;
 use crate::store_error::StoreError;
 use channels::Channels;
 use database::DatabaseHeader;
+use live_feed::LiveFeed;
 use log::{Log, LogFeed, LogRouter};
 use publisher::{OutgoingFrame, Publisher};
-use pubsub_connection::{ChannelSubscription, MessageHandler, PubSubConnection};
+use pubsub_connection::{MessageHandler, PubSubConnection};
 use router::Router;
 
 /// The largest payload that is sent to every subscriber directly. A larger one is stored, and sent
@@ -131,20 +132,10 @@ impl RedisBus {
         pubsub: &PubSubConnection,
         topics: &[Topic],
     ) -> Result<LiveFeed, StoreError> {
-        let channels: BTreeSet<Bytes> = topics
-            .iter()
-            .map(|topic| channel(&self.connections.names, topic))
-            .collect();
+        let names = &self.connections.names;
+        let channels = topics.iter().map(|topic| channel(names, topic)).collect();
         let subscribers = self.routers.live.subscribers.clone();
-        let queue = Arc::new(SubscriberQueue::new(channels.clone()));
-        let added = queue.clone();
-        let on_ready = Box::new(move || subscribers.lock().add(&added));
-        let subscription = pubsub.listen(channels, on_ready).await?;
-        Ok(LiveFeed {
-            queue,
-            _subscription: subscription,
-            _connections: self.connections.clone(),
-        })
+        LiveFeed::open(&self.connections, pubsub, subscribers, channels).await
     }
 }
 
@@ -210,14 +201,6 @@ impl ClusterBus for RedisBus {
 /// The channel of a topic.
 fn channel(names: &Names, topic: &Topic) -> Bytes {
     names.tag(topic.name()).key("bus", "")
-}
-
-/// A subscription to the messages that are sent from now on.
-struct LiveFeed {
-    queue: Arc<SubscriberQueue<Bytes>>,
-    _subscription: ChannelSubscription,
-    /// Keeps the connections open as long as the feed exists.
-    _connections: Arc<Connections>,
 }
 
 /// A subscription to direct and stored messages: each process publishes in one of the two ways, and

@@ -10,23 +10,11 @@ use coordinator_core::{Checkpoint, FencingToken, Group, Keyspace, Load, Position
 use crate::connections::Connections;
 use crate::names::Tag;
 use crate::reply::{Value, part, verdict};
-use crate::script::Script;
+use crate::script::{Script, script};
 use crate::store_error::StoreError;
 
-static LOAD: Script = Script::plain(
-    "checkpoint_load",
-    concat!(
-        include_str!("../lua/checkpoint_common.lua"),
-        include_str!("../lua/checkpoint_load.lua")
-    ),
-);
-static SAVE: Script = Script::plain(
-    "checkpoint_save",
-    concat!(
-        include_str!("../lua/checkpoint_common.lua"),
-        include_str!("../lua/checkpoint_save.lua")
-    ),
-);
+static LOAD: Script = script!(plain, ["checkpoint_common"], "checkpoint_load");
+static SAVE: Script = script!(plain, ["checkpoint_common"], "checkpoint_save");
 
 /// Key of the hash that holds a keyspace's checkpoints.
 pub(crate) fn checkpoints_key(tag: &Tag, keyspace: &str) -> Bytes {

@@ -16,17 +16,10 @@ use crate::connections::Connections;
 use crate::locks::{group_of, lease_key};
 use crate::netstring::Netstrings;
 use crate::reply::{Value, part, verdict};
-use crate::script::Script;
+use crate::script::{Script, script};
 use crate::store_error::StoreError;
 
-static WRITE: Script = Script::plain(
-    "fence_write",
-    concat!(
-        include_str!("../lua/fields.lua"),
-        include_str!("../lua/checkpoint_common.lua"),
-        include_str!("../lua/fence_write.lua")
-    ),
-);
+static WRITE: Script = script!(plain, ["fields", "checkpoint_common"], "fence_write");
 
 /// The most arguments that one command may have: Lua cannot pass more at once.
 const MAX_COMMAND: usize = 7_000;

@@ -20,7 +20,7 @@ use crate::locks;
 use crate::members::member_keys;
 use crate::names::Tag;
 use crate::reply::{part, verdict};
-use crate::script::Script;
+use crate::script::{Script, script};
 use crate::store_error::StoreError;
 
 /// Bounds of the interval between two cleanups.
@@ -29,28 +29,11 @@ const MAX_INTERVAL: Duration = Duration::from_hours(30 * 24);
 /// How many leases one call returns.
 const BATCH: usize = 100;
 
-static TAGS_DUE: Script = Script::plain("tags_due", include_str!("../lua/tags_due.lua"));
-static TAG_SWEEP: Script = Script::new("tag_sweep", include_str!("../lua/tag_sweep.lua"));
-static CANDIDATES: Script = Script::plain(
-    "lock_candidates",
-    include_str!("../lua/lock_candidates.lua"),
-);
-static MEMBER_SWEEP: Script = Script::new(
-    "member_sweep",
-    concat!(
-        include_str!("../lua/fields.lua"),
-        include_str!("../lua/member_common.lua"),
-        include_str!("../lua/member_sweep.lua")
-    ),
-);
-static ASSIGNMENT_SWEEP: Script = Script::new(
-    "assignment_sweep",
-    concat!(
-        include_str!("../lua/fields.lua"),
-        include_str!("../lua/member_common.lua"),
-        include_str!("../lua/assignment_sweep.lua")
-    ),
-);
+static TAGS_DUE: Script = script!(plain, [], "tags_due");
+static TAG_SWEEP: Script = script!(new, [], "tag_sweep");
+static CANDIDATES: Script = script!(plain, [], "lock_candidates");
+static MEMBER_SWEEP: Script = script!(new, ["fields", "member_common"], "member_sweep");
+static ASSIGNMENT_SWEEP: Script = script!(new, ["fields", "member_common"], "assignment_sweep");
 
 /// Cleans until the backend is dropped.
 pub(crate) async fn run(connections: Weak<Connections>) {

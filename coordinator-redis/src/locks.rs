@@ -17,40 +17,17 @@ use crate::connections::Connections;
 use crate::names::Tag;
 use crate::notifier::NotificationTopic;
 use crate::reply::{Value, hex, microseconds, or_empty, part, quarantined, verdict};
-use crate::script::Script;
+use crate::script::{Script, script};
 use crate::store_error::StoreError;
 use wait_queue::WaiterGuard;
 
-/// A script on the lease of one key: `$first`, then the part that all of them share, then the
-/// script's own file.
-macro_rules! lock_script {
-    ($name:ident = $new:ident, $first:expr, $file:literal) => {
-        static $name: Script = Script::$new(
-            concat!("lock_", $file),
-            concat!(
-                $first,
-                include_str!("../lua/lock_common.lua"),
-                include_str!(concat!("../lua/lock_", $file, ".lua"))
-            ),
-        );
-    };
-}
-
-lock_script!(
-    ACQUIRE = new,
-    include_str!("../lua/lock_acquire_fast.lua"),
-    "acquire"
-);
-lock_script!(
-    RELEASE = plain,
-    include_str!("../lua/lock_release_fast.lua"),
-    "release"
-);
-lock_script!(HOLDER = plain, "", "holder");
-lock_script!(WAIT = new, "", "wait");
-lock_script!(LEAVE = plain, "", "leave");
-lock_script!(SWEEP = new, "", "sweep");
-static RENEW: Script = Script::new("lock_renew", include_str!("../lua/lock_renew.lua"));
+static ACQUIRE: Script = script!(new, ["lock_acquire_fast", "lock_common"], "lock_acquire");
+static RELEASE: Script = script!(plain, ["lock_release_fast", "lock_common"], "lock_release");
+static HOLDER: Script = script!(plain, ["lock_common"], "lock_holder");
+static WAIT: Script = script!(new, ["lock_common"], "lock_wait");
+static LEAVE: Script = script!(plain, ["lock_common"], "lock_leave");
+static SWEEP: Script = script!(new, ["lock_common"], "lock_sweep");
+static RENEW: Script = script!(new, [], "lock_renew");
 
 /// How often to poll, because notifications are only hints.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);

@@ -15,28 +15,15 @@ use crate::connections::Connections;
 use crate::names::Tag;
 use crate::notifier::NotificationTopic;
 use crate::reply::{Value, hex, microseconds, or_empty, part, quarantined, verdict};
-use crate::script::Script;
+use crate::script::{Script, script};
 use crate::store_error::StoreError;
 
-macro_rules! member_script {
-    ($name:ident = $new:ident, $file:literal) => {
-        static $name: Script = Script::$new(
-            concat!("member_", $file),
-            concat!(
-                include_str!("../lua/fields.lua"),
-                include_str!("../lua/member_common.lua"),
-                include_str!(concat!("../lua/member_", $file, ".lua"))
-            ),
-        );
-    };
-}
-
-member_script!(JOIN = new, "join");
-member_script!(HEARTBEAT = new, "heartbeat");
-member_script!(LEAVE = plain, "leave");
-member_script!(EVICT = new, "evict");
-member_script!(SNAPSHOT = plain, "snapshot");
-member_script!(VERSIONS = plain, "versions");
+static JOIN: Script = script!(new, ["fields", "member_common"], "member_join");
+static HEARTBEAT: Script = script!(new, ["fields", "member_common"], "member_heartbeat");
+static LEAVE: Script = script!(plain, ["fields", "member_common"], "member_leave");
+static EVICT: Script = script!(new, ["fields", "member_common"], "member_evict");
+static SNAPSHOT: Script = script!(plain, ["fields", "member_common"], "member_snapshot");
+static VERSIONS: Script = script!(plain, ["fields", "member_common"], "member_versions");
 
 /// The keys of a group's members, in the order in which the scripts name them.
 pub(crate) fn member_keys(tag: &Tag) -> Vec<Bytes> {

@@ -20,6 +20,18 @@ const PREAMBLE: &str = include_str!("../lua/preamble.lua");
 /// The check of the store's memory identity, for the scripts that need it.
 const IDENTITY: &str = include_str!("../lua/identity.lua");
 
+/// A script of files in `lua/`: those in brackets, then the one that names it. `$new` is the
+/// constructor: [`Script::new`] or [`Script::plain`].
+macro_rules! script {
+    ($new:ident, [$($before:literal),*], $name:literal) => {
+        $crate::script::Script::$new($name, concat!($(script!(@file $before),)* script!(@file $name)))
+    };
+    (@file $name:literal) => {
+        include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/lua/", $name, ".lua"))
+    };
+}
+pub(crate) use script;
+
 /// One script. Its first key is the identity of its hash tag.
 #[derive(Debug)]
 pub(crate) struct Script {

@@ -12,10 +12,10 @@ use crate::guarantees::Settings;
 use crate::names::Names;
 use crate::pubsub_mode;
 use crate::reply::{Value, part};
-use crate::script::Script;
+use crate::script::{Script, script};
 use crate::store_error::{StoreError, unusable};
 
-static OPEN: Script = Script::new("open", include_str!("../lua/open.lua"));
+static OPEN: Script = script!(new, [], "open");
 
 /// The store's answer.
 #[derive(Debug)]

@@ -1,14 +1,14 @@
 //! Raw channels of the server, on which programs of any kind publish to each other.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{RequestError as _, SharedSubscribers, SubscriberQueue};
-use coordinator_core::{BusError, Feed, FeedEvent, Frame, FrameKind, Topic, async_trait};
+use coordinator_backend_kit::{RequestError as _, SharedSubscribers};
+use coordinator_core::{BusError, Feed, Frame, FrameKind, Topic};
 use tokio::sync::OnceCell;
 
-use super::pubsub_connection::{ChannelSubscription, MessageHandler, PubSubConnection};
+use super::live_feed::LiveFeed;
+use super::pubsub_connection::{MessageHandler, PubSubConnection};
 use crate::client::PubSubMode;
 use crate::connections::Connections;
 use crate::store_error::StoreError;
@@ -41,26 +41,6 @@ impl MessageHandler for Queues {
     }
 }
 
-/// A subscription to raw channels.
-struct ChannelFeed {
-    queue: Arc<SubscriberQueue<Bytes>>,
-    _subscription: ChannelSubscription,
-    /// Keeps the connections open as long as the feed exists.
-    _connections: Arc<Connections>,
-}
-
-#[async_trait]
-impl Feed for ChannelFeed {
-    async fn next(&mut self) -> Option<FeedEvent> {
-        loop {
-            if let Some(event) = self.queue.pop() {
-                return Some(event);
-            }
-            self.queue.arrived().await;
-        }
-    }
-}
-
 impl Channels {
     /// The subscription is active when this returns.
     pub(super) async fn subscribe(
@@ -73,16 +53,9 @@ impl Channels {
             PubSubConnection::open(client, &connections.names, mode, self.queues.clone())
         };
         let pubsub = self.pubsub.get_or_try_init(open).await?;
-        let channels: BTreeSet<Bytes> = topics.iter().map(name_of).collect();
-        let queue = Arc::new(SubscriberQueue::new(channels.clone()));
-        let (subscribers, added) = (self.queues.0.clone(), queue.clone());
-        let on_ready = Box::new(move || subscribers.lock().add(&added));
-        let subscription = pubsub.listen(channels, on_ready);
-        Ok(Box::new(ChannelFeed {
-            _subscription: subscription.await?,
-            queue,
-            _connections: connections.clone(),
-        }))
+        let channels = topics.iter().map(name_of).collect();
+        let feed = LiveFeed::open(connections, pubsub, self.queues.0.clone(), channels);
+        Ok(Box::new(feed.await?))
     }
 }
 

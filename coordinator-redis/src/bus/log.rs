@@ -17,7 +17,7 @@ use super::database::DatabaseHeader;
 use crate::connections::Connections;
 use crate::names::Tag;
 use crate::reply::{Value, part};
-use crate::script::Script;
+use crate::script::{Script, script};
 use crate::store_error::StoreError;
 pub(super) use feed::LogFeed;
 use position::{EntryId, LogPosition};
@@ -34,27 +34,9 @@ const MAX_RETENTION: Duration = Duration::from_hours(50 * 365 * 24);
 /// The highest number of entries that the server can parse. A higher one means the same.
 const MAX_ENTRIES: u64 = i64::MAX.unsigned_abs();
 
-static APPEND: Script = Script::plain(
-    "log_append",
-    concat!(
-        include_str!("../../lua/log_common.lua"),
-        include_str!("../../lua/log_append.lua")
-    ),
-);
-static LOOK: Script = Script::plain(
-    "log_look",
-    concat!(
-        include_str!("../../lua/log_common.lua"),
-        include_str!("../../lua/log_look.lua")
-    ),
-);
-static READ: Script = Script::plain(
-    "log_read",
-    concat!(
-        include_str!("../../lua/log_common.lua"),
-        include_str!("../../lua/log_read.lua")
-    ),
-);
+static APPEND: Script = script!(plain, ["log_common"], "log_append");
+static LOOK: Script = script!(plain, ["log_common"], "log_look");
+static READ: Script = script!(plain, ["log_common"], "log_read");
 
 /// The logs of all topics.
 #[derive(Debug)]

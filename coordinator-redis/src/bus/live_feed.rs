@@ -1,0 +1,51 @@
+//! A subscription to messages that are not stored: those of the bus, or of raw channels.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use coordinator_backend_kit::{SharedSubscribers, SubscriberQueue};
+use coordinator_core::{Feed, FeedEvent, async_trait};
+
+use super::pubsub_connection::{ChannelSubscription, PubSubConnection};
+use crate::connections::Connections;
+use crate::store_error::StoreError;
+
+/// A subscription to the messages that are sent from now on.
+pub(super) struct LiveFeed {
+    pub(super) queue: Arc<SubscriberQueue<Bytes>>,
+    _subscription: ChannelSubscription,
+    /// Keeps the connections open as long as the feed exists.
+    _connections: Arc<Connections>,
+}
+
+impl LiveFeed {
+    /// The subscription is active when this returns.
+    pub(super) async fn open(
+        connections: &Arc<Connections>,
+        pubsub: &PubSubConnection,
+        subscribers: SharedSubscribers<Bytes>,
+        channels: BTreeSet<Bytes>,
+    ) -> Result<Self, StoreError> {
+        let queue = Arc::new(SubscriberQueue::new(channels.clone()));
+        let added = queue.clone();
+        let on_ready = Box::new(move || subscribers.lock().add(&added));
+        Ok(Self {
+            queue,
+            _subscription: pubsub.listen(channels, on_ready).await?,
+            _connections: connections.clone(),
+        })
+    }
+}
+
+#[async_trait]
+impl Feed for LiveFeed {
+    async fn next(&mut self) -> Option<FeedEvent> {
+        loop {
+            if let Some(event) = self.queue.pop() {
+                return Some(event);
+            }
+            self.queue.arrived().await;
+        }
+    }
+}
