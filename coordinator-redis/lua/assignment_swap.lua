@@ -1,7 +1,7 @@
 -- Replaces a document if everything that it is based on still holds, and makes tombstones of the members that it
 -- counts as ended. KEYS[11]: hash {planner, epoch, document, changed}.
 local ROW = KEYS[11]
-local bell, keyspace, token, expected, floor, document, named, ended = args[1], args[2], args[3], args[4], args[5], args[6], args[7], args[8]
+local group_channel, keyspace, token, expected, floor, document, named, ended = args[1], args[2], args[3], args[4], args[5], args[6], args[7], args[8]
 if quarantine > 0 then
   return { 'quarantined', quarantine }
 end
@@ -14,13 +14,13 @@ if (epoch or '') ~= expected then
   return { 'conflict', epoch or '' }
 end
 local living, due = {}, {}
-for place, life in ipairs(split_fields(ended)) do
-  local record = read_life(life)
+for place, incarnation_id in ipairs(split_fields(ended)) do
+  local record = read_record(incarnation_id)
   -- An incarnation without a record has not ended: absence is no end (G7).
   if not record or record.is_live then
     living[#living + 1] = place
   elseif not record.is_ended then
-    due[#due + 1] = life
+    due[#due + 1] = incarnation_id
   end
 end
 if #living > 0 then
@@ -30,11 +30,11 @@ local stamp = next_number(epoch, floor)
 if not stamp then
   return { 'numbers' }
 end
-for _, life in ipairs(due) do
-  bury_if_due(life)
+for _, incarnation_id in ipairs(due) do
+  mark_ended_if_due(incarnation_id)
 end
-grow(bell, #due > 0, false, due)
+bump_versions(group_channel, #due > 0, false, due)
 redis.call('HSET', ROW, 'planner', token, 'epoch', stamp, 'document', document, 'changed', number(now))
 redis.call('HSET', NAMED, keyspace, named)
-redis.call('PUBLISH', bell, 'a' .. stamp .. ' ' .. keyspace)
+redis.call('PUBLISH', group_channel, 'a' .. stamp .. ' ' .. keyspace)
 return { 'stored', stamp }

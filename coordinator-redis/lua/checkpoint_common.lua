@@ -1,5 +1,5 @@
--- The positions of a keyspace's shards (PROTOCOLS section 11): hash shard -> "fence number +position", with `-` for a
--- missing number or position.
+-- The positions of a keyspace's shards (docs/protocols.md, section 7): hash shard -> "fence number +position", with
+-- `-` for a missing number or position.
 local function read_shard(shard)
   local text = redis.call('HGET', KEYS[2], shard)
   if not text then

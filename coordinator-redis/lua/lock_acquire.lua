@@ -9,7 +9,7 @@ if is_held(lease) then
   if same then
     return { 'granted', lease.token }
   end
-  return told_of(lease, 'held')
+  return holder_reply(lease, 'held')
 end
 if quarantine > 0 then
   return { 'quarantined', quarantine }
@@ -19,7 +19,7 @@ if not is_kept(lease) then
   call_first(lease)
 end
 if is_kept(lease) and not admits(lease, owner, instance, attempt) then
-  return told_of(lease, 'kept')
+  return holder_reply(lease, 'kept')
 end
 local token = next_number(higher(lease.token, lease.fence), floor)
 if not token then
@@ -31,5 +31,5 @@ redis.call('HSET', LEASE, 'owner', owner, 'instance', instance, 'attempt', attem
 if not lease.token then
   redis.call('ZADD', KEYS[5], token, key)
 end
-ring_lock(bell, key, token)
+notify_watchers(group_channel, key, token)
 return { 'granted', token }

@@ -1,12 +1,12 @@
 -- The lease of one key, and the queue of its waiters (D1, D2).
 --
--- lease: hash {owner, instance, attempt, token, expires, released, kept_owner, kept_ticket, kept_until, shared_from,
+-- LEASE: hash {owner, instance, attempt, token, expires, released, kept_owner, kept_ticket, kept_until, shared_from,
 -- last, memory, fence}. The key does not expire, because the token outlives the lease (K3). `fence`: a higher token
 -- that was seen, of a grant that a fail-over has lost. Times are microseconds of this server's clock.
 --
--- line: sorted set of tickets, `instance/attempt/n`, in order. waiters: hash ticket -> "deadline patience channel
+-- QUEUE: sorted set of tickets, `instance/attempt/n`, in order. WAITERS: hash ticket -> "deadline patience channel
 -- owner".
-local LEASE, LINE, WAITERS = KEYS[2], KEYS[3], KEYS[4]
+local LEASE, QUEUE, WAITERS = KEYS[2], KEYS[3], KEYS[4]
 local FIELDS = { 'owner', 'instance', 'attempt', 'token', 'expires', 'released', 'kept_owner', 'kept_ticket', 'kept_until', 'shared_from', 'last', 'fence' }
 local HAND_OVER = 1000000
 
@@ -47,7 +47,7 @@ end
 
 local function keep_for(lease, owner, ticket, span)
   lease.kept_owner, lease.kept_ticket, lease.kept_until, lease.shared_from = owner, ticket, now + span, now + span / 2
-  lease.last = redis.call('ZRANGE', LINE, -1, -1, 'WITHSCORES')[2] or '0'
+  lease.last = redis.call('ZRANGE', QUEUE, -1, -1, 'WITHSCORES')[2] or '0'
   redis.call('HSET', LEASE, 'kept_owner', owner, 'kept_ticket', ticket,
     'kept_until', number(lease.kept_until), 'shared_from', number(lease.shared_from), 'last', lease.last)
 end
@@ -73,7 +73,7 @@ local function read_ticket(ticket)
 end
 
 local function drop_ticket(ticket)
-  redis.call('ZREM', LINE, ticket)
+  redis.call('ZREM', QUEUE, ticket)
   redis.call('HDEL', WAITERS, ticket)
 end
 
@@ -81,9 +81,9 @@ end
 -- Prefers a waiter of another process than that of the channel `called`, which may be blocked. Continues with the
 -- waiters behind as long as nobody receives the message, because their processes may have died with the first one's.
 -- (A Cluster may not know who receives it.)
-local function tell_next(called)
+local function notify_next(called)
   local sibling
-  for _, ticket in ipairs(redis.call('ZRANGE', LINE, 0, 15)) do
+  for _, ticket in ipairs(redis.call('ZRANGE', QUEUE, 0, 15)) do
     local waiter = read_ticket(ticket)
     if waiter and waiter.channel == called then
       sibling = sibling or ticket
@@ -101,7 +101,7 @@ end
 local function call_first(lease, asker)
   keep_for_nobody(lease)
   while true do
-    local ticket = redis.call('ZRANGE', LINE, 0, 0)[1]
+    local ticket = redis.call('ZRANGE', QUEUE, 0, 0)[1]
     if not ticket then
       return
     end
@@ -112,7 +112,7 @@ local function call_first(lease, asker)
       if ticket ~= asker then
         redis.call('PUBLISH', waiter.channel, 'w' .. ticket)
       end
-      tell_next(waiter.channel)
+      notify_next(waiter.channel)
       return
     end
   end
@@ -120,7 +120,7 @@ end
 
 -- Reserves the lease for one member, whatever its place in the queue, or even if it has none.
 local function hand_over(lease, owner)
-  for _, ticket in ipairs(redis.call('ZRANGE', LINE, 0, -1)) do
+  for _, ticket in ipairs(redis.call('ZRANGE', QUEUE, 0, -1)) do
     local waiter = read_ticket(ticket)
     if not waiter then
       drop_ticket(ticket)
@@ -128,16 +128,16 @@ local function hand_over(lease, owner)
       drop_ticket(ticket)
       keep_for(lease, owner, '', HAND_OVER)
       redis.call('PUBLISH', waiter.channel, 'w' .. ticket)
-      tell_next(waiter.channel)
+      notify_next(waiter.channel)
       return
     end
   end
   keep_for(lease, owner, '', HAND_OVER)
-  tell_next()
+  notify_next()
 end
 
 -- The member that holds the lease, or for which it is reserved.
-local function told_of(lease, verdict)
+local function holder_reply(lease, verdict)
   if verdict == 'kept' then
     return { verdict, lease.token or '0', lease.kept_owner, instance_of(lease.kept_ticket), lease.kept_until - now }
   end
@@ -145,6 +145,6 @@ local function told_of(lease, verdict)
 end
 
 -- Notifies those that watch the key of a possible new holder: `l`, the newest token, the key.
-local function ring_lock(channel, key, token)
+local function notify_watchers(channel, key, token)
   redis.call('PUBLISH', channel, 'l' .. token .. ' ' .. key)
 end

@@ -1,7 +1,7 @@
 -- Renews a grant that has not expired, and no other (R2). In quarantine, it may restore a grant that the store has
 -- forgotten, if its holder still trusts it (I6). KEYS[2]: the lease. KEYS[3]: the index of leases. Both exist as long
 -- as the lease is held: while a cluster moves a slot, or is about to, it runs no script that names a missing key.
-local bell, key, owner, instance, attempt, ttl, token = args[1], args[2], args[3], args[4], args[5], tonumber(args[6]), args[7]
+local group_channel, key, owner, instance, attempt, ttl, token = args[1], args[2], args[3], args[4], args[5], tonumber(args[6]), args[7]
 -- Renewing an untrusted grant would start its trust, like a new grant. But another member may trust a later grant
 -- that the store has forgotten.
 if quarantine > 0 and args[8] == 'untrusted' then
@@ -28,5 +28,5 @@ redis.call('HDEL', KEYS[2], 'kept_owner', 'kept_ticket', 'kept_until', 'shared_f
 redis.call('HSET', KEYS[2], 'owner', owner, 'instance', instance, 'attempt', attempt, 'token', token,
   'expires', number(now + ttl), 'released', '0', 'memory', memory)
 redis.call('ZADD', KEYS[3], token, key)
-redis.call('PUBLISH', bell, 'l' .. token .. ' ' .. key)
+redis.call('PUBLISH', group_channel, 'l' .. token .. ' ' .. key)
 return 'renewed'

@@ -9,12 +9,12 @@ if lease.token and (is_held(lease) or lease.expires >= before or not is_below(hi
   redis.call('ZADD', KEYS[5], lease.token, args[1])
   return 'kept'
 end
-for _, ticket in ipairs(redis.call('ZRANGE', LINE, 0, -1)) do
+for _, ticket in ipairs(redis.call('ZRANGE', QUEUE, 0, -1)) do
   if read_ticket(ticket) then
     return 'kept'
   end
   drop_ticket(ticket)
 end
-redis.call('DEL', LEASE, LINE, WAITERS)
+redis.call('DEL', LEASE, QUEUE, WAITERS)
 redis.call('ZREM', KEYS[5], args[1])
 return 'forgotten'

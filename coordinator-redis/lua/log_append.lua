@@ -10,8 +10,8 @@ for i = 6, #args, 2 do
   local count, packet = tonumber(args[i]), args[i + 1]
   local first = number(redis.call('HINCRBY', meta, 'last', count) - count + 1)
   local id = redis.call('XADD', log, 'MAXLEN', '~', entries, '*', 'n', first, 'p', packet)
-  local told = #packet <= most and packet or ''
-  redis.call(publish, channel, identity .. ' ' .. id .. ' ' .. first .. ' ' .. told)
+  local inline = #packet <= most and packet or ''
+  redis.call(publish, channel, identity .. ' ' .. id .. ' ' .. first .. ' ' .. inline)
 end
 if known[4] ~= entries then
   redis.call('HSET', meta, 'entries', entries)

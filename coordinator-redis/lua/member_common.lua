@@ -1,36 +1,36 @@
--- The members of one group (PROTOCOLS section 9). A life is one incarnation of a member, and is named
--- `incarnation:id`.
+-- The members of one group (docs/protocols.md, section 5). An incarnation of a member has the id `incarnation:id`.
 --
--- group: hash {members, reports, swept}: the two versions, and the time of the last sweep. lives: hash life ->
--- "instance fixed evicted beat ttl ended reason flaps". expiry: sorted set of the lives that have not ended, by the
--- end of their TTL. graves: sorted set of the tombstones, by the time when the end was found. names: hash id -> "last
--- life life …", all incarnations; the last one outlives the lives (K1). profiles, reports: hash life -> the member's
--- text. named: hash keyspace -> the lives that its document names (G7). changes: sorted set of the lives, by the sum
--- of both versions at their last change. Times are microseconds of this server's clock.
-local GROUP, LIVES, EXPIRY, NAMES = KEYS[2], KEYS[3], KEYS[4], KEYS[5]
+-- GROUP: hash {members, reports, swept}: the two versions, and the time of the last sweep. RECORDS: hash incarnation
+-- id -> "instance fixed evicted beat ttl ended reason flaps". EXPIRY: sorted set of the incarnations that have not
+-- ended, by the end of their TTL. TOMBSTONES: sorted set of the tombstones, by the time when the end was found. NAMES:
+-- hash id -> "last number number …", the numbers of its incarnations; the last one outlives their records (K1).
+-- PROFILES, REPORTS: hash incarnation id -> the member's text. NAMED: hash keyspace -> the incarnations that its
+-- document names (G7). CHANGES: sorted set of the incarnations, by the sum of both versions at their last change.
+-- Times are microseconds of this server's clock.
+local GROUP, RECORDS, EXPIRY, NAMES = KEYS[2], KEYS[3], KEYS[4], KEYS[5]
 local PROFILES, REPORTS, CHANGES = KEYS[6], KEYS[7], KEYS[8]
 -- Heartbeats do not pass these two keys.
-local GRAVES, NAMED = KEYS[9], KEYS[10]
+local TOMBSTONES, NAMED = KEYS[9], KEYS[10]
 local SECOND = 1000000
 
-local function life_of(id, incarnation)
+local function incarnation_id_of(id, incarnation)
   return incarnation .. ':' .. id
 end
 
-local function parts_of(life)
-  return string.match(life, '^(%d+):(.*)$')
+local function parts_of(incarnation_id)
+  return string.match(incarnation_id, '^(%d+):(.*)$')
 end
 
--- The record of a life; nil if there is none.
-local function read_life(life)
-  local text = redis.call('HGET', LIVES, life)
+-- The record of an incarnation; nil if there is none.
+local function read_record(incarnation_id)
+  local text = redis.call('HGET', RECORDS, incarnation_id)
   if not text then
     return nil
   end
   local record = {}
   record.instance, record.fixed, record.evicted, record.beat, record.ttl, record.ended, record.reason, record.flaps =
     string.match(text, '^(%x+) (%d) (%d) (%d+) (%d+) (%d+) (%S+) (%d+)$')
-  record.expires = tonumber(redis.call('ZSCORE', EXPIRY, life) or nil)
+  record.expires = tonumber(redis.call('ZSCORE', EXPIRY, incarnation_id) or nil)
   record.is_ended = record.ended ~= '0'
   if not record.is_ended and not record.expires then
     return nil
@@ -39,8 +39,8 @@ local function read_life(life)
   return record
 end
 
-local function write_life(life, record)
-  redis.call('HSET', LIVES, life, table.concat({
+local function write_record(incarnation_id, record)
+  redis.call('HSET', RECORDS, incarnation_id, table.concat({
     record.instance, record.fixed, record.evicted, record.beat, record.ttl, record.ended, record.reason, record.flaps,
   }, ' '))
 end
@@ -71,9 +71,9 @@ local function versions()
   return known[1] or '0', known[2] or '0', sum, since
 end
 
--- Raises the versions and notifies the group's channel: `m`. `changed`: the lives whose changes other members need to
--- know.
-local function grow(channel, members, reports, changed)
+-- Raises the versions and notifies the group's channel: `m`. `changed`: the incarnations whose changes other members
+-- need to know.
+local function bump_versions(channel, members, reports, changed)
   if not members and not reports then
     return
   end
@@ -91,66 +91,66 @@ local function grow(channel, members, reports, changed)
     -- Members that knew an earlier group of this name must read everything.
     redis.call('HSET', GROUP, 'since', number(tonumber(new_members) + tonumber(new_reports)))
   end
-  for _, life in ipairs(changed) do
-    redis.call('ZADD', CHANGES, number(sum + 1), life)
+  for _, incarnation_id in ipairs(changed) do
+    redis.call('ZADD', CHANGES, number(sum + 1), incarnation_id)
   end
   redis.call('PUBLISH', channel, 'm')
 end
 
--- Makes a tombstone of a life that ended at this time.
-local function bury(life, record, reason, at)
-  local id = select(2, parts_of(life))
+-- Makes a tombstone of an incarnation that ended at this time.
+local function mark_ended(incarnation_id, record, reason, at)
+  local id = select(2, parts_of(incarnation_id))
   local flaps = reason == 'expired' and 1 or 0
   local _, incarnations = read_name(id)
   for _, incarnation in ipairs(incarnations) do
-    local other = read_life(life_of(id, incarnation))
+    local other = read_record(incarnation_id_of(id, incarnation))
     local ended = other and tonumber(other.ended)
     if other and other.reason == 'expired' and ended <= at and at - ended <= 600 * SECOND then
       flaps = flaps + 1
     end
   end
   record.ended, record.reason, record.flaps = number(at), reason, tostring(flaps)
-  write_life(life, record)
-  redis.call('ZREM', EXPIRY, life)
-  redis.call('ZADD', GRAVES, number(now), life)
+  write_record(incarnation_id, record)
+  redis.call('ZREM', EXPIRY, incarnation_id)
+  redis.call('ZADD', TOMBSTONES, number(now), incarnation_id)
   -- Every member receives the tombstones, and needs only their identity and keyspaces: drop the report, and the
   -- profile's metadata.
-  redis.call('HDEL', REPORTS, life)
-  local fields = split_fields(redis.call('HGET', PROFILES, life))
+  redis.call('HDEL', REPORTS, incarnation_id)
+  local fields = split_fields(redis.call('HGET', PROFILES, incarnation_id))
   for place = #fields, 6 + fields[5], -1 do
     fields[place] = nil
   end
-  redis.call('HSET', PROFILES, life, join_fields(fields))
+  redis.call('HSET', PROFILES, incarnation_id, join_fields(fields))
 end
 
--- Makes a tombstone of a life that is due. Returns whether it was.
-local function bury_if_due(life)
-  local record = read_life(life)
+-- Makes a tombstone of an incarnation that is due. Returns whether it was.
+local function mark_ended_if_due(incarnation_id)
+  local record = read_record(incarnation_id)
   if not record or record.is_ended or record.is_live then
     return false
   end
-  bury(life, record, record.evicted == '1' and 'evicted' or 'expired', record.expires)
+  mark_ended(incarnation_id, record, record.evicted == '1' and 'evicted' or 'expired', record.expires)
   return true
 end
 
--- The lives that the group's documents name.
-local function named_lives()
+-- The incarnations that the group's documents name.
+local function named_incarnations()
   local named = {}
   for _, text in ipairs(redis.call('HVALS', NAMED)) do
-    for _, life in ipairs(split_fields(text)) do
-      named[life] = true
+    for _, incarnation_id in ipairs(split_fields(text)) do
+      named[incarnation_id] = true
     end
   end
   return named
 end
 
-local function forget_life(life)
-  local incarnation, id = parts_of(life)
-  redis.call('HDEL', LIVES, life)
-  redis.call('HDEL', PROFILES, life)
-  redis.call('HDEL', REPORTS, life)
-  redis.call('ZREM', GRAVES, life)
-  redis.call('ZREM', CHANGES, life)
+local function forget_incarnation(incarnation_id)
+  local incarnation, id = parts_of(incarnation_id)
+  redis.call('HDEL', RECORDS, incarnation_id)
+  redis.call('HDEL', PROFILES, incarnation_id)
+  redis.call('HDEL', REPORTS, incarnation_id)
+  redis.call('ZREM', TOMBSTONES, incarnation_id)
+  redis.call('ZREM', CHANGES, incarnation_id)
   local last, incarnations = read_name(id)
   local kept = {}
   for _, other in ipairs(incarnations) do
@@ -163,45 +163,45 @@ local function forget_life(life)
   end
 end
 
--- Cleans up, at most once a minute. A life that has been due for a minute becomes a tombstone, because until then it
--- is sent to every member again and again; if a document names it, that takes an hour. A tombstone is removed when
--- its retention has passed, or when there are more than a group may have members and it is one of the oldest; but not
--- while a document names it. Returns the new tombstones.
+-- Cleans up, at most once a minute. An incarnation that has been due for a minute becomes a tombstone, because until
+-- then it is sent to every member again and again; if a document names it, that takes an hour. A tombstone is removed
+-- when its retention has passed, or when there are more than a group may have members and it is one of the oldest; but
+-- not while a document names it. Returns the new tombstones.
 local function sweep_group(quarantine)
-  local swept, buried = tonumber(redis.call('HGET', GROUP, 'swept') or 0), {}
+  local swept, tombstones = tonumber(redis.call('HGET', GROUP, 'swept') or 0), {}
   if swept <= now and now - swept < 60 * SECOND then
-    return buried
+    return tombstones
   end
   redis.call('HSET', GROUP, 'swept', number(now))
   local hour_ago = now - 3600 * SECOND
   local due = quarantine == 0 and redis.call('ZRANGEBYSCORE', EXPIRY, '-inf', '(' .. number(now - 60 * SECOND), 'WITHSCORES') or {}
-  local old = math.max(redis.call('ZCOUNT', GRAVES, '-inf', '(' .. number(hour_ago)), redis.call('ZCARD', GRAVES) - 4096)
+  local old = math.max(redis.call('ZCOUNT', TOMBSTONES, '-inf', '(' .. number(hour_ago)), redis.call('ZCARD', TOMBSTONES) - 4096)
   if #due == 0 and old <= 0 then
-    return buried
+    return tombstones
   end
-  local named, forgotten = named_lives(), 0
+  local named, forgotten = named_incarnations(), 0
   for place = 1, #due, 2 do
-    local life = due[place]
-    if redis.call('HEXISTS', LIVES, life) == 0 then
-      redis.call('ZREM', EXPIRY, life)
-    elseif (not named[life] or tonumber(due[place + 1]) < hour_ago) and bury_if_due(life) then
-      buried[#buried + 1] = life
+    local incarnation_id = due[place]
+    if redis.call('HEXISTS', RECORDS, incarnation_id) == 0 then
+      redis.call('ZREM', EXPIRY, incarnation_id)
+    elseif (not named[incarnation_id] or tonumber(due[place + 1]) < hour_ago) and mark_ended_if_due(incarnation_id) then
+      tombstones[#tombstones + 1] = incarnation_id
     end
   end
-  for _, life in ipairs(old > 0 and redis.call('ZRANGE', GRAVES, 0, old - 1) or {}) do
-    if not named[life] and forgotten < 1000 then
-      forget_life(life)
+  for _, incarnation_id in ipairs(old > 0 and redis.call('ZRANGE', TOMBSTONES, 0, old - 1) or {}) do
+    if not named[incarnation_id] and forgotten < 1000 then
+      forget_incarnation(incarnation_id)
       forgotten = forgotten + 1
     end
   end
-  return buried
+  return tombstones
 end
 
--- One life as it is sent: the record and its expiry, the profile, the report.
-local function told_life(life)
+-- One incarnation as it is sent: the record and its expiry, the profile, the report.
+local function news_entry(incarnation_id)
   return {
-    life, redis.call('HGET', LIVES, life), redis.call('ZSCORE', EXPIRY, life) or '0',
-    redis.call('HGET', PROFILES, life) or '', redis.call('HGET', REPORTS, life) or '',
+    incarnation_id, redis.call('HGET', RECORDS, incarnation_id), redis.call('ZSCORE', EXPIRY, incarnation_id) or '0',
+    redis.call('HGET', PROFILES, incarnation_id) or '', redis.call('HGET', REPORTS, incarnation_id) or '',
   }
 end
 
@@ -211,10 +211,10 @@ local function noted_memory()
   return (known[1] or '') .. '/' .. (known[2] or '')
 end
 
--- The changes since the versions that the caller knows, all lives that are due, and in any case the life `own`. The
--- whole group if the caller knows nothing, or knows it from another memory, or if the changes were not recorded.
--- Before that: the time, the memory, both versions, the next expiry of a live member, and the number of lives that
--- have not ended.
+-- The changes since the versions that the caller knows, all incarnations that are due, and in any case the incarnation
+-- `own`. The whole group if the caller knows nothing, or knows it from another memory, or if the changes were not
+-- recorded. Before that: the time, the memory, both versions, the next expiry of a live member, and the number of
+-- incarnations that have not ended.
 local function news(known_memory, known_members, known_reports, own)
   local members, reports, _, since = versions()
   local memory, from = noted_memory(), tonumber(known_members) + tonumber(known_reports)
@@ -223,24 +223,24 @@ local function news(known_memory, known_members, known_reports, own)
   if known_memory ~= memory or from < since or is_below(members, known_members) or is_below(reports, known_reports) then
     return {
       number(now), memory, members, reports, first, unended, 'all',
-      { redis.call('HGETALL', LIVES), redis.call('ZRANGE', EXPIRY, 0, -1, 'WITHSCORES'), redis.call('HGETALL', PROFILES), redis.call('HGETALL', REPORTS) },
+      { redis.call('HGETALL', RECORDS), redis.call('ZRANGE', EXPIRY, 0, -1, 'WITHSCORES'), redis.call('HGETALL', PROFILES), redis.call('HGETALL', REPORTS) },
     }
   end
-  local lives, is_told = {}, {}
-  local function tell(life)
-    if not is_told[life] and redis.call('HGET', LIVES, life) then
-      is_told[life] = true
-      lives[#lives + 1] = told_life(life)
+  local entries, is_included = {}, {}
+  local function include(incarnation_id)
+    if not is_included[incarnation_id] and redis.call('HGET', RECORDS, incarnation_id) then
+      is_included[incarnation_id] = true
+      entries[#entries + 1] = news_entry(incarnation_id)
     end
   end
   if own then
-    tell(own)
+    include(own)
   end
-  for _, life in ipairs(redis.call('ZRANGEBYSCORE', CHANGES, '(' .. number(from), '+inf')) do
-    tell(life)
+  for _, incarnation_id in ipairs(redis.call('ZRANGEBYSCORE', CHANGES, '(' .. number(from), '+inf')) do
+    include(incarnation_id)
   end
-  for _, life in ipairs(redis.call('ZRANGEBYSCORE', EXPIRY, '-inf', number(now))) do
-    tell(life)
+  for _, incarnation_id in ipairs(redis.call('ZRANGEBYSCORE', EXPIRY, '-inf', number(now))) do
+    include(incarnation_id)
   end
-  return { number(now), memory, members, reports, first, unended, 'changes', lives }
+  return { number(now), memory, members, reports, first, unended, 'changes', entries }
 end

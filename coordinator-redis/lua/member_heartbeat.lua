@@ -1,10 +1,10 @@
--- Renews a life, and stores what its newest heartbeat reports. Returns the group's news only if there is some.
+-- Renews an incarnation, and stores what its newest heartbeat reports. Returns the group's news only if there is some.
 -- Heartbeats also work in quarantine.
-local bell, id, incarnation, beat, ttl = args[1], args[2], args[3], args[4], args[5]
+local group_channel, id, incarnation, beat, ttl = args[1], args[2], args[3], args[4], args[5]
 local known_members, known_reports, wants_reports, profile, report = args[6], args[7], args[8], args[9], args[10]
 local since_memory, since_members, since_reports = args[11], args[12], args[13]
-local life = life_of(id, incarnation)
-local record = read_life(life)
+local incarnation_id = incarnation_id_of(id, incarnation)
+local record = read_record(incarnation_id)
 if not record then
   return { 'expired' }
 end
@@ -33,19 +33,19 @@ end
 
 if is_below(record.beat, beat) then
   record.beat, record.ttl = beat, ttl
-  write_life(life, record)
-  redis.call('ZADD', EXPIRY, number(now + tonumber(ttl)), life)
-  local old = redis.call('HGET', REPORTS, life) or ''
+  write_record(incarnation_id, record)
+  redis.call('ZADD', EXPIRY, number(now + tonumber(ttl)), incarnation_id)
+  local old = redis.call('HGET', REPORTS, incarnation_id) or ''
   local new = merged(old)
   if new ~= old then
-    redis.call('HSET', REPORTS, life, new)
+    redis.call('HSET', REPORTS, incarnation_id, new)
   end
   -- An empty text means no new profile, because a profile contains at least a weight.
-  local new_profile = profile ~= '' and redis.call('HGET', PROFILES, life) ~= profile
+  local new_profile = profile ~= '' and redis.call('HGET', PROFILES, incarnation_id) ~= profile
   if new_profile then
-    redis.call('HSET', PROFILES, life, profile)
+    redis.call('HSET', PROFILES, incarnation_id, profile)
   end
-  grow(bell, new_profile, new ~= old, { life })
+  bump_versions(group_channel, new_profile, new ~= old, { incarnation_id })
 end
 local members, reports = versions()
 if members ~= known_members or (wants_reports == '1' and reports ~= known_reports) then

@@ -1,11 +1,11 @@
 -- Cleans up a group that nobody joins any more, as joins would. Then forgets names, and the group itself once nothing
 -- is left of it. Returns the keyspaces that have documents, if no member is left.
-local bell = args[1]
+local group_channel = args[1]
 if quarantine > 0 then
   return { 'quarantined' }
 end
-local buried = sweep_group(quarantine)
-grow(bell, #buried > 0, false, buried)
+local tombstones = sweep_group(quarantine)
+bump_versions(group_channel, #tombstones > 0, false, tombstones)
 local old = number(now / 1000 - 604800000)
 local at, looked = '0', 0
 repeat
@@ -23,8 +23,8 @@ if redis.call('ZCARD', EXPIRY) > 0 then
   return { 'lives' }
 end
 local known = redis.call('HMGET', GROUP, 'members', 'reports')
-if redis.call('EXISTS', LIVES, NAMES, NAMED) == 0 and is_below(known[1] or '0', old) and is_below(known[2] or '0', old) then
-  redis.call('DEL', GROUP, EXPIRY, GRAVES, PROFILES, REPORTS, CHANGES)
+if redis.call('EXISTS', RECORDS, NAMES, NAMED) == 0 and is_below(known[1] or '0', old) and is_below(known[2] or '0', old) then
+  redis.call('DEL', GROUP, EXPIRY, TOMBSTONES, PROFILES, REPORTS, CHANGES)
   return { 'forgotten' }
 end
 return { 'idle', redis.call('HKEYS', NAMED) }

@@ -10,7 +10,7 @@ use coordinator_core::{
 };
 
 use crate::connections::Connections;
-use crate::members::{life_of, member_keys};
+use crate::members::{incarnation_id, member_keys};
 use crate::names::Tag;
 use crate::netstring::Netstrings;
 use crate::notifier::NotificationTopic;
@@ -99,8 +99,8 @@ impl AssignmentRequests for Assignments {
             or_empty(swap.expected).into(),
             or_empty(swap.floor).into(),
             swap.document.clone(),
-            lives(&named(&swap.document)),
-            lives(&swap.ended),
+            incarnation_ids(&named(&swap.document)),
+            incarnation_ids(&swap.ended),
         ];
         let answer = self.connections.run(&SWAP, &tag, &keys, args).await?;
         match verdict(&answer)? {
@@ -147,10 +147,10 @@ fn named(document: &Bytes) -> Vec<MemberLife> {
     read.map(|read| read.members).unwrap_or_default()
 }
 
-fn lives(lives: &[MemberLife]) -> Bytes {
+fn incarnation_ids(members: &[MemberLife]) -> Bytes {
     let mut fields = Netstrings::new();
-    for life in lives {
-        fields.push(life_of(life));
+    for member in members {
+        fields.push(incarnation_id(member));
     }
     fields.finish()
 }
@@ -171,10 +171,10 @@ fn living(positions: &Value, swap: &Swap) -> Result<Vec<MemberLife>, StoreError>
     let mut living = Vec::new();
     for position in positions.list()? {
         let position = usize::try_from(position.number()?).unwrap_or_default();
-        let life = position
+        let member = position
             .checked_sub(1)
             .and_then(|index| swap.ended.get(index));
-        living.extend(life.cloned());
+        living.extend(member.cloned());
     }
     Ok(living)
 }

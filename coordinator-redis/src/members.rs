@@ -25,7 +25,8 @@ static EVICT: Script = script!(new, ["fields", "member_common"], "member_evict")
 static SNAPSHOT: Script = script!(plain, ["fields", "member_common"], "member_snapshot");
 static VERSIONS: Script = script!(plain, ["fields", "member_common"], "member_versions");
 
-/// The keys of a group's members, in the order in which the scripts name them.
+/// The keys of a group's members, in the order in which the scripts name them. The key `lives`
+/// holds the records of incarnations, and `graves` the tombstones.
 pub(crate) fn member_keys(tag: &Tag) -> Vec<Bytes> {
     let others = ["graves", "named"].map(|kind| tag.key(kind, ""));
     live_keys(tag).into_iter().chain(others).collect()
@@ -41,7 +42,7 @@ fn live_keys(tag: &Tag) -> [Bytes; 7] {
 }
 
 /// One incarnation of a member, as the scripts write it.
-pub(crate) fn life_of((id, incarnation): &(MemberId, Incarnation)) -> String {
+pub(crate) fn incarnation_id((id, incarnation): &(MemberId, Incarnation)) -> String {
     format!("{incarnation}:{id}")
 }
 
@@ -96,7 +97,12 @@ impl Members {
         Ok(all.unwrap_or_default())
     }
 
-    fn life_args(&self, group: &Group, id: &MemberId, incarnation: Incarnation) -> Vec<Bytes> {
+    fn incarnation_args(
+        &self,
+        group: &Group,
+        id: &MemberId,
+        incarnation: Incarnation,
+    ) -> Vec<Bytes> {
         vec![
             self.tag(group).channel(),
             text(id.as_str()),
@@ -192,7 +198,7 @@ impl MemberRequests for Members {
         id: &MemberId,
         incarnation: Incarnation,
     ) -> Result<Leave, StoreError> {
-        let args = self.life_args(group, id, incarnation);
+        let args = self.incarnation_args(group, id, incarnation);
         let answer = self.run(&LEAVE, group, args).await?;
         match verdict(&answer)? {
             ("left", _) => Ok(Leave::Left),
@@ -207,7 +213,7 @@ impl MemberRequests for Members {
         id: &MemberId,
         incarnation: Incarnation,
     ) -> Result<Eviction, StoreError> {
-        let mut args = self.life_args(group, id, incarnation);
+        let mut args = self.incarnation_args(group, id, incarnation);
         args.push(encoding::encode_profile(&Profile::new()));
         let answer = self.run(&EVICT, group, args).await?;
         match verdict(&answer)? {

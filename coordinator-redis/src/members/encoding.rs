@@ -120,7 +120,7 @@ fn read_shards(text: &[u8]) -> Result<BTreeSet<ShardId>, StoreError> {
 /// microseconds of the store's clock.
 #[derive(Debug)]
 struct Parts<'a> {
-    life: &'a [u8],
+    incarnation_id: &'a [u8],
     record: &'a [u8],
     expires: u64,
     profile: &'a [u8],
@@ -132,8 +132,10 @@ impl Parts<'_> {
     /// Returns the member, and the time when it expires or has ended. The durations in the member
     /// stay zero: they are computed where the whole group is known.
     fn member(&self) -> Result<(Member, u64), StoreError> {
-        let life = utf8(self.life)?;
-        let (incarnation, id) = life.split_once(':').ok_or_else(|| unreadable(self.life))?;
+        let incarnation_id = utf8(self.incarnation_id)?;
+        let (incarnation, id) = incarnation_id
+            .split_once(':')
+            .ok_or_else(|| unreadable(self.incarnation_id))?;
         let record: Vec<&str> = utf8(self.record)?.split(' ').collect();
         let [instance, fixed, evicted, beat, ttl, ended, reason, flaps] = record.as_slice() else {
             return Err(unreadable(self.record));
@@ -176,12 +178,14 @@ fn end_reason(reason: &str) -> Result<EndReason, StoreError> {
 }
 
 /// Reads one incarnation: its name, record, expiry, profile and report.
-fn read_life(now: u64, life: &Value) -> Result<(Member, u64), StoreError> {
-    let [name, record, expires, profile, report] = life.list()? else {
-        return Err(StoreError::unreadable("a life without all of its parts"));
+fn read_entry(now: u64, entry: &Value) -> Result<(Member, u64), StoreError> {
+    let [name, record, expires, profile, report] = entry.list()? else {
+        return Err(StoreError::unreadable(
+            "an incarnation without all of its parts",
+        ));
     };
     let parts = Parts {
-        life: name.bytes()?,
+        incarnation_id: name.bytes()?,
         record: record.bytes()?,
         expires: expires.number()?,
         profile: profile.bytes()?,
@@ -203,9 +207,12 @@ fn pairs(reply: &Value) -> Result<BTreeMap<&[u8], &Value>, StoreError> {
 }
 
 /// The text that a member has reported; empty if it has reported nothing.
-fn text_of<'a>(reported: &BTreeMap<&[u8], &'a Value>, life: &[u8]) -> Result<&'a [u8], StoreError> {
+fn text_of<'a>(
+    reported: &BTreeMap<&[u8], &'a Value>,
+    incarnation_id: &[u8],
+) -> Result<&'a [u8], StoreError> {
     reported
-        .get(life)
+        .get(incarnation_id)
         .map_or(Ok(&[]), |text| text.bytes().map(AsRef::as_ref))
 }
 
@@ -230,7 +237,7 @@ pub(super) fn read_news(reply: &Value) -> Result<GroupNews, StoreError> {
     } else {
         let lives = lives.list()?.iter();
         lives
-            .map(|life| read_life(now, life))
+            .map(|entry| read_entry(now, entry))
             .collect::<Result<_, _>>()?
     };
     Ok(GroupNews {
@@ -253,13 +260,13 @@ fn read_all(now: u64, reply: &Value) -> Result<Vec<(Member, u64)>, StoreError> {
         return Err(StoreError::unreadable("a group without all of its parts"));
     };
     let (expiry, profiles, reported) = (pairs(expiry)?, pairs(profiles)?, pairs(reported)?);
-    let lives = pairs(lives)?.into_iter().map(|(life, record)| {
+    let lives = pairs(lives)?.into_iter().map(|(incarnation_id, record)| {
         let parts = Parts {
-            life,
+            incarnation_id,
             record: record.bytes()?,
-            expires: expiry.get(life).map_or(Ok(0), |at| at.number())?,
-            profile: text_of(&profiles, life)?,
-            report: text_of(&reported, life)?,
+            expires: expiry.get(incarnation_id).map_or(Ok(0), |at| at.number())?,
+            profile: text_of(&profiles, incarnation_id)?,
+            report: text_of(&reported, incarnation_id)?,
             now,
         };
         parts.member()
