@@ -22,6 +22,18 @@ use crate::server_monitor;
 ///
 /// Cheap to clone. Its connections close when the last clone, and every part made from it, is
 /// dropped.
+///
+/// ```no_run
+/// use coordinator_node::Node;
+/// use coordinator_redis::RedisBackend;
+///
+/// # async fn start() -> anyhow::Result<()> {
+/// let redis = RedisBackend::connect("redis://localhost?namespace=staging").await?;
+/// // The node gets a clone, so `redis` remains available for fenced writes.
+/// let node = Node::builder("billing").backend(redis.clone()).start().await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug, Clone)]
 pub struct RedisBackend {
     pub(crate) connections: Arc<Connections>,
@@ -72,12 +84,15 @@ impl RedisBackend {
     /// Connects with a client of the `fred` crate: to the server, Sentinels or Cluster of its
     /// configuration, with its login and TLS settings. The client need not be connected.
     ///
+    /// Needs the feature `client-fred`.
+    ///
     /// # Errors
     /// See [`ConnectError`]: each variant says what to do.
     ///
     /// # Cancel safety
     /// Cancel safe: a dropped call closes the connections that it has opened.
     #[cfg(feature = "client-fred")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "client-fred")))]
     pub async fn connect_with_fred(
         client: &fred::clients::Client,
         config: impl Into<RedisConfig>,

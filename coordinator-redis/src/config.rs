@@ -33,6 +33,18 @@ impl std::str::FromStr for ClientKind {
 
 /// How to reach the store, and how to use it: see [`RedisBackend::connect`].
 ///
+/// ```
+/// use std::time::Duration;
+///
+/// use coordinator_redis::RedisConfig;
+///
+/// let config = RedisConfig::from_url("redis://localhost?namespace=staging")?
+///     .durable(true)
+///     .retention(Duration::from_secs(3_600));
+/// assert_eq!(config.namespace, "staging");
+/// # Ok::<(), coordinator_redis::ConnectError>(())
+/// ```
+///
 /// [`RedisBackend::connect`]: crate::RedisBackend::connect
 #[derive(Clone)]
 #[non_exhaustive]
@@ -46,7 +58,7 @@ pub struct RedisConfig {
     ///
     /// `rediss` instead of `redis` means TLS. Then `?ca=` names a file of trusted certificates,
     /// which replace those of the system, and `cert` and `key` name the files of a client
-    /// certificate.
+    /// certificate. TLS needs the feature `tls`, which is on by default.
     pub url: String,
     /// The client library that speaks to the server.
     pub client: ClientKind,

@@ -96,12 +96,41 @@ impl RedisBackend {
     ///
     /// This protects data on the same server. If a fail-over loses the grant of a newer holder, the
     /// writes of the older one are applied.
+    ///
+    /// ```no_run
+    /// use coordinator_node::LockGuard;
+    /// use coordinator_redis::{FenceError, RedisBackend};
+    ///
+    /// async fn settle(redis: &RedisBackend, held: &LockGuard) -> Result<(), FenceError> {
+    ///     redis
+    ///         .fenced(held)
+    ///         .set("invoice:42", "paid")
+    ///         .xadd("payments", [("invoice", "42")])
+    ///         .apply()
+    ///         .await?;
+    ///     Ok(())
+    /// }
+    /// ```
     pub fn fenced(&self, held: &(impl LeaseGuard + ?Sized)) -> FencedWrites<'_> {
         self.fenced_by(held.lease().cloned())
     }
 
     /// Begins a batch of writes for a shard, and saves the shard's position with them: the writes,
     /// the position and the check of ownership are one atomic step.
+    ///
+    /// ```no_run
+    /// # use coordinator_core::ShardGuard;
+    /// # use coordinator_redis::{FenceError, RedisBackend};
+    /// # async fn save(redis: &RedisBackend, shard: &impl ShardGuard) -> Result<(), FenceError> {
+    /// // The total includes the events up to number 1,200. The next owner continues from there.
+    /// redis
+    ///     .fenced_with_position(shard, 1_200)
+    ///     .hset("totals", [("account:42", "310")])
+    ///     .apply()
+    ///     .await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn fenced_with_position(
         &self,
         held: &(impl ShardGuard + ?Sized),

@@ -1,4 +1,5 @@
 #![doc = include_str!("../README.md")]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 // Comments cite rules by their ids, as T1. docs/protocols.md defines them.
 
@@ -27,7 +28,9 @@ mod server_monitor;
 mod store_error;
 
 /// The `fred` crate, in the version that [`RedisBackend::connect_with_fred`] takes.
+/// Needs the feature `client-fred`.
 #[cfg(feature = "client-fred")]
+#[cfg_attr(docsrs, doc(cfg(feature = "client-fred")))]
 pub use fred;
 /// The `redis` crate, in the version that [`RedisBackend::connect_with`] takes.
 pub use redis;
