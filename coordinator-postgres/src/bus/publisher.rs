@@ -16,6 +16,7 @@ use coordinator_backend_kit::Mutex;
 use coordinator_core::Frame;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore, SemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
 use super::packet::{Charset, Packer, Reference};
@@ -66,12 +67,16 @@ struct PublishBatch {
     notify_topics: BTreeSet<Uuid>,
 }
 
+type Dial = AbortOnDropHandle<Result<Connection, StoreError>>;
+
 /// Sends frames and rows over one session.
 #[derive(Debug)]
 pub(super) struct Publisher {
     connections: Arc<Connections>,
     connection: Mutex<Option<Arc<Connection>>>,
-    dialling: AsyncMutex<()>,
+    /// The dial that is under way. It takes a dozen round trips, so it outlasts a caller that gives
+    /// up: otherwise callers with short time limits, such as voters, would never get a session.
+    dialling: AsyncMutex<Option<Dial>>,
     waiting: Mutex<Vec<Job>>,
     /// Held during a round trip, so that batches keep their order (U2).
     packer: AsyncMutex<Packer>,
@@ -86,7 +91,7 @@ impl Publisher {
         Self {
             connections,
             connection: Mutex::default(),
-            dialling: AsyncMutex::new(()),
+            dialling: AsyncMutex::default(),
             waiting: Mutex::default(),
             packer: AsyncMutex::new(Packer::new(Charset::Ascii)),
             room: Semaphore::new(MAX_WAITING_BYTES),
@@ -225,14 +230,30 @@ impl Publisher {
         if let Some(connection) = self.current_connection() {
             return Ok(connection);
         }
-        let _alone = self.dialling.lock().await;
+        let mut dialling = self.dialling.lock().await;
         if let Some(connection) = self.current_connection() {
             return Ok(connection);
         }
-        let connection = Connection::dial(&self.connections).await;
-        let connection = Arc::new(connection.map_err(StoreError::unavailable)?);
-        *self.connection.lock() = Some(connection.clone());
-        Ok(connection)
+        loop {
+            let is_ours = dialling.is_none();
+            let dialled = dialling.get_or_insert_with(|| self.dial()).await;
+            *dialling = None;
+            match dialled.map_err(StoreError::unavailable).flatten() {
+                Ok(connection) if is_ours || !connection.is_ended() => {
+                    return Ok(self.connection.lock().insert(Arc::new(connection)).clone());
+                }
+                Err(error) if is_ours => return Err(error),
+                // The failure of an earlier caller's dial says nothing about the present.
+                Ok(_) | Err(_) => {}
+            }
+        }
+    }
+
+    fn dial(&self) -> Dial {
+        let connections = self.connections.clone();
+        AbortOnDropHandle::new(tokio::spawn(
+            async move { Connection::dial(&connections).await },
+        ))
     }
 
     fn current_connection(&self) -> Option<Arc<Connection>> {

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use coordinator_core::{Frame, Instance, Key, Topic};
 use coordinator_tests::servers::{Direction, Mode, Proxy};
-use tokio::time::sleep;
+use tokio::time::{interval, sleep, timeout};
 
-use crate::kit::{Member, Place, Store as _, Tested, gaps, got, ms, rise};
+use crate::kit::{LONG, Member, Place, Store as _, Tested, gaps, got, ms, rise};
 
 pub(crate) const TTL: Duration = Duration::from_secs(5);
 pub(crate) const COUNT: u64 = 4_000;
@@ -152,4 +153,44 @@ async fn b7_messages_of_all_sizes_keep_their_order() -> Tested {
         assert_eq!(numbers, (0..180).collect::<Vec<_>>());
     }
     Ok(())
+}
+
+/// Connecting takes more round trips than a request. Callers that have time for the request alone, as
+/// voters and renewals, must get through all the same.
+#[tokio::test]
+async fn callers_with_no_time_for_a_new_connection_get_one() -> Tested {
+    let (one_way, patience) = (Duration::from_millis(100), Duration::from_millis(350));
+    for place in Place::each() {
+        let proxy = Proxy::before(place.server()).await?;
+        let backend = coordinator_node::connect(&place.through(&proxy)).await?;
+        let (bus, locks) = backend.bus.zip(backend.locks).expect("it has both");
+        let frames = [Frame::new(
+            Topic::new("t"),
+            "a".into(),
+            Instance::from_random(1),
+            "x".into(),
+        )];
+        let key = Key::new("k");
+        locks.holder(&key).await?;
+        proxy.set(Direction::Both, Mode::Delay(one_way));
+        proxy.reset_all().await;
+        let both = async {
+            tokio::join!(
+                until_it_succeeds(patience, || bus.publish(&frames)),
+                until_it_succeeds(patience, || locks.holder(&key)),
+            )
+        };
+        assert!(timeout(LONG, both).await.is_ok(), "{place}");
+    }
+    Ok(())
+}
+
+async fn until_it_succeeds<T, E, F>(patience: Duration, call: impl Fn() -> F)
+where
+    F: Future<Output = Result<T, E>>,
+{
+    let mut attempts = interval(patience);
+    while !matches!(timeout(patience, call()).await, Ok(Ok(_))) {
+        attempts.tick().await;
+    }
 }

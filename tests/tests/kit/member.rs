@@ -145,5 +145,11 @@ pub(crate) async fn first_of(members: &mut [Member], beginning: &str) -> Tested<
         .iter_mut()
         .map(|member| Box::pin(member.until(beginning)));
     let (event, place, _) = select_all(waits).await;
-    Ok((place, event?))
+    let words = || {
+        format!(
+            "all said: {:#?}",
+            members.iter().map(Member::words).collect::<Vec<_>>()
+        )
+    };
+    Ok((place, event.with_context(words)?))
 }

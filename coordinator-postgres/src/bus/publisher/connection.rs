@@ -3,6 +3,7 @@
 use std::pin::pin;
 
 use futures_util::future::{Either, select};
+use tokio::time::timeout;
 use tokio_postgres::Statement;
 use tokio_postgres::types::ToSql;
 use uuid::Uuid;
@@ -58,14 +59,23 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) async fn dial(connections: &Connections) -> Result<Self, ConnectError> {
+    pub(super) async fn dial(connections: &Connections) -> Result<Self, StoreError> {
         let session = connections
             .target
             .dial(
                 Some(timeouts_without_idle_limit(&connections.config)),
                 ignore_notifications(),
             )
-            .await?;
+            .await
+            .map_err(StoreError::unavailable)?;
+        let limit = connections.config.connect_timeout;
+        let prepared = timeout(limit, Self::prepare(session, connections)).await;
+        let silent =
+            |_| StoreError::unavailable(format!("a new session gave no answer within {limit:?}"));
+        prepared.map_err(silent)?.map_err(StoreError::unavailable)
+    }
+
+    async fn prepare(session: Session, connections: &Connections) -> Result<Self, ConnectError> {
         server_info::handshake(&session, &connections.target).await?;
         let failed = |error| ConnectError::failed("prepare the bus's session", error);
         let client = session.client();
