@@ -141,3 +141,7 @@ pub use coordinator_core::LeaseGuard as Held;
 #[deprecated(note = "renamed to `ShardGuard`")]
 #[doc(hidden)]
 pub use coordinator_core::ShardGuard as HeldShard;
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+mod readme {}

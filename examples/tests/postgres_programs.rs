@@ -225,3 +225,26 @@ async fn an_account_is_charged_and_settled_under_its_lock() {
     assert_eq!(due().await, 0);
     node.shutdown().await.unwrap();
 }
+
+#[tokio::test]
+async fn a_node_made_by_url_has_an_outbox() {
+    let Some(schema) = fresh_schema() else { return };
+    let (listener, _, pool) = start(&schema).await;
+    assert!(listener.postgres().is_none());
+    make(&pool, &["create table orders (id bigint primary key)"]).await;
+    let mut placed = listener.bus().subscribe(&PLACED).await.unwrap();
+    let sign = if schema.url().contains('?') { '&' } else { '?' };
+    let url = format!(
+        "{}{sign}schema={}&spill=always",
+        schema.url(),
+        schema.name()
+    );
+    let node = Node::builder("app").url(url).start().await.unwrap();
+    assert!(node.redis().is_none());
+    let outbox = node.postgres().unwrap().outbox(node.group(), node.id());
+    place_order(&pool, &outbox.unwrap(), 7).await.unwrap();
+    let next = timeout(LIMIT, placed.next()).await.unwrap();
+    assert!(
+        matches!(next, Some(coordinator_node::Incoming::Message(message)) if message.payload.0.order == 7)
+    );
+}

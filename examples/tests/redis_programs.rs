@@ -14,3 +14,30 @@ fn a_queue_has_no_job_of_a_superseded_leader() {
     let space = Space::named(fresh.url(), fresh.name()).unwrap();
     redis_jobs::demonstrate(&space).unwrap();
 }
+
+#[tokio::test]
+async fn a_node_made_by_url_makes_fenced_writes() -> anyhow::Result<()> {
+    let Some(space) = fresh_space() else {
+        return Ok(());
+    };
+    let sign = if space.url().contains('?') { '&' } else { '?' };
+    let url = format!(
+        "{}{sign}namespace={}&trust_empty_store=true",
+        space.url(),
+        space.name()
+    );
+    let node = coordinator_node::Node::builder("app")
+        .url(url)
+        .start()
+        .await?;
+    let held = node.lock("report").acquire().await?;
+    let key = format!("{}:report", space.name());
+    node.redis()
+        .unwrap()
+        .fenced(&held)
+        .set(&key, "done")
+        .apply()
+        .await?;
+    assert!(space.keys()?.contains(&key));
+    Ok(())
+}

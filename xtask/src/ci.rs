@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::process::{self, cargo};
 use crate::report::Steps;
 use crate::servers::{Servers, Store};
-use crate::{examples, targets, test};
+use crate::{docs, examples, packages, targets, test};
 
 /// The faults and hand-offs of the demo differ with its seed.
 const SEEDS: [&str; 2] = ["1", "2"];
@@ -58,6 +58,7 @@ fn everything() -> Result<(), Error> {
     steps.step("demo", demo);
     steps.step("demo on Postgres", || demo_on("Postgres", Store::Postgres));
     steps.step("demo on Redis", || demo_on("Redis", Store::Redis));
+    steps.step("packages", packages::run);
     steps.step("beside the tests", || beside?.finish());
     steps.finish()
 }
@@ -78,7 +79,8 @@ fn beside_tests() -> Result<(), Error> {
         process::run_told(&mut process::optimised("models"))
     });
     steps.step("lints", lints);
-    steps.step("docs", docs);
+    steps.step("docs", docs::build);
+    steps.step("public API", || docs::api(&[]));
     steps.step("other platforms", other_platforms);
     steps.finish()
 }
@@ -99,11 +101,6 @@ fn lints() -> Result<(), Error> {
     process::run(cargo(["clippy", "--workspace", "--all-targets", "--all-features"]).args(deny))?;
     // Features only add: the runtime must stand without any of them.
     process::run(cargo(["clippy", "-p", "coordinator-node", "--no-default-features"]).args(deny))
-}
-
-fn docs() -> Result<(), Error> {
-    let mut command = cargo(["doc", "--workspace", "--all-features", "--no-deps"]);
-    process::run(command.env("RUSTDOCFLAGS", "-D warnings"))
 }
 
 fn demo() -> Result<(), Error> {

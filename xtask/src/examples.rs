@@ -10,12 +10,12 @@ use crate::process;
 use crate::servers::{Servers, Store};
 
 /// How long an example may take. They run in virtual time, or for a few seconds.
-const LIMIT: Duration = Duration::from_mins(1);
+pub(crate) const LIMIT: Duration = Duration::from_mins(1);
 
 /// Runs in a step of its own, optimised: `cargo run --release --example demo`.
 const DEMO: &str = "demo";
 
-/// How the names of examples begin that need a store, and which one that is.
+/// An example with such a word in its name needs that store.
 const ON_STORES: [(&str, Store); 2] = [("postgres_", Store::Postgres), ("redis_", Store::Redis)];
 
 /// How those are told where it is.
@@ -23,10 +23,14 @@ const URL: &str = "COORDINATOR_URL";
 
 pub(crate) fn run(names: &[String]) -> Result<(), Error> {
     let arguments = ["build", "--workspace", "--all-features", "--examples"];
-    let examples = chosen(artifacts::build("example", &arguments)?, names)?;
+    run_each(&chosen(artifacts::build("example", &arguments)?, names)?)
+}
+
+/// Runs each to its end, with the store that it needs.
+pub(crate) fn run_each(examples: &[Artifact]) -> Result<(), Error> {
     let (mut failed, mut skipped) = (Vec::new(), Vec::new());
     let mut stores = Stores::default();
-    for example in &examples {
+    for example in examples {
         let mut command = Command::new(&example.executable);
         command.current_dir(process::root()).stdin(Stdio::null());
         if let Some(store) = needed_by(&example.name) {
@@ -60,7 +64,7 @@ pub(crate) fn run(names: &[String]) -> Result<(), Error> {
 
 fn needed_by(example: &str) -> Option<Store> {
     let mut needed = ON_STORES.iter();
-    let needed = needed.find(|(beginning, _)| example.starts_with(beginning));
+    let needed = needed.find(|(word, _)| example.contains(word));
     needed.map(|(_, store)| *store)
 }
 

@@ -12,10 +12,12 @@ mod artifacts;
 mod background;
 mod bench;
 mod ci;
+mod docs;
 mod error;
 mod examples;
 mod models;
 mod mutants;
+mod packages;
 mod process;
 mod release_check;
 mod report;
@@ -75,9 +77,15 @@ usage: cargo xtask <command> [arguments]
                          `cargo check` for macOS and Windows, where the standard library for that
                          target is installed; says which targets it had to skip, and why. With
                          --install, rustup is asked to install what is missing
+  docs                   the documentation with all features, in target/doc; a warning is an error
+  api [--added | --release]
+                         compare the public items with the released ones: none may be gone or changed.
+                         --added lists the new ones; --release records all as released
+  packages               use the crates from outside the checkout: the README's programs by the git
+                         form, and the released programs against the packed crates
   ci                     all that must pass before a change lands: format, lints, docs, tests, models,
                          five minutes of the simulation, a minute of the soak, examples, the demo (also on
-                         each store), other platforms
+                         each store), the public API, packages, other platforms
   release-check          what takes hours, before a release: the tests with both clients of Redis, an hour
                          of the simulation, all mutants, half an hour of the soak on each store
   help                   this text
@@ -96,6 +104,9 @@ fn main() -> ExitCode {
 }
 
 fn run(mut arguments: Vec<String>) -> Result<(), Error> {
+    if env::var_os(docs::AS_RUSTDOC).is_some() {
+        return docs::rustdoc(&arguments);
+    }
     if arguments.is_empty() {
         return Err(Error::Usage(
             "which command? `cargo xtask help` lists them".to_owned(),
@@ -112,6 +123,12 @@ fn run(mut arguments: Vec<String>) -> Result<(), Error> {
         "models" => models::run(&arguments),
         "mutants" => mutants::run(&arguments),
         "check-targets" => targets::run(&arguments),
+        "docs" | "packages" if !arguments.is_empty() => {
+            Err(Error::Usage(format!("`{command}` takes no argument")))
+        }
+        "docs" => docs::build(),
+        "api" => docs::api(&arguments),
+        "packages" => packages::run(),
         "ci" => ci::run(&arguments),
         "release-check" => release_check::run(&arguments),
         "help" | "-h" | "--help" => {

@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -147,6 +148,26 @@ pub(crate) fn run_for(command: &mut Command, limit: Duration) -> Result<(), Erro
         }
         thread::sleep(LOOK);
     }
+}
+
+/// Runs a program that does not end by itself, until it prints a line with this text.
+pub(crate) fn run_until_it_prints(
+    command: &mut Command,
+    text: &'static str,
+    limit: Duration,
+) -> Result<(), Error> {
+    announce(command);
+    let mut child = spawn(command.stdout(Stdio::piped()))?;
+    let (sender, found) = mpsc::channel();
+    if let Some(output) = child.stdout.take() {
+        let mut lines = BufReader::new(output).lines().map_while(Result::ok);
+        thread::spawn(move || sender.send(lines.find(|line| line.contains(text))));
+    }
+    let found = found.recv_timeout(limit).ok().flatten();
+    end(&mut child, command)?;
+    let missing = || Error::Unexpected(format!("`{}` did not print `{text}`", line(command)));
+    println!("{}", found.ok_or_else(missing)?);
+    Ok(())
 }
 
 fn end(child: &mut Child, command: &Command) -> Result<(), Error> {

@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::process::{self, cargo};
 use crate::report::Steps;
-use crate::{mutants, sim, soak};
+use crate::{mutants, packages, sim, soak};
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     if let Some(argument) = arguments.first() {
@@ -13,6 +13,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     }
     let mut steps = Steps::default();
     steps.step("tests, with both clients of Redis", tests);
+    steps.step("each package by itself", packages::verify);
     steps.step("simulation", || sim::run(&["--minutes", "60"]));
     steps.step("mutants", || mutants::run(&[]));
     steps.step("soak on Postgres", || soak::run(&["--backend", "postgres"]));

@@ -20,6 +20,9 @@ const ROOTS: &[&str] = &[
 /// The directory of this test, which names ids without citing them.
 const OURSELVES: &str = "tests/tests/citations";
 
+/// Old copies of the examples.
+const RELEASED: &str = "tests/released";
+
 /// One mention of an id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Citation {
@@ -60,7 +63,7 @@ fn read_directory(root: &Path, directory: &str, found: &mut Vec<Citation>) -> io
     }
     names.sort();
     for (path, is_directory) in names {
-        if is_directory && path != OURSELVES {
+        if is_directory && path != OURSELVES && path != RELEASED {
             read_directory(root, &path, found)?;
         } else if Path::new(&path)
             .extension()

@@ -94,7 +94,9 @@ pub(crate) fn by_file(mutants: &[Mutant]) -> BTreeMap<&'static str, Vec<Numbered
 /// Crates of another version are other crates, so that the copy and the workspace can be built in
 /// one directory, and share what they depend on.
 fn renumbered(manifest: &str) -> String {
-    manifest.replacen("\nversion = \"", "\nversion = \"0.0.0-mutants+", 1)
+    // Requirements on a version ignore what follows its plus sign.
+    let version = concat!("\nversion = \"", env!("CARGO_PKG_VERSION"));
+    manifest.replacen(version, &format!("{version}+mutants"), 1)
 }
 
 /// All files of the workspace, those that are not committed yet included.
@@ -192,10 +194,10 @@ mod tests {
 
     #[test]
     fn the_copy_has_a_version_of_its_own() {
-        let manifest = "[workspace.package]\nversion = \"0.1.0\"\nedition = \"2024\"\n";
+        let version = env!("CARGO_PKG_VERSION");
         assert_eq!(
-            renumbered(manifest),
-            "[workspace.package]\nversion = \"0.0.0-mutants+0.1.0\"\nedition = \"2024\"\n"
+            renumbered(&format!("[workspace.package]\nversion = \"{version}\"\n")),
+            format!("[workspace.package]\nversion = \"{version}+mutants\"\n")
         );
     }
 }

@@ -1,0 +1,200 @@
+//! `cargo xtask packages`: the crates as users get them, packed or from git, in programs outside the
+//! checkout.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use coordinator_servers::Folder;
+
+use crate::artifacts::{self, Artifact};
+use crate::error::Error;
+use crate::examples::{self, LIMIT};
+use crate::process::{self, cargo};
+use crate::servers::{Servers, Store};
+
+/// The crates for users.
+const CRATES: [&str; 7] = [
+    "coordinator-core",
+    "coordinator-backend-kit",
+    "coordinator-memory",
+    "coordinator-postgres",
+    "coordinator-redis",
+    "coordinator-node",
+    "coordinator-conformance",
+];
+
+/// What the first program of the README prints once it leads.
+const LEADS: &str = "run the jobs that are due";
+
+pub(crate) fn run() -> Result<(), Error> {
+    let outside = Folder::new(None).map_err(|error| Error::Unexpected(error.to_string()))?;
+    let repository = snapshot()?;
+    readme_from_git(outside.path(), &repository)?;
+    released_from_packages(outside.path(), &repository)
+}
+
+/// Packs the crates, and lets cargo compile each by itself.
+pub(crate) fn verify() -> Result<(), Error> {
+    // Cargo takes a version that it has built before for unchanged.
+    let fresh = Folder::new(None).map_err(|error| Error::Unexpected(error.to_string()))?;
+    process::run(package().arg("--target-dir").arg(fresh.path()))
+}
+
+fn package() -> Command {
+    cargo(["package", "--workspace", "--allow-dirty"])
+}
+
+/// A repository of the files as they are now, committed or not.
+fn snapshot() -> Result<PathBuf, Error> {
+    // Always the same path, because cargo keeps a cache for each.
+    let repository = process::target_dir().join("snapshot.git");
+    process::run(
+        Command::new("git")
+            .args(["init", "--quiet", "--bare"])
+            .arg(&repository),
+    )?;
+    let git = |arguments: &[&str]| {
+        let mut git = Command::new("git");
+        git.current_dir(process::root())
+            .env("GIT_DIR", &repository)
+            .env("GIT_WORK_TREE", ".");
+        git.args(["-c", "user.name=xtask", "-c", "user.email="]);
+        process::run(git.args(arguments))
+    };
+    git(&["add", "--all"])?;
+    git(&[
+        "commit",
+        "--quiet",
+        "--allow-empty",
+        "--no-gpg-sign",
+        "--no-verify",
+        "--message=Snapshot",
+    ])?;
+    Ok(repository)
+}
+
+/// Copies the README's dependencies and programs into a new crate, and runs the first on Postgres.
+fn readme_from_git(outside: &Path, repository: &Path) -> Result<(), Error> {
+    let readme = fs::read_to_string(process::root().join("README.md"));
+    let readme = readme.map_err(Error::io("read README.md"))?;
+    let url = format!("\"file://{}\"", repository.display());
+    let dependencies = blocks(&readme, "toml")
+        .next()
+        .unwrap_or_default()
+        .replace("\"…\"", &url);
+    let project = outside.join("readme");
+    let manifest = format!("[package]\nname = \"readme\"\nedition = \"2024\"\n{dependencies}");
+    write(&project.join("Cargo.toml"), &manifest)?;
+    let programs = blocks(&readme, "rust,no_run").filter(|code| code.contains("fn main"));
+    for (number, code) in programs.enumerate() {
+        write(&project.join(format!("src/bin/readme_{number}.rs")), code)?;
+    }
+    let built = build(&project, &[])?;
+    let first = built.iter().find(|program| program.name == "readme_0");
+    let first = first.ok_or_else(|| Error::Unexpected("the README has no program".to_owned()))?;
+    let Some(servers) = Servers::if_there(Store::Postgres)? else {
+        println!("SKIPPED, for want of a server: the run of the README's first program");
+        return Ok(());
+    };
+    let url = servers.url(Store::Postgres).unwrap_or_default();
+    process::run_until_it_prints(
+        Command::new(&first.executable).env("DATABASE_URL", url),
+        LEADS,
+        LIMIT,
+    )
+}
+
+/// Builds `tests/released` against what `cargo package` has packed, and runs its programs.
+fn released_from_packages(outside: &Path, repository: &Path) -> Result<(), Error> {
+    // The one build below compiles all packages, at a fraction of the cost of a build for each.
+    process::run(package().arg("--no-verify"))?;
+    let patches: Result<Vec<_>, _> = CRATES.iter().map(|name| unpack(name, outside)).collect();
+    let mut git = Command::new("git");
+    git.current_dir(outside)
+        .env("GIT_DIR", repository)
+        .env("GIT_WORK_TREE", ".");
+    process::run(git.args(["restore", "--source=HEAD", "tests/released"]))?;
+    let mut ending = Vec::new();
+    for program in build(&outside.join("tests/released"), &patches?)? {
+        let command = &mut Command::new(&program.executable);
+        command.current_dir(process::root()).stdin(Stdio::null());
+        match program.name.trim_start_matches("released_") {
+            "readme_election" => process::run_until_it_prints(command, LEADS, LIMIT)?,
+            "readme_bus" => process::run_until_it_prints(command, "4711 costs 999 cents", LIMIT)?,
+            "readme_shards" => keeps_running(command)?,
+            "demo" => process::run_for(
+                command.args(["--input", "examples/data/commits.csv"]),
+                5 * LIMIT,
+            )?,
+            _ => ending.push(program),
+        }
+    }
+    examples::run_each(&ending)
+}
+
+/// For a program that prints nothing, and ends only with an error.
+fn keeps_running(command: &mut Command) -> Result<(), Error> {
+    match process::run_for(command, LIMIT / 20) {
+        Err(Error::TimedOut { .. }) => Ok(()),
+        Ok(()) => Err(Error::Unexpected(format!(
+            "`{}` ended",
+            process::line(command)
+        ))),
+        failed => failed,
+    }
+}
+
+/// Unpacks a package, and returns the argument that makes cargo use it.
+fn unpack(name: &str, outside: &Path) -> Result<String, Error> {
+    let package = format!("{name}-{}", env!("CARGO_PKG_VERSION"));
+    let archive = process::target_dir().join(format!("package/{package}.crate"));
+    process::run(
+        Command::new("tar")
+            .current_dir(outside)
+            .arg("-xmzf")
+            .arg(archive),
+    )?;
+    let unpacked = outside.join(package);
+    for file in ["README.md", "LICENSE-MIT", "LICENSE-APACHE"] {
+        fs::read(unpacked.join(file))
+            .map_err(Error::io(format!("find {file} in the package {name}")))?;
+    }
+    Ok(format!(
+        "--config=patch.crates-io.{name}.path='{}'",
+        unpacked.display()
+    ))
+}
+
+/// Builds a crate with the workspace's versions and profile, so that most dependencies are built
+/// already.
+fn build(project: &Path, arguments: &[String]) -> Result<Vec<Artifact>, Error> {
+    let copied = fs::copy(
+        process::root().join("Cargo.lock"),
+        project.join("Cargo.lock"),
+    );
+    copied.map_err(Error::io("copy Cargo.lock"))?;
+    let mut build = cargo([
+        "build",
+        "--bins",
+        "--examples",
+        "--config=profile.dev.package.'*'.debug=false",
+    ]);
+    build
+        .current_dir(project)
+        .args(arguments)
+        .env("CARGO_TARGET_DIR", process::target_dir());
+    artifacts::build_by("bin", build.env("CARGO_INCREMENTAL", "0"))
+}
+
+/// The fenced blocks of a Markdown text that are in this language.
+fn blocks<'a>(text: &'a str, language: &'a str) -> impl Iterator<Item = &'a str> {
+    let fenced = text.split("```").skip(1).step_by(2);
+    fenced.filter_map(move |block| block.strip_prefix(language))
+}
+
+fn write(path: &Path, text: &str) -> Result<(), Error> {
+    let made = path.parent().map_or(Ok(()), fs::create_dir_all);
+    made.and_then(|()| fs::write(path, text))
+        .map_err(Error::io(format!("write {}", path.display())))
+}
