@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::{
-    Acquisition, AssignmentError, AssignmentStore, BadRequest, Beat, BoxError, Checkpoint,
+    Acquisition, AssignmentError, AssignmentStore, BadRequest, BoxError, Checkpoint,
     CheckpointError, CheckpointStore, Claim, Epoch, ErrorKind, Eviction, FencingToken, Group,
-    Guarantees, Heartbeat, Holder, Incarnation, Join, Joined, Key, Keyspace, Leave, Load,
-    LockBackend, LockCapabilities, LockError, MAX_POSITION_BYTES, MemberId, MembershipError,
-    MembershipStore, PlannerFence, Release, Renewal, Save, ShardId, Snapshot, StoreId,
-    StoredDocument, Swap, Swapped, Versions, async_trait, check_key, check_keyspace, check_member,
+    Guarantees, Heartbeat, HeartbeatOutcome, Holder, Incarnation, Join, Joined, Key, Keyspace,
+    Leave, Load, LockBackend, LockCapabilities, LockError, MAX_POSITION_BYTES, MemberId,
+    MembershipError, MembershipStore, PlannerFence, Release, Renewal, Save, ShardId, Snapshot,
+    StoreId, StoredDocument, Swap, Swapped, Versions, async_trait, check_key, check_keyspace,
+    check_member,
 };
 
 use crate::request_error::RequestError;
@@ -83,7 +84,7 @@ pub trait MemberRequests: Send + Sync + 'static {
     fn heartbeat(
         &self,
         heartbeat: &Heartbeat,
-    ) -> impl Future<Output = Result<Beat, Self::Error>> + Send;
+    ) -> impl Future<Output = Result<HeartbeatOutcome, Self::Error>> + Send;
     /// See [`MembershipStore::leave`].
     fn leave(
         &self,
@@ -264,7 +265,7 @@ impl<R: MemberRequests, S: StoreInfo> MembershipStore for StoreAdapter<R, S> {
         joined.map_err(|error| error.into_membership_error("join", &join.group))
     }
 
-    async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<Beat, MembershipError> {
+    async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, MembershipError> {
         let check = heartbeat.check(self.store.max_ttl());
         let beat = checked(check, self.requests.heartbeat(heartbeat)).await;
         beat.map_err(|error| error.into_membership_error("beat among", &heartbeat.group))

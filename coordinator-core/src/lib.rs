@@ -68,9 +68,9 @@ pub use guard::{Lease, LeaseGuard, Lost, LostCause, ShardGuard};
 pub use known::{GroupNews, KnownMembers, KnownSince};
 pub use lock::{Acquisition, Claim, Holder, LockBackend, LockCapabilities, Release, Renewal};
 pub use member::{
-    Beat, EndReason, Eviction, Heartbeat, Join, Joined, KeyspaceReport, Leave, MAX_MEMBERS,
-    MAX_METADATA_BYTES, Member, MemberState, MembershipStore, Profile, Report, Snapshot,
-    TOMBSTONE_RETENTION, Versions,
+    EndReason, Eviction, Heartbeat, HeartbeatOutcome, Join, Joined, KeyspaceReport, Leave,
+    MAX_MEMBERS, MAX_METADATA_BYTES, Member, MemberState, MembershipStore, Profile, Report,
+    Snapshot, TOMBSTONE_RETENTION, Versions,
 };
 pub use names::{
     BadName, Group, Key, Keyspace, MAX_NAME_BYTES, MAX_SCOPED_BYTES, MemberId, MemoryId, StoreId,
@@ -106,6 +106,9 @@ pub use guard::LeaseGuard as Held;
 #[deprecated(note = "renamed to `ShardGuard`")]
 #[doc(hidden)]
 pub use guard::ShardGuard as HeldShard;
+#[deprecated(note = "renamed to `HeartbeatOutcome`")]
+#[doc(hidden)]
+pub use member::HeartbeatOutcome as Beat;
 #[deprecated(note = "renamed to `PlacementInput`")]
 #[doc(hidden)]
 pub use strategy::PlacementInput as Question;

@@ -110,7 +110,7 @@ pub enum Joined {
     Member {
         /// The incarnation of the member. It identifies the time from this join to its end.
         incarnation: Incarnation,
-        /// The memory identity of the store: see [`Beat::Alive`].
+        /// The memory identity of the store: see [`HeartbeatOutcome::Alive`].
         memory: MemoryId,
         /// All members, including the new one.
         snapshot: Snapshot,
@@ -170,7 +170,7 @@ impl Heartbeat {
 
 /// The answer to [`MembershipStore::heartbeat`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Beat {
+pub enum HeartbeatOutcome {
     /// The member is live for another TTL.
     Alive {
         /// The memory identity of the store. If it has changed, the store may have lost data (S12).
@@ -374,7 +374,7 @@ pub trait MembershipStore: Send + Sync + 'static {
     /// `async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<Beat, MembershipError>`
     ///
     /// Keeps the member live for a full TTL from now.
-    async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<Beat, MembershipError>;
+    async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, MembershipError>;
 
     /// `async fn leave(&self, group, id, incarnation) -> Result<Leave, MembershipError>`
     ///

@@ -50,12 +50,16 @@ pub enum BadTtl {
 
 /// The TTL of a lease, and the margin by which its holder stops to trust it earlier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Trust {
+pub struct LeaseTiming {
     ttl: Duration,
     margin: Duration,
 }
 
-impl Trust {
+#[deprecated(note = "renamed to `LeaseTiming`")]
+#[doc(hidden)]
+pub use self::LeaseTiming as Trust;
+
+impl LeaseTiming {
     /// Trust in leases of `ttl`, with the default margin: a tenth of it, at least 50 ms.
     pub fn new(ttl: Duration) -> Result<Self, BadTtl> {
         Self::with_margin(ttl, (ttl / 10).max(MIN_MARGIN))
@@ -146,7 +150,7 @@ impl Trust {
     }
 }
 
-impl Default for Trust {
+impl Default for LeaseTiming {
     fn default() -> Self {
         Self {
             ttl: DEFAULT_TTL,
@@ -161,7 +165,7 @@ mod tests {
 
     #[test]
     fn trust_is_counted_from_the_request_and_ends_a_margin_before_the_lease() {
-        let trust = Trust::default();
+        let trust = LeaseTiming::default();
         let asked = Moment::since_origin(Duration::from_secs(100));
         assert_eq!(trust.until(asked).since(asked), Duration::from_secs(9));
     }
@@ -169,7 +173,7 @@ mod tests {
     #[test]
     fn the_window_fits_into_the_lease_for_the_worst_clocks_at_every_ttl() {
         for millis in [200, 201, 350, 499, 500, 501, 1_000, 9_999, 30_000] {
-            let trust = Trust::new(Duration::from_millis(millis)).unwrap();
+            let trust = LeaseTiming::new(Duration::from_millis(millis)).unwrap();
             // T1, in integers of 1/RATE nanoseconds: (ttl − margin)(1+ρ) + s ≤ ttl(1−ρ), where the
             // slack s is the part of the margin that is left after both clocks have drifted.
             let (ttl, margin) = (trust.ttl().as_nanos(), trust.margin().as_nanos());
@@ -182,11 +186,11 @@ mod tests {
 
     #[test]
     fn a_ttl_or_margin_out_of_bounds_names_what_is_allowed() {
-        let zero = Trust::new(Duration::ZERO).unwrap_err().to_string();
+        let zero = LeaseTiming::new(Duration::ZERO).unwrap_err().to_string();
         assert_eq!(zero, "a ttl of 0ns is not allowed: choose 200ms to 30s");
-        assert!(Trust::new(Duration::from_millis(199)).is_err());
-        assert!(Trust::new(Duration::from_secs(31)).is_err());
-        let thin = Trust::with_margin(Duration::from_secs(10), Duration::from_millis(29));
+        assert!(LeaseTiming::new(Duration::from_millis(199)).is_err());
+        assert!(LeaseTiming::new(Duration::from_secs(31)).is_err());
+        let thin = LeaseTiming::with_margin(Duration::from_secs(10), Duration::from_millis(29));
         assert_eq!(
             thin.unwrap_err().to_string(),
             "a margin of 29ms does not fit a ttl of 10s: choose 30ms to 5s"

@@ -7,11 +7,11 @@ use coordinator_backend_kit::{
     StoreInfo, check_batch, check_topic,
 };
 use coordinator_core::{
-    Acquisition, Beat, BusError, Capabilities, Checkpoint, Claim, ClusterBus, Epoch, Eviction,
-    Feed, FencingToken, Frame, Group, Guarantee, Guarantees, Heartbeat, Holder, Incarnation, Join,
-    Joined, Key, Keyspace, Leave, Load, LockCapabilities, MemberId, PlannerFence, Release, Renewal,
-    Save, ShardId, Snapshot, Start, StoreId, StoredDocument, Swap, Swapped, Topic, Versions,
-    async_trait,
+    Acquisition, BusError, Capabilities, Checkpoint, Claim, ClusterBus, Epoch, Eviction, Feed,
+    FencingToken, Frame, Group, Guarantee, Guarantees, Heartbeat, HeartbeatOutcome, Holder,
+    Incarnation, Join, Joined, Key, Keyspace, Leave, Load, LockCapabilities, MemberId,
+    PlannerFence, Release, Renewal, Save, ShardId, Snapshot, Start, StoreId, StoredDocument, Swap,
+    Swapped, Topic, Versions, async_trait,
 };
 use tokio::time::sleep;
 
@@ -108,7 +108,7 @@ impl MemberRequests for Connection {
         .await
     }
 
-    async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<Beat, StoreError> {
+    async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, StoreError> {
         let (server, request) = (self.server.clone(), heartbeat.clone());
         self.request(move |state| {
             let before = state.data.members.versions(&request.group);

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use coordinator_backend_kit::Refusal;
 use coordinator_core::{
-    Beat, EndReason, Eviction, Group, Heartbeat, Incarnation, Instance, Join, Joined, Leave,
-    MAX_MEMBERS, Member, MemberId, MemberState, MemoryId, Moment, Profile, Report, Snapshot,
+    EndReason, Eviction, Group, Heartbeat, HeartbeatOutcome, Incarnation, Instance, Join, Joined,
+    Leave, MAX_MEMBERS, Member, MemberId, MemberState, MemoryId, Moment, Profile, Report, Snapshot,
     TOMBSTONE_RETENTION, Version, Versions, next_number,
 };
 
@@ -185,20 +185,20 @@ impl Members {
         beat: &Heartbeat,
         memory: &MemoryId,
         context: RequestContext,
-    ) -> Beat {
+    ) -> HeartbeatOutcome {
         let now = context.now;
         let Some(table) = self.groups.get_mut(&beat.group) else {
-            return Beat::Expired;
+            return HeartbeatOutcome::Expired;
         };
         let life = (beat.id.clone(), beat.incarnation);
         let Some(record) = table.records.get_mut(&life) else {
-            return Beat::Expired;
+            return HeartbeatOutcome::Expired;
         };
         if record.evicted {
-            return Beat::Evicted;
+            return HeartbeatOutcome::Evicted;
         }
         if !record.is_live(now) {
-            return Beat::Expired;
+            return HeartbeatOutcome::Expired;
         }
         if beat.beat > record.beat {
             record.beat = beat.beat;
@@ -207,7 +207,7 @@ impl Members {
             let (profile, report) = record.apply(beat);
             table.versions.bump(profile, report);
         }
-        Beat::Alive {
+        HeartbeatOutcome::Alive {
             memory: memory.clone(),
             news: table.news(beat.known, beat.wants_reports, now),
         }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use coordinator_core::{
-    Acquisition, Beat, Checkpoint, Claim, EndReason, Eviction, FencingToken, Group, Heartbeat,
-    Incarnation, Join, Joined, Key, Keyspace, Leave, Load, MemberId, MemoryId, Moment, Release,
-    Renewal, Save, ShardId, Swap, Swapped,
+    Acquisition, Checkpoint, Claim, EndReason, Eviction, FencingToken, Group, Heartbeat,
+    HeartbeatOutcome, Incarnation, Join, Joined, Key, Keyspace, Leave, Load, MemberId, MemoryId,
+    Moment, Release, Renewal, Save, ShardId, Swap, Swapped,
 };
 
 use crate::history::{Entry, Event, History};
@@ -184,11 +184,11 @@ impl State {
         Ok(joined)
     }
 
-    pub(crate) fn heartbeat(&mut self, heartbeat: &Heartbeat) -> Beat {
+    pub(crate) fn heartbeat(&mut self, heartbeat: &Heartbeat) -> HeartbeatOutcome {
         let context = self.context();
         let members = &mut self.data.members;
         let beat = members.heartbeat(heartbeat, &self.memory, context);
-        if let Beat::Alive { .. } = beat {
+        if let HeartbeatOutcome::Alive { .. } = beat {
             self.notify_heartbeat(&heartbeat.group, &heartbeat.id, heartbeat.incarnation);
         }
         beat

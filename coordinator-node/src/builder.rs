@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_core::trust::{DEFAULT_TTL, Trust};
+use coordinator_core::trust::{DEFAULT_TTL, LeaseTiming};
 use coordinator_core::{
     Backend, Backoff, BoxError, Executor, Group, Guarantee, Guarantees, MEMBER_FORMAT, MemberId,
     Profile, without_passwords,
@@ -180,7 +180,7 @@ impl NodeBuilder {
         Ok(node)
     }
 
-    fn check(&self) -> Result<Trust, StartError> {
+    fn check(&self) -> Result<LeaseTiming, StartError> {
         self.group
             .check()
             .map_err(|error| self.rejected("group", error))?;
@@ -193,7 +193,7 @@ impl NodeBuilder {
             return Err(self.rejected("drain_timeout", "a drain timeout of 0s is not allowed"));
         }
         check_metadata(&self.profile.metadata).map_err(|error| self.rejected("metadata", error))?;
-        Trust::new(self.ttl).map_err(|error| self.rejected("ttl", error))
+        LeaseTiming::new(self.ttl).map_err(|error| self.rejected("ttl", error))
     }
 
     async fn take_backend(&mut self) -> Result<(Backend, StoreHandle), StartError> {
@@ -251,7 +251,7 @@ impl NodeBuilder {
         })
     }
 
-    async fn assemble(self, backend: Backend, trust: Trust) -> Result<NodeInner, StartError> {
+    async fn assemble(self, backend: Backend, trust: LeaseTiming) -> Result<NodeInner, StartError> {
         let random = match backend.seed {
             Some(seed) => StdRng::seed_from_u64(seed),
             None => StdRng::try_from_rng(&mut rand::rngs::SysRng)

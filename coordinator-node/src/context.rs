@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
-use coordinator_core::trust::Trust;
+use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{
     Backend, ClaimId, Clock, Group, Guarantee, Guarantees, Instance, MemberId, Moment,
 };
@@ -33,7 +33,7 @@ pub(crate) struct Context {
     pub(crate) steady: Arc<dyn Clock>,
     pub(crate) tasks: Tasks,
     /// The ttl and margin of the membership; the defaults of elections and locks.
-    pub(crate) trust: Trust,
+    pub(crate) trust: LeaseTiming,
     /// The default drain timeout of work.
     pub(crate) drain_timeout: Duration,
     /// The guarantees that the stores must give. If one is missing, no new lease is granted.
@@ -61,7 +61,7 @@ pub(crate) struct ContextParts {
     pub(crate) backend: Backend,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) tasks: Tasks,
-    pub(crate) trust: Trust,
+    pub(crate) trust: LeaseTiming,
     pub(crate) drain_timeout: Duration,
     pub(crate) required: Vec<Guarantee>,
     pub(crate) random: StdRng,

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::machine::lease::Patience;
-use coordinator_core::trust::Trust;
+use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{FencingToken, Key, LockBackend, LostCause, Moment};
 use tokio::sync::Notify;
 use tracing::warn;
@@ -248,7 +248,7 @@ impl Election {
     async fn finish_term(&self, mut handle: LeaseHandle, lost: bool) {
         let context = &self.node.context;
         handle.drain(None);
-        let max_wait = (self.drain_timeout()).saturating_add(Trust::with_drift(self.ttl()));
+        let max_wait = (self.drain_timeout()).saturating_add(LeaseTiming::with_drift(self.ttl()));
         if tokio::time::timeout(max_wait, handle.finished())
             .await
             .is_err()
@@ -260,7 +260,7 @@ impl Election {
         }
     }
 
-    fn check(&self) -> Result<Trust, AcquireError> {
+    fn check(&self) -> Result<LeaseTiming, AcquireError> {
         let context = &self.node.context;
         self.inner
             .config
@@ -272,7 +272,7 @@ impl Election {
     }
 
     /// Selects the backend that grants the lease: the store, the votes, or both together.
-    fn source(&self, trust: &Trust) -> Result<LeaseSource, AcquireError> {
+    fn source(&self, trust: &LeaseTiming) -> Result<LeaseSource, AcquireError> {
         let missing = |part| AcquireError::MissingPart {
             name: self.name(),
             part,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::Profile;
-use coordinator_core::trust::Trust;
+use coordinator_core::trust::LeaseTiming;
 use tokio::sync::Mutex;
 use tracing::{info, warn};
 
@@ -173,7 +173,7 @@ impl NodeServices {
     fn unconfirmed(&self) -> ShutdownError {
         ShutdownError::Unconfirmed {
             // A lease may have a longer ttl than the membership.
-            ends_within: Trust::with_drift(
+            ends_within: LeaseTiming::with_drift(
                 self.context
                     .trust
                     .ttl()

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::machine::vote::Electorate;
-use coordinator_core::trust::Trust;
+use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{BoxError, Key, MemberId};
 
 pub(crate) use self::live::LiveLocks;
@@ -112,7 +112,7 @@ pub(crate) struct Voters {
 
 struct RegisteredVoter {
     quorum: Quorum,
-    trust: Trust,
+    trust: LeaseTiming,
     votes: Arc<Votes>,
 }
 
@@ -163,5 +163,5 @@ pub(crate) struct VoteConfig {
     /// The name of the election, as the user gave it.
     pub(crate) name: String,
     pub(crate) quorum: Quorum,
-    pub(crate) trust: Trust,
+    pub(crate) trust: LeaseTiming,
 }

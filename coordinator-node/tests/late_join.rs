@@ -5,8 +5,8 @@ use std::sync::Arc;
 use crate::support::{node, within};
 use coordinator_memory::MemoryStore;
 use coordinator_node::core::{
-    Beat, Eviction, Heartbeat, Incarnation, Join, Joined, Leave, MembershipError, MembershipStore,
-    Profile, Snapshot, StoreId, Versions, async_trait,
+    Eviction, Heartbeat, HeartbeatOutcome, Incarnation, Join, Joined, Leave, MembershipError,
+    MembershipStore, Profile, Snapshot, StoreId, Versions, async_trait,
 };
 use coordinator_node::{Backend, Group, MemberId, Node};
 
@@ -23,7 +23,7 @@ impl MembershipStore for LateJoins {
         answer
     }
 
-    async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<Beat, MembershipError> {
+    async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, MembershipError> {
         self.0.heartbeat(heartbeat).await
     }
 

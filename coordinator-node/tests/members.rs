@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::support::{Watch, builder, node, pass, within};
 use coordinator_memory::MemoryStore;
 use coordinator_node::core::{
-    Beat, Group, Heartbeat, Instance, Join, Joined, MAX_MEMBERS, MemberId,
+    Group, Heartbeat, HeartbeatOutcome, Instance, Join, Joined, MAX_MEMBERS, MemberId,
 };
 use coordinator_node::{AcquireError, Backend, MemberSource, Members, Node, StartError};
 
@@ -409,7 +409,10 @@ async fn a_full_group_lives() {
             let mut beat = Heartbeat::new(group.clone(), id.clone(), *incarnation, number, ttl);
             beat.known = known;
             let beat = members.heartbeat(&beat).await;
-            assert!(matches!(beat, Ok(Beat::Alive { .. })), "{id}: {beat:?}");
+            assert!(
+                matches!(beat, Ok(HeartbeatOutcome::Alive { .. })),
+                "{id}: {beat:?}"
+            );
         }
         pass(3.0).await;
     }

@@ -8,9 +8,9 @@ use crate::fleet::{Log, serve, until};
 use crate::support::{pass, within};
 use coordinator_memory::MemoryStore;
 use coordinator_node::core::{
-    AssignmentError, AssignmentStore, Beat, Eviction, Heartbeat, Incarnation, Join, Joined, Leave,
-    MembershipError, MembershipStore, PlannerFence, Snapshot, StoreId, StoredDocument, Swap,
-    Swapped, Versions, async_trait,
+    AssignmentError, AssignmentStore, Eviction, Heartbeat, HeartbeatOutcome, Incarnation, Join,
+    Joined, Leave, MembershipError, MembershipStore, PlannerFence, Snapshot, StoreId,
+    StoredDocument, Swap, Swapped, Versions, async_trait,
 };
 use coordinator_node::{
     Backend, Epoch, FencingToken, Group, Keyspace, MemberId, Node, ShardConfig,
@@ -43,7 +43,7 @@ impl MembershipStore for Counting<dyn MembershipStore> {
         self.inner.join(join).await
     }
 
-    async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<Beat, MembershipError> {
+    async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, MembershipError> {
         self.counts.heartbeats.fetch_add(1, Ordering::Relaxed);
         self.inner.heartbeat(heartbeat).await
     }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use coordinator_backend_kit::{MemberRequests, Mutex, Refusal};
 use coordinator_core::{
-    Beat, Eviction, Group, GroupNews, Heartbeat, Incarnation, Instance, Join, Joined, KnownSince,
-    Leave, MemberId, Snapshot, Version, Versions,
+    Eviction, Group, GroupNews, Heartbeat, HeartbeatOutcome, Incarnation, Instance, Join, Joined,
+    KnownSince, Leave, MemberId, Snapshot, Version, Versions,
 };
 use tokio_postgres::types::{ToSql, Type};
 use uuid::Uuid;
@@ -215,7 +215,7 @@ impl MemberRequests for Members {
         }
     }
 
-    async fn heartbeat(&self, beat: &Heartbeat) -> Result<Beat, StoreError> {
+    async fn heartbeat(&self, beat: &Heartbeat) -> Result<HeartbeatOutcome, StoreError> {
         let profile = beat.profile.as_ref().map(FlatProfile::of);
         let tells_profile = profile.is_some();
         let profile = profile.unwrap_or_default();
@@ -259,10 +259,10 @@ impl MemberRequests for Members {
                     news @ Some(_) => self.learn(&beat.group, &since, news).await.ok(),
                     None => None,
                 };
-                return Ok(Beat::Alive { memory, news });
+                return Ok(HeartbeatOutcome::Alive { memory, news });
             }
-            "expired" => Ok(Beat::Expired),
-            "evicted" => Ok(Beat::Evicted),
+            "expired" => Ok(HeartbeatOutcome::Expired),
+            "evicted" => Ok(HeartbeatOutcome::Evicted),
             other => return Err(StoreError::unreadable(other)),
         };
         self.instances.lock().remove(&life);

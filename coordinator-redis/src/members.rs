@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use coordinator_backend_kit::{MemberRequests, Refusal};
 use coordinator_core::{
-    Beat, Eviction, Group, Heartbeat, Incarnation, Join, Joined, KnownSince, Leave, MemberId,
-    MemoryId, Profile, Snapshot, Version, Versions,
+    Eviction, Group, Heartbeat, HeartbeatOutcome, Incarnation, Join, Joined, KnownSince, Leave,
+    MemberId, MemoryId, Profile, Snapshot, Version, Versions,
 };
 
 use crate::connections::Connections;
@@ -157,7 +157,7 @@ impl MemberRequests for Members {
         }
     }
 
-    async fn heartbeat(&self, beat: &Heartbeat) -> Result<Beat, StoreError> {
+    async fn heartbeat(&self, beat: &Heartbeat) -> Result<HeartbeatOutcome, StoreError> {
         let profile = beat.profile.as_ref().map(encoding::encode_profile);
         let since = self.connections.known_members.since(&beat.group);
         let tag = self.tag(&beat.group);
@@ -177,7 +177,7 @@ impl MemberRequests for Members {
         let keys = live_keys(&tag);
         let answer = self.connections.run(&HEARTBEAT, &tag, &keys, args).await?;
         match verdict(&answer)? {
-            ("alive", parts) => Ok(Beat::Alive {
+            ("alive", parts) => Ok(HeartbeatOutcome::Alive {
                 memory: MemoryId::from(part(parts, 0)?.text()?),
                 news: match parts.get(1) {
                     // If reading the news fails, the heartbeat has renewed the membership all the
@@ -186,8 +186,8 @@ impl MemberRequests for Members {
                     None => None,
                 },
             }),
-            ("expired", _) => Ok(Beat::Expired),
-            ("evicted", _) => Ok(Beat::Evicted),
+            ("expired", _) => Ok(HeartbeatOutcome::Expired),
+            ("evicted", _) => Ok(HeartbeatOutcome::Evicted),
             (other, _) => Err(StoreError::unreadable(other)),
         }
     }

@@ -16,7 +16,7 @@ use coordinator_node::core::machine::shard_runner::{
 };
 use coordinator_node::core::machine::stream::{Publisher, Receiver};
 use coordinator_node::core::machine::vote;
-use coordinator_node::core::trust::Trust;
+use coordinator_node::core::trust::LeaseTiming;
 use coordinator_node::core::{
     Bytes, Claim, ClaimId, FencingToken, Incarnation, Instance, MemberId, MemoryId, Moment, Topic,
 };
@@ -37,7 +37,7 @@ fn random() -> StdRng {
 
 /// A leader who renews: a tick that asks, and the answer. Returns how often it asked.
 fn lead() -> u64 {
-    let trust = Trust::default();
+    let trust = LeaseTiming::default();
     let instance = Instance::from_random(1);
     let claim = Claim::new(
         "key".into(),
@@ -77,7 +77,7 @@ fn lead() -> u64 {
 fn beat() -> u64 {
     let memory = MemoryId::from("memory");
     let mut asked = 0;
-    let mut membership = Membership::new(Trust::default(), random(), at(0));
+    let mut membership = Membership::new(LeaseTiming::default(), random(), at(0));
     for round in 0..ROUNDS {
         for action in membership.step(at(round), MembershipEvent::Tick) {
             let memory = memory.clone();
@@ -124,7 +124,7 @@ fn follow() -> u64 {
         me: names[0].clone(),
         instance: Instance::from_random(1),
         electorate: vote::Electorate::Fixed(names.iter().cloned().collect()),
-        trust: Trust::default(),
+        trust: LeaseTiming::default(),
         round_trip: Duration::from_millis(5),
     };
     let reading = |round| vote::ClockReading {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use coordinator_core::{
-    Beat, EndReason, Epoch, Eviction, FencingToken, Incarnation, MemberId, MemberState, Swapped,
+    EndReason, Epoch, Eviction, FencingToken, HeartbeatOutcome, Incarnation, MemberId, MemberState,
+    Swapped,
 };
 use tokio::time::{Instant, sleep};
 
@@ -57,7 +58,7 @@ pub(super) async fn a_due_life_becomes_a_tombstone(lab: &Plans) -> Verdict {
     require_eq("a new version of the members, by a tombstone", &grew, &true)?;
     planner
         .fleet
-        .beat_is(&ann, Beat::Expired, "a swap has ended it")
+        .beat_is(&ann, HeartbeatOutcome::Expired, "a swap has ended it")
         .await?;
     planner.fleet.beat(&bob).await?;
     // A tombstone counts as ended as long as it is kept.

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use coordinator_core::{Beat, Epoch, Heartbeat, Keyspace, KeyspaceReport, Report, ShardId};
+use coordinator_core::{
+    Epoch, Heartbeat, HeartbeatOutcome, Keyspace, KeyspaceReport, Report, ShardId,
+};
 use tokio::time::Instant;
 
 use super::client::Members;
@@ -47,7 +49,7 @@ pub(super) async fn an_old_heartbeat_changes_nothing(lab: &Members) -> Verdict {
                     return Ok(Look::TooLate);
                 }
                 require(
-                    matches!(answer, Beat::Alive { .. }),
+                    matches!(answer, HeartbeatOutcome::Alive { .. }),
                     "`Alive` for an old heartbeat of a live member",
                     answer,
                 )?;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::{
-    Beat, Eviction, Group, Heartbeat, Incarnation, Instance, Join, Joined, Leave, Member, MemberId,
-    MemberState, MembershipStore, MemoryId, Snapshot, Versions,
+    Eviction, Group, Heartbeat, HeartbeatOutcome, Incarnation, Instance, Join, Joined, Leave,
+    Member, MemberId, MemberState, MembershipStore, MemoryId, Snapshot, Versions,
 };
 
 use crate::lab::Lab;
@@ -115,7 +115,7 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
         )
     }
 
-    pub(crate) async fn ask_beat(&self, heartbeat: &Heartbeat) -> Result<Beat, Stop> {
+    pub(crate) async fn ask_beat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, Stop> {
         let asked = self.store.heartbeat(heartbeat);
         self.lab.answer("heartbeat", asked).await
     }
@@ -123,8 +123,8 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
     /// Beats for a life that must be live; gives the news.
     pub(crate) async fn send(&self, heartbeat: &Heartbeat) -> Result<Option<Snapshot>, Stop> {
         match self.ask_beat(heartbeat).await? {
-            Beat::Alive { news, .. } => Ok(news),
-            ended @ (Beat::Expired | Beat::Evicted) => {
+            HeartbeatOutcome::Alive { news, .. } => Ok(news),
+            ended @ (HeartbeatOutcome::Expired | HeartbeatOutcome::Evicted) => {
                 Err(broken(format!("`Alive`: {} lives", heartbeat.id), ended))
             }
         }
@@ -136,7 +136,12 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
     }
 
     /// A plain heartbeat, and the only answer to it that the contract allows.
-    pub(crate) async fn beat_is(&self, life: &Life, wanted: Beat, why: &str) -> Verdict {
+    pub(crate) async fn beat_is(
+        &self,
+        life: &Life,
+        wanted: HeartbeatOutcome,
+        why: &str,
+    ) -> Verdict {
         let answer = self.ask_beat(&self.next_beat(life)).await?;
         require_eq(&format!("`heartbeat`, where {why}"), &answer, &wanted)
     }

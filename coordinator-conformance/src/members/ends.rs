@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use coordinator_core::{Beat, EndReason, Eviction, Incarnation, Leave, MemberId, MemberState};
+use coordinator_core::{
+    EndReason, Eviction, HeartbeatOutcome, Incarnation, Leave, MemberId, MemberState,
+};
 use coordinator_core::{Snapshot, TOMBSTONE_RETENTION};
 use tokio::time::{Instant, sleep};
 
@@ -19,7 +21,9 @@ pub(super) async fn leaving_ends_a_life_at_once(lab: &Members) -> Verdict {
     );
     fleet.leave(&life).await?;
     is_tombstone(&other.snapshot().await?, &life, EndReason::Left)?;
-    fleet.beat_is(&life, Beat::Expired, "it has left").await?;
+    fleet
+        .beat_is(&life, HeartbeatOutcome::Expired, "it has left")
+        .await?;
     is_tombstone(&other.snapshot().await?, &life, EndReason::Left)?;
     other
         .sees_live(&stays, "for it was another that left")
@@ -65,7 +69,7 @@ pub(super) async fn an_evicted_member_is_refused_and_lives_out_its_ttl(lab: &Mem
             marked.await?;
             until(asked, ttl * 8 / 10).await;
             fleet
-                .beat_is(&life, Beat::Evicted, "it was put out")
+                .beat_is(&life, HeartbeatOutcome::Evicted, "it was put out")
                 .await?;
             let state = fleet.state(&life).await?;
             if told_within(asked, ttl) == Look::TooLate {
@@ -76,7 +80,7 @@ pub(super) async fn an_evicted_member_is_refused_and_lives_out_its_ttl(lab: &Mem
             // Its refused heartbeats have prolonged nothing.
             fleet.gone(&life).await?;
             fleet
-                .beat_is(&life, Beat::Evicted, "it was put out")
+                .beat_is(&life, HeartbeatOutcome::Evicted, "it was put out")
                 .await?;
             let state = fleet.state(&life).await?;
             require_eq("the state after the last ttl", &state, &MemberState::Due)?;
@@ -119,7 +123,11 @@ pub(super) async fn a_missing_record_is_entered_as_evicted(lab: &Members) -> Ver
         lab.long(),
     );
     let answer = fleet.ask_beat(&beat).await?;
-    require_eq("the heartbeat of an entered life", &answer, &Beat::Evicted)?;
+    require_eq(
+        "the heartbeat of an entered life",
+        &answer,
+        &HeartbeatOutcome::Evicted,
+    )?;
     fleet
         .evict_is(&id, incarnation, Eviction::Marked, "it is entered already")
         .await?;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coordinator_core::{Beat, MemberState};
+use coordinator_core::{HeartbeatOutcome, MemberState};
 use tokio::time::{Instant, sleep};
 
 use super::client::{Fleet, Life, Members};
@@ -115,7 +115,7 @@ pub(super) async fn a_heartbeat_prolongs_to_a_whole_ttl(lab: &Members) -> Verdic
                 if told_within(asked, ttl) == Look::TooLate {
                     return Ok(Look::TooLate);
                 }
-                let alive = matches!(answer, Beat::Alive { .. });
+                let alive = matches!(answer, HeartbeatOutcome::Alive { .. });
                 require(alive, "`Alive` within the ttl", answer)?;
                 asked = again;
             }
@@ -144,13 +144,17 @@ pub(super) async fn an_expired_member_is_never_revived(lab: &Members) -> Verdict
     fleet.gone(&life).await?;
     for _ in 0..2 {
         fleet
-            .beat_is(&life, Beat::Expired, "its ttl has passed")
+            .beat_is(&life, HeartbeatOutcome::Expired, "its ttl has passed")
             .await?;
         fleet.sees_no_life(&life, "after a late heartbeat").await?;
     }
     let next = fleet.join("ann", lab.long()).await?;
     fleet
-        .beat_is(&life, Beat::Expired, "a new life of its name has begun")
+        .beat_is(
+            &life,
+            HeartbeatOutcome::Expired,
+            "a new life of its name has begun",
+        )
         .await?;
     fleet
         .sees_no_life(&life, "for a new life has begun")

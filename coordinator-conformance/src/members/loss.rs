@@ -1,6 +1,6 @@
 //! A store that stopped, or lost its memory.
 
-use coordinator_core::{Beat, ErrorKind, Joined, MemberState, MembershipError};
+use coordinator_core::{ErrorKind, HeartbeatOutcome, Joined, MemberState, MembershipError};
 
 use super::client::{Fleet, Life, Members};
 use super::joins::rises;
@@ -43,7 +43,11 @@ pub(super) async fn a_store_that_forgot_says_so(lab: &Members) -> Verdict {
     let before = fleet.join("ann", lab.long()).await?;
     lab.forget().await?;
     fleet
-        .beat_is(&before, Beat::Expired, "the store forgot the member")
+        .beat_is(
+            &before,
+            HeartbeatOutcome::Expired,
+            "the store forgot the member",
+        )
         .await?;
     // In quarantine, too, members may join and beat.
     let after = fleet.join("ann", lab.long()).await?;
@@ -53,12 +57,12 @@ pub(super) async fn a_store_that_forgot_says_so(lab: &Members) -> Verdict {
         &after.memory,
     )?;
     match fleet.ask_beat(&fleet.next_beat(&after)).await? {
-        Beat::Alive { memory, .. } => require_eq(
+        HeartbeatOutcome::Alive { memory, .. } => require_eq(
             "the memory identity in a heartbeat's answer",
             &memory,
             &after.memory,
         ),
-        ended @ (Beat::Expired | Beat::Evicted) => {
+        ended @ (HeartbeatOutcome::Expired | HeartbeatOutcome::Evicted) => {
             Err(broken("`Alive` during the quarantine", ended))
         }
     }

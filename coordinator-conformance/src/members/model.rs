@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use coordinator_core::{
-    Beat, Incarnation, Join, Joined, Leave, MemberId, MemberState, MembershipStore,
+    HeartbeatOutcome, Incarnation, Join, Joined, Leave, MemberId, MemberState, MembershipStore,
 };
 use tokio::time::{Instant, sleep};
 
@@ -226,15 +226,17 @@ impl Run<'_> {
         beat.report = report(seen, &[]);
         let asked = Instant::now();
         let answer = self.fleet.ask_beat(&beat).await?;
-        let alive = matches!(answer, Beat::Alive { .. });
+        let alive = matches!(answer, HeartbeatOutcome::Alive { .. });
         self.log.push(format!(
             "{} {} beats {}: alive {alive}",
             beat.id, beat.incarnation, beat.beat
         ));
         let Some(mut kept) = self.kept(&beat.id, beat.incarnation) else {
             return match answer {
-                Beat::Expired => Ok(()),
-                Beat::Alive { .. } | Beat::Evicted => self.differs("`Expired`", answer),
+                HeartbeatOutcome::Expired => Ok(()),
+                HeartbeatOutcome::Alive { .. } | HeartbeatOutcome::Evicted => {
+                    self.differs("`Expired`", answer)
+                }
             };
         };
         if !alive {

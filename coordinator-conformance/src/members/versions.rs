@@ -1,6 +1,6 @@
 //! Versions, and news.
 
-use coordinator_core::{Beat, Eviction, Profile, Versions};
+use coordinator_core::{Eviction, HeartbeatOutcome, Profile, Versions};
 
 use super::beats::report;
 use super::client::{Fleet, Life, Members};
@@ -87,7 +87,7 @@ pub(super) async fn versions_rest_without_changes(lab: &Members) -> Verdict {
         &known,
     )?;
     fleet
-        .beat_is(&bob, Beat::Expired, "its ttl has passed")
+        .beat_is(&bob, HeartbeatOutcome::Expired, "its ttl has passed")
         .await?;
     require_eq(
         "the versions after a refused heartbeat",

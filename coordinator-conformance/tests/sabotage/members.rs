@@ -9,9 +9,9 @@ use coordinator_conformance::Fixture;
 use coordinator_conformance::members::CHECKS;
 use coordinator_core::trust::{MAX_TTL, MIN_TTL};
 use coordinator_core::{
-    Beat, Eviction, Group, Heartbeat, Incarnation, Instance, Join, Joined, Leave, Member, MemberId,
-    MemberState, MembershipError, MembershipStore, MemoryId, Profile, Report, Snapshot, StoreId,
-    Version, Versions, async_trait,
+    Eviction, Group, Heartbeat, HeartbeatOutcome, Incarnation, Instance, Join, Joined, Leave,
+    Member, MemberId, MemberState, MembershipError, MembershipStore, MemoryId, Profile, Report,
+    Snapshot, StoreId, Version, Versions, async_trait,
 };
 
 use crate::harness::Overlap;
@@ -504,7 +504,7 @@ impl MembershipStore for Saboteur {
         }
     }
 
-    async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<Beat, MembershipError> {
+    async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, MembershipError> {
         let mut beat = heartbeat.clone();
         beat.group = self.bend_group(&beat.group);
         beat.ttl = self.bend_ttl(beat.ttl);
@@ -544,24 +544,24 @@ impl MembershipStore for Saboteur {
             _ => {}
         }
         match self.inner.heartbeat(&beat).await? {
-            Beat::Alive { memory, news } => Ok(Beat::Alive {
+            HeartbeatOutcome::Alive { memory, news } => Ok(HeartbeatOutcome::Alive {
                 memory: self.name_memory(memory),
                 news: news
                     .filter(|_| self.flaw != Flaw::NeverNews)
                     .map(|news| self.tell(news)),
             }),
-            Beat::Expired if self.flaw == Flaw::Revives => {
+            HeartbeatOutcome::Expired if self.flaw == Flaw::Revives => {
                 let state = self.state(&beat.group, (&life.0, life.1)).await;
                 Ok(if state == Some(MemberState::Due) {
-                    Beat::Alive {
+                    HeartbeatOutcome::Alive {
                         memory: MemoryId::new("none"),
                         news: None,
                     }
                 } else {
-                    Beat::Expired
+                    HeartbeatOutcome::Expired
                 })
             }
-            ended @ (Beat::Expired | Beat::Evicted) => Ok(ended),
+            ended @ (HeartbeatOutcome::Expired | HeartbeatOutcome::Evicted) => Ok(ended),
         }
     }
 

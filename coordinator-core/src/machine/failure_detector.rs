@@ -36,7 +36,7 @@
 //! [`MAX_HEARTBEATS_PER_TTL`] heartbeats per ttl.
 
 #[cfg(test)]
-mod fleet;
+mod fleet_tests;
 mod message;
 mod peer_table;
 

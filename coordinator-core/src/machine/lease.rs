@@ -22,7 +22,7 @@ use crate::guard::LostCause;
 use crate::names::MemberId;
 use crate::numbers::FencingToken;
 use crate::time::Moment;
-use crate::trust::Trust;
+use crate::trust::LeaseTiming;
 
 /// Hints that follow each other faster than this are delayed, because a backend may send hints for
 /// no reason.
@@ -84,7 +84,7 @@ struct Releasing {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Renewal {
     At(Moment),
-    InFlight { request: u64, asked: Moment },
+    InFlight { request: u64, sent_at: Moment },
 }
 
 /// One campaign and its term. Does no IO: [`Lease::step`] returns the actions to perform.
@@ -96,7 +96,7 @@ pub struct Lease {
     requests: u64,
     /// When the first acquire was sent whose grant we may not know of. Trust in a grant is counted
     /// from here, because the grant may be the answer to any acquire since.
-    asked: Option<Moment>,
+    sent_at: Option<Moment>,
     /// When the last acquire was sent before the campaign was withdrawn. For a TTL after that, a
     /// withdrawn campaign looks for a grant that it does not know of.
     wanted_at: Moment,
@@ -118,7 +118,7 @@ impl Lease {
             phase: Phase::Waiting { ask_at: now },
             random,
             requests: 0,
-            asked: None,
+            sent_at: None,
             wanted_at: now,
             unknown: false,
             withdrawn: false,
@@ -137,7 +137,7 @@ impl Lease {
             phase: self.phase.clone(),
             random,
             requests: self.requests,
-            asked: self.asked,
+            sent_at: self.sent_at,
             wanted_at: self.wanted_at,
             unknown: self.unknown,
             withdrawn: self.withdrawn,
@@ -205,13 +205,15 @@ impl Lease {
         let Phase::Leading(term) = &self.phase else {
             return Ok(());
         };
-        match (self.asked, term.renewal) {
-            (Some(asked), _) => Err(format!("leads, and still counts the acquire of {asked:?}")),
-            (None, Renewal::InFlight { asked, .. })
-                if self.config.trust.until(asked) < term.until =>
+        match (self.sent_at, term.renewal) {
+            (Some(sent_at), _) => Err(format!(
+                "leads, and still counts the acquire of {sent_at:?}"
+            )),
+            (None, Renewal::InFlight { sent_at, .. })
+                if self.config.trust.until(sent_at) < term.until =>
             {
                 Err(format!(
-                    "trusts until {:?}, further than the renewal of {asked:?}",
+                    "trusts until {:?}, further than the renewal of {sent_at:?}",
                     term.until
                 ))
             }
@@ -299,12 +301,12 @@ impl Lease {
     /// Whether to stop looking for a grant that an acquire may have left behind. A TTL after the last
     /// wanted acquire, its grant has expired. A later one expires by itself.
     fn leaves_no_grant(&self, now: Moment) -> bool {
-        self.asked.is_none() || now.since(self.wanted_at) >= self.config.trust.ttl()
+        self.sent_at.is_none() || now.since(self.wanted_at) >= self.config.trust.ttl()
     }
 
     fn lead(&mut self, now: Moment, token: FencingToken, until: Moment, actions: &mut Vec<Action>) {
         let renewal = self.renewal_after(until, now);
-        self.asked = None;
+        self.sent_at = None;
         self.retries.reset();
         // The first alarm of a term is followed at once.
         self.hinted_at = None;
@@ -335,16 +337,16 @@ impl Lease {
 
     /// The next renewal: a third of the TTL after the request on which trust until `until` rests.
     fn renewal_after(&self, until: Moment, now: Moment) -> Renewal {
-        let asked = until - self.config.trust.window();
-        Renewal::At((asked + self.config.trust.renew_every()).max(now))
+        let sent_at = until - self.config.trust.window();
+        Renewal::At((sent_at + self.config.trust.renew_every()).max(now))
     }
 
     /// Handles a successful renewal. Of the old and the renewed window, the later end holds (T4).
     fn renewed(&mut self, now: Moment, request: u64, actions: &mut Vec<Action>) {
-        let Some(asked) = self.renewal_asked(request) else {
+        let Some(sent_at) = self.renewal_sent_at(request) else {
             return;
         };
-        let renewed_until = self.config.trust.until(asked);
+        let renewed_until = self.config.trust.until(sent_at);
         match &mut self.phase {
             Phase::Confirming { token, .. } => {
                 let token = *token;
@@ -374,14 +376,14 @@ impl Lease {
     }
 
     fn gone(&mut self, now: Moment, request: u64, actions: &mut Vec<Action>) {
-        if self.renewal_asked(request).is_none() {
+        if self.renewal_sent_at(request).is_none() {
             return;
         }
         if let Phase::Leading(_) = self.phase {
             return self.lose(LostCause::Superseded, actions);
         }
         // The grant ended before it was trusted: go on with the campaign.
-        self.asked = None;
+        self.sent_at = None;
         self.unknown = false;
         match self.config.patience {
             Patience::Once => self.finish(Outcome::NoAnswer(ErrorKind::Unavailable), actions),
@@ -391,7 +393,7 @@ impl Lease {
 
     /// When the pending renewal was sent, if `request` is that one. A term that has ended has no
     /// pending renewal, so nothing revives it (T2).
-    fn renewal_asked(&self, request: u64) -> Option<Moment> {
+    fn renewal_sent_at(&self, request: u64) -> Option<Moment> {
         let (Phase::Confirming { renewal, .. } | Phase::Leading(Leading { renewal, .. })) =
             &self.phase
         else {
@@ -400,8 +402,8 @@ impl Lease {
         match renewal {
             Renewal::InFlight {
                 request: sent,
-                asked,
-            } if *sent == request => Some(*asked),
+                sent_at,
+            } if *sent == request => Some(*sent_at),
             Renewal::InFlight { .. } | Renewal::At(_) => None,
         }
     }
@@ -418,7 +420,7 @@ impl Lease {
         if self.phase == (Phase::Asking { request }) {
             return self.ask_failed(now, kind, actions);
         }
-        if self.renewal_asked(request).is_some() {
+        if self.renewal_sent_at(request).is_some() {
             // An unknown outcome counts as not renewed (T6).
             let pause = self.retries.next(&mut self.random);
             let wait = match (&self.phase, kind) {
@@ -495,7 +497,7 @@ impl Lease {
         actions: &mut Vec<Action>,
     ) {
         // After a TTL the lease has ended by itself, and there is nothing left to release.
-        let give_up_at = now + Trust::with_drift(self.config.trust.ttl());
+        let give_up_at = now + LeaseTiming::with_drift(self.config.trust.ttl());
         self.retries.reset();
         let releasing = Releasing {
             token,
@@ -549,7 +551,7 @@ impl Lease {
         });
         Renewal::InFlight {
             request,
-            asked: now,
+            sent_at: now,
         }
     }
 

@@ -12,7 +12,7 @@ use crate::guard::LostCause;
 use crate::names::MemoryId;
 use crate::numbers::Incarnation;
 use crate::time::Moment;
-use crate::trust::Trust;
+use crate::trust::LeaseTiming;
 
 /// Changes within this time are sent in one heartbeat.
 const COALESCE: Duration = Duration::from_millis(2);
@@ -204,7 +204,7 @@ struct Leaving {
 /// T6, G1, G2, S12). Does no IO.
 #[derive(Debug)]
 pub struct Membership {
-    trust: Trust,
+    trust: LeaseTiming,
     random: StdRng,
     phase: Phase,
     requests: u64,
@@ -215,7 +215,7 @@ pub struct Membership {
 
 impl Membership {
     /// A membership that asks to join at the first tick.
-    pub fn new(trust: Trust, random: StdRng, now: Moment) -> Self {
+    pub fn new(trust: LeaseTiming, random: StdRng, now: Moment) -> Self {
         Self {
             trust,
             random,
@@ -354,7 +354,7 @@ impl Membership {
                 if self.last.is_some_and(|last| incarnation <= last) || now >= until {
                     // The incarnation has ended for us already, or the answer came too late to
                     // trust it.
-                    outside.ask_at = now + Trust::with_drift(expires_in);
+                    outside.ask_at = now + LeaseTiming::with_drift(expires_in);
                 } else {
                     self.enter(now, incarnation, memory, until, out);
                 }
@@ -371,7 +371,7 @@ impl Membership {
                 }
                 outside.incumbent = Some((incarnation, beat));
                 outside.failures = 0;
-                outside.ask_at = now + Trust::with_drift(expires_in) + COALESCE;
+                outside.ask_at = now + LeaseTiming::with_drift(expires_in) + COALESCE;
             }
             JoinAnswer::Failed(kind) => {
                 let wait = self.backoff(kind);
@@ -501,7 +501,7 @@ impl Membership {
         self.end(
             now,
             LostCause::StoreReset,
-            Trust::with_drift(self.trust.ttl()),
+            LeaseTiming::with_drift(self.trust.ttl()),
             out,
         );
         if let Phase::Out(outside) = &mut self.phase {

@@ -11,7 +11,7 @@ fn at(millis: u64) -> Moment {
 
 /// A member that has not joined, with a TTL of 10 s and a margin of 1 s.
 fn outsider() -> Membership {
-    Membership::new(Trust::default(), StdRng::seed_from_u64(1), at(0))
+    Membership::new(LeaseTiming::default(), StdRng::seed_from_u64(1), at(0))
 }
 
 const TTL: Duration = Duration::from_secs(10);
@@ -145,7 +145,7 @@ fn an_ended_life_is_never_taken_up_again() {
     let left = Duration::from_secs(2);
     assert_eq!(membership.step(again, member(2, 7, "a", left)), []);
     let later = membership.deadline().unwrap();
-    assert_eq!(later, again + Trust::with_drift(left));
+    assert_eq!(later, again + LeaseTiming::with_drift(left));
     assert_eq!(
         membership.step(later, MembershipEvent::Tick),
         [join(3, Some(7))]
@@ -321,7 +321,8 @@ fn leaving_ends_trust_first_and_is_retried_until_it_is_confirmed() {
 fn trust_never_outlives_the_stores_lease_and_no_life_comes_back() {
     for seed in 0..300 {
         let mut random = StdRng::seed_from_u64(seed);
-        let mut membership = Membership::new(Trust::default(), StdRng::seed_from_u64(seed), at(0));
+        let mut membership =
+            Membership::new(LeaseTiming::default(), StdRng::seed_from_u64(seed), at(0));
         let mut now = at(0);
         let mut open: Vec<(MembershipAction, Moment)> = Vec::new();
         let mut lease_end = at(0);

@@ -28,7 +28,7 @@ use crate::numbers::{Epoch, FencingToken};
 use crate::routing::Routing;
 use crate::strategy::Strategy;
 use crate::time::Moment;
-use crate::trust::Trust;
+use crate::trust::LeaseTiming;
 use term::PlannerTerm;
 
 /// How a dense keyspace passes from one cut to the next. A cut is its division into one part per
@@ -343,7 +343,7 @@ impl Planner {
     /// That may have been before this planner was created. The other members could not reach the
     /// store either, so none is counted as ended for one ttl (G4).
     pub fn came_back(&mut self, at: Moment) {
-        let spared_until = at + Trust::with_drift(self.config.ttl);
+        let spared_until = at + LeaseTiming::with_drift(self.config.ttl);
         self.recovery_ends_at = self.recovery_ends_at.max(spared_until);
     }
 
@@ -364,7 +364,7 @@ impl Planner {
         let flushed = self.memory.as_ref().is_some_and(|known| *known != memory);
         if outage || flushed {
             // The other members could not reach the store either, and need time to return (G4).
-            self.recovery_ends_at = now + Trust::with_drift(self.config.ttl);
+            self.recovery_ends_at = now + LeaseTiming::with_drift(self.config.ttl);
             if let Some(term) = &mut self.term {
                 term.replan();
                 if flushed {
@@ -384,7 +384,7 @@ impl Planner {
             .last_beat
             .is_none_or(|last| now.since(last) >= self.config.ttl);
         if cut_off {
-            return Some(now + Trust::with_drift(self.config.ttl));
+            return Some(now + LeaseTiming::with_drift(self.config.ttl));
         }
         (now < self.recovery_ends_at).then_some(self.recovery_ends_at)
     }

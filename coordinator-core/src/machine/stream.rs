@@ -6,7 +6,7 @@
 //! not counted, because a durable bus finds its own gaps (U11).
 
 #[cfg(test)]
-mod proof;
+mod property_tests;
 mod publisher;
 mod receiver;
 mod retry;

@@ -37,7 +37,7 @@ fn heartbeat(name: &str, incarnation: Incarnation, beat: u64) -> Heartbeat {
     Heartbeat::new(group(), name.into(), incarnation, beat, TTL)
 }
 
-fn beat(members: &mut Members, heartbeat: &Heartbeat, seconds: u64) -> Beat {
+fn beat(members: &mut Members, heartbeat: &Heartbeat, seconds: u64) -> HeartbeatOutcome {
     members.heartbeat(heartbeat, &memory(), context(seconds))
 }
 
@@ -61,7 +61,7 @@ fn a_due_member_is_expired_for_good_and_comes_back_as_a_new_incarnation() {
     assert_eq!(state(&members, "a", first, 10), MemberState::Due);
     assert_eq!(
         beat(&mut members, &heartbeat("a", first, 1), 10),
-        Beat::Expired
+        HeartbeatOutcome::Expired
     );
     assert_eq!(state(&members, "a", first, 11), MemberState::Due);
     let second = join(&mut members, "a", 1, 11);
@@ -131,7 +131,7 @@ fn versions_grow_with_changes_and_with_nothing_else() {
     plain.known = known;
     assert!(matches!(
         beat(&mut members, &plain, 1),
-        Beat::Alive { news: None, .. }
+        HeartbeatOutcome::Alive { news: None, .. }
     ));
     assert_eq!(members.versions(&group()), known);
 
@@ -140,13 +140,13 @@ fn versions_grow_with_changes_and_with_nothing_else() {
     reporting.report = Report::from([("orders".into(), KeyspaceReport::default())]);
     assert!(matches!(
         beat(&mut members, &reporting, 1),
-        Beat::Alive { news: None, .. }
+        HeartbeatOutcome::Alive { news: None, .. }
     ));
     assert!(members.versions(&group()).reports > known.reports);
     reporting.wants_reports = true;
     assert!(matches!(
         beat(&mut members, &reporting, 1),
-        Beat::Alive { news: Some(_), .. }
+        HeartbeatOutcome::Alive { news: Some(_), .. }
     ));
 
     let mut changed = heartbeat("a", life, 3);
@@ -176,7 +176,7 @@ fn an_evicted_member_is_refused_and_becomes_due_when_its_last_ttl_has_passed() {
     assert_eq!(members.versions(&group()), before);
     assert_eq!(
         beat(&mut members, &heartbeat("a", life, 1), 6),
-        Beat::Evicted
+        HeartbeatOutcome::Evicted
     );
     // The old incarnation is not given back, not even to its own instance.
     let again = members.join(&request("a", 1), &memory(), context(6));

@@ -2,8 +2,8 @@
 
 use crate::common::{claim, granted, group, heartbeat, joined, locks, members, seconds};
 use coordinator_core::{
-    Acquisition, Beat, Bytes, ErrorKind, Eviction, FencingToken, LockError, MemberState, Renewal,
-    Swap, Swapped,
+    Acquisition, Bytes, ErrorKind, Eviction, FencingToken, HeartbeatOutcome, LockError,
+    MemberState, Renewal, Swap, Swapped,
 };
 use coordinator_memory::MemoryStore;
 use tokio::time::sleep;
@@ -120,7 +120,7 @@ async fn members_learn_of_the_new_memory_and_join_anew_in_quarantine() {
     let a = store.connect("a");
     let life = joined(&a, "a", 1).await;
     let memory = |beat| match beat {
-        Beat::Alive { memory, .. } => memory,
+        HeartbeatOutcome::Alive { memory, .. } => memory,
         other => panic!("{other:?}"),
     };
     let before = members(&a)
@@ -136,7 +136,7 @@ async fn members_learn_of_the_new_memory_and_join_anew_in_quarantine() {
     assert_ne!(memory(before), memory(after));
     store.forget_everything();
     let beat = members(&a).heartbeat(&heartbeat("a", life, 3)).await;
-    assert_eq!(beat.unwrap(), Beat::Expired);
+    assert_eq!(beat.unwrap(), HeartbeatOutcome::Expired);
     assert!(joined(&a, "a", 1).await > life);
 }
 
@@ -153,7 +153,7 @@ async fn after_a_fail_over_every_member_hears_the_news() {
     joined(&a, "other", 3).await;
     let mut beat = heartbeat("a", life, 1);
     beat.known = known;
-    let Beat::Alive {
+    let HeartbeatOutcome::Alive {
         news: Some(news), ..
     } = members(&a).heartbeat(&beat).await.unwrap()
     else {
@@ -186,7 +186,7 @@ async fn an_erased_member_is_not_ended_until_it_was_evicted_and_could_not_trust_
     let life = joined(&a, "a", 1).await;
     assert_eq!(store.erase_member("fleet", "a"), 1);
     let beat = members(&a).heartbeat(&heartbeat("a", life, 1)).await;
-    assert_eq!(beat.unwrap(), Beat::Expired);
+    assert_eq!(beat.unwrap(), HeartbeatOutcome::Expired);
     let assignments = a.assignments.clone().expect("it has assignments");
     let document = Bytes::from_static(b"x");
     let mut swap = Swap::new(group(), "orders".into(), FencingToken::new(1), document);

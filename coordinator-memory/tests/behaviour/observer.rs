@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use coordinator_core::{Beat, Bytes, FencingToken, Swap, Swapped};
+use coordinator_core::{Bytes, FencingToken, HeartbeatOutcome, Swap, Swapped};
 use coordinator_memory::{Event, MemoryStore, Observed};
 
 use crate::common::{TTL, claim, granted, group, heartbeat, joined, members, seconds};
@@ -53,7 +53,10 @@ async fn an_observer_is_told_of_each_act_at_its_moment() {
     // A repeated join finds the same incarnation.
     assert_eq!(joined(&a, "a", 1).await, life);
     let beat = members(&a).heartbeat(&heartbeat("a", life, 1)).await;
-    assert!(matches!(beat, Ok(Beat::Alive { .. })), "{beat:?}");
+    assert!(
+        matches!(beat, Ok(HeartbeatOutcome::Alive { .. })),
+        "{beat:?}"
+    );
     tokio::time::advance(TTL).await;
     let document = Bytes::from_static(b"plan");
     let mut swap = Swap::new(group(), "orders".into(), FencingToken::new(1), document);

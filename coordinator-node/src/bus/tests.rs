@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use coordinator_core::trust::Trust;
+use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{
     Backend, Capabilities, Clock, Cursor, Feed, FeedEvent, Frame, FrameKind, GapCause, Group,
     MemberId, Moment, async_trait,
@@ -72,7 +72,7 @@ impl Broker {
     }
 
     fn script(&self, script: impl FnMut(&[Frame]) -> Reply + Send + 'static) {
-        lock(&self.0).script = Box::new(script);
+        self.0.lock().script = Box::new(script);
     }
 
     /// Fails every publish from now on.
@@ -81,30 +81,30 @@ impl Broker {
     }
 
     fn heal(&self) {
-        lock(&self.0).unreachable = None;
+        self.0.lock().unreachable = None;
         self.script(|_| Reply::Accept);
     }
 
     /// Sends an event to every feed.
     fn send_event(&self, event: &FeedEvent) {
-        for (_, feed) in &lock(&self.0).feeds {
+        for (_, feed) in &self.0.lock().feeds {
             feed.send(event.clone()).ok();
         }
     }
 
     /// Ends every feed.
     fn end_feeds(&self) {
-        lock(&self.0).feeds.clear();
+        self.0.lock().feeds.clear();
     }
 
     fn open_feeds(&self) -> usize {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.feeds.retain(|(_, feed)| !feed.is_closed());
         state.feeds.len()
     }
 
     fn batches(&self) -> Vec<Vec<Frame>> {
-        lock(&self.0).batches.clone()
+        self.0.lock().batches.clone()
     }
 
     /// Starts a node of the group `g` on this broker.
@@ -142,7 +142,7 @@ impl BrokerState {
 impl ClusterBus for Broker {
     async fn publish(&self, batch: &[Frame]) -> Result<(), BusError> {
         let reply = {
-            let mut state = lock(&self.0);
+            let mut state = self.0.lock();
             state.batches.push(batch.to_vec());
             (state.script)(batch)
         };
@@ -160,7 +160,7 @@ impl ClusterBus for Broker {
             }
             Reply::Panic => panic!("the broker's client is broken"),
         };
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         for (index, frame) in batch.iter().enumerate() {
             if pass(index, frame) {
                 state.deliver(frame);
@@ -170,7 +170,7 @@ impl ClusterBus for Broker {
     }
 
     async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if let Some(error) = state.unreachable {
             return Err(error(topics[0].clone()));
         }
@@ -190,7 +190,7 @@ impl ClusterBus for Broker {
     }
 
     fn capabilities(&self) -> Capabilities {
-        lock(&self.0).capabilities
+        self.0.lock().capabilities
     }
 }
 
@@ -237,7 +237,7 @@ impl Member {
             backend: Backend::from_bus(broker.clone()),
             clock: Arc::new(VirtualClock(Instant::now())),
             tasks: Tasks::new(Arc::new(TokioExecutor::current())),
-            trust: Trust::new(Duration::from_secs(10)).unwrap(),
+            trust: LeaseTiming::new(Duration::from_secs(10)).unwrap(),
             drain_timeout: Duration::from_secs(10),
             required: Vec::new(),
             random: StdRng::seed_from_u64(bits),
@@ -698,7 +698,7 @@ async fn a_feed_that_ends_is_opened_again_with_a_gap_a_hundred_times() {
 async fn subscribing_waits_for_an_outage_to_end_and_then_says_unavailable() {
     let broker = Broker::new();
     let a = broker.node("a");
-    lock(&broker.0).unreachable = Some(unavailable);
+    broker.0.lock().unreachable = Some(unavailable);
     let began = Instant::now();
     let error = a.bus.subscribe(&NEWS).await.unwrap_err();
     assert!(matches!(error, BusError::Unavailable { .. }), "{error}");
@@ -717,7 +717,7 @@ async fn subscribing_waits_for_an_outage_to_end_and_then_says_unavailable() {
 async fn a_subscription_that_is_refused_says_so_at_once_and_a_later_one_is_tried_anew() {
     let broker = Broker::new();
     let a = broker.node("a");
-    lock(&broker.0).unreachable = Some(rejected);
+    broker.0.lock().unreachable = Some(rejected);
     let error = a.bus.subscribe(&NEWS).await.unwrap_err();
     assert!(matches!(error, BusError::Rejected { .. }), "{error}");
     broker.heal();

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use coordinator_core::BoxError;
-use coordinator_core::trust::Trust;
+use coordinator_core::trust::LeaseTiming;
 
 use crate::lease::{check_spans, trust};
 use crate::vote::{Quorum, VOTE_WINDOW};
@@ -108,7 +108,7 @@ impl ElectionConfig {
     }
 
     /// Checks all values, and returns the trust window that follows from them.
-    pub(crate) fn check(&self, default_ttl: Duration) -> Result<Trust, BoxError> {
+    pub(crate) fn check(&self, default_ttl: Duration) -> Result<LeaseTiming, BoxError> {
         coordinator_core::check_name("election", &self.name)?;
         check_spans(self.drain_timeout, self.stall_limit)?;
         if let Some(quorum) = &self.by_vote {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use coordinator_core::machine::lease::{
     Action, Config, Event, Lease as Machine, Outcome, Patience,
 };
-use coordinator_core::trust::Trust;
+use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{
     BoxError, Claim, ErrorKind, FencingToken, Key, Lease, LockBackend, LockError, LostCause,
     MemberId, Moment,
@@ -33,7 +33,7 @@ pub(crate) struct CampaignConfig {
     pub(crate) name: String,
     /// The label in metrics. Its values are few, even where names are many.
     pub(crate) label: String,
-    pub(crate) trust: Trust,
+    pub(crate) trust: LeaseTiming,
     pub(crate) patience: Patience,
     pub(crate) stall_limit: Option<Duration>,
     pub(crate) drain_timeout: Duration,
@@ -286,7 +286,7 @@ impl Driver {
         if let Some(state) = self.state.clone() {
             self.lose(&state, LostCause::Overran);
         }
-        let by = self.context.now() + Trust::with_drift(self.config.trust.ttl());
+        let by = self.context.now() + LeaseTiming::with_drift(self.config.trust.ttl());
         self.finish(Outcome::Unconfirmed { by });
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::machine::lease::Outcome;
-use coordinator_core::trust::Trust;
+use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{LockBackend, MemberId};
 use tokio::sync::mpsc;
 use tokio_util::sync::DropGuard;
@@ -60,7 +60,7 @@ impl HeldLease {
         }
         let ends_within = match outcome {
             Some(Outcome::Unconfirmed { by }) => by.since(context.now()),
-            None => Trust::with_drift(self.ttl),
+            None => LeaseTiming::with_drift(self.ttl),
             Some(_) => return Ok(()),
         };
         Err(ReleaseError::Unconfirmed {

@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use coordinator_core::BoxError;
-use coordinator_core::trust::Trust;
+use coordinator_core::trust::LeaseTiming;
 
 /// The trust window that follows from a configuration.
 pub(crate) fn trust(
     ttl: Option<Duration>,
     margin: Option<Duration>,
     default_ttl: Duration,
-) -> Result<Trust, BoxError> {
+) -> Result<LeaseTiming, BoxError> {
     let ttl = ttl.unwrap_or(default_ttl);
     let trust = match margin {
-        Some(margin) => Trust::with_margin(ttl, margin),
-        None => Trust::new(ttl),
+        Some(margin) => LeaseTiming::with_margin(ttl, margin),
+        None => LeaseTiming::new(ttl),
     };
     Ok(trust?)
 }

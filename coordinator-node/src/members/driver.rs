@@ -12,8 +12,8 @@ use coordinator_core::machine::membership::{
     MembershipEvent as Event,
 };
 use coordinator_core::{
-    Beat, ErrorKind, Incarnation, Joined, LostCause, MemberState, MembershipError, MembershipStore,
-    MemoryId, Moment, Snapshot, Versions,
+    ErrorKind, HeartbeatOutcome, Incarnation, Joined, LostCause, MemberState, MembershipError,
+    MembershipStore, MemoryId, Moment, Snapshot, Versions,
 };
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -359,14 +359,14 @@ impl Driver {
         request: u64,
         incarnation: Incarnation,
         sent_profile_version: Option<u64>,
-        answer: Result<Beat, MembershipError>,
+        answer: Result<HeartbeatOutcome, MembershipError>,
     ) {
         let current = self
             .machine
             .life()
             .is_some_and(|(present, _)| present == incarnation);
         let (answer, news, outcome) = match answer {
-            Ok(Beat::Alive { memory, news }) => {
+            Ok(HeartbeatOutcome::Alive { memory, news }) => {
                 self.confirm();
                 self.note_memory(&memory);
                 if let Some(profile_version) = sent_profile_version.filter(|_| current) {
@@ -374,8 +374,8 @@ impl Driver {
                 }
                 (BeatAnswer::Alive { memory }, news, "alive")
             }
-            Ok(Beat::Expired) => (BeatAnswer::Expired, None, "expired"),
-            Ok(Beat::Evicted) => (BeatAnswer::Evicted, None, "evicted"),
+            Ok(HeartbeatOutcome::Expired) => (BeatAnswer::Expired, None, "expired"),
+            Ok(HeartbeatOutcome::Evicted) => (BeatAnswer::Evicted, None, "evicted"),
             Err(error) => {
                 warn!(member = %self.shared.context.member_id, error = %error, "heartbeat failed");
                 (BeatAnswer::Failed(error.kind()), None, "failed")

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coordinator_core::trust::Trust;
+use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{Member, MemberState, Moment, Snapshot};
 
 /// The live members of a snapshot.
@@ -40,7 +40,7 @@ pub(super) fn next_expiry_check(snapshot: &Snapshot, answered: Moment) -> Option
     // A little later than the store's own judgement, so that the check finds the member expired.
     spans
         .min()
-        .map(|span| answered + Trust::with_drift(span) + Duration::from_millis(1))
+        .map(|span| answered + LeaseTiming::with_drift(span) + Duration::from_millis(1))
 }
 
 #[cfg(test)]

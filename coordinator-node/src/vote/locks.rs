@@ -5,7 +5,7 @@ use std::sync::{Arc, MutexGuard};
 use coordinator_backend_kit::Mutex;
 use coordinator_core::async_trait;
 use coordinator_core::machine::vote::VoterStatus;
-use coordinator_core::trust::Trust;
+use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{
     Acquisition, Claim, ClaimId, FencingToken, Holder, Key, LockBackend, LockCapabilities,
     LockError, MemberId, Release, Renewal, StoreId,
@@ -22,7 +22,7 @@ use crate::context::Context;
 pub(crate) struct Votes {
     context: Arc<Context>,
     key: Key,
-    trust: Trust,
+    trust: LeaseTiming,
     voter: Voter,
     current: Mutex<CurrentClaim>,
     store: StoreId,
@@ -53,7 +53,7 @@ impl CurrentClaim {
 }
 
 impl Votes {
-    pub(super) fn new(context: &Arc<Context>, key: &Key, trust: Trust, voter: Voter) -> Self {
+    pub(super) fn new(context: &Arc<Context>, key: &Key, trust: LeaseTiming, voter: Voter) -> Self {
         Self {
             context: context.clone(),
             key: key.clone(),

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use coordinator_node::core::trust::{RATE, Trust};
+use coordinator_node::core::trust::{LeaseTiming, RATE};
 
 /// How often the world is looked at.
 pub const LOOK: Duration = Duration::from_millis(250);
@@ -132,7 +132,7 @@ impl Terms {
     pub fn slack(&self) -> Duration {
         // Of the shortest lease there is.
         let ttl = self.window.map_or(self.ttl, |window| window.min(self.ttl));
-        let margin = Trust::new(ttl).map_or(Duration::ZERO, |trust| trust.margin());
+        let margin = LeaseTiming::new(ttl).map_or(Duration::ZERO, |trust| trust.margin());
         margin.saturating_sub(ttl * 2 / RATE)
     }
 

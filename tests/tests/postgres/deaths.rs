@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::{
-    Acquisition, Backend, Beat, Claim, ClaimId, EndReason, Group, Heartbeat, Incarnation, Instance,
-    Join, Joined, LockBackend, MemberId, MemberState, MembershipStore, Release,
+    Acquisition, Backend, Claim, ClaimId, EndReason, Group, Heartbeat, HeartbeatOutcome,
+    Incarnation, Instance, Join, Joined, LockBackend, MemberId, MemberState, MembershipStore,
+    Release,
 };
 use coordinator_postgres::PostgresConfig;
 use coordinator_tests::servers::process::Program;
@@ -73,7 +74,7 @@ impl Process {
         }
     }
 
-    async fn heartbeat(&mut self) -> Beat {
+    async fn heartbeat(&mut self) -> HeartbeatOutcome {
         self.beat += 1;
         let beat = Heartbeat::new(group(), self.id.clone(), self.life, self.beat, self.ttl);
         self.members.heartbeat(&beat).await.expect("an answer")
@@ -193,7 +194,7 @@ async fn recover(server: &Client, schema: &Schema, process: &mut Process) {
     let deadline = Instant::now() + SOON * 2;
     loop {
         let beat = process.heartbeat().await;
-        assert!(matches!(beat, Beat::Alive { .. }), "{beat:?}");
+        assert!(matches!(beat, HeartbeatOutcome::Alive { .. }), "{beat:?}");
         if says_direct(server, schema, process).await && locks(server, process).await == 2 {
             return;
         }
@@ -228,7 +229,7 @@ async fn a_member_whose_sessions_have_all_ended_is_dead_before_it_expires() {
     let told = tokio::time::timeout(SOON, b.members.changed(&group(), known.versions)).await;
     told.expect("the group is told").expect("no error");
     assert!(b.sees_dead_soon(&a).await);
-    assert_eq!(a.heartbeat().await, Beat::Expired);
+    assert_eq!(a.heartbeat().await, HeartbeatOutcome::Expired);
     // Its watch goes on: the next in the ring.
     until_watched(&server, &schema, 2).await;
     c.die(&b);

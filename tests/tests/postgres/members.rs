@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use coordinator_core::{
-    Backend, Beat, Bytes, Document, EndReason, Epoch, ErrorKind, FeedEvent, FencingToken, Frame,
-    Group, Heartbeat, Incarnation, Instance, Join, Joined, Layout, MAX_MEMBERS, MemberId,
-    MemberState, MembershipStore, Routing, Start, Swap, Swapped, Topic,
+    Backend, Bytes, Document, EndReason, Epoch, ErrorKind, FeedEvent, FencingToken, Frame, Group,
+    Heartbeat, HeartbeatOutcome, Incarnation, Instance, Join, Joined, Layout, MAX_MEMBERS,
+    MemberId, MemberState, MembershipStore, Routing, Start, Swap, Swapped, Topic,
 };
 use coordinator_postgres::PostgresConfig;
 use coordinator_tests::servers::{Direction, Proxy, Schema, fresh_schema};
@@ -165,7 +165,7 @@ async fn a_join_costs_the_others_what_has_changed() {
         let before = proxy.passed(Direction::ToClient);
         let mut beat = Heartbeat::new(group(), MemberId::from("far"), life, size, TTL);
         beat.known = known;
-        let Beat::Alive {
+        let HeartbeatOutcome::Alive {
             news: Some(news), ..
         } = far.heartbeat(&beat).await.expect("an answer")
         else {
@@ -209,7 +209,10 @@ async fn heartbeats_are_hot_updates() {
             let number = u64::try_from(beat).expect("positive");
             let heartbeat = Heartbeat::new(group(), MemberId::from(*name), *life, number, TTL);
             let answer = members.heartbeat(&heartbeat).await.expect("an answer");
-            assert!(matches!(answer, Beat::Alive { .. }), "{answer:?}");
+            assert!(
+                matches!(answer, HeartbeatOutcome::Alive { .. }),
+                "{answer:?}"
+            );
         }
     }
     // A session tells its statistics when it is idle, or ends.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::{
-    Acquisition, Backend, Beat, Claim, ClaimId, FencingToken, Group, Heartbeat, Instance, Join,
-    Joined, Key, LockBackend, MemberId, Renewal,
+    Acquisition, Backend, Claim, ClaimId, FencingToken, Group, Heartbeat, HeartbeatOutcome,
+    Instance, Join, Joined, Key, LockBackend, MemberId, Renewal,
 };
 use coordinator_postgres::PostgresConfig;
 use coordinator_tests::servers::{PgBouncer, Pooling, Schema, fresh_schema};
@@ -220,7 +220,7 @@ async fn leases_members_and_cleaning_work_behind_poolers() {
         };
         let beat = Heartbeat::new(join.group.clone(), join.id.clone(), incarnation, 1, TTL);
         let beat = members.heartbeat(&beat).await.expect("an answer");
-        assert!(matches!(beat, Beat::Alive { .. }), "{beat:?}");
+        assert!(matches!(beat, HeartbeatOutcome::Alive { .. }), "{beat:?}");
 
         let server = client(schema.url()).await;
         let left = format!(

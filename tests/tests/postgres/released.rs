@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coordinator_core::{
-    Acquisition, AssignmentStore, Backend, Beat, Checkpoint, CheckpointStore, Claim, ClaimId,
-    Cursor, Document, EndReason, Epoch, FeedEvent, FencingToken, GapCause, Group, Heartbeat,
-    Instance, Join, Joined, Key, Keyspace, KeyspaceReport, Layout, Load, LockBackend, LockError,
-    Member, MemberId, MemberState, MembershipStore, PlannerFence, Position, Save, ShardId, Start,
-    Swap, Swapped, Topic,
+    Acquisition, AssignmentStore, Backend, Checkpoint, CheckpointStore, Claim, ClaimId, Cursor,
+    Document, EndReason, Epoch, FeedEvent, FencingToken, GapCause, Group, Heartbeat,
+    HeartbeatOutcome, Instance, Join, Joined, Key, Keyspace, KeyspaceReport, Layout, Load,
+    LockBackend, LockError, Member, MemberId, MemberState, MembershipStore, PlannerFence, Position,
+    Save, ShardId, Start, Swap, Swapped, Topic,
 };
 use coordinator_node::{Node, ShardConfig};
 use coordinator_postgres::{Cursors, Leases, PostgresBackend, PostgresConfig, Spill};
@@ -308,7 +308,11 @@ async fn members_are_known(members: &Arc<dyn MembershipStore>, lasting: bool) {
     assert_eq!(living.report, [(Keyspace::from("invoices"), report)].into());
     let beat = Heartbeat::new(fleet(), living.id.clone(), living.incarnation, 2, TTL);
     let beat = members.heartbeat(&beat).await.expect("an answer");
-    assert_eq!(matches!(beat, Beat::Alive { .. }), lasting, "{beat:?}");
+    assert_eq!(
+        matches!(beat, HeartbeatOutcome::Alive { .. }),
+        lasting,
+        "{beat:?}"
+    );
     // Of this one nothing was left but its number.
     let join = Join::new(
         fleet(),

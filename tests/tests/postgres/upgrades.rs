@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::{
-    Acquisition, Backend, Beat, Bytes, Checkpoint, Claim, ClaimId, ClusterBus, FeedEvent,
-    FencingToken, Frame, Group, Heartbeat, Instance, Join, Joined, Key, Keyspace, Load, MemberId,
-    PlannerFence, Position, Release, Renewal, Save, ShardId, Start, Swap, Swapped, Topic,
+    Acquisition, Backend, Bytes, Checkpoint, Claim, ClaimId, ClusterBus, FeedEvent, FencingToken,
+    Frame, Group, Heartbeat, HeartbeatOutcome, Instance, Join, Joined, Key, Keyspace, Load,
+    MemberId, PlannerFence, Position, Release, Renewal, Save, ShardId, Start, Swap, Swapped, Topic,
 };
 use coordinator_postgres::{Cursors, Leases, PostgresBackend, PostgresConfig, Spill};
 use coordinator_tests::servers::{Schema, fresh_schema};
@@ -98,7 +98,10 @@ async fn member(backend: &Backend, name: &str) -> FencingToken {
     profile.keyspaces.insert(Keyspace::from(name));
     beat.profile = Some(profile);
     let answer = members.heartbeat(&beat).await.expect("an answer");
-    assert!(matches!(answer, Beat::Alive { .. }), "{name}: {answer:?}");
+    assert!(
+        matches!(answer, HeartbeatOutcome::Alive { .. }),
+        "{name}: {answer:?}"
+    );
     let snapshot = members.snapshot(&group).await.expect("an answer");
     assert!(snapshot.get(&id, incarnation).is_some(), "{name}");
 

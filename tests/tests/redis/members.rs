@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use coordinator_core::{
-    Backend, Beat, EndReason, Group, Heartbeat, Incarnation, Instance, Join, Joined, MAX_MEMBERS,
-    MemberId, MemberState, MembershipStore,
+    Backend, EndReason, Group, Heartbeat, HeartbeatOutcome, Incarnation, Instance, Join, Joined,
+    MAX_MEMBERS, MemberId, MemberState, MembershipStore,
 };
 use coordinator_redis::{RedisBackend, RedisConfig};
 use coordinator_servers::Talk;
@@ -137,7 +137,7 @@ async fn a_join_costs_the_others_what_has_changed() {
             let before = proxy.passed(Direction::ToClient);
             let mut beat = Heartbeat::new(Group::from("g"), MemberId::from("far"), life, size, TTL);
             beat.known = known.versions;
-            let Ok(Beat::Alive {
+            let Ok(HeartbeatOutcome::Alive {
                 news: Some(news), ..
             }) = far.heartbeat(&beat).await
             else {

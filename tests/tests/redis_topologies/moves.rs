@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use coordinator_core::{
-    Acquisition, Backend, Beat, Claim, ClaimId, Group, Heartbeat, Instance, Join, Joined, Key,
-    MemberId, Renewal, Start, Topic,
+    Acquisition, Backend, Claim, ClaimId, Group, Heartbeat, HeartbeatOutcome, Instance, Join,
+    Joined, Key, MemberId, Renewal, Start, Topic,
 };
 use coordinator_redis::{ClientKind, RedisBackend, RedisConfig};
 use coordinator_tests::servers::Redis;
@@ -127,7 +127,7 @@ async fn a_slot_that_is_marked_as_moving_costs_neither_leases_nor_members() {
             let beat = Heartbeat::new(group.clone(), member.clone(), incarnation, beats, TTL);
             let beat = members.heartbeat(&beat).await;
             assert!(
-                matches!(beat, Ok(Beat::Alive { .. })),
+                matches!(beat, Ok(HeartbeatOutcome::Alive { .. })),
                 "{client:?}, {when}: {beat:?}"
             );
         };

@@ -9,14 +9,14 @@ use crate::errors::ErrorKind;
 use crate::lock::Holder;
 use crate::numbers::FencingToken;
 use crate::time::Moment;
-use crate::trust::Trust;
+use crate::trust::LeaseTiming;
 
 impl Lease {
     pub(super) fn ask(&mut self, now: Moment, actions: &mut Vec<Action>) {
         let request = self.next_request();
         // Trust is counted from the request and not from the answer (T1): a slow answer may only
         // shorten our trust in the lease, never stretch it.
-        self.asked.get_or_insert(now);
+        self.sent_at.get_or_insert(now);
         if !self.withdrawn {
             self.wanted_at = now;
         }
@@ -96,13 +96,13 @@ impl Lease {
     ) {
         // The answer to a request that was given up is ignored. The same claim was sent again, so
         // the same grant is, or will be, answered again.
-        let Some(asked) = self
-            .asked
+        let Some(sent_at) = self
+            .sent_at
             .filter(|_| self.phase == Phase::Asking { request })
         else {
             return;
         };
-        let until = self.config.trust.until(asked);
+        let until = self.config.trust.until(sent_at);
         if self.withdrawn {
             self.release(now, token, None, actions);
         } else if now < until {
@@ -130,7 +130,7 @@ impl Lease {
             return;
         }
         if !self.unknown {
-            self.asked = None;
+            self.sent_at = None;
         }
         self.config.claim.floor = self.config.claim.floor.max(Some(holder.token));
         if self.withdrawn {
@@ -154,7 +154,7 @@ impl Lease {
         let free_in = holder
             .free_in
             .unwrap_or_else(|| (ttl / 2).max(Duration::from_secs(1)));
-        Trust::with_drift(free_in).saturating_add(jitter + Duration::from_millis(1))
+        LeaseTiming::with_drift(free_in).saturating_add(jitter + Duration::from_millis(1))
     }
 
     pub(super) fn ask_failed(&mut self, now: Moment, kind: ErrorKind, actions: &mut Vec<Action>) {
@@ -168,10 +168,10 @@ impl Lease {
             }
         };
         if !self.unknown {
-            self.asked = None;
+            self.sent_at = None;
         }
         let hopeless = kind == ErrorKind::Rejected || self.config.patience == Patience::Once;
-        if hopeless && self.asked.is_none() && !self.withdrawn {
+        if hopeless && self.sent_at.is_none() && !self.withdrawn {
             return self.finish(Outcome::NoAnswer(kind), actions);
         }
         self.withdrawn |= hopeless;

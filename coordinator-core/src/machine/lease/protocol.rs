@@ -8,7 +8,7 @@ use crate::lock::{Claim, Holder};
 use crate::names::MemberId;
 use crate::numbers::FencingToken;
 use crate::time::Moment;
-use crate::trust::Trust;
+use crate::trust::LeaseTiming;
 
 /// The settings of a campaign and its term.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,7 +16,7 @@ pub struct Config {
     /// The claim. One claim serves the whole campaign: if it is sent twice, it is still one grant.
     pub claim: Claim,
     /// The TTL of the lease, and the trust window.
-    pub trust: Trust,
+    pub trust: LeaseTiming,
     /// Whether to wait while another holds the lease.
     pub patience: Patience,
     /// Whether the backend wakes waiters. If not, the machine asks again when the lease may be

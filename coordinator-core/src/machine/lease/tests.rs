@@ -11,7 +11,7 @@ fn at(seconds: f64) -> Moment {
 }
 
 fn config(patience: Patience) -> Config {
-    let trust = Trust::default();
+    let trust = LeaseTiming::default();
     let claim = Claim::new(
         "key".into(),
         "a".into(),

@@ -13,7 +13,7 @@ use crate::errors::ErrorKind;
 use crate::member::{Eviction, Snapshot};
 use crate::numbers::{Epoch, FencingToken};
 use crate::time::Moment;
-use crate::trust::Trust;
+use crate::trust::LeaseTiming;
 
 /// How long acks are gathered before they become a swap (S6).
 const GATHER: Duration = Duration::from_millis(10);
@@ -409,7 +409,7 @@ impl PlannerTerm {
         let mut causes: BTreeMap<MemberLife, EvictCause> = BTreeMap::new();
         for key in waiting {
             let since = *self.revoked.entry(key.clone()).or_insert(now);
-            let limit = since + Trust::with_drift(patience);
+            let limit = since + LeaseTiming::with_drift(patience);
             match view.input.recovery_until {
                 _ if now < limit => next_deadline.at(limit),
                 Some(until) => next_deadline.at(until),

@@ -11,7 +11,7 @@ use crate::member::{EndReason, KeyspaceReport, Member, MemberState, Snapshot};
 use crate::names::MemberId;
 use crate::numbers::{Epoch, Incarnation, ShardId};
 use crate::time::Moment;
-use crate::trust::Trust;
+use crate::trust::LeaseTiming;
 
 /// The longest time for which a flapping member receives no new shards (S7).
 const MAX_FLAP_PENALTY: Duration = Duration::from_mins(5);
@@ -288,7 +288,9 @@ impl<'a> PlanningView<'a> {
         let named = found.iter().flatten();
         for member in records.iter().filter(serve).chain(named) {
             if let MemberState::Live { expires_in, .. } = member.state {
-                self.refresh_at = self.refresh_at.min(arrived + Trust::with_drift(expires_in));
+                self.refresh_at = self
+                    .refresh_at
+                    .min(arrived + LeaseTiming::with_drift(expires_in));
             }
         }
         if !self.waiting().is_empty() {
@@ -335,8 +337,8 @@ impl<'a> PlanningInput<'a> {
                 ..
             } => return false,
         };
-        let until =
-            self.reply.arrived + Trust::with_drift(self.config.grace_period.saturating_sub(gone));
+        let until = self.reply.arrived
+            + LeaseTiming::with_drift(self.config.grace_period.saturating_sub(gone));
         let awaited = member.fixed && gone < self.config.grace_period && self.now < until;
         if awaited {
             next_deadline.at(until);

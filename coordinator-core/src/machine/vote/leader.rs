@@ -8,7 +8,7 @@ use rand::Rng;
 use super::{Action, Body, ClockReading, LeaderId, Role, Vote};
 use crate::names::MemberId;
 use crate::time::Moment;
-use crate::trust::Trust;
+use crate::trust::LeaseTiming;
 
 /// The state of a member that has won the votes of a term.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -48,11 +48,11 @@ impl LeaderState {
     }
 
     /// When the leadership ends unless a heartbeat is confirmed.
-    pub(super) fn deadline(&self, trust: &Trust) -> Moment {
+    pub(super) fn deadline(&self, trust: &LeaseTiming) -> Moment {
         self.trusted_until.unwrap_or(trust.until(self.asked))
     }
 
-    pub(super) fn check(&self, trust: &Trust) -> Result<(), String> {
+    pub(super) fn check(&self, trust: &LeaseTiming) -> Result<(), String> {
         let newest = self.rounds.values().next_back().map(|round| round.sent);
         match (self.trusted_until, newest) {
             (Some(until), Some(sent)) if until > trust.until(sent) => Err(format!(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::names::MemberId;
 use crate::numbers::{FencingToken, Instance};
 use crate::time::Moment;
-use crate::trust::Trust;
+use crate::trust::LeaseTiming;
 
 /// The settings of one member of an election by vote.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -19,7 +19,7 @@ pub struct Config {
     pub electorate: Electorate,
     /// The ttl is the window `E` of the election, and the trust window that follows from it is `T`.
     /// The same for all members.
-    pub trust: Trust,
+    pub trust: LeaseTiming,
     /// How long a message and its answer usually take. When the leader is gone, the members
     /// campaign one after the other, spread over `max(E, 4·N·round_trip)`.
     pub round_trip: Duration,

@@ -14,7 +14,7 @@ use super::{
 use crate::names::MemberId;
 use crate::numbers::Instance;
 use crate::time::Moment;
-use crate::trust::Trust;
+use crate::trust::LeaseTiming;
 
 const WINDOW: Duration = Duration::from_secs(1);
 const WALL: u64 = 1_700_000_000_000;
@@ -44,7 +44,7 @@ fn config(name: &str, voters: &[&str]) -> Config {
         me: name.into(),
         instance: instance(name),
         electorate: Electorate::Fixed(voters.iter().map(|name| MemberId::from(*name)).collect()),
-        trust: Trust::new(WINDOW).unwrap(),
+        trust: LeaseTiming::new(WINDOW).unwrap(),
         round_trip: Duration::from_millis(2),
     }
 }

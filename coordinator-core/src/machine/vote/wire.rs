@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::{Body, Electorate, LeaderId, Message};
 use crate::names::{Key, MAX_NAME_BYTES, MemberId};
 use crate::numbers::{Instance, NUMBER_LIMIT};
-use crate::trust::Trust;
+use crate::trust::LeaseTiming;
 use crate::wire::{Reader, WireError, Writer};
 
 /// The version in which this build writes the messages of elections by vote.
@@ -46,7 +46,7 @@ pub struct ElectionFingerprint {
 
 impl ElectionFingerprint {
     /// The fingerprint of the election with this key.
-    pub fn new(key: &Key, electorate: &Electorate, trust: &Trust) -> Self {
+    pub fn new(key: &Key, electorate: &Electorate, trust: &LeaseTiming) -> Self {
         let mut hash = Xxh3::new();
         let mut text = |text: &str| {
             hash.update(&(text.len() as u64).to_be_bytes());
@@ -235,7 +235,7 @@ mod tests {
         ElectionFingerprint::new(
             &"g/election/e".into(),
             &fixed(&["a", "b"]),
-            &Trust::default(),
+            &LeaseTiming::default(),
         )
     }
 
@@ -336,8 +336,8 @@ mod tests {
     /// V9: mixed lists of voters, and mixed windows.
     #[test]
     fn messages_of_another_list_another_window_or_another_election_do_not_count() {
-        let (key, trust) = (Key::from("g/election/e"), Trust::default());
-        let shorter = Trust::new(Duration::from_secs(2)).unwrap();
+        let (key, trust) = (Key::from("g/election/e"), LeaseTiming::default());
+        let shorter = LeaseTiming::new(Duration::from_secs(2)).unwrap();
         let seen = Electorate::Seen(BTreeSet::new());
         for other in [
             ElectionFingerprint::new(&key, &fixed(&["a", "b", "c"]), &trust),

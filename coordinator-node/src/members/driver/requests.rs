@@ -4,7 +4,8 @@ use std::future::Future;
 use std::pin::Pin;
 
 use coordinator_core::{
-    Beat, Heartbeat, Incarnation, Join, Joined, Leave, MembershipError, Moment, Snapshot,
+    Heartbeat, HeartbeatOutcome, Incarnation, Join, Joined, Leave, MembershipError, Moment,
+    Snapshot,
 };
 
 use super::Driver;
@@ -21,7 +22,7 @@ pub(super) enum Reply {
         incarnation: Incarnation,
         /// The version of the profile that the heartbeat carried, if it carried one.
         sent_profile_version: Option<u64>,
-        answer: Result<Beat, MembershipError>,
+        answer: Result<HeartbeatOutcome, MembershipError>,
     },
     Left {
         request: u64,

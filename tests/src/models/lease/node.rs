@@ -1,7 +1,7 @@
 //! A member: the machine of a campaign, the driver around it, and its requests under way.
 
 use coordinator_core::machine::lease::{Action, Config, Event, Lease, Patience};
-use coordinator_core::trust::Trust;
+use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{Claim, ClaimId, ErrorKind, FencingToken, Instance, Key, MemberId, Moment};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -87,7 +87,7 @@ pub(super) type Elected = Vec<FencingToken>;
 impl Process {
     fn new(now: Moment) -> Self {
         let ttl = span(TTL);
-        let trust = Trust::with_margin(ttl, span(MARGIN)).unwrap_or_default();
+        let trust = LeaseTiming::with_margin(ttl, span(MARGIN)).unwrap_or_default();
         let instance = Instance::from_random(0);
         // The model tells the attempts apart; to the machine they are all alike.
         let (key, owner) = (Key::new("k"), MemberId::from("m"));

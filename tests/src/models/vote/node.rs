@@ -8,7 +8,7 @@ use std::time::Duration;
 use coordinator_core::machine::vote::{
     Action, Body, ClockReading, Config, Electorate, Event, Message, Vote, VoterStatus,
 };
-use coordinator_core::trust::Trust;
+use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{Instance, MemberId};
 use rand::rand_core::TryRng;
 
@@ -135,7 +135,7 @@ impl Node {
             me: name(self.at),
             instance: instance(self.at, self.starts),
             electorate: Electorate::Fixed((0..MEMBERS).map(name).collect()),
-            trust: Trust::with_margin(span(window), span(MARGIN)).unwrap_or_default(),
+            trust: LeaseTiming::with_margin(span(window), span(MARGIN)).unwrap_or_default(),
             round_trip: Duration::ZERO,
         };
         let mut reading = reading(now, 0, defect);

@@ -26,10 +26,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         caught_by: &["ONE-LEADER", "TRUST-WITHIN-LEASE"],
         edits: &[expression(
             LEASE,
-            "self.config.trust.until(asked)",
+            "self.config.trust.until(sent_at)",
             "self.config.trust.until(now)",
         )
-        .within("let renewed_until = self.config.trust.until(asked);")],
+        .within("let renewed_until = self.config.trust.until(sent_at);")],
     },
     Mutant {
         name: "grant-counted-from-the-reply",
@@ -39,7 +39,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         caught_by: &["ONE-LEADER", "TRUST-WITHIN-LEASE"],
         edits: &[expression(
             CAMPAIGN,
-            "self.config.trust.until(asked)",
+            "self.config.trust.until(sent_at)",
             "self.config.trust.until(now)",
         )],
     },
@@ -64,8 +64,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         caught_by: &["ONE-LEADER", "TRUST-WITHIN-LEASE"],
         edits: &[statement(
             CAMPAIGN,
-            "self.asked.get_or_insert(now);",
-            "self.asked = Some(now);",
+            "self.sent_at.get_or_insert(now);",
+            "self.sent_at = Some(now);",
         )],
     },
     Mutant {

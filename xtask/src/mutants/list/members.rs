@@ -46,7 +46,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "!record.is_live(now)",
             "record.tombstone.is_some()",
         )
-        .within("if !record.is_live(now) {\n            return Beat::Expired;")],
+        .within("if !record.is_live(now) {\n            return HeartbeatOutcome::Expired;")],
     },
     Mutant {
         name: "name-borne-twice",

@@ -12,7 +12,7 @@ use super::super::{Action, Body, ClockReading, Config, Electorate, Event, Messag
 use crate::names::MemberId;
 use crate::numbers::Instance;
 use crate::time::Moment;
-use crate::trust::Trust;
+use crate::trust::LeaseTiming;
 
 const WINDOW: Duration = Duration::from_millis(500);
 /// The round trips of [`World::healthy`] are at most this.
@@ -85,7 +85,7 @@ impl World {
             me: name(at),
             instance,
             electorate: Electorate::Fixed((0..voters).map(name).collect::<BTreeSet<_>>()),
-            trust: Trust::new(WINDOW).unwrap(),
+            trust: LeaseTiming::new(WINDOW).unwrap(),
             round_trip: ROUND_TRIP / 2,
         };
         let rate = self.random.random_range(999_000..=1_001_000);
