@@ -8,6 +8,9 @@
 //! transaction that is still open: no event can appear there any more. The price is that a long
 //! write transaction anywhere on the server delays the projection.
 //!
+//! Transaction ids survive a fail-over and `pg_upgrade`, but mean nothing in another cluster. After
+//! restoring a dump, set `xid` to 0 in all events, and build the projection anew.
+//!
 //! `cargo run --example postgres_projection postgres://user:password@host/database`
 #![allow(clippy::print_stdout, reason = "an example speaks to its reader")]
 

@@ -22,7 +22,7 @@ use crate::members::Members;
 /// # Examples
 /// ```no_run
 /// use coordinator_node::Node;
-/// use coordinator_postgres::PostgresBackend;
+/// use coordinator_node::postgres::PostgresBackend;
 ///
 /// # async fn start() -> anyhow::Result<()> {
 /// let backend = PostgresBackend::connect("postgres://user@localhost/database?spill=always").await?;

@@ -79,7 +79,7 @@ pub enum Cursors {
 /// ```
 /// use std::time::Duration;
 ///
-/// use coordinator_postgres::{PostgresConfig, Spill};
+/// use coordinator_node::postgres::{PostgresConfig, Spill};
 ///
 /// let config = PostgresConfig::from_url("postgres://user@localhost/database?schema=staging")?
 ///     .spill(Spill::Always)

@@ -90,7 +90,7 @@ pub enum FenceError {
 /// With sqlx, which needs the feature `sqlx`. [`PgTx`] lists the other kinds of transaction.
 /// ```
 /// use coordinator_node::LockGuard;
-/// use coordinator_postgres::Fence as _;
+/// use coordinator_node::postgres::Fence as _;
 ///
 /// # #[cfg(feature = "sqlx")]
 /// async fn pay(held: &LockGuard, pool: &sqlx::PgPool) -> anyhow::Result<()> {
@@ -135,7 +135,7 @@ impl<H: LeaseGuard + ?Sized> Fence for H {}
 /// With tokio-postgres. [`PgTx`] lists the other kinds of transaction.
 /// ```
 /// use coordinator_node::OwnedShard;
-/// use coordinator_postgres::SaveIn as _;
+/// use coordinator_node::postgres::SaveIn as _;
 ///
 /// /// Bills each period once, even if the shard changes its owner.
 /// async fn bill_next(shard: &OwnedShard, client: &mut tokio_postgres::Client) -> anyhow::Result<()> {

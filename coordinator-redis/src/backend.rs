@@ -25,7 +25,7 @@ use crate::server_monitor;
 ///
 /// ```no_run
 /// use coordinator_node::Node;
-/// use coordinator_redis::RedisBackend;
+/// use coordinator_node::redis::RedisBackend;
 ///
 /// # async fn start() -> anyhow::Result<()> {
 /// let redis = RedisBackend::connect("redis://localhost?namespace=staging").await?;

@@ -36,7 +36,7 @@ impl std::str::FromStr for ClientKind {
 /// ```
 /// use std::time::Duration;
 ///
-/// use coordinator_redis::RedisConfig;
+/// use coordinator_node::redis::RedisConfig;
 ///
 /// let config = RedisConfig::from_url("redis://localhost?namespace=staging")?
 ///     .durable(true)

@@ -99,7 +99,7 @@ impl RedisBackend {
     ///
     /// ```no_run
     /// use coordinator_node::LockGuard;
-    /// use coordinator_redis::{FenceError, RedisBackend};
+    /// use coordinator_node::redis::{FenceError, RedisBackend};
     ///
     /// async fn settle(redis: &RedisBackend, held: &LockGuard) -> Result<(), FenceError> {
     ///     redis
@@ -120,7 +120,7 @@ impl RedisBackend {
     ///
     /// ```no_run
     /// # use coordinator_core::ShardGuard;
-    /// # use coordinator_redis::{FenceError, RedisBackend};
+    /// # use coordinator_node::redis::{FenceError, RedisBackend};
     /// # async fn save(redis: &RedisBackend, shard: &impl ShardGuard) -> Result<(), FenceError> {
     /// // The total includes the events up to number 1,200. The next owner continues from there.
     /// redis

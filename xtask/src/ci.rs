@@ -79,8 +79,9 @@ fn beside_tests() -> Result<(), Error> {
         process::run_told(&mut process::optimised("models"))
     });
     steps.step("lints", lints);
-    steps.step("docs", docs::build);
+    // In this order, because each replaces what the other has written.
     steps.step("public API", || docs::api(&[]));
+    steps.step("docs", docs::build);
     steps.step("other platforms", other_platforms);
     steps.finish()
 }

@@ -36,7 +36,7 @@ const INSERT: &str = "insert into {schema}.log \
 /// With tokio-postgres. [`PgTx`] lists the other kinds of transaction.
 /// ```
 /// use coordinator_node::Topic;
-/// use coordinator_postgres::Outbox;
+/// use coordinator_node::postgres::Outbox;
 ///
 /// const SHIPPED: Topic<String> = Topic::new("shipped");
 ///

@@ -9,6 +9,7 @@ use coordinator_backend_kit::{Mutex, lenient_timeout};
 use coordinator_core::{Backoff, ErrorKind, with_causes};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, sleep_until};
+use tokio_postgres::error::SqlState;
 use tokio_postgres::{Error, Statement};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -68,8 +69,12 @@ impl OwnPool {
         };
         let answer = lenient_timeout(ANSWER_TIMEOUT, answer).await;
         let answer = answer.map_err(|_| no_answer())?;
-        pooled.idle_since = Some(Instant::now());
-        self.idle.lock().push(pooled);
+        // A demoted server would refuse every later write as well. A new session finds the primary.
+        let code = answer.as_ref().err().and_then(Error::code);
+        if code != Some(&SqlState::READ_ONLY_SQL_TRANSACTION) {
+            pooled.idle_since = Some(Instant::now());
+            self.idle.lock().push(pooled);
+        }
         let rows = answer.map_err(QueryError::from)?;
         Ok(rows.into_iter().map(Row::TokioPostgres).collect())
     }

@@ -117,7 +117,7 @@ impl Target {
         timeouts: Option<Timeouts>,
         on_notification: NotificationHandler,
     ) -> Result<Session, ConnectError> {
-        let dialled = match self.dial_any(timeouts, on_notification.clone()).await {
+        match self.dial_any(timeouts, on_notification.clone()).await {
             Err(ConnectError::Refused { source, .. })
                 if source.to_string().contains(CHECK_INTERVAL)
                     && self.accepts_check_interval.swap(false, Ordering::Relaxed) =>
@@ -125,18 +125,7 @@ impl Target {
                 self.dial_any(timeouts, on_notification).await
             }
             dialled => dialled,
-        };
-        let session = dialled?;
-        // Not through a pooler, whose backends are only lent.
-        if timeouts.is_some() {
-            drop(
-                session
-                    .client()
-                    .query_typed(DISABLE_TRANSACTION_TIMEOUT, &[])
-                    .await,
-            );
         }
-        Ok(session)
     }
 
     async fn dial_any(
@@ -155,7 +144,17 @@ impl Target {
         }
         let mut failure: Option<ConnectError> = None;
         for (index, address) in self.params.host_addresses.iter().enumerate() {
-            let attempt = self.dial_primary(&config, address, &on_notification);
+            let attempt = async {
+                let session = self
+                    .dial_primary(&config, address, &on_notification)
+                    .await?;
+                // Not through a pooler, whose backends are only lent.
+                if timeouts.is_some() {
+                    let client = session.client();
+                    drop(client.query_typed(DISABLE_TRANSACTION_TIMEOUT, &[]).await);
+                }
+                Ok(session)
+            };
             let error = match timeout(self.connect_timeout, attempt).await {
                 Ok(Ok(session)) => {
                     self.last_host.store(index, Ordering::Relaxed);

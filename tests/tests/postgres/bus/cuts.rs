@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coordinator_core::{FeedEvent, Start};
+use coordinator_postgres::Cursors;
 use coordinator_tests::servers::{Direction, Mode};
 use tokio::time::timeout;
 
@@ -168,4 +169,35 @@ async fn a_publish_that_was_given_up_is_not_sent_later() {
     proxy.set(Direction::Both, Mode::Pass);
     let after = ann.publish("news", "after").await;
     assert_eq!(feed.frame().await, after);
+}
+
+/// An old address may lead the pool to a demoted server after all other sessions have left it.
+#[tokio::test]
+async fn a_session_of_the_pool_that_is_read_only_is_not_used_again() {
+    let Some(kit) = Kit::durable(Cursors::Watermark) else {
+        return;
+    };
+    let bus = kit.bus().await;
+    drop(subscribe(&bus, "news", Start::Now).await);
+    // Only the sessions that are open now are refused, and only the statement that begins a subscription.
+    let demote = kit.sql("
+        create table {schema}.demoted as select pid from pg_stat_activity;
+        alter function {schema}.wall rename to true_wall;
+        create function {schema}.wall() returns bigint language plpgsql as $$ begin
+            if current_query() like '%log_here%' and pg_backend_pid() in (table {schema}.demoted) then
+                raise read_only_sql_transaction;
+            end if;
+            return {schema}.true_wall();
+        end $$");
+    kit.client().await.batch_execute(&demote).await.unwrap();
+    let mut refused = 0;
+    while bus
+        .subscribe(&[coordinator_core::Topic::new("news")], Start::Now)
+        .await
+        .is_err()
+    {
+        refused += 1;
+        assert!(refused <= 2, "the pool has two sessions");
+    }
+    assert_ne!(refused, 0);
 }
