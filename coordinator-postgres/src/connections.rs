@@ -109,7 +109,10 @@ impl Connections {
                 Some(observer),
             )
         });
-        let pool = Arc::new(Pool::new(&config, &target, listener.is_none()));
+        let pool_timeouts = listener
+            .is_some()
+            .then(|| timeouts_without_idle_limit(&config));
+        let pool = Arc::new(Pool::new(&config, &target, pool_timeouts));
         Ok(Arc::new(Self {
             _janitor: Janitor::start(&config, &schema, pool.clone()),
             pool,

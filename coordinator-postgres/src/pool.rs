@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::config::PostgresConfig;
 use crate::query::{Param, Row};
-use crate::session::Target;
+use crate::session::{Target, Timeouts};
 use crate::store_error::StoreError;
 use own::OwnPool;
 
@@ -25,12 +25,21 @@ pub(crate) enum Pool {
 }
 
 impl Pool {
-    pub(crate) fn new(config: &PostgresConfig, target: &Target, behind_pooler: bool) -> Self {
+    /// `timeouts` are those of our own sessions: `None` behind a pooler.
+    #[cfg_attr(
+        not(feature = "sqlx"),
+        expect(unused_variables, reason = "no pool can be given")
+    )]
+    pub(crate) fn new(
+        config: &PostgresConfig,
+        target: &Target,
+        timeouts: Option<Timeouts>,
+    ) -> Self {
         #[cfg(feature = "sqlx")]
         if let Some(pool) = &config.pool {
             return Self::Given(pool.clone());
         }
-        Self::Own(Box::new(OwnPool::new(config, target, behind_pooler)))
+        Self::Own(Box::new(OwnPool::new(target, timeouts)))
     }
 
     /// Runs a statement and returns its rows. The statement must be read-only or repeatable: an

@@ -14,8 +14,6 @@ use tokio_postgres::{Error, Statement};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{ANSWER_TIMEOUT, BEGIN, no_answer};
-use crate::config::PostgresConfig;
-use crate::connections::timeouts_without_idle_limit;
 use crate::error::ConnectError;
 use crate::query::{Param, QueryError, Row, typed};
 use crate::session::{Session, Target, Timeouts, ignore_notifications};
@@ -43,11 +41,11 @@ pub(crate) struct OwnPool {
 }
 
 impl OwnPool {
-    pub(super) fn new(config: &PostgresConfig, target: &Target, behind_pooler: bool) -> Self {
+    pub(super) fn new(target: &Target, timeouts: Option<Timeouts>) -> Self {
         let idle = Arc::default();
         Self {
             target: target.clone(),
-            timeouts: (!behind_pooler).then(|| timeouts_without_idle_limit(config)),
+            timeouts,
             permits: Semaphore::new(MAX_SESSIONS),
             _close_expired: AbortOnDropHandle::new(tokio::spawn(close_expired(Arc::clone(&idle)))),
             idle,

@@ -116,16 +116,13 @@ async fn a_waiter_takes_over_at_the_end_of_a_lease_that_nobody_releases() {
         let held = claim("a", 1, ttl);
         let at = Instant::now();
         let token = granted(&here, &held).await;
-        let waiter = stand_in_line(&there, &claim("b", 1, ttl)).await;
-        let (next, taken) = timeout(SOON, waiter)
+        let waiter = stand_in_line(&there, &claim("b", 1, TTL)).await;
+        // Without the timer, its next poll would come after half of its own ttl.
+        let (next, taken) = timeout(TTL / 4, waiter)
             .await
             .expect("taken over")
             .expect("no panic");
-        let after = taken.duration_since(at);
-        assert!(
-            after >= ttl && after < ttl + Duration::from_millis(100),
-            "{after:?}"
-        );
+        assert!(taken.duration_since(at) >= ttl);
         assert!(next > token);
         let renewal = here.renew(&held, token).await.expect("an answer");
         assert_eq!(renewal, Renewal::Lost);
