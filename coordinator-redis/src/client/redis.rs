@@ -8,7 +8,6 @@ mod listen_connection;
 mod tls_connector;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use redis::io::tcp::TcpSettings;
 use redis::{ConnectionAddr, IntoConnectionInfo as _, ProtocolVersion, RedisConnectionInfo};
@@ -30,7 +29,7 @@ use tls_connector::TlsConnector;
 /// Makes the operating system close a connection whose other end has not responded for ten seconds.
 #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
 fn with_user_timeout(tcp: TcpSettings) -> TcpSettings {
-    tcp.set_user_timeout(Duration::from_secs(10))
+    tcp.set_user_timeout(std::time::Duration::from_secs(10))
 }
 
 /// Other systems have no such option: the timeout of each call, and the probes of a listener, must
