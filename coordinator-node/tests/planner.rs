@@ -257,3 +257,30 @@ async fn shares_follow_the_weights() {
     }
     floor.settles(&["a", "b", "c"], &[4, 8, 0]).await;
 }
+
+/// G4: a process that starts during an outage has had no heartbeat yet, and waits all the same.
+#[tokio::test(start_paused = true)]
+async fn a_member_that_started_during_an_outage_gives_the_others_time_to_return() {
+    use crate::support::shards::{Log, serve, until};
+
+    let (store, log) = (MemoryStore::new(), Log::default());
+    let config = ShardConfig::fixed("orders", SHARDS);
+    let old = node(&store, "old").await;
+    serve(&old, &log, config.clone(), Duration::ZERO);
+    until(|| log.held_by("old").len() == usize::from(SHARDS)).await;
+    store.stop();
+    store.link("old").cut();
+    let outage = async {
+        // Without the pause the start would give up, because the store does not answer.
+        pass(1.0).await;
+        store.link("new").pause();
+        pass(11.0).await;
+        store.start();
+        store.link("new").resume();
+    };
+    let (new, ()) = tokio::join!(node(&store, "new"), outage);
+    let back = Watch::start();
+    serve(&new, &log, config, Duration::ZERO);
+    until(|| !log.held_by("new").is_empty()).await;
+    assert!(back.seconds() >= 10.0, "after {} s", back.seconds());
+}

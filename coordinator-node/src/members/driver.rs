@@ -36,8 +36,9 @@ pub(super) struct Driver {
     requests: FuturesUnordered<Request>,
     started: Option<oneshot::Sender<Result<(), StartError>>>,
     began: Moment,
-    /// When the store last confirmed that this member is alive.
-    last_confirmed: Option<Moment>,
+    /// When the store last confirmed that this member is alive, or when it first asked: a process
+    /// that starts during an outage has lived through it, too.
+    last_confirmed: Moment,
     /// When the store last answered at all. A start gives up a TTL later.
     last_answered: Moment,
     /// The version of the profile that the store has, and the memory that has it: a store that
@@ -87,7 +88,7 @@ impl Driver {
             requests: FuturesUnordered::new(),
             started: Some(started),
             began: now,
-            last_confirmed: None,
+            last_confirmed: now,
             last_answered: now,
             stored_profile: None,
             known: Versions::default(),
@@ -348,8 +349,8 @@ impl Driver {
     fn confirm(&mut self) {
         let context = &self.shared.context;
         let (now, ttl) = (context.now(), context.trust.ttl());
-        let before = self.last_confirmed.replace(now);
-        if before.is_some_and(|before| now.since(before) >= ttl) {
+        let before = std::mem::replace(&mut self.last_confirmed, now);
+        if now.since(before) >= ttl {
             self.update_state(|state| state.reconnected_at = Some(now));
         }
     }
