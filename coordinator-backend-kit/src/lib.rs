@@ -4,7 +4,6 @@ mod bus_checks;
 mod lenient_timeout;
 mod listeners;
 mod mutex;
-mod refusal;
 mod request_error;
 mod store_adapter;
 mod subscriber_queue;
@@ -12,10 +11,10 @@ mod subscribers;
 mod waiters;
 
 pub use bus_checks::{check_batch, check_topic};
+pub use coordinator_core::rules::Refusal;
 pub use lenient_timeout::{TimedOut, lenient_timeout};
 pub use listeners::Listeners;
 pub use mutex::Mutex;
-pub use refusal::Refusal;
 pub use request_error::RequestError;
 pub use store_adapter::{
     AssignmentRequests, CheckpointRequests, LeaseRequests, MemberRequests, StoreAdapter, StoreInfo,

@@ -54,6 +54,26 @@ impl Backend {
         }
     }
 
+    /// A backend with the four parts of one store, and no bus.
+    pub fn from_store(
+        store: impl LockBackend + MembershipStore + AssignmentStore + CheckpointStore,
+    ) -> Self {
+        let store = Arc::new(store);
+        Self {
+            locks: Some(store.clone()),
+            members: Some(store.clone()),
+            assignments: Some(store.clone()),
+            checkpoints: Some(store),
+            ..Self::default()
+        }
+    }
+
+    /// The same backend, with this bus.
+    pub fn with_bus(mut self, bus: impl ClusterBus) -> Self {
+        self.bus = Some(Arc::new(bus));
+        self
+    }
+
     /// A backend with locks and nothing else.
     pub fn from_locks(locks: impl LockBackend) -> Self {
         Self {

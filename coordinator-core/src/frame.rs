@@ -23,6 +23,10 @@ use crate::topic::Topic;
 /// The version of the encoding that this build writes, and the only one that it reads (U6).
 pub const FRAME_VERSION: u8 = 1;
 
+/// The most bytes that an encoded frame has besides its payload. A broker's limit for messages,
+/// less this, is the limit for payloads.
+pub const MAX_FRAME_OVERHEAD: usize = 2 + 16 + 6 * 10 + MAX_SCOPED_BYTES + MAX_NAME_BYTES;
+
 const MESSAGE: u8 = 0;
 const BEACON: u8 = 1;
 

@@ -11,6 +11,8 @@
 //! | [`CheckpointStore`] | fenced positions of shards |
 //! | [`ClusterBus`] | messages to all members |
 //!
+//! [`rules`] has the decisions behind the first four, as pure functions.
+//!
 //! Each trait's documentation is its contract, in numbered clauses; `coordinator-conformance`
 //! checks them one by one. Users of Coordinator import `coordinator-node` instead.
 
@@ -35,6 +37,7 @@ mod numbers;
 pub mod relay;
 mod requests;
 mod routing;
+pub mod rules;
 mod strategy;
 mod time;
 mod topic;
@@ -62,7 +65,7 @@ pub use errors::{
     AssignmentError, BoxError, BusError, CheckpointError, ErrorKind, LockError, MembershipError,
     with_causes,
 };
-pub use frame::{FRAME_VERSION, FrameError};
+pub use frame::{FRAME_VERSION, FrameError, MAX_FRAME_OVERHEAD};
 pub use guarantees::{Guarantee, GuaranteeReport, Guarantees};
 pub use guard::{Lease, LeaseGuard, Lost, LostCause, ShardGuard};
 pub use known::{GroupNews, KnownMembers, KnownSince};

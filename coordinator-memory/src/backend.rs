@@ -60,7 +60,7 @@ impl LeaseRequests for Connection {
 
     async fn holder(&self, key: &Key) -> Result<Option<Holder>, StoreError> {
         let request = key.clone();
-        self.request(move |state| Ok(state.data.locks.holder(&request, state.now())))
+        self.request(move |state| Ok(state.data.holder(&request, state.now())))
             .await
     }
 
@@ -111,9 +111,9 @@ impl MemberRequests for Connection {
     async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, StoreError> {
         let (server, request) = (self.server.clone(), heartbeat.clone());
         self.request(move |state| {
-            let before = state.data.members.versions(&request.group);
+            let before = state.data.versions(&request.group);
             let answer = state.heartbeat(&request);
-            if state.data.members.versions(&request.group) != before {
+            if state.data.versions(&request.group) != before {
                 server.notifier.notify_group(&request.group);
             }
             Ok(answer)
@@ -153,7 +153,7 @@ impl MemberRequests for Connection {
 
     async fn snapshot(&self, group: &Group) -> Result<Snapshot, StoreError> {
         let request = group.clone();
-        self.request(move |state| Ok(state.data.members.snapshot(&request, state.now())))
+        self.request(move |state| Ok(state.data.snapshot(&request, state.now())))
             .await
     }
 
@@ -161,7 +161,7 @@ impl MemberRequests for Connection {
         let notify = self.server.notifier.group(group);
         let change = async {
             let notified = notify.notified();
-            let versions = self.server.state.lock().data.members.versions(group);
+            let versions = self.server.state.lock().data.versions(group);
             if versions == known {
                 notified.await;
             }
@@ -179,7 +179,7 @@ impl AssignmentRequests for Connection {
         keyspace: &Keyspace,
     ) -> Result<Option<StoredDocument>, StoreError> {
         let request = (group.clone(), keyspace.clone());
-        self.request(move |state| Ok(state.data.assignments.load(&request.0, &request.1)))
+        self.request(move |state| Ok(state.data.document(&request.0, &request.1)))
             .await
     }
 
@@ -190,8 +190,15 @@ impl AssignmentRequests for Connection {
         token: FencingToken,
     ) -> Result<PlannerFence, StoreError> {
         let request = (group.clone(), keyspace.clone());
-        self.request(move |state| Ok(state.data.assignments.lead(&request.0, &request.1, token)))
-            .await
+        self.request(move |state| {
+            Ok(state
+                .data
+                .assignments
+                .entry(request)
+                .or_default()
+                .lead(token))
+        })
+        .await
     }
 
     async fn swap(&self, swap: &Swap) -> Result<Swapped, StoreError> {
@@ -218,11 +225,8 @@ impl AssignmentRequests for Connection {
         let notify = self.server.notifier.keyspace(group, keyspace);
         let change = async {
             let notified = notify.notified();
-            let epoch = {
-                let state = self.server.state.lock();
-                state.data.assignments.epoch(group, keyspace)
-            };
-            if epoch == known {
+            let stored = self.server.state.lock().data.document(group, keyspace);
+            if stored.map(|stored| stored.epoch) == known {
                 notified.await;
             }
         };

@@ -154,10 +154,8 @@
 
 // Comments cite rules by their ids, as T1. docs/protocols.md defines them.
 
-mod assignments;
 mod backend;
 mod bus;
-mod checkpoints;
 mod connection;
 mod faults;
 mod feed;
@@ -165,12 +163,9 @@ mod feed_queue;
 mod history;
 mod link;
 mod link_state;
-mod locks;
-mod members;
 mod notifier;
 mod observe;
 mod process;
-mod request_context;
 mod server;
 mod settings;
 mod state;

@@ -31,12 +31,15 @@ impl<'a> Observed<'a> {
 
     /// All members of a group, including those that have ended.
     pub fn members(&self, group: &Group) -> Snapshot {
-        self.data.members.snapshot(group, self.now)
+        self.data.snapshot(group, self.now)
     }
 
     /// One incarnation of a member. `None` if the store has no record of it.
     pub fn member(&self, group: &Group, id: &MemberId, incarnation: Incarnation) -> Option<Member> {
-        self.data.members.record(group, id, incarnation, self.now)
+        self.data
+            .groups
+            .get(group)?
+            .member(id, incarnation, self.now)
     }
 
     /// Whether an incarnation of a member is live. `None` if the store has no record of it.
@@ -47,12 +50,12 @@ impl<'a> Observed<'a> {
 
     /// The assignment of a keyspace.
     pub fn assignment(&self, group: &Group, keyspace: &Keyspace) -> Option<StoredDocument> {
-        self.data.assignments.load(group, keyspace)
+        self.data.document(group, keyspace)
     }
 
     /// The holder of a lease.
     pub fn holder(&self, key: &Key) -> Option<Holder> {
-        self.data.locks.holder(key, self.now)
+        self.data.holder(key, self.now)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coordinator_core::rules::RequestContext;
 use coordinator_core::{
     Acquisition, Checkpoint, Claim, EndReason, Eviction, FencingToken, Group, Heartbeat,
     HeartbeatOutcome, Incarnation, Join, Joined, Key, Keyspace, Leave, Load, MemberId, MemoryId,
@@ -10,7 +11,6 @@ use coordinator_core::{
 
 use crate::history::{Entry, Event, History};
 use crate::observe::{Observed, Observer};
-use crate::request_context::RequestContext;
 use crate::store_data::StoreData;
 use crate::store_error::StoreError;
 use crate::time::WallClock;
@@ -74,10 +74,7 @@ impl State {
         // at the clock rise.
         self.clock.step_forward(RESTART_TIME);
         let former = std::mem::replace(&mut self.data, data);
-        self.data
-            .members
-            .continue_versions_of(&former.members, self.now());
-        self.data.locks.mark_inherited();
+        self.data.succeed(&former, self.now());
         self.wait_queues.clear_turns();
         self.memory_count += 1;
         self.memory = memory_id(self.memory_count);
@@ -109,16 +106,23 @@ impl State {
 
     pub(crate) fn acquire(&mut self, claim: &Claim) -> Result<Acquisition, StoreError> {
         let context = self.context();
-        let before = self.data.locks.holder(&claim.key, context.now);
+        let before = self.data.holder(&claim.key, context.now);
         if before.is_none() && context.quarantine.is_none() {
             // The lease may have expired just now, before the queue task has polled. The first
             // waiter still goes before this claim.
             self.wait_queues.start_next_turn(&claim.key, context.now);
         }
         let turn = self.wait_queues.turn(&claim.key, context.now);
-        let answer = self.data.locks.acquire(claim, turn, context)?;
+        let record = self.data.lease(&claim.key, context.now);
+        let mut changed = record.clone();
+        let answer = changed.acquire(claim, context)?;
         // A repeated claim is one grant, and one event.
         if let (Acquisition::Granted(token), None) = (&answer, before) {
+            if let Some(turn) = turn.filter(|turn| !turn.admits(claim, context.now)) {
+                let waiter = turn.as_holder(record.token(), context.now);
+                return Ok(Acquisition::HeldBy(waiter));
+            }
+            *record = changed;
             let token = *token;
             self.wait_queues.granted(&claim.key);
             self.record(Event::granted(claim, token));
@@ -131,7 +135,9 @@ impl State {
         claim: &Claim,
         token: FencingToken,
     ) -> Result<Renewal, StoreError> {
-        let renewal = self.data.locks.renew(claim, token, self.context())?;
+        let context = self.context();
+        let record = self.data.lease(&claim.key, context.now);
+        let renewal = record.renew(claim, token, context)?;
         let event = match renewal {
             Renewal::Renewed => Event::renewed(claim, token),
             Renewal::Lost => return Ok(renewal),
@@ -147,7 +153,9 @@ impl State {
         next: Option<&MemberId>,
     ) -> Release {
         let context = self.context();
-        let release = self.data.locks.release(claim, token, context);
+        let record = self.data.lease(&claim.key, context.now);
+        // The queue reserves the lease, for `next` as for any waiter.
+        let release = record.release(claim, token, None, context.now);
         if release == Release::Released {
             self.wait_queues.released(&claim.key, next, context.now);
             self.record(Event::released(claim, token));
@@ -158,17 +166,15 @@ impl State {
     /// The expiry of the current lease of a key, if there is one.
     pub(crate) fn held_until(&self, key: &Key) -> Option<Moment> {
         let now = self.now();
-        let holder = self.data.locks.holder(key, now)?;
+        let holder = self.data.holder(key, now)?;
         Some(now + holder.free_in.unwrap_or_default())
     }
 
     pub(crate) fn join(&mut self, join: &Join) -> Result<Joined, StoreError> {
         let context = self.context();
-        let before = self
-            .data
-            .members
-            .current_life(&join.group, &join.id, context.now);
-        let joined = self.data.members.join(join, &self.memory, context)?;
+        let members = self.data.group(&join.group);
+        let before = members.last_incarnation(&join.id);
+        let joined = members.join(join, &self.memory, context)?;
         match &joined {
             // A repeated join is one incarnation, and one event.
             Joined::Member { incarnation, .. } if before == Some(*incarnation) => {
@@ -186,8 +192,8 @@ impl State {
 
     pub(crate) fn heartbeat(&mut self, heartbeat: &Heartbeat) -> HeartbeatOutcome {
         let context = self.context();
-        let members = &mut self.data.members;
-        let beat = members.heartbeat(heartbeat, &self.memory, context);
+        let members = self.data.group(&heartbeat.group);
+        let beat = members.heartbeat(heartbeat, &self.memory, context.now);
         if let HeartbeatOutcome::Alive { .. } = beat {
             self.notify_heartbeat(&heartbeat.group, &heartbeat.id, heartbeat.incarnation);
         }
@@ -196,7 +202,7 @@ impl State {
 
     fn notify_heartbeat(&mut self, group: &Group, id: &MemberId, incarnation: Incarnation) {
         let now = self.now();
-        let left = self.data.members.ends_in(group, id, incarnation, now);
+        let left = self.data.group(group).ends_in(id, incarnation, now);
         self.notify_observer(|| Event::Beat {
             group: group.clone(),
             id: id.clone(),
@@ -207,7 +213,7 @@ impl State {
 
     pub(crate) fn leave(&mut self, group: &Group, id: &MemberId, life: Incarnation) -> Leave {
         let now = self.now();
-        let leave = self.data.members.leave(group, id, life, now);
+        let leave = self.data.group(group).leave(id, life, now);
         if leave == Leave::Left {
             self.record(Event::Ended {
                 group: group.clone(),
@@ -220,7 +226,8 @@ impl State {
     }
 
     pub(crate) fn evict(&mut self, group: &Group, id: &MemberId, life: Incarnation) -> Eviction {
-        let eviction = self.data.members.evict(group, id, life, self.context());
+        let context = self.context();
+        let eviction = self.data.group(group).evict(id, life, context);
         if eviction != Eviction::Ended {
             self.record(Event::Evicted {
                 group: group.clone(),
@@ -233,12 +240,10 @@ impl State {
 
     pub(crate) fn swap(&mut self, swap: &Swap) -> Result<Swapped, StoreError> {
         let context = self.context();
-        let StoreData {
-            members,
-            assignments,
-            ..
-        } = &mut self.data;
-        let swapped = assignments.swap(swap, members, context)?;
+        let key = (swap.group.clone(), swap.keyspace.clone());
+        let record = self.data.assignments.entry(key).or_default();
+        let members = self.data.groups.entry(swap.group.clone()).or_default();
+        let swapped = record.swap(swap, members, context)?;
         if let Swapped::Stored(epoch) = swapped {
             self.record(Event::Swapped {
                 group: swap.group.clone(),
@@ -257,7 +262,8 @@ impl State {
         shard: ShardId,
         token: FencingToken,
     ) -> Load {
-        let load = self.data.checkpoints.load(group, keyspace, shard, token);
+        let key = (group.clone(), keyspace.clone(), shard);
+        let load = self.data.checkpoints.entry(key).or_default().load(token);
         if let Load::Loaded(position) = &load {
             self.notify_observer(|| Event::Loaded {
                 group: group.clone(),
@@ -271,7 +277,13 @@ impl State {
     }
 
     pub(crate) fn save(&mut self, checkpoint: &Checkpoint) -> Save {
-        let save = self.data.checkpoints.save(checkpoint);
+        let key = (
+            checkpoint.group.clone(),
+            checkpoint.keyspace.clone(),
+            checkpoint.shard,
+        );
+        let record = self.data.checkpoints.entry(key).or_default();
+        let save = record.save(checkpoint);
         if save == Save::Saved {
             self.notify_observer(|| Event::Saved {
                 group: checkpoint.group.clone(),
@@ -321,11 +333,7 @@ mod tests {
             matches!(&passing_by, Acquisition::HeldBy(by) if by.owner.as_str() == "m2"),
             "{passing_by:?}"
         );
-        assert_eq!(
-            state.data.locks.holder(&key, state.now()),
-            None,
-            "it is free"
-        );
+        assert_eq!(state.data.holder(&key, state.now()), None, "it is free");
         assert!(matches!(
             state.acquire(&claim(2)),
             Ok(Acquisition::Granted(_))

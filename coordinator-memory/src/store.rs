@@ -70,16 +70,11 @@ impl MemoryStore {
         let clock = link.clock.clone();
         let connection = Connection::new(self.server.clone(), link, process.clone());
         let parts = StoreAdapter::new(connection.clone(), self.server.clone());
-        let parts = Arc::new(parts);
         Backend {
-            bus: Some(Arc::new(connection)),
-            locks: Some(parts.clone()),
-            members: Some(parts.clone()),
-            assignments: Some(parts.clone()),
-            checkpoints: Some(parts),
             clock: Some(clock),
             executor: Some(process),
             seed: Some(seed),
+            ..Backend::from_store(parts).with_bus(connection)
         }
     }
 
@@ -171,7 +166,7 @@ impl MemoryStore {
     /// there were.
     pub fn erase_member(&self, group: impl Into<Group>, id: impl Into<MemberId>) -> usize {
         let mut state = self.server.state.lock();
-        state.data.members.erase(&group.into(), &id.into())
+        state.data.group(&group.into()).erase(&id.into())
     }
 
     /// Ends a lease now, as an administrator may. Tokens still rise (rule K4). The holder may trust
@@ -181,7 +176,7 @@ impl MemoryStore {
         let expired = {
             let mut state = self.server.state.lock();
             let now = state.now();
-            let expired = state.data.locks.expire(&key, now);
+            let expired = state.data.lease(&key, now).expire(now);
             state.wait_queues.recheck_all();
             expired
         };

@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_core::{Claim, ClaimId, Instance, Key, MemberId, Moment};
+use coordinator_core::rules::HAND_OVER;
+use coordinator_core::{Claim, ClaimId, FencingToken, Holder, Instance, Key, MemberId, Moment};
 use tokio::sync::Notify;
 
-/// How long a released lease is reserved for the member to which it was handed over (P10).
-const HAND_OVER: Duration = Duration::from_secs(1);
 /// The limits for the length of a turn. If the first waiter does not claim the free lease by then,
 /// the next one is woken (P2).
 const MIN_TURN: Duration = Duration::from_millis(250);
@@ -41,6 +40,12 @@ impl Turn {
             instance == claim.instance && (id == claim.id || now >= self.shared_from)
         };
         self.owner == claim.owner && self.claim.is_none_or(admitted)
+    }
+
+    /// The waiter, as if it held the lease.
+    pub(crate) fn as_holder(&self, token: FencingToken, now: Moment) -> Holder {
+        let instance = self.instance().unwrap_or(Instance::from_bytes([0; 16]));
+        Holder::new(self.owner.clone(), instance, token).free_in(self.until.since(now))
     }
 
     /// When the queue has to be polled again for this turn.

@@ -4,7 +4,7 @@ use super::leases::{BLIND_GUARD, DEAF_GUARD};
 use super::{Mutant, expression, statement, text};
 
 const MEMBERSHIP: &str = "coordinator-core/src/machine/membership.rs";
-const MEMBERS: &str = "coordinator-memory/src/members.rs";
+const MEMBERS: &str = "coordinator-core/src/rules/group_record.rs";
 const PLANNER: &str = "coordinator-core/src/machine/planner.rs";
 const VIEW: &str = "coordinator-core/src/machine/planner/view.rs";
 const SHARD_RUNNER: &str = "coordinator-core/src/machine/shard_runner.rs";
@@ -57,7 +57,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         edits: &[text(
             MEMBERS,
             "return Ok(Joined::Taken(Box::new(incumbent)));",
-            "if !MUTANT { return Ok(Joined::Taken(Box::new(incumbent))); } table.begin(join, context)?",
+            "if !MUTANT { return Ok(Joined::Taken(Box::new(incumbent))); } self.begin(join, context)?",
         )],
     },
     Mutant {
@@ -84,11 +84,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         edits: &[
             expression(
                 MEMBERS,
-                "table\n                \
-                 .and_then(|table| table.records.get(life))\n                \
-                 .is_some_and(|record| !record.is_live(now))",
-                "table.and_then(|table| table.records.get(life))\
-                 .is_none_or(|record| !record.is_live(now))",
+                "record.is_none_or(|record| record.is_live(now))",
+                "record.is_some_and(|record| record.is_live(now))",
             ),
             expression(VIEW, "OwnerStatus::Missing", "OwnerStatus::Ended")
                 .within("None if self.reply.asked >= self.known_at => OwnerStatus::Missing"),

@@ -7,7 +7,7 @@ const DENSE: &str = "coordinator-core/src/machine/planner/dense.rs";
 const FIXED: &str = "coordinator-core/src/machine/planner/fixed.rs";
 const TERM: &str = "coordinator-core/src/machine/planner/term.rs";
 const VIEW: &str = "coordinator-core/src/machine/planner/view.rs";
-const MEMBERS: &str = "coordinator-memory/src/members.rs";
+const MEMBERS: &str = "coordinator-core/src/rules/group_record.rs";
 
 pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
@@ -70,12 +70,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
                 .within("Some(MemberState::Live { evicted: true, .. }) => OwnerStatus::Evicted"),
             expression(
                 MEMBERS,
-                "!record.is_live(now)",
-                "!record.is_live(now) || record.evicted",
-            )
-            .within(
-                ".and_then(|table| table.records.get(life))\n                \
-                 .is_some_and(|record| !record.is_live(now))",
+                "record.is_none_or(|record| record.is_live(now))",
+                "record.is_none_or(|record| record.is_live(now) && !record.evicted)",
             ),
         ],
     },

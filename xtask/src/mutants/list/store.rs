@@ -2,8 +2,8 @@
 
 use super::{Mutant, expression, statement};
 
-const ASSIGNMENTS: &str = "coordinator-memory/src/assignments.rs";
-const LOCKS: &str = "coordinator-memory/src/locks.rs";
+const ASSIGNMENTS: &str = "coordinator-core/src/rules/assignment_record.rs";
+const LOCKS: &str = "coordinator-core/src/rules/lease_record.rs";
 const STATE: &str = "coordinator-memory/src/state.rs";
 const WAIT_QUEUES: &str = "coordinator-memory/src/wait_queues.rs";
 
@@ -29,8 +29,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         caught_by: &["TOKENS-RISE"],
         edits: &[statement(
             LOCKS,
-            "row.released = row.grant.take().map(|grant| (grant.instance, grant.id));",
-            "self.rows.remove(&claim.key);",
+            "self.released = self.grant.take().map(|grant| (grant.instance, grant.id));",
+            "*self = Self::default();",
         )],
     },
     Mutant {
@@ -63,8 +63,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["I2"],
         does: "A store that lost its memory replaces assignments at once.",
         caught_by: &["ONE-OWNER", "QUARANTINE-KEPT"],
-        edits: &[expression(ASSIGNMENTS, "context.quarantine", "None::<std::time::Duration>")
-            .within("if let Some(left) = context.quarantine {\n            return Err(StoreError::Quarantined(left));\n        }\n        let key")],
+        edits: &[statement(
+            ASSIGNMENTS,
+            "context.refuse_in_quarantine()?;",
+            "",
+        )],
     },
     Mutant {
         name: "quarantine-shorter-than-a-lease",
@@ -109,7 +112,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["P10"],
         does: "A lease that is handed over is kept for that member alone, even if it has died.",
         caught_by: &["LEADERLESS-BOUNDED"],
-        edits: &[expression(WAIT_QUEUES, "now + HAND_OVER", "now + HAND_OVER * 3_600")],
+        edits: &[expression(
+            WAIT_QUEUES,
+            "now + HAND_OVER",
+            "now + HAND_OVER * 3_600",
+        )],
     },
     Mutant {
         name: "expired-lease-renewed",
@@ -117,12 +124,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         rules: &["R2"],
         does: "A lease that has run out is renewed if nobody has taken it yet.",
         caught_by: &["ONE-GRANT"],
-        edits: &[expression(
-            LOCKS,
-            "row\n                    .lease(now)\n                    \
-             .is_some_and(|lease| lease.instance == claim.instance)",
-            "row.grant.as_ref().is_some_and(|lease| lease.instance == claim.instance)",
-        )],
+        edits: &[expression(LOCKS, "self.lease(now).is_some()", "true")],
     },
     Mutant {
         name: "swap-without-expected-epoch",
@@ -140,7 +142,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         caught_by: &["ONE-OWNER", "LEGAL-STEP", "ACK-BEFORE-GRANT"],
         edits: &[
             expression(ASSIGNMENTS, "found != swap.expected", "false"),
-            expression(ASSIGNMENTS, "swap.token < row.planner", "false"),
+            expression(ASSIGNMENTS, "swap.token < by", "false"),
         ],
     },
     Mutant {
@@ -150,9 +152,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         does: "Who loads a position does not shut older owners out.",
         caught_by: &["FENCED", "POSITIONS-NEVER-GO-BACK", "EXACTLY-ONCE"],
         edits: &[statement(
-            "coordinator-memory/src/checkpoints.rs",
-            "row.claim(token);",
-            "",
+            "coordinator-core/src/rules/checkpoint_record.rs",
+            "self.claim(token);",
+            "self.fence.get_or_insert(token);",
         )],
     },
     Mutant {
@@ -162,7 +164,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         does: "A save that was overtaken by a later one of the same owner replaces it.",
         caught_by: &["POSITIONS-NEVER-GO-BACK"],
         edits: &[expression(
-            "coordinator-memory/src/checkpoints.rs",
+            "coordinator-core/src/rules/checkpoint_record.rs",
             "number <= last",
             "false",
         )

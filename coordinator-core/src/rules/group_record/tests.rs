@@ -1,15 +1,10 @@
 use super::*;
-use crate::time::WALL_CLOCK_START;
-use coordinator_core::{Epoch, Keyspace, KeyspaceReport, ShardId};
+use crate::{Epoch, Group, Keyspace, KeyspaceReport, MemberState, Profile, Report, ShardId};
 
 const TTL: Duration = Duration::from_secs(10);
 
 fn context(seconds: u64) -> RequestContext {
-    RequestContext {
-        now: WALL_CLOCK_START + Duration::from_secs(seconds),
-        max_ttl: Duration::from_secs(30),
-        quarantine: None,
-    }
+    RequestContext::at_second(seconds)
 }
 
 fn memory() -> MemoryId {
@@ -25,7 +20,7 @@ fn request(name: &str, instance: u8) -> Join {
     Join::new(group(), name.into(), instance, TTL)
 }
 
-fn join(members: &mut Members, name: &str, instance: u8, seconds: u64) -> Incarnation {
+fn join(members: &mut GroupRecord, name: &str, instance: u8, seconds: u64) -> Incarnation {
     let request = request(name, instance);
     match members.join(&request, &memory(), context(seconds)).unwrap() {
         Joined::Member { incarnation, .. } => incarnation,
@@ -37,19 +32,19 @@ fn heartbeat(name: &str, incarnation: Incarnation, beat: u64) -> Heartbeat {
     Heartbeat::new(group(), name.into(), incarnation, beat, TTL)
 }
 
-fn beat(members: &mut Members, heartbeat: &Heartbeat, seconds: u64) -> HeartbeatOutcome {
-    members.heartbeat(heartbeat, &memory(), context(seconds))
+fn beat(members: &mut GroupRecord, heartbeat: &Heartbeat, seconds: u64) -> HeartbeatOutcome {
+    members.heartbeat(heartbeat, &memory(), context(seconds).now)
 }
 
-fn state(members: &Members, name: &str, life: Incarnation, seconds: u64) -> MemberState {
-    let snapshot = members.snapshot(&group(), context(seconds).now);
+fn state(members: &GroupRecord, name: &str, life: Incarnation, seconds: u64) -> MemberState {
+    let snapshot = members.snapshot(context(seconds).now);
     snapshot.get(&name.into(), life).unwrap().state
 }
 
 /// G1, M2: an expired incarnation never comes back; the next join starts a higher one.
 #[test]
 fn a_due_member_is_expired_for_good_and_comes_back_as_a_new_incarnation() {
-    let mut members = Members::default();
+    let mut members = GroupRecord::default();
     let first = join(&mut members, "a", 1, 0);
     assert_eq!(
         state(&members, "a", first, 9),
@@ -79,7 +74,7 @@ fn a_due_member_is_expired_for_good_and_comes_back_as_a_new_incarnation() {
 /// G2 and clause 3.
 #[test]
 fn a_live_name_is_taken_for_others_and_the_same_life_for_its_own_instance() {
-    let mut members = Members::default();
+    let mut members = GroupRecord::default();
     let first = join(&mut members, "a", 1, 0);
     let taken = members.join(&request("a", 2), &memory(), context(9));
     assert!(matches!(taken.unwrap(), Joined::Taken(by) if by.incarnation == first));
@@ -95,7 +90,7 @@ fn a_live_name_is_taken_for_others_and_the_same_life_for_its_own_instance() {
 /// S3: a delayed report changes nothing, and `seen` never goes back.
 #[test]
 fn an_older_heartbeat_changes_nothing_and_seen_never_goes_back() {
-    let mut members = Members::default();
+    let mut members = GroupRecord::default();
     let life = join(&mut members, "a", 1, 0);
     let report = |seen: u64, draining: &[u16]| {
         let entry = KeyspaceReport {
@@ -110,13 +105,13 @@ fn an_older_heartbeat_changes_nothing_and_seen_never_goes_back() {
     let mut older = heartbeat("a", life, 1);
     older.report = report(6, &[3]);
     beat(&mut members, &older, 5);
-    let member = members.snapshot(&group(), context(5).now).members[0].clone();
+    let member = members.snapshot(context(5).now).members[0].clone();
     assert_eq!((member.report, member.beat), (report(7, &[]), 2));
     assert_eq!(state(&members, "a", life, 11), MemberState::Due);
     let mut lower = heartbeat("a", life, 3);
     lower.report = report(5, &[4]);
     beat(&mut members, &lower, 6);
-    let member = members.snapshot(&group(), context(6).now).members[0].clone();
+    let member = members.snapshot(context(6).now).members[0].clone();
     assert_eq!(member.report, report(7, &[4]));
 }
 
@@ -124,16 +119,16 @@ fn an_older_heartbeat_changes_nothing_and_seen_never_goes_back() {
 /// a new report only the version for planners.
 #[test]
 fn versions_grow_with_changes_and_with_nothing_else() {
-    let mut members = Members::default();
+    let mut members = GroupRecord::default();
     let life = join(&mut members, "a", 1, 0);
-    let known = members.versions(&group());
+    let known = members.versions();
     let mut plain = heartbeat("a", life, 1);
     plain.known = known;
     assert!(matches!(
         beat(&mut members, &plain, 1),
         HeartbeatOutcome::Alive { news: None, .. }
     ));
-    assert_eq!(members.versions(&group()), known);
+    assert_eq!(members.versions(), known);
 
     let mut reporting = heartbeat("a", life, 2);
     reporting.known = known;
@@ -142,7 +137,7 @@ fn versions_grow_with_changes_and_with_nothing_else() {
         beat(&mut members, &reporting, 1),
         HeartbeatOutcome::Alive { news: None, .. }
     ));
-    assert!(members.versions(&group()).reports > known.reports);
+    assert!(members.versions().reports > known.reports);
     reporting.wants_reports = true;
     assert!(matches!(
         beat(&mut members, &reporting, 1),
@@ -155,25 +150,25 @@ fn versions_grow_with_changes_and_with_nothing_else() {
     profile.weight = 2;
     changed.profile = Some(profile);
     beat(&mut members, &changed, 1);
-    assert!(members.versions(&group()).members > known.members);
-    let before = members.versions(&group());
+    assert!(members.versions().members > known.members);
+    let before = members.versions();
     assert_eq!(
-        members.leave(&group(), &"a".into(), life, context(2).now),
+        members.leave(&"a".into(), life, context(2).now),
         Leave::Left
     );
-    assert!(members.versions(&group()).members > before.members);
+    assert!(members.versions().members > before.members);
 }
 
 /// Clauses 5 and 6, S4.
 #[test]
 fn an_evicted_member_is_refused_and_becomes_due_when_its_last_ttl_has_passed() {
-    let mut members = Members::default();
+    let mut members = GroupRecord::default();
     let life = join(&mut members, "a", 1, 0);
-    let evict = |members: &mut Members, at| members.evict(&group(), &"a".into(), life, context(at));
+    let evict = |members: &mut GroupRecord, at| members.evict(&"a".into(), life, context(at));
     assert_eq!(evict(&mut members, 5), Eviction::Marked);
-    let before = members.versions(&group());
+    let before = members.versions();
     assert_eq!(evict(&mut members, 5), Eviction::Marked);
-    assert_eq!(members.versions(&group()), before);
+    assert_eq!(members.versions(), before);
     assert_eq!(
         beat(&mut members, &heartbeat("a", life, 1), 6),
         HeartbeatOutcome::Evicted
@@ -196,12 +191,12 @@ fn an_evicted_member_is_refused_and_becomes_due_when_its_last_ttl_has_passed() {
 /// S7: each expiry within ten minutes counts, and a leave does not.
 #[test]
 fn flaps_count_the_expiries_of_the_last_ten_minutes() {
-    let mut members = Members::default();
+    let mut members = GroupRecord::default();
     let first = join(&mut members, "a", 1, 0); // expires at 10
     let second = join(&mut members, "a", 1, 100); // expires at 110
     let third = join(&mut members, "a", 1, 650); // expires at 660
     let fourth = join(&mut members, "a", 1, 700);
-    members.leave(&group(), &"a".into(), fourth, context(700).now);
+    members.leave(&"a".into(), fourth, context(700).now);
     let flaps = |life| match state(&members, "a", life, 700) {
         MemberState::Ended { flaps, .. } => flaps,
         other => panic!("{other:?}"),
@@ -212,7 +207,7 @@ fn flaps_count_the_expiries_of_the_last_ten_minutes() {
 /// I2, clause 10: in quarantine no member is counted as ended, and members may join.
 #[test]
 fn in_quarantine_a_due_life_stays_due_while_a_new_one_begins() {
-    let mut members = Members::default();
+    let mut members = GroupRecord::default();
     let first = join(&mut members, "a", 1, 0);
     let quarantined = RequestContext {
         quarantine: Some(Duration::from_secs(1)),
@@ -226,44 +221,51 @@ fn in_quarantine_a_due_life_stays_due_while_a_new_one_begins() {
 /// Clause 8, BOUNDED: tombstones are deleted after an hour, and incarnations still rise.
 #[test]
 fn tombstones_are_kept_for_an_hour_and_then_dropped() {
-    let mut members = Members::default();
+    let mut members = GroupRecord::default();
     let first = join(&mut members, "a", 1, 0);
-    members.leave(&group(), &"a".into(), first, context(1).now);
+    members.leave(&"a".into(), first, context(1).now);
     join(&mut members, "b", 2, 3601);
     assert!(matches!(
         state(&members, "a", first, 3601),
         MemberState::Ended { reason: EndReason::Left, ago, .. } if ago == TOMBSTONE_RETENTION
     ));
     join(&mut members, "c", 3, 3661);
-    let snapshot = members.snapshot(&group(), context(3661).now);
+    let snapshot = members.snapshot(context(3661).now);
     assert!(snapshot.get(&"a".into(), first).is_none());
     assert!(join(&mut members, "a", 1, 3661) > first);
-}
-
-/// Clause 9, M6.
-#[test]
-fn groups_do_not_see_each_other() {
-    let mut members = Members::default();
-    join(&mut members, "a", 1, 0);
-    assert_eq!(
-        members.snapshot(&"h".into(), context(0).now),
-        Snapshot::default()
-    );
 }
 
 /// Clause 11.
 #[test]
 fn a_full_group_is_rejected() {
-    let mut members = Members::default();
+    let mut members = GroupRecord::default();
     join(&mut members, "m0", 1, 0);
-    let table = members.groups.get_mut(&group()).unwrap();
-    let (life, record) = table.records.pop_first().unwrap();
+    let (life, record) = members.members.pop_first().unwrap();
     for member in 0..MAX_MEMBERS {
         let name = MemberId::new(format!("m{member}"));
-        table.records.insert((name, life.1), record.clone());
+        members.members.insert((name, life.1), record.clone());
     }
     let answer = members.join(&request("one-more", 1), &memory(), context(0));
-    assert!(matches!(answer, Err(StoreError::Rejected(_))), "{answer:?}");
+    assert!(matches!(answer, Err(Refusal::GroupFull)), "{answer:?}");
     // Only live members count.
     join(&mut members, "one-more", 1, 30);
+}
+
+#[test]
+fn of_many_short_lived_members_the_newest_and_the_owners_of_shards_are_kept() {
+    let mut members = GroupRecord::default();
+    let mut owner = request("owner", 1);
+    owner.profile.keyspaces.insert("orders".into());
+    let others = (0..MAX_MEMBERS + 10).map(|number| request(&number.to_string(), 1));
+    for (request, millis) in std::iter::once(owner).chain(others).zip(0..) {
+        let life = members.begin(&request, context(0)).unwrap();
+        members.leave(
+            &request.id,
+            life,
+            context(0).now + Duration::from_millis(millis),
+        );
+    }
+    members.sweep(context(60));
+    let is_kept = |name: &str| members.last_incarnation(&name.into()).is_some();
+    assert_eq!(["owner", "9", "10"].map(is_kept), [true, false, true]);
 }

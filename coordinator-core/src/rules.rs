@@ -1,0 +1,45 @@
+//! The rules that every store follows, as pure functions.
+//!
+//! A record, a request and the store's time go in; the changed record and an answer come out. A
+//! store runs each call as one atomic step: under a lock, in a transaction, or by compare-and-swap.
+//! A record that does not exist is the `Default`. Requests must have passed their `check`.
+//!
+//! | record | one for each | decides the requests of |
+//! |---|---|---|
+//! | [`LeaseRecord`] | key | [`LockBackend`](crate::LockBackend) |
+//! | [`GroupRecord`] | group | [`MembershipStore`](crate::MembershipStore) |
+//! | [`AssignmentRecord`] | keyspace | [`AssignmentStore`](crate::AssignmentStore) |
+//! | [`CheckpointRecord`] | shard | [`CheckpointStore`](crate::CheckpointStore) |
+//!
+//! ```
+//! use std::time::Duration;
+//! use coordinator_core::rules::{Codec, LeaseRecord, RequestContext};
+//! use coordinator_core::{Acquisition, Claim, ClaimId, Instance, Moment};
+//!
+//! let ttl = Duration::from_secs(10);
+//! let now = Moment::since_origin(Duration::from_secs(1_800_000_000));
+//! let context = RequestContext { now, max_ttl: ttl, quarantine: None };
+//! let claim = Claim::new("job".into(), "a".into(), Instance::from_random(1), ClaimId::new(1), ttl);
+//!
+//! let mut record = LeaseRecord::default();
+//! assert!(matches!(record.acquire(&claim, context)?, Acquisition::Granted(_)));
+//!
+//! let record = LeaseRecord::from_bytes(&record.to_bytes())?;
+//! assert!(record.holder(now).is_some() && record.holder(now + ttl).is_none());
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+
+mod assignment_record;
+mod checkpoint_record;
+mod codec;
+mod context;
+mod group_record;
+mod lease_record;
+mod member_record;
+
+pub use assignment_record::AssignmentRecord;
+pub use checkpoint_record::CheckpointRecord;
+pub use codec::{BadRecord, Codec};
+pub use context::{NUMBER_RETENTION, Refusal, RequestContext};
+pub use group_record::GroupRecord;
+pub use lease_record::{HAND_OVER, LeaseRecord};

@@ -1,0 +1,233 @@
+//! The document of one keyspace, replaced by compare-and-swap.
+
+use bytes::Bytes;
+
+use super::codec::{BadRecord, Codec, Unknown, decode, encode, object};
+use super::context::{Refusal, RequestContext};
+use super::group_record::GroupRecord;
+use crate::assignment::{PlannerFence, StoredDocument, Swap, Swapped};
+use crate::numbers::{Epoch, FencingToken};
+
+/// The document of one keyspace, and the fence of its planners. It is never deleted.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AssignmentRecord {
+    header: Header,
+    document: Bytes,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Header {
+    epoch: Option<Epoch>,
+    /// The highest token of a planner that called `lead` or `swap`.
+    planner: FencingToken,
+    unknown: Unknown,
+}
+
+object! { Header { epoch, planner; ..unknown } }
+
+/// The document is binary, so it follows the line of JSON.
+impl Codec for AssignmentRecord {
+    fn to_bytes(&self) -> Bytes {
+        [&*encode(&self.header), b"\n", &self.document]
+            .concat()
+            .into()
+    }
+
+    fn from_bytes(bytes: &[u8]) -> Result<Self, BadRecord> {
+        let mut parts = bytes.splitn(2, |byte| *byte == b'\n');
+        let header = decode(parts.next().ok_or(BadRecord)?)?;
+        let document = Bytes::copy_from_slice(parts.next().ok_or(BadRecord)?);
+        Ok(Self { header, document })
+    }
+}
+
+impl AssignmentRecord {
+    /// Reads the document.
+    pub fn load(&self) -> Option<StoredDocument> {
+        let (epoch, document) = (self.header.epoch?, self.document.clone());
+        Some(StoredDocument { epoch, document })
+    }
+
+    /// Fences off planners with a lower token, and reads the document.
+    pub fn lead(&mut self, token: FencingToken) -> PlannerFence {
+        let by = self.header.planner;
+        if token < by {
+            return PlannerFence::Fenced { by };
+        }
+        self.header.planner = token;
+        PlannerFence::Led(self.load())
+    }
+
+    /// Replaces the document if the planner's token, the expected epoch and the ended members are
+    /// still right (S2). The ended members get their tombstones. A store that cannot write both
+    /// records at once must write `members` first.
+    pub fn swap(
+        &mut self,
+        swap: &Swap,
+        members: &mut GroupRecord,
+        context: RequestContext,
+    ) -> Result<Swapped, Refusal> {
+        context.refuse_in_quarantine()?;
+        let (by, found) = (self.header.planner, self.header.epoch);
+        if swap.token < by {
+            return Ok(Swapped::Fenced { by });
+        }
+        if found != swap.expected {
+            return Ok(Swapped::Conflict { found });
+        }
+        let living = members.not_ended(&swap.ended, context.now);
+        if !living.is_empty() {
+            return Ok(Swapped::NotEnded(living));
+        }
+        let epoch = Epoch::new(context.next_number(found, swap.floor)?);
+        members.mark_due_as_ended(&swap.ended, context.now);
+        (self.header.planner, self.header.epoch) = (swap.token, Some(epoch));
+        self.document = swap.document.clone();
+        Ok(Swapped::Stored(epoch))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use crate::{Eviction, Incarnation, Instance, Join, Joined, MemberId, MemberState, MemoryId};
+
+    use super::*;
+    use crate::rules::context::millis;
+
+    fn context(seconds: u64) -> RequestContext {
+        RequestContext::at_second(seconds)
+    }
+
+    fn swap(expected: Option<Epoch>, token: u64, text: &'static str) -> Swap {
+        let token = FencingToken::new(token);
+        let document = Bytes::from_static(text.as_bytes());
+        let mut swap = Swap::new("g".into(), "orders".into(), token, document);
+        swap.expected = expected;
+        swap
+    }
+
+    fn store(record: &mut AssignmentRecord, swap: &Swap, seconds: u64) -> Epoch {
+        match record.swap(swap, &mut GroupRecord::default(), context(seconds)) {
+            Ok(Swapped::Stored(epoch)) => epoch,
+            other => panic!("not stored: {other:?}"),
+        }
+    }
+
+    fn join(members: &mut GroupRecord, name: &str) -> (MemberId, Incarnation) {
+        let instance = Instance::from_bytes([1; 16]);
+        let ttl = Duration::from_secs(10);
+        let join = Join::new("g".into(), name.into(), instance, ttl);
+        match members
+            .join(&join, &MemoryId::from("m"), context(0))
+            .unwrap()
+        {
+            Joined::Member { incarnation, .. } => (name.into(), incarnation),
+            Joined::Taken(by) => panic!("taken by {by:?}"),
+        }
+    }
+
+    /// Clauses 1, 3 and 5.
+    #[test]
+    fn a_swap_replaces_the_document_it_expects_and_no_other() {
+        let mut record = AssignmentRecord::default();
+        let first = store(&mut record, &swap(None, 1, "a"), 0);
+        let again = record.swap(&swap(None, 1, "b"), &mut GroupRecord::default(), context(0));
+        let conflict = Swapped::Conflict { found: Some(first) };
+        assert_eq!(again.unwrap(), conflict);
+        let second = store(&mut record, &swap(Some(first), 1, "b"), 0);
+        assert!(second > first);
+        let loaded = record.load().unwrap();
+        assert_eq!(
+            (loaded.epoch, loaded.document.as_ref()),
+            (second, b"b".as_ref())
+        );
+    }
+
+    /// Clause 4, clause 1: a planner with a lower token is refused, whatever epoch it expects.
+    #[test]
+    fn an_older_planner_neither_leads_nor_swaps() {
+        let mut record = AssignmentRecord::default();
+        let epoch = store(&mut record, &swap(None, 1, "a"), 0);
+
+        let led = record.lead(FencingToken::new(5));
+        assert!(matches!(led, PlannerFence::Led(Some(stored)) if stored.epoch == epoch));
+        let by = FencingToken::new(5);
+        let late = record.swap(
+            &swap(Some(epoch), 4, "b"),
+            &mut GroupRecord::default(),
+            context(0),
+        );
+        assert_eq!(late.unwrap(), Swapped::Fenced { by });
+        let late = record.lead(FencingToken::new(4));
+        assert_eq!(late, PlannerFence::Fenced { by });
+        store(&mut record, &swap(Some(epoch), 5, "b"), 0);
+    }
+
+    /// Clause 1, S2: the store checks `ended` at the moment of the swap, and tombstones make it
+    /// final.
+    #[test]
+    fn a_swap_counts_only_those_as_ended_who_are_and_makes_tombstones_of_them() {
+        let (mut record, mut members) = (AssignmentRecord::default(), GroupRecord::default());
+        let life = join(&mut members, "a");
+        let mut swap = swap(None, 1, "x");
+        swap.ended = vec![life.clone()];
+        let living = record.swap(&swap, &mut members, context(9)).unwrap();
+        assert_eq!(living, Swapped::NotEnded(vec![life.clone()]));
+        assert_eq!(record.load(), None);
+        let stored = record.swap(&swap, &mut members, context(10)).unwrap();
+        assert!(matches!(stored, Swapped::Stored(_)));
+        let snapshot = members.snapshot(context(10).now);
+        let state = snapshot.get(&life.0, life.1).unwrap().state;
+        assert!(matches!(state, MemberState::Ended { flaps: 1, .. }));
+    }
+
+    /// Clause 2, G7: a missing record does not count as an end. Eviction adds a record, which
+    /// expires.
+    #[test]
+    fn a_life_without_a_record_is_not_ended_until_it_was_evicted_and_max_ttl_has_passed() {
+        let (mut record, mut members) = (AssignmentRecord::default(), GroupRecord::default());
+        let life = join(&mut members, "a");
+        let mut swap = swap(None, 1, "x");
+        swap.ended = vec![life.clone()];
+        assert_eq!(members.erase(&life.0), 1);
+        let absent = record.swap(&swap, &mut members, context(100)).unwrap();
+        assert_eq!(absent, Swapped::NotEnded(vec![life.clone()]));
+        let eviction = members.evict(&life.0, life.1, context(100));
+        assert_eq!(eviction, Eviction::Entered);
+        let early = record.swap(&swap, &mut members, context(129)).unwrap();
+        assert_eq!(early, Swapped::NotEnded(vec![life]));
+        let stored = record.swap(&swap, &mut members, context(130)).unwrap();
+        assert!(matches!(stored, Swapped::Stored(_)));
+    }
+
+    /// Clause 3, K1: a store that came back empty continues above the epochs that planners have
+    /// seen.
+    #[test]
+    fn epochs_rise_above_the_floor() {
+        let mut record = AssignmentRecord::default();
+        let mut first = swap(None, 1, "a");
+        first.floor = Some(Epoch::new(millis(context(0).now) + 5000));
+        assert_eq!(
+            store(&mut record, &first, 0).get(),
+            millis(context(0).now) + 5001
+        );
+    }
+
+    /// Clause 7.
+    #[test]
+    fn a_swap_is_refused_in_quarantine() {
+        let mut record = AssignmentRecord::default();
+        let quarantined = RequestContext {
+            quarantine: Some(Duration::from_secs(3)),
+            ..context(0)
+        };
+        let answer = record.swap(
+            &swap(None, 1, "a"),
+            &mut GroupRecord::default(),
+            quarantined,
+        );
+        assert!(matches!(answer, Err(Refusal::Quarantined(_))), "{answer:?}");
+    }
+}

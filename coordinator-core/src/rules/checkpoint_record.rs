@@ -1,0 +1,115 @@
+//! The position of one shard, fenced by the highest token that has claimed it.
+
+use super::codec::{Unknown, json_codec, object};
+use crate::checkpoint::{Checkpoint, Load, Position, Save};
+use crate::numbers::FencingToken;
+
+/// The position of one shard, and its fence. It is never deleted.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct CheckpointRecord {
+    /// The highest token that has claimed the shard (C2).
+    fence: Option<FencingToken>,
+    /// The number of the last save under that token.
+    number: Option<u64>,
+    position: Option<Position>,
+    unknown: Unknown,
+}
+
+object! { CheckpointRecord { fence, number, position; ..unknown } }
+json_codec!(CheckpointRecord);
+
+impl CheckpointRecord {
+    /// Claims the shard for a token, and reads its position (C1).
+    pub fn load(&mut self, token: FencingToken) -> Load {
+        if let Some(by) = self.fence.filter(|fence| token < *fence) {
+            return Load::Fenced { by };
+        }
+        self.claim(token);
+        Load::Loaded(self.position.clone())
+    }
+
+    /// Stores a position, unless a higher token has claimed the shard.
+    pub fn save(&mut self, checkpoint: &Checkpoint) -> Save {
+        // Without a fence the store may have lost its memory, and the request may come from a
+        // former owner.
+        if self.fence.is_none_or(|fence| checkpoint.token < fence) {
+            return Save::Fenced { by: self.fence };
+        }
+        self.claim(checkpoint.token);
+        let (number, position) = (checkpoint.number, Some(&checkpoint.position));
+        match self.number {
+            Some(last) if number == last && self.position.as_ref() == position => Save::Saved,
+            Some(last) if number <= last => Save::Superseded,
+            Some(_) | None => {
+                (self.number, self.position) = (Some(number), position.cloned());
+                Save::Saved
+            }
+        }
+    }
+
+    fn claim(&mut self, token: FencingToken) {
+        if Some(token) > self.fence {
+            (self.fence, self.number) = (Some(token), None);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ShardId;
+
+    fn load(record: &mut CheckpointRecord, token: u64) -> Load {
+        record.load(FencingToken::new(token))
+    }
+
+    fn save(record: &mut CheckpointRecord, token: u64, number: u64, position: &str) -> Save {
+        let token = FencingToken::new(token);
+        let shard = ShardId::new(3);
+        let position = Position::new(position);
+        let checkpoint =
+            Checkpoint::new("g".into(), "orders".into(), shard, token, position).number(number);
+        record.save(&checkpoint)
+    }
+
+    /// C1, H14: the load of the new owner fences off the old owner, even before the new one saves.
+    #[test]
+    fn a_load_fences_the_older_owner_off() {
+        let mut record = CheckpointRecord::default();
+        assert_eq!(load(&mut record, 5), Load::Loaded(None));
+        assert_eq!(save(&mut record, 5, 1, "ten"), Save::Saved);
+        let ten = Some(Position::new("ten"));
+        assert_eq!(load(&mut record, 6), Load::Loaded(ten.clone()));
+        let by = FencingToken::new(6);
+        assert_eq!(
+            save(&mut record, 5, 2, "eleven"),
+            Save::Fenced { by: Some(by) }
+        );
+        assert_eq!(load(&mut record, 5), Load::Fenced { by });
+        assert_eq!(load(&mut record, 6), Load::Loaded(ten));
+    }
+
+    /// Clause 3: a delayed duplicate does not move the position back.
+    #[test]
+    fn an_earlier_save_of_the_same_token_is_superseded() {
+        let mut record = CheckpointRecord::default();
+        load(&mut record, 5);
+        assert_eq!(save(&mut record, 5, 2, "b"), Save::Saved);
+        assert_eq!(save(&mut record, 5, 1, "a"), Save::Superseded);
+        assert_eq!(save(&mut record, 5, 2, "b"), Save::Saved);
+        assert_eq!(save(&mut record, 5, 2, "c"), Save::Superseded);
+        assert_eq!(load(&mut record, 5), Load::Loaded(Some(Position::new("b"))));
+    }
+
+    /// Clause 4: a save with a higher token claims the shard, but only if it was claimed before.
+    #[test]
+    fn a_save_claims_as_a_load_does_but_not_an_unclaimed_shard() {
+        let mut record = CheckpointRecord::default();
+        assert_eq!(save(&mut record, 5, 1, "a"), Save::Fenced { by: None });
+        load(&mut record, 5);
+        assert_eq!(save(&mut record, 5, 9, "a"), Save::Saved);
+        assert_eq!(save(&mut record, 6, 1, "b"), Save::Saved);
+        let by = Some(FencingToken::new(6));
+        assert_eq!(save(&mut record, 5, 10, "c"), Save::Fenced { by });
+    }
+}

@@ -1,0 +1,241 @@
+//! The stored form of records: JSON, with times in nanoseconds, and without empty fields.
+//!
+//! Processes of two versions change the same record in turns, so each writes back the fields that
+//! it does not know. A field that a later version adds must have a default.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde_json::{Map, Value};
+
+use crate::checkpoint::Position;
+use crate::member::{EndReason, KeyspaceReport, Profile, Report};
+use crate::names::{Keyspace, MemberId};
+use crate::numbers::{ClaimId, Epoch, FencingToken, Incarnation, Instance, ShardId, Version};
+use crate::time::Moment;
+
+/// The stored form of a record, a [`Profile`] or a [`Report`].
+///
+/// A store that keeps these bytes needs no change when Coordinator adds a field. A record that is
+/// decoded, changed and encoded again keeps the fields that a newer version wrote.
+pub trait Codec: Sized {
+    /// Encodes the value. Equal values give equal bytes.
+    fn to_bytes(&self) -> Bytes;
+
+    /// Decodes a value.
+    fn from_bytes(bytes: &[u8]) -> Result<Self, BadRecord>;
+}
+
+/// The stored bytes are not a record of this kind.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the record is damaged, or another program wrote it")]
+pub struct BadRecord;
+
+/// The fields of an object that this version does not know.
+pub(super) type Unknown = Map<String, Value>;
+
+/// A value in a record. A field that is left out reads as `null`.
+pub(super) trait Field: Sized {
+    fn write(&self) -> Value;
+    fn read(value: Value) -> Option<Self>;
+}
+
+pub(super) fn encode(field: &impl Field) -> Bytes {
+    field.write().to_string().into()
+}
+
+pub(super) fn decode<T: Field>(bytes: &[u8]) -> Result<T, BadRecord> {
+    serde_json::from_slice(bytes)
+        .ok()
+        .and_then(T::read)
+        .ok_or(BadRecord)
+}
+
+/// Stores a struct as an object. The field after `..` holds what is unknown.
+macro_rules! object {
+    ($name:ty { $($field:ident),* $(; ..$unknown:ident)? }) => {
+        impl $crate::rules::codec::Field for $name {
+            fn write(&self) -> serde_json::Value {
+                let mut object = serde_json::Map::new();
+                for (name, value) in [$((stringify!($field), self.$field.write())),*] {
+                    if !value.is_null() {
+                        object.insert(name.into(), value);
+                    }
+                }
+                $(object.extend(self.$unknown.clone());)?
+                object.into()
+            }
+
+            fn read(value: serde_json::Value) -> Option<Self> {
+                use $crate::rules::codec::Field;
+                let serde_json::Value::Object(mut object) = value else { return None };
+                Some(Self {
+                    $($field: Field::read(object.remove(stringify!($field)).unwrap_or_default())?,)*
+                    $($unknown: object,)?
+                })
+            }
+        }
+    };
+}
+
+/// Implements [`Codec`] for a type that is all JSON.
+macro_rules! json_codec {
+    ($name:ty) => {
+        impl $crate::rules::codec::Codec for $name {
+            fn to_bytes(&self) -> bytes::Bytes {
+                $crate::rules::codec::encode(self)
+            }
+
+            fn from_bytes(bytes: &[u8]) -> Result<Self, $crate::rules::codec::BadRecord> {
+                $crate::rules::codec::decode(bytes)
+            }
+        }
+    };
+}
+
+pub(super) use {json_codec, object};
+
+object! { Profile { metadata, zone, weight, keyspaces, format } }
+object! { KeyspaceReport { seen, draining } }
+json_codec!(Profile);
+json_codec!(Report);
+
+/// A value without room for unknown fields. It is written as it was read, until it is replaced.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Verbatim<T> {
+    value: T,
+    stored: Option<Value>,
+}
+
+impl<T: PartialEq + Clone> Verbatim<T> {
+    pub(super) fn get(&self) -> &T {
+        &self.value
+    }
+
+    /// Returns whether the value has changed.
+    pub(super) fn set(&mut self, value: &T) -> bool {
+        let differs = self.value != *value;
+        if differs {
+            (self.value, self.stored) = (value.clone(), None);
+        }
+        differs
+    }
+}
+
+impl<T: Field> Field for Verbatim<T> {
+    fn write(&self) -> Value {
+        self.stored.clone().unwrap_or_else(|| self.value.write())
+    }
+
+    fn read(stored: Value) -> Option<Self> {
+        let value = T::read(stored.clone())?;
+        let stored = Some(stored).filter(|stored| *stored != value.write());
+        Some(Self { value, stored })
+    }
+}
+
+macro_rules! scalars {
+    ($($($name:ty),+: $write:expr, $read:expr;)*) => {$($(
+        impl Field for $name {
+            fn write(&self) -> Value {
+                let write: fn(&Self) -> Value = $write;
+                write(self)
+            }
+
+            fn read(value: Value) -> Option<Self> {
+                let read: fn(Value) -> Option<Self> = $read;
+                read(value)
+            }
+        }
+    )+)*};
+}
+
+const END_REASONS: [(EndReason, &str); 4] = [
+    (EndReason::Left, "left"),
+    (EndReason::Expired, "expired"),
+    (EndReason::Evicted, "evicted"),
+    (EndReason::Died, "died"),
+];
+
+scalars! {
+    u16, u32, u64: |it| (*it).into(), |value| serde_json::from_value(value).ok();
+    bool: |it| it.then_some(true).into(), |value| value.as_bool().or(value.as_null().map(|()| false));
+    FencingToken, Epoch, Incarnation, Version, ClaimId, ShardId:
+        |it| it.get().into(), |value| Field::read(value).map(Self::new);
+    String, MemberId, Keyspace: |it| it.as_str().into(), |value| value.as_str().map(Self::from);
+    Instance, Position: |it| it.to_string().into(), |value| value.as_str()?.parse().ok();
+    Duration:
+        |it| u64::try_from(it.as_nanos()).unwrap_or(u64::MAX).into(),
+        |value| value.as_u64().map(Self::from_nanos);
+    Moment: |it| it.as_duration().write(), |value| Field::read(value).map(Self::since_origin);
+    EndReason:
+        |it| END_REASONS.iter().find(|known| known.0 == *it).map(|known| known.1).into(),
+        |value| END_REASONS.iter().find(|known| value == known.1).map(|known| known.0);
+}
+
+impl<T: Field> Field for Option<T> {
+    fn write(&self) -> Value {
+        self.as_ref().map(T::write).into()
+    }
+
+    fn read(value: Value) -> Option<Self> {
+        if value.is_null() {
+            Some(None)
+        } else {
+            T::read(value).map(Some)
+        }
+    }
+}
+
+impl<A: Field, B: Field> Field for (A, B) {
+    fn write(&self) -> Value {
+        [self.0.write(), self.1.write()].into()
+    }
+
+    fn read(mut value: Value) -> Option<Self> {
+        Some((
+            A::read(value.get_mut(0)?.take())?,
+            B::read(value.get_mut(1)?.take())?,
+        ))
+    }
+}
+
+impl<T: Field + Ord> Field for BTreeSet<T> {
+    fn write(&self) -> Value {
+        write_list(self.iter().map(T::write))
+    }
+
+    fn read(value: Value) -> Option<Self> {
+        read_list(value)
+    }
+}
+
+impl<K: Field + Ord, V: Field> Field for BTreeMap<K, V> {
+    fn write(&self) -> Value {
+        write_list(
+            self.iter()
+                .map(|(key, value)| [key.write(), value.write()].into()),
+        )
+    }
+
+    fn read(value: Value) -> Option<Self> {
+        read_list(value)
+    }
+}
+
+fn write_list(items: impl ExactSizeIterator<Item = Value>) -> Value {
+    if items.len() == 0 {
+        Value::Null
+    } else {
+        items.collect()
+    }
+}
+
+fn read_list<T: Field, L: FromIterator<T> + Default>(value: Value) -> Option<L> {
+    match value {
+        Value::Null => Some(L::default()),
+        Value::Array(items) => items.into_iter().map(T::read).collect(),
+        _ => None,
+    }
+}

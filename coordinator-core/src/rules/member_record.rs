@@ -1,0 +1,114 @@
+//! One incarnation of a member, as a store keeps it.
+
+use std::time::Duration;
+
+use super::codec::{Unknown, Verbatim, object};
+use crate::member::{EndReason, Heartbeat, Member, MemberState, Profile, Report};
+use crate::names::MemberId;
+use crate::numbers::{Incarnation, Instance};
+use crate::time::Moment;
+
+/// The record of one incarnation of a member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct MemberRecord {
+    pub(super) instance: Instance,
+    pub(super) fixed: bool,
+    pub(super) ttl: Duration,
+    pub(super) beat: u64,
+    pub(super) expires: Moment,
+    pub(super) evicted: bool,
+    pub(super) tombstone: Option<Tombstone>,
+    pub(super) profile: Verbatim<Profile>,
+    pub(super) report: Verbatim<Report>,
+    unknown: Unknown,
+}
+
+/// How an incarnation ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Tombstone {
+    pub(super) ended_at: Moment,
+    /// When the tombstone was made. Its retention counts from here.
+    pub(super) recorded_at: Moment,
+    pub(super) reason: EndReason,
+    pub(super) flaps: u32,
+    pub(super) unknown: Unknown,
+}
+
+object! {
+    MemberRecord { instance, fixed, ttl, beat, expires, evicted, tombstone, profile, report; ..unknown }
+}
+object! { Tombstone { ended_at, recorded_at, reason, flaps; ..unknown } }
+
+impl MemberRecord {
+    pub(super) fn new(instance: Instance, ttl: Duration, now: Moment) -> Self {
+        Self {
+            instance,
+            fixed: false,
+            ttl,
+            beat: 0,
+            expires: now + ttl,
+            evicted: false,
+            tombstone: None,
+            profile: Verbatim::default(),
+            report: Verbatim::default(),
+            unknown: Unknown::new(),
+        }
+    }
+
+    /// Stores the newest heartbeat. Returns whether the profile and the report have changed.
+    pub(super) fn apply(&mut self, beat: &Heartbeat, now: Moment) -> (bool, bool) {
+        (self.beat, self.ttl, self.expires) = (beat.beat, beat.ttl, now + beat.ttl);
+        let mut report = beat.report.clone();
+        for (keyspace, said) in &mut report {
+            if let Some(known) = self.report.get().get(keyspace) {
+                said.seen = said.seen.max(known.seen);
+            }
+        }
+        let profile = beat.profile.as_ref();
+        (
+            profile.is_some_and(|new| self.profile.set(new)),
+            self.report.set(&report),
+        )
+    }
+
+    /// Whether a document may name this incarnation, as an owner or for a reservation.
+    pub(super) fn may_have_shards(&self) -> bool {
+        self.fixed
+            || self.evicted
+            || !self.profile.get().keyspaces.is_empty()
+            || !self.report.get().is_empty()
+    }
+
+    pub(super) fn is_live(&self, now: Moment) -> bool {
+        self.tombstone.is_none() && self.expires > now
+    }
+
+    pub(super) fn is_due(&self, now: Moment) -> bool {
+        self.tombstone.is_none() && self.expires <= now
+    }
+
+    fn state(&self, now: Moment) -> MemberState {
+        match &self.tombstone {
+            Some(tombstone) => MemberState::Ended {
+                ago: now.since(tombstone.ended_at),
+                reason: tombstone.reason,
+                flaps: tombstone.flaps,
+            },
+            None if self.expires <= now => MemberState::Due,
+            None => MemberState::Live {
+                expires_in: self.expires.since(now),
+                evicted: self.evicted,
+            },
+        }
+    }
+
+    pub(super) fn member(&self, id: &MemberId, incarnation: Incarnation, now: Moment) -> Member {
+        let mut member = Member::new(id.clone(), incarnation, self.instance, self.ttl);
+        member.fixed = self.fixed;
+        member.beat = self.beat;
+        member.state = self.state(now);
+        member.profile = self.profile.get().clone();
+        member.report = self.report.get().clone();
+        member
+    }
+}
