@@ -1,25 +1,33 @@
 #![doc = include_str!("../README.md")]
 
+mod broker_feed;
 mod bus_checks;
 mod lenient_timeout;
 mod listeners;
 mod mutex;
+mod records;
 mod request_error;
+mod safe_name;
 mod store_adapter;
+mod store_error;
 mod subscriber_queue;
 mod subscribers;
 mod waiters;
 
+pub use broker_feed::ConnectionState;
 pub use bus_checks::{check_batch, check_topic};
 pub use coordinator_core::rules::Refusal;
 pub use lenient_timeout::{TimedOut, lenient_timeout};
 pub use listeners::Listeners;
 pub use mutex::Mutex;
+pub use records::{IDENTITY_RECORD, LEASE_PREFIX, Record, RecordBackend, RecordStore};
 pub use request_error::RequestError;
+pub use safe_name::{MAX_SAFE_NAME_BYTES, safe_name};
 pub use store_adapter::{
     AssignmentRequests, CheckpointRequests, LeaseRequests, MemberRequests, StoreAdapter, StoreInfo,
     check_position,
 };
+pub use store_error::StoreError;
 pub use subscriber_queue::SubscriberQueue;
 pub use subscribers::{PendingPayload, SharedSubscribers, StreamId, Subscribers, payload_timeout};
 pub use waiters::{NotificationWaiter, Waiters};

@@ -1,0 +1,152 @@
+//! A store with its memory identity: notices a loss of data, and begins the quarantine (I1, I2).
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use coordinator_core::rules::{BadRecord, RequestContext};
+use coordinator_core::{Bytes, Guarantees, MemoryId, Moment, StoreId};
+use serde_json::{Value, json};
+
+use super::store::{IDENTITY_RECORD, Record, RecordStore};
+use crate::lenient_timeout::lenient_timeout;
+use crate::mutex::Mutex;
+use crate::store_adapter::StoreInfo;
+use crate::store_error::StoreError;
+
+/// The format of the records. It changes only if older versions must not touch them.
+const FORMAT: u64 = 1;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) struct Namespace {
+    pub(super) store: Box<dyn RecordStore>,
+    pub(super) id: StoreId,
+    pub(super) max_ttl: Duration,
+    /// The identity that was read last.
+    pub(super) known: Mutex<Identity>,
+}
+
+/// Identifies the data of a namespace since it last began anew.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Identity {
+    /// When it began, in microseconds of the store's clock.
+    pub(super) began: u64,
+    is_trusted: bool,
+}
+
+impl Identity {
+    pub(super) fn memory(self) -> MemoryId {
+        self.began.to_string().into()
+    }
+}
+
+impl Namespace {
+    /// Reads the identity, and creates one if there is none.
+    pub(super) async fn identity(&self, trust_empty: bool) -> Result<Identity, StoreError> {
+        loop {
+            if let Some(record) = self.load(IDENTITY_RECORD).await? {
+                let identity = self.decode(&record.value)?;
+                *self.known.lock() = identity;
+                return Ok(identity);
+            }
+            let value = json!({
+                "format": FORMAT,
+                "began": micros(self.now().await?.as_duration()),
+                "trusted": trust_empty,
+                "max_ttl": micros(self.max_ttl),
+            });
+            self.swap(IDENTITY_RECORD, None, value.to_string().into())
+                .await?;
+        }
+    }
+
+    fn decode(&self, bytes: &[u8]) -> Result<Identity, StoreError> {
+        let value: Value = serde_json::from_slice(bytes).unwrap_or_default();
+        let number = |field| {
+            value[field]
+                .as_u64()
+                .ok_or_else(|| damaged(IDENTITY_RECORD))
+        };
+        if number("format")? != FORMAT {
+            return Err(StoreError::rejected(
+                "a newer version of Coordinator has written this store: upgrade this program",
+            ));
+        }
+        // A shorter quarantine would not outlast the leases of the others (I4).
+        let (theirs, ours) = (Duration::from_micros(number("max_ttl")?), self.max_ttl);
+        if micros(theirs) != micros(ours) {
+            return Err(StoreError::rejected(format!(
+                "the store has a max_ttl of {theirs:?}, and this process {ours:?}: use {theirs:?}"
+            )));
+        }
+        Ok(Identity {
+            began: number("began")?,
+            is_trusted: value["trusted"] == true,
+        })
+    }
+
+    pub(super) fn context(&self, identity: Identity, now: Moment) -> RequestContext {
+        let ends = Moment::since_origin(Duration::from_micros(identity.began)) + self.max_ttl;
+        let quarantine = (!identity.is_trusted && now < ends).then(|| ends.since(now));
+        RequestContext {
+            now,
+            max_ttl: self.max_ttl,
+            quarantine,
+        }
+    }
+
+    pub(super) async fn load(&self, name: &str) -> Result<Option<Record>, StoreError> {
+        self.store.load(name).await.map_err(StoreError::unavailable)
+    }
+
+    pub(super) async fn swap(
+        &self,
+        name: &str,
+        expected: Option<u64>,
+        value: Bytes,
+    ) -> Result<bool, StoreError> {
+        let swapped = self.store.swap(name, expected, value).await;
+        swapped.map_err(StoreError::indeterminate)
+    }
+
+    pub(super) async fn now(&self) -> Result<Moment, StoreError> {
+        let now = self.store.now().await.map_err(StoreError::unavailable)?;
+        let since = now.duration_since(UNIX_EPOCH);
+        since
+            .map(Moment::since_origin)
+            .map_err(|_| StoreError::unavailable("the store's clock is before 1970: set it"))
+    }
+}
+
+impl StoreInfo for Namespace {
+    fn id(&self) -> StoreId {
+        self.id.clone()
+    }
+
+    fn guarantees(&self) -> Guarantees {
+        self.store.guarantees()
+    }
+
+    fn max_ttl(&self) -> Duration {
+        self.max_ttl
+    }
+}
+
+/// Gives a request a deadline, so that a store that hangs does not hold up those behind it (T6).
+pub(super) async fn in_time<T>(
+    request: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, StoreError> {
+    let late =
+        |_| StoreError::indeterminate(format!("the store has not answered in {REQUEST_TIMEOUT:?}"));
+    lenient_timeout(REQUEST_TIMEOUT, request)
+        .await
+        .map_err(late)?
+}
+
+pub(super) fn damaged(name: &str) -> StoreError {
+    StoreError::rejected(format!(
+        "`{name}`: {BadRecord}: delete the record `{IDENTITY_RECORD}`, and then this one"
+    ))
+}
+
+fn micros(span: Duration) -> u64 {
+    u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
+}

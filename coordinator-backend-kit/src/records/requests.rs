@@ -1,0 +1,330 @@
+//! The requests of the four traits, each as a rule of `coordinator-core` on its record.
+
+use std::sync::Arc;
+
+use coordinator_core::rules::{
+    AssignmentRecord, BadRecord, CheckpointRecord, Codec, GroupRecord, LeaseRecord, Refusal,
+};
+use coordinator_core::{
+    Acquisition, Bytes, Checkpoint, Claim, Epoch, Eviction, FencingToken, Group, Heartbeat,
+    HeartbeatOutcome, Holder, Incarnation, Join, Joined, Key, Keyspace, Leave, Load,
+    LockCapabilities, MemberId, PlannerFence, Release, Renewal, Save, ShardId, Snapshot,
+    StoredDocument, Swap, Swapped, Version, Versions,
+};
+
+use super::namespace::{Identity, Namespace};
+use super::store::LEASE_PREFIX;
+use super::table::{Attempt, Kind, Table};
+use crate::store_adapter::{AssignmentRequests, CheckpointRequests, LeaseRequests, MemberRequests};
+use crate::store_error::StoreError;
+
+type Answer<T> = Result<T, StoreError>;
+
+pub(super) struct Tables {
+    leases: Arc<Table<LeaseRecord>>,
+    groups: Arc<Table<GroupRecord>>,
+    changes: Arc<Table<GroupChange>>,
+    assignments: Arc<Table<AssignmentRecord>>,
+    checkpoints: Arc<Table<CheckpointRecord>>,
+}
+
+impl Kind for LeaseRecord {
+    const PREFIX: &str = LEASE_PREFIX;
+
+    fn inherit(&mut self, _: Identity) {
+        self.mark_inherited();
+    }
+}
+
+impl Kind for GroupRecord {
+    const PREFIX: &str = "group.";
+
+    fn inherit(&mut self, identity: Identity) {
+        self.raise_versions(Version::new(identity.began));
+    }
+}
+
+impl Kind for AssignmentRecord {
+    const PREFIX: &str = "assignment.";
+}
+
+impl Kind for CheckpointRecord {
+    const PREFIX: &str = "checkpoint.";
+}
+
+/// Written when the versions of a group change. Members watch this, and not the group, so that
+/// ordinary heartbeats wake nobody.
+#[derive(Clone, Default, PartialEq)]
+struct GroupChange(u64);
+
+impl Kind for GroupChange {
+    const PREFIX: &str = "change.";
+}
+
+impl Codec for GroupChange {
+    fn to_bytes(&self) -> Bytes {
+        self.0.to_string().into()
+    }
+
+    fn from_bytes(bytes: &[u8]) -> Result<Self, BadRecord> {
+        serde_json::from_slice(bytes)
+            .map(Self)
+            .map_err(|_| BadRecord)
+    }
+}
+
+impl Tables {
+    pub(super) fn new(namespace: &Arc<Namespace>) -> Self {
+        Self {
+            leases: Table::new(namespace),
+            groups: Table::new(namespace),
+            changes: Table::new(namespace),
+            assignments: Table::new(namespace),
+            checkpoints: Table::new(namespace),
+        }
+    }
+
+    async fn on_lease<T: Send + 'static>(
+        &self,
+        claim: &Claim,
+        decide: impl Fn(&mut LeaseRecord, &Claim, Attempt) -> T + Send + 'static,
+    ) -> Answer<T> {
+        let (key, claim) = ([claim.key.as_str()], claim.clone());
+        self.leases
+            .apply(&key, move |lease, at| decide(lease, &claim, at))
+            .await
+    }
+
+    async fn on_group<T: Send + 'static>(
+        &self,
+        group: &Group,
+        decide: impl Fn(&mut GroupRecord, Attempt) -> T + Send + 'static,
+    ) -> Answer<T> {
+        let key = [group.as_str()];
+        let decided = self.groups.apply(&key, move |members, at| {
+            let before = members.versions();
+            (decide(members, at), members.versions() != before)
+        });
+        let (answer, has_changed) = decided.await?;
+        if has_changed {
+            // If this fails, members learn of the change by their next heartbeat.
+            drop(self.changes.apply(&key, |change, _| change.0 += 1).await);
+        }
+        Ok(answer)
+    }
+}
+
+fn acquire(lease: &mut LeaseRecord, claim: &Claim, at: Attempt) -> Result<Acquisition, Refusal> {
+    match at.context.quarantine {
+        // Such a grant may come from a swap that arrived after the loss, and was not confirmed.
+        Some(left) if lease.is_inherited() => Err(Refusal::Quarantined(left)),
+        Some(_) | None => lease.acquire(claim, at.context),
+    }
+}
+
+impl LeaseRequests for Tables {
+    type Error = StoreError;
+
+    async fn acquire(&self, claim: &Claim) -> Answer<Acquisition> {
+        Ok(self.on_lease(claim, acquire).await??)
+    }
+
+    async fn renew(&self, claim: &Claim, token: FencingToken) -> Answer<Renewal> {
+        let renewal = self.on_lease(claim, move |lease, claim, at| {
+            lease.renew(claim, token, at.context)
+        });
+        Ok(renewal.await??)
+    }
+
+    async fn release(
+        &self,
+        claim: &Claim,
+        token: FencingToken,
+        next: Option<&MemberId>,
+    ) -> Answer<Release> {
+        let next = next.cloned();
+        self.on_lease(claim, move |lease, claim, at| {
+            lease.release(claim, token, next.as_ref(), at.context.now)
+        })
+        .await
+    }
+
+    async fn holder(&self, key: &Key) -> Answer<Option<Holder>> {
+        self.leases
+            .apply(&[key.as_str()], |lease, at| lease.holder(at.context.now))
+            .await
+    }
+
+    async fn wait_turn(&self, claim: &Claim) -> Answer<()> {
+        loop {
+            let tried = self.on_lease(claim, |lease, claim, at| {
+                (acquire(&mut lease.clone(), claim, at), at.revision)
+            });
+            let (free_in, revision) = match tried.await? {
+                (Ok(Acquisition::HeldBy(holder)), revision) => (holder.free_in, revision),
+                (Err(Refusal::Quarantined(left)), revision) => (Some(left), revision),
+                (Ok(Acquisition::Granted(_)) | Err(_), _) => return Ok(()),
+            };
+            self.leases
+                .watch(&[claim.key.as_str()], revision, free_in)
+                .await?;
+        }
+    }
+
+    async fn changed(&self, key: &Key) -> Answer<()> {
+        let key = [key.as_str()];
+        let read = self.leases.apply(&key, |lease, at| {
+            (lease.holder(at.context.now), at.revision)
+        });
+        let (holder, revision) = read.await?;
+        let free_in = holder.and_then(|holder| holder.free_in);
+        self.leases.watch(&key, revision, free_in).await
+    }
+
+    fn capabilities(&self) -> LockCapabilities {
+        LockCapabilities::new().wakes()
+    }
+}
+
+impl MemberRequests for Tables {
+    type Error = StoreError;
+
+    async fn join(&self, join: &Join) -> Answer<Joined> {
+        let request = join.clone();
+        let joined = self.on_group(&join.group, move |members, at| {
+            // A group that was lost as a whole must not repeat its versions either.
+            members.inherit(at.identity);
+            members.join(&request, &at.identity.memory(), at.context)
+        });
+        Ok(joined.await??)
+    }
+
+    async fn heartbeat(&self, heartbeat: &Heartbeat) -> Answer<HeartbeatOutcome> {
+        let request = heartbeat.clone();
+        self.on_group(&heartbeat.group, move |members, at| {
+            members.heartbeat(&request, &at.identity.memory(), at.context.now)
+        })
+        .await
+    }
+
+    async fn leave(&self, group: &Group, id: &MemberId, life: Incarnation) -> Answer<Leave> {
+        let id = id.clone();
+        self.on_group(group, move |members, at| {
+            members.leave(&id, life, at.context.now)
+        })
+        .await
+    }
+
+    async fn evict(&self, group: &Group, id: &MemberId, life: Incarnation) -> Answer<Eviction> {
+        let id = id.clone();
+        self.on_group(group, move |members, at| {
+            members.evict(&id, life, at.context)
+        })
+        .await
+    }
+
+    async fn snapshot(&self, group: &Group) -> Answer<Snapshot> {
+        self.on_group(group, |members, at| members.snapshot(at.context.now))
+            .await
+    }
+
+    async fn changed(&self, group: &Group, known: Versions) -> Answer<()> {
+        let key = [group.as_str()];
+        loop {
+            let revision = self.changes.apply(&key, |_, at| at.revision).await?;
+            if self.on_group(group, |it, _| it.versions()).await? != known {
+                return Ok(());
+            }
+            self.changes.watch(&key, revision, None).await?;
+        }
+    }
+}
+
+impl AssignmentRequests for Tables {
+    type Error = StoreError;
+
+    async fn load(&self, group: &Group, keyspace: &Keyspace) -> Answer<Option<StoredDocument>> {
+        let key = [group.as_str(), keyspace.as_str()];
+        self.assignments.apply(&key, |it, _| it.load()).await
+    }
+
+    async fn lead(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        token: FencingToken,
+    ) -> Answer<PlannerFence> {
+        let key = [group.as_str(), keyspace.as_str()];
+        self.assignments
+            .apply(&key, move |it, _| it.lead(token))
+            .await
+    }
+
+    /// The swap concerns two records. The tombstones are written first: they are final, so those
+    /// members have still ended when the document is written (S2).
+    async fn swap(&self, swap: &Swap) -> Answer<Swapped> {
+        let key = [swap.group.as_str(), swap.keyspace.as_str()];
+        let mut members = GroupRecord::default();
+        if !swap.ended.is_empty() {
+            let assignment = self.assignments.apply(&key, |it, _| it.clone()).await?;
+            let request = swap.clone();
+            let tried = self.on_group(&swap.group, move |members, at| {
+                let swapped = assignment.clone().swap(&request, members, at.context);
+                (swapped, members.clone())
+            });
+            members = match tried.await? {
+                (Ok(Swapped::Stored(_)), members) => members,
+                (refused, _) => return Ok(refused?),
+            };
+        }
+        let request = swap.clone();
+        let swapped = self.assignments.apply(&key, move |assignment, at| {
+            assignment.swap(&request, &mut members.clone(), at.context)
+        });
+        Ok(swapped.await??)
+    }
+
+    async fn changed(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        known: Option<Epoch>,
+    ) -> Answer<()> {
+        let key = [group.as_str(), keyspace.as_str()];
+        loop {
+            let read = self
+                .assignments
+                .apply(&key, |it, at| (it.load(), at.revision));
+            let (stored, revision) = read.await?;
+            if stored.map(|stored| stored.epoch) != known {
+                return Ok(());
+            }
+            self.assignments.watch(&key, revision, None).await?;
+        }
+    }
+}
+
+impl CheckpointRequests for Tables {
+    type Error = StoreError;
+
+    async fn load(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        token: FencingToken,
+    ) -> Answer<Load> {
+        let key = [group.as_str(), keyspace.as_str(), &shard.to_string()];
+        self.checkpoints
+            .apply(&key, move |it, _| it.load(token))
+            .await
+    }
+
+    async fn save(&self, new: &Checkpoint) -> Answer<Save> {
+        let (shard, request) = (new.shard.to_string(), new.clone());
+        let key = [new.group.as_str(), new.keyspace.as_str(), &shard];
+        self.checkpoints
+            .apply(&key, move |it, _| it.save(&request))
+            .await
+    }
+}

@@ -1,0 +1,78 @@
+//! The trait that the author of a store implements.
+
+use std::time::{Duration, SystemTime};
+
+use coordinator_core::{BoxError, Bytes, Guarantees, async_trait};
+
+/// The name of the record that identifies the data of a namespace. Delete it after a restore, before
+/// clients connect: then nothing is granted until all forgotten leases have ended.
+pub const IDENTITY_RECORD: &str = "identity";
+
+/// The names of leases begin with this. There is one for each key that was ever locked. The store
+/// may delete those that were not written for eight days, and no other records.
+pub const LEASE_PREFIX: &str = "lease.";
+
+/// A stored value, and which write made it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Record {
+    /// Differs from every earlier revision of this name.
+    pub revision: u64,
+    /// The bytes, as they were written.
+    pub value: Bytes,
+}
+
+/// Named records with compare-and-swap, and a clock. [`RecordBackend`](crate::RecordBackend) makes
+/// leases, members, assignments and checkpoints of them.
+///
+/// One value of this type is one namespace: a table, a bucket, a prefix. Names have at most 255
+/// lower-case letters, digits, `-`, `_` and `.`. Values are binary. Allow 2 MiB: an assignment may
+/// have a little over one, and a group takes 300 bytes for each member, and its metadata.
+///
+/// # Contract
+/// 1. `swap` compares and writes in one atomic step.
+/// 2. `load` sees every swap that has returned, in any process: it reads no cache and no replica.
+/// 3. `now` reads one clock for all processes, to a millisecond or better.
+/// 4. A swap that has returned is not lost. If the store may have lost one, by a restore or a
+///    fail-over, [`IDENTITY_RECORD`] is deleted before the next request. A swap that was prepared
+///    before the loss should then fail, so do not use its revisions again.
+///
+/// # Errors
+/// Return the client's errors as they are. They count as `Indeterminate` from `swap`, and as
+/// `Unavailable` otherwise. To choose, return a [`StoreError`](crate::StoreError).
+///
+/// # Cancel safety
+/// Calls run concurrently, and any may be dropped. A dropped `swap` may still take effect.
+#[async_trait]
+pub trait RecordStore: Send + Sync + 'static {
+    /// `async fn load(&self, name: &str) -> Result<Option<Record>, BoxError>`
+    ///
+    /// Reads a record.
+    async fn load(&self, name: &str) -> Result<Option<Record>, BoxError>;
+
+    /// `async fn swap(&self, name, expected: Option<u64>, value: Bytes) -> Result<bool, BoxError>`
+    ///
+    /// Writes a record if it has the expected revision; with `None`, if it does not exist. Returns
+    /// whether it was written.
+    async fn swap(&self, name: &str, expected: Option<u64>, value: Bytes)
+    -> Result<bool, BoxError>;
+
+    /// `async fn now(&self) -> Result<SystemTime, BoxError>`
+    ///
+    /// Reads the store's clock. `SystemTime::now()` is right only if all run on one machine.
+    async fn now(&self) -> Result<SystemTime, BoxError>;
+
+    /// `async fn watch(&self, name: &str, known: Option<u64>) -> Result<(), BoxError>`
+    ///
+    /// Waits until the revision may differ from `known`, and returns at once if it does. The
+    /// default returns after 200 ms, so waiters poll.
+    async fn watch(&self, name: &str, known: Option<u64>) -> Result<(), BoxError> {
+        let _ = (name, known);
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        Ok(())
+    }
+
+    /// The guarantees that the store gives, for nodes that require some.
+    fn guarantees(&self) -> Guarantees {
+        Guarantees::unknown()
+    }
+}

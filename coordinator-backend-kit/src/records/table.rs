@@ -1,0 +1,223 @@
+//! Applies requests to records: load, decide, compare and swap, and again after a lost race.
+//!
+//! The requests of one process for one record share a swap, so they never race each other.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_core::rules::{Codec, RequestContext};
+use serde_json::{Value, json};
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use super::namespace::{Identity, Namespace, damaged, in_time};
+use crate::mutex::Mutex;
+use crate::safe_name::safe_name;
+use crate::store_error::StoreError;
+
+/// A kind of record.
+pub(super) trait Kind: Codec + Default + Clone + PartialEq + Send + 'static {
+    /// The start of its names.
+    const PREFIX: &str;
+
+    /// Adapts a record that was written before the store got this identity.
+    fn inherit(&mut self, _identity: Identity) {}
+}
+
+/// What a request is judged by, besides its record.
+#[derive(Clone, Copy)]
+pub(super) struct Attempt {
+    pub(super) context: RequestContext,
+    pub(super) identity: Identity,
+    pub(super) revision: Option<u64>,
+}
+
+/// The records of one kind.
+pub(super) struct Table<R> {
+    namespace: Arc<Namespace>,
+    /// The requests that wait for the next swap. A name is listed while it has a [`Writer`].
+    queues: Mutex<BTreeMap<String, Vec<Request<R>>>>,
+}
+
+type Decide<R> = Box<dyn Fn(&mut R, Attempt) + Send>;
+
+struct Request<R> {
+    decide: Decide<R>,
+    done: oneshot::Sender<Result<(), StoreError>>,
+}
+
+impl<R: Kind> Table<R> {
+    pub(super) fn new(namespace: &Arc<Namespace>) -> Arc<Self> {
+        Arc::new(Self {
+            namespace: namespace.clone(),
+            queues: Mutex::default(),
+        })
+    }
+
+    fn name(key: &[&str]) -> String {
+        let parts: Vec<_> = key.iter().copied().map(safe_name).collect();
+        format!("{}{}", R::PREFIX, parts.join("."))
+    }
+
+    /// Runs `decide` on a record as one atomic step. The record is written only if it has changed.
+    pub(super) async fn apply<T: Send + 'static>(
+        self: &Arc<Self>,
+        key: &[&str],
+        decide: impl Fn(&mut R, Attempt) -> T + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let answer = Arc::new(Mutex::new(None));
+        let (slot, (done, outcome)) = (answer.clone(), oneshot::channel());
+        let decide: Decide<R> = Box::new(move |record, at| *slot.lock() = Some(decide(record, at)));
+        self.enqueue(key, Request { decide, done });
+        let dropped = || StoreError::indeterminate("the async runtime has shut down");
+        outcome.await.map_err(|_| dropped())??;
+        answer.lock().take().ok_or_else(dropped)
+    }
+
+    /// Waits until a record may have changed, at most for `limit`.
+    pub(super) async fn watch(
+        &self,
+        key: &[&str],
+        known: Option<u64>,
+        limit: Option<Duration>,
+    ) -> Result<(), StoreError> {
+        let name = Self::name(key);
+        let changed = self.namespace.store.watch(&name, known);
+        // A watch may have died with its connection, so none lasts for ever.
+        let limit = limit.unwrap_or(self.namespace.max_ttl);
+        let changed = tokio::time::timeout(limit, changed).await;
+        changed.unwrap_or(Ok(())).map_err(StoreError::unavailable)
+    }
+
+    fn enqueue(self: &Arc<Self>, key: &[&str], request: Request<R>) {
+        let name = Self::name(key);
+        let mut queues = self.queues.lock();
+        if let Some(queue) = queues.get_mut(&name) {
+            return queue.push(request);
+        }
+        queues.insert(name.clone(), vec![request]);
+        drop(queues);
+        let writer = Writer {
+            table: self.clone(),
+            name,
+            key: key.into(),
+            is_listed: true,
+        };
+        // In a task of its own, so that a caller who gives up does not fail the others.
+        drop(tokio::spawn(writer.run()));
+    }
+}
+
+/// Serves the queue of one record until it is empty.
+struct Writer<R> {
+    table: Arc<Table<R>>,
+    name: String,
+    key: Value,
+    is_listed: bool,
+}
+
+impl<R: Kind> Writer<R> {
+    async fn run(mut self) {
+        while let Some(mut batch) = self.next_batch() {
+            let outcome = in_time(self.commit(&mut batch)).await;
+            for request in batch {
+                drop(request.done.send(outcome.clone()));
+            }
+        }
+    }
+
+    fn next_batch(&mut self) -> Option<Vec<Request<R>>> {
+        let mut queues = self.table.queues.lock();
+        let mut batch = std::mem::take(queues.get_mut(&self.name)?);
+        batch.retain(|request| !request.done.is_closed());
+        if batch.is_empty() {
+            queues.remove(&self.name);
+            self.is_listed = false;
+        }
+        self.is_listed.then_some(batch)
+    }
+
+    async fn commit(&self, batch: &mut [Request<R>]) -> Result<(), StoreError> {
+        let namespace = &self.table.namespace;
+        let mut races = 0_u32;
+        loop {
+            let (mut record, attempt) = self.load().await?;
+            let before = record.clone();
+            for request in &mut *batch {
+                (request.decide)(&mut record, attempt);
+            }
+            if record == before {
+                return Ok(());
+            }
+            // The key is stored, because a name may have only its hash.
+            let header = json!({ "key": self.key, "memory": attempt.identity.began }).to_string();
+            let value = [header.as_bytes(), b"\n", &record.to_bytes()].concat();
+            if namespace
+                .swap(&self.name, attempt.revision, value.into())
+                .await?
+            {
+                return self.confirm(attempt.identity).await;
+            }
+            // Each lost race is another's success. Random pauses let all have one soon.
+            races += 1;
+            if races > 1 {
+                let random = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ());
+                sleep(Duration::from_millis(random % (1 << races.min(7)))).await;
+            }
+        }
+    }
+
+    async fn load(&self) -> Result<(R, Attempt), StoreError> {
+        let namespace = &self.table.namespace;
+        loop {
+            let known = *namespace.known.lock();
+            let stored = namespace.load(&self.name).await?;
+            // The clock is read after the record, so time never goes back from one write to the
+            // next. An identity that is the same before and after is that of the record.
+            let (identity, now) = tokio::try_join!(namespace.identity(false), namespace.now())?;
+            if identity == known {
+                let revision = stored.as_ref().map(|stored| stored.revision);
+                let record =
+                    stored.map_or(Some(R::default()), |it| self.decode(&it.value, identity));
+                let attempt = Attempt {
+                    context: namespace.context(identity, now),
+                    identity,
+                    revision,
+                };
+                return Ok((record.ok_or_else(|| damaged(&self.name))?, attempt));
+            }
+        }
+    }
+
+    fn decode(&self, value: &[u8], identity: Identity) -> Option<R> {
+        let mut lines = value.splitn(2, |byte| *byte == b'\n');
+        let header: Value = serde_json::from_slice(lines.next()?).ok()?;
+        let mut record = R::from_bytes(lines.next()?).ok()?;
+        if header["memory"] != identity.began {
+            record.inherit(identity);
+        }
+        (header["key"] == self.key).then_some(record)
+    }
+
+    /// A swap may have succeeded only because the store forgot the write of a rival (I2).
+    async fn confirm(&self, identity: Identity) -> Result<(), StoreError> {
+        match self.table.namespace.identity(false).await {
+            Ok(found) if found == identity => Ok(()),
+            Ok(_) => Err(StoreError::indeterminate(
+                "the store has lost data during the request",
+            )),
+            // As text, because its own kind would say that nothing was written.
+            Err(error) => Err(StoreError::indeterminate(error.to_string())),
+        }
+    }
+}
+
+impl<R> Drop for Writer<R> {
+    /// If the runtime ends first, the waiting requests fail, and the next one starts a new writer.
+    fn drop(&mut self) {
+        if self.is_listed {
+            self.table.queues.lock().remove(&self.name);
+        }
+    }
+}

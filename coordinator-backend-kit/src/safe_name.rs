@@ -1,0 +1,36 @@
+//! Names that mean nothing special to any broker or store.
+
+use std::fmt::Write as _;
+
+use xxhash_rust::xxh3::xxh3_128;
+
+/// The longest result of [`safe_name`].
+pub const MAX_SAFE_NAME_BYTES: usize = 100;
+
+/// Turns any text into lower-case letters, digits, `-` and `_`, for a broker's subject or a store's
+/// key. Different texts give different names, and the result never changes between versions.
+///
+/// Other bytes are written as `_` and two hex digits. A long name is cut, and ends in a hash.
+///
+/// ```
+/// # use coordinator_backend_kit::safe_name;
+/// assert_eq!(safe_name("shop/Orders.*"), "shop_2f_4frders_2e_2a");
+/// let long = "x".repeat(3000);
+/// assert_eq!(safe_name(&long).len(), 100);
+/// assert_ne!(safe_name(&long), safe_name(&long[1..]));
+/// ```
+pub fn safe_name(text: &str) -> String {
+    let mut name = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        if matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-') {
+            name.push(char::from(byte));
+        } else {
+            write!(name, "_{byte:02x}").ok();
+        }
+    }
+    if name.len() > MAX_SAFE_NAME_BYTES {
+        let hash = format!("__{:032x}", xxh3_128(text.as_bytes()));
+        name.replace_range(MAX_SAFE_NAME_BYTES - hash.len().., &hash);
+    }
+    name
+}
