@@ -12,6 +12,7 @@ use crate::errors::ConnectError;
 /// | url | backend | feature |
 /// |---|---|---|
 /// | `memory:name` | a store in this process, shared by all that name it | `memory` |
+/// | `sqlite:fleet.db` | a file, shared by the processes of one machine | `sqlite` |
 /// | `postgres://user@host/database`, `host=… dbname=…` | a schema of a Postgres database; parameters choose which, and how: `?schema=billing&takeover=wait-out` (see `PostgresConfig::from_url`) | `postgres` |
 /// | `redis://:password@host`, `valkey://host` | a namespace of a Redis or Valkey server; parameters choose which, and how: `?namespace=billing` (see `RedisConfig::from_url`); `redis-sentinel:` and `redis-cluster:` likewise, `rediss` by TLS; `client=fred` with `redis-fred` | `redis` |
 ///
@@ -37,6 +38,17 @@ pub(crate) async fn connect_store(url: &str) -> Result<(Backend, StoreHandle), C
         Some(("memory", _)) => Err(ConnectError::MissingFeature {
             scheme: "memory".into(),
             feature: "memory",
+        }),
+        #[cfg(feature = "sqlite")]
+        Some(("sqlite", _)) => {
+            use coordinator_sqlite::{ConnectError, SqliteConfig};
+            let store = async { SqliteConfig::from_url(url)?.connect().await };
+            connected(url, store.await, ConnectError::is_transient)
+        }
+        #[cfg(not(feature = "sqlite"))]
+        Some(("sqlite", _)) => Err(ConnectError::MissingFeature {
+            scheme: "sqlite".into(),
+            feature: "sqlite",
         }),
         #[cfg(feature = "postgres")]
         _ if is_postgres(url) => {
@@ -82,7 +94,7 @@ fn is_redis(scheme: &str) -> bool {
     scheme.starts_with("redis") || scheme.starts_with("valkey") || scheme == "unix"
 }
 
-#[cfg(any(feature = "postgres", feature = "redis"))]
+#[cfg(any(feature = "postgres", feature = "redis", feature = "sqlite"))]
 fn connected<E: Into<coordinator_core::BoxError>>(
     url: &str,
     store: Result<impl Into<Backend> + Clone + Any + Send + Sync, E>,

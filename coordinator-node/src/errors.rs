@@ -11,7 +11,9 @@ use coordinator_core::{
 #[non_exhaustive]
 pub enum ConnectError {
     /// The text is not the URL of a backend.
-    #[error("`{url}` is no backend's url: write `memory:`, `postgres://…` or `redis://…`")]
+    #[error(
+        "`{url}` is no backend's url: write `memory:`, `sqlite:…`, `postgres://…` or `redis://…`"
+    )]
     BadUrl {
         /// The given URL, without its password.
         url: String,

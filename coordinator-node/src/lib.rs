@@ -64,6 +64,7 @@
 //! | `sqlx` | all of `postgres`, also for transactions and pools of sqlx 0.9 |
 //! | `redis` | URLs `redis://…`, `Node::redis`, and the crate `coordinator_node::redis`: `RedisConfig`, `FencedWrites` |
 //! | `redis-fred` | all of `redis`, and `client=fred` in the URL |
+//! | `sqlite` | URLs `sqlite:…`, for the processes of one machine, and the crate `coordinator_node::sqlite`: `SqliteConfig` |
 //! | `memory` | the URL `memory:`, and the crate `coordinator_node::memory`: `MemoryStore`, with virtual time and faults for unit tests |
 //! | `signal` | `signal::terminate()`, which ends at SIGTERM or Ctrl-C, for [`NodeBuilder::shutdown_on`] |
 //! | `metrics` | the counters of [`telemetry`], through the `metrics` facade |
@@ -118,6 +119,9 @@ pub use coordinator_postgres as postgres;
 /// The Redis backend: its settings and fenced writes. Needs the feature `redis`.
 #[cfg(feature = "redis")]
 pub use coordinator_redis as redis;
+/// The SQLite backend, for the processes of one machine. Needs the feature `sqlite`.
+#[cfg(feature = "sqlite")]
+pub use coordinator_sqlite as sqlite;
 pub use election::{Election, ElectionConfig, Leadership, Observer, Term, WorkResult};
 pub use errors::{
     AcquireError, ConnectError, ReleaseError, RunError, SaveError, ShutdownError, StartError,

@@ -1,0 +1,147 @@
+//! The bus: a table of recent frames, which each feed reads at its own pace.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_backend_kit::{NotificationWaiter, RequestError as _, check_batch, check_topic};
+use coordinator_core::{
+    BusError, Capabilities, ClusterBus, Feed, FeedEvent, Frame, Start, Topic, async_trait,
+};
+use tokio::sync::mpsc;
+
+use crate::database::Database;
+use crate::transaction::Transaction;
+
+const MAX_PAYLOAD_BYTES: usize = 16 * 1024 * 1024;
+/// A feed reads about this much at a time, so that it does not keep the file from the others.
+const READ_BYTES: usize = 256 * 1024;
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// Each publish changes this name, too. A feed of several topics waits for it.
+const ANY_TOPIC: &str = "";
+
+#[async_trait]
+impl ClusterBus for Database {
+    async fn publish(&self, batch: &[Frame]) -> Result<(), BusError> {
+        check_batch(batch, MAX_PAYLOAD_BYTES)?;
+        let Some(first) = batch.first() else {
+            return Ok(());
+        };
+        let frames = batch.to_vec();
+        let published = self.run(move |it| {
+            it.next_revision(ANY_TOPIC);
+            for frame in frames {
+                let topic = frame.topic.name();
+                let row = (it.next_revision(topic), topic, &*frame.to_bytes());
+                it.prepare("INSERT INTO message VALUES (?, ?, ?)")?
+                    .execute(row)?;
+            }
+            Ok(())
+        });
+        published
+            .await
+            .map_err(|error| error.into_bus_error("publish", &first.topic))
+    }
+
+    async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
+        start.must_be_now()?;
+        for topic in topics {
+            check_topic("subscribe to", topic)?;
+        }
+        let waiter = self.waiter(if let [only] = topics {
+            only.name()
+        } else {
+            ANY_TOPIC
+        });
+        let first = topics.first().cloned().unwrap_or(Topic::new("*"));
+        let after = self.run(|it| Ok(it.revision)).await;
+        let after = after.map_err(|error| error.into_bus_error("subscribe to", &first))?;
+        let topics = Arc::new(topics.iter().map(|it| it.name().to_owned()).collect());
+        let (sender, batches) = mpsc::channel(1);
+        let database = self.clone();
+        // In a task, so that a read ends even if each call of `next` is cancelled before.
+        drop(tokio::spawn(async move {
+            tokio::select! {
+                () = sender.closed() => {}
+                _ = follow(database, topics, after, waiter, &sender) => {}
+            }
+        }));
+        Ok(Box::new(SqliteFeed {
+            batches,
+            ready: VecDeque::new(),
+        }))
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::new().payload_limit(MAX_PAYLOAD_BYTES)
+    }
+}
+
+/// Sends the frames after a revision to a feed, until that is dropped.
+async fn follow(
+    database: Database,
+    topics: Arc<BTreeSet<String>>,
+    mut after: u64,
+    mut waiter: NotificationWaiter,
+    feed: &mpsc::Sender<Vec<FeedEvent>>,
+) -> Option<()> {
+    let mut is_connected = true;
+    loop {
+        let topics = topics.clone();
+        let read = database.run(move |it| read(it, &topics, after)).await;
+        if std::mem::replace(&mut is_connected, read.is_ok()) != is_connected {
+            let event = if is_connected {
+                FeedEvent::Connected
+            } else {
+                FeedEvent::Disconnected
+            };
+            feed.send(vec![event]).await.ok()?;
+        }
+        let Ok((events, last, is_all)) = read else {
+            tokio::time::sleep(RETRY_AFTER).await;
+            continue;
+        };
+        after = last;
+        feed.send(events).await.ok()?;
+        if is_all {
+            waiter.notified().await;
+        }
+    }
+}
+
+/// Returns the next frames, the revision to go on from, and whether there are no more.
+fn read(
+    transaction: &Transaction<'_>,
+    topics: &BTreeSet<String>,
+    after: u64,
+) -> rusqlite::Result<(Vec<FeedEvent>, u64, bool)> {
+    let sql = "SELECT revision, topic, frame FROM message WHERE revision > ? ORDER BY revision";
+    let mut select = transaction.prepare(sql)?;
+    let (mut rows, mut events, mut bytes) = (select.query([after])?, Vec::new(), 0);
+    while let Some(row) = rows.next()? {
+        let frame = row.get_ref(2)?.as_blob()?;
+        if topics.contains(row.get_ref(1)?.as_str()?) {
+            events.push(FeedEvent::from_bytes(frame.to_vec().into()));
+        }
+        bytes += frame.len();
+        if bytes >= READ_BYTES {
+            return Ok((events, row.get(0)?, false));
+        }
+    }
+    Ok((events, transaction.revision, true))
+}
+
+struct SqliteFeed {
+    batches: mpsc::Receiver<Vec<FeedEvent>>,
+    ready: VecDeque<FeedEvent>,
+}
+
+#[async_trait]
+impl Feed for SqliteFeed {
+    async fn next(&mut self) -> Option<FeedEvent> {
+        while self.ready.is_empty() {
+            self.ready = self.batches.recv().await?.into();
+        }
+        self.ready.pop_front()
+    }
+}

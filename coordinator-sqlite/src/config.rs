@@ -1,0 +1,115 @@
+//! Which file to use, and how to open it.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use coordinator_backend_kit::{RecordBackend, StoreError};
+use coordinator_core::trust::MAX_TTL;
+use coordinator_core::{Backend, ErrorKind, percent_decoded};
+
+use crate::database::Database;
+
+/// The settings of a SQLite backend. The [crate's page](crate) has an example.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SqliteConfig {
+    path: PathBuf,
+    max_ttl: Duration,
+}
+
+/// Why a SQLite backend cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConnectError {
+    /// The URL is malformed.
+    #[error("{0}")]
+    BadUrl(&'static str),
+    /// The file cannot be created or found.
+    #[error("cannot open `{}`: {source}: name a file in a folder that exists and is writable", path.display())]
+    BadPath {
+        /// The path as it was given.
+        path: PathBuf,
+        /// The error of the operating system.
+        source: io::Error,
+    },
+    /// The file cannot be used.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl ConnectError {
+    /// Whether another attempt may succeed.
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Self::Store(error) if error.kind() != ErrorKind::Rejected)
+    }
+}
+
+impl SqliteConfig {
+    /// The default settings for this file.
+    pub fn new(path: impl Into<PathBuf>) -> Self {
+        Self {
+            path: path.into(),
+            max_ttl: MAX_TTL,
+        }
+    }
+
+    /// Reads a URL such as `sqlite:fleet.db?max_ttl=10s`.
+    pub fn from_url(url: &str) -> Result<Self, ConnectError> {
+        use ConnectError::BadUrl;
+        let rest = url.strip_prefix("sqlite:").unwrap_or_default();
+        let rest = rest.strip_prefix("//").unwrap_or(rest);
+        let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
+        if matches!(path, "" | ":memory:") {
+            return Err(BadUrl(
+                "name a file, as in `sqlite:fleet.db`, or use `memory:`",
+            ));
+        }
+        let path = percent_decoded(path).ok_or(BadUrl("write `%` in a path as `%25`"))?;
+        let mut config = Self::new(path);
+        if !query.is_empty() {
+            let max_ttl = query.strip_prefix("max_ttl=").and_then(duration);
+            config.max_ttl = max_ttl.ok_or(BadUrl(
+                "the only parameter is `max_ttl`, as in `?max_ttl=10s`",
+            ))?;
+        }
+        Ok(config)
+    }
+
+    /// Sets the longest TTL, which is also how long nothing is granted after the file was replaced.
+    /// All processes must agree. Default: 30 s.
+    pub fn max_ttl(mut self, max_ttl: Duration) -> Self {
+        self.max_ttl = max_ttl;
+        self
+    }
+
+    /// Opens the file, or creates it. The backend has all five parts.
+    pub async fn connect(self) -> Result<Backend, ConnectError> {
+        let Self { path, max_ttl } = self;
+        let path = real_path(&path).map_err(|source| ConnectError::BadPath { path, source })?;
+        let records = RecordBackend::new(format!("sqlite:{}", path.display())).max_ttl(max_ttl);
+        let database = Database::open(path).map_err(StoreError::unavailable)?;
+        let is_trusted = database.run(|it| Ok(it.began_unused)).await?;
+        let records = records.trust_empty_store(is_trusted);
+        Ok(records.connect(database.clone()).await?.with_bus(database))
+    }
+}
+
+/// Follows links, so that all processes find the same folder beside the file.
+fn real_path(path: &Path) -> io::Result<PathBuf> {
+    if !path.exists() {
+        File::options().append(true).create(true).open(path)?;
+    }
+    if !path.is_file() {
+        return Err(io::Error::other("it is not a file"));
+    }
+    path.canonicalize()
+}
+
+fn duration(text: &str) -> Option<Duration> {
+    let units = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000)];
+    units.into_iter().find_map(|(unit, millis)| {
+        let count: u32 = text.strip_suffix(unit)?.parse().ok()?;
+        Some(Duration::from_millis(millis) * count)
+    })
+}

@@ -1,0 +1,175 @@
+//! The thread that uses the file. Requests that wait meanwhile share one transaction, and one flush.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+use std::{io, iter, thread};
+
+use coordinator_backend_kit::{NotificationWaiter, StoreError, lenient_timeout};
+use coordinator_core::BoxError;
+use rusqlite::{Connection, ErrorCode};
+use tokio::sync::oneshot;
+
+use crate::notifier::{SharedWaiters, channel};
+use crate::run_folder::{RunFolder, file_id, last_user};
+use crate::transaction::{Transaction, set_up};
+
+/// Shorter than the kit's limit, so that the error can name the cause.
+const TIMEOUT: Duration = Duration::from_secs(4);
+const MAX_BATCH: usize = 1024;
+
+type Statements = Box<dyn FnOnce(&mut Transaction<'_>) -> rusqlite::Result<()> + Send>;
+type Request = (Statements, oneshot::Sender<Result<(), StoreError>>);
+
+/// The file stays open, and this process counts as its user, until the last clone is dropped.
+#[derive(Clone)]
+pub(crate) struct Database {
+    path: Arc<Path>,
+    requests: mpsc::Sender<Request>,
+    waiters: SharedWaiters,
+}
+
+impl Database {
+    pub(crate) fn open(path: PathBuf) -> io::Result<Self> {
+        let (requests, queue) = mpsc::channel();
+        let (path, waiters) = (Arc::<Path>::from(path), SharedWaiters::default());
+        let worker = Worker {
+            path: path.clone(),
+            waiters: waiters.clone(),
+            folder: None,
+            connection: None,
+            generation: None,
+        };
+        let thread = thread::Builder::new().name("coordinator-sqlite".into());
+        thread.spawn(move || worker.serve(&queue))?;
+        Ok(Self {
+            path,
+            requests,
+            waiters,
+        })
+    }
+
+    /// Waits for the changes of a record or topic from now on.
+    pub(crate) fn waiter(&self, name: &str) -> NotificationWaiter {
+        self.waiters.lock().add(channel(name))
+    }
+
+    /// Runs statements in a transaction, and answers after its commit.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        statements: impl FnOnce(&mut Transaction<'_>) -> rusqlite::Result<T> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let ((answered, answer), (committed, commit)) = (oneshot::channel(), oneshot::channel());
+        let statements: Statements = Box::new(move |it| {
+            if !answered.is_closed() {
+                drop(answered.send(statements(it)?));
+            }
+            Ok(())
+        });
+        drop(self.requests.send((statements, committed)));
+        let Ok(Ok(commit)) = lenient_timeout(TIMEOUT, commit).await else {
+            let (path, user) = (self.path.display(), last_user(&self.path));
+            return Err(StoreError::indeterminate(format!(
+                "`{path}` has been busy for {TIMEOUT:?}, last by process {}: if a process is \
+                 suspended, continue or end it",
+                user.as_deref().unwrap_or("?")
+            )));
+        };
+        commit?;
+        answer.await.map_err(StoreError::indeterminate)
+    }
+}
+
+struct Worker {
+    path: Arc<Path>,
+    waiters: SharedWaiters,
+    folder: Option<RunFolder>,
+    /// With the id of the file that it has opened.
+    connection: Option<(Connection, Option<u64>)>,
+    /// The generation of this process's last transaction.
+    generation: Option<u64>,
+}
+
+impl Worker {
+    fn serve(mut self, queue: &mpsc::Receiver<Request>) {
+        for first in queue {
+            let folder = self.folder.take().and_then(RunFolder::lock);
+            let folder = folder.map_or_else(|| RunFolder::open(&self.path, &self.waiters), Ok);
+            let batch = iter::once(first).chain(queue.try_iter().take(MAX_BATCH));
+            let (statements, callers): (Vec<_>, Vec<_>) = batch.unzip();
+            let outcome = folder.map_err(BoxError::from).and_then(|folder| {
+                let outcome = self.transact(&folder, statements);
+                self.folder = folder.unlock().is_ok().then_some(folder);
+                outcome
+            });
+            let outcome = outcome.map_err(|error| self.classify(&error));
+            for caller in callers {
+                drop(caller.send(outcome.clone()));
+            }
+        }
+    }
+
+    fn transact(&mut self, folder: &RunFolder, batch: Vec<Statements>) -> Result<(), BoxError> {
+        let (generation, revision) = folder.mark()?;
+        folder.set_mark((generation, revision))?;
+        // After an error the connection is not put back, so the next request opens the file anew.
+        let id = file_id(self.path.metadata());
+        let mut connection = match self.connection.take() {
+            Some((connection, opened)) if opened == id && id.is_some() => connection,
+            Some(_) | None => {
+                let connection = Connection::open(&self.path)?;
+                set_up(&connection)?;
+                connection
+            }
+        };
+        let mut it = Transaction::begin(&mut connection)?;
+        let is_replaced = generation == 0 || it.generation != generation || it.revision < revision;
+        // The folder was deleted, too, and a new process has taken itself for the first.
+        let is_overlooked =
+            it.began_unused && self.generation.is_some_and(|ours| ours != it.generation);
+        if is_replaced || is_overlooked {
+            let is_used = self.generation.is_some() || folder.has_other_users()?;
+            if is_used {
+                let path = self.path.display();
+                tracing::warn!(%path, "the file was replaced: nothing is granted for max_ttl");
+            }
+            it.begin_generation(revision, !is_used)?;
+        }
+        for statements in batch {
+            statements(&mut it)?;
+        }
+        // Before the commit, so that a kill cannot come between. The woken wait for the lock.
+        if !it.changed.is_empty() {
+            folder.notifier.notify(&it.changed)?;
+        }
+        let mark = (it.generation, it.revision);
+        it.commit()?;
+        folder.set_mark(mark)?;
+        if self.generation.replace(mark.0) != Some(mark.0) {
+            self.waiters.lock().notify_all();
+        }
+        self.connection = Some((connection, id));
+        Ok(())
+    }
+
+    fn classify(&self, error: &BoxError) -> StoreError {
+        let text = format!("cannot use `{}`: {error}", self.path.display());
+        let code = error
+            .downcast_ref()
+            .and_then(rusqlite::Error::sqlite_error_code);
+        let is_full = error.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::StorageFull);
+        if is_full || code == Some(ErrorCode::DiskFull) {
+            StoreError::indeterminate(format!("{text}: make room on its disk"))
+        } else if self.generation.is_some() || code == Some(ErrorCode::DatabaseBusy) {
+            // A running fleet waits for the file to be mended.
+            StoreError::indeterminate(text)
+        } else if matches!(
+            code,
+            Some(ErrorCode::NotADatabase | ErrorCode::DatabaseCorrupt)
+        ) {
+            StoreError::rejected(format!("{text}: name another file, or restore this one"))
+        } else {
+            StoreError::rejected(text)
+        }
+    }
+}

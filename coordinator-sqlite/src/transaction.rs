@@ -1,0 +1,113 @@
+//! The tables, and one transaction on them.
+
+use std::collections::BTreeSet;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use coordinator_backend_kit::{IDENTITY_RECORD, LEASE_PREFIX};
+use coordinator_core::BoxError;
+use rusqlite::{CachedStatement, Connection};
+
+use crate::notifier::channel;
+
+/// "Cord", in the header of the file.
+const APPLICATION_ID: i64 = 0x436f_7264;
+const SCHEMA: &str = "
+    PRAGMA user_version = 1;
+    CREATE TABLE state (generation INTEGER, revision INTEGER, began_unused INTEGER) STRICT;
+    CREATE TABLE record (name TEXT PRIMARY KEY, revision INTEGER, value BLOB) STRICT;
+    CREATE TABLE message (revision INTEGER PRIMARY KEY, topic TEXT, frame BLOB) STRICT;
+    INSERT INTO state VALUES (0, 0, 0);";
+const MINUTE: u64 = 60_000_000;
+const LEASE_RETENTION: u64 = 8 * 24 * 60 * MINUTE;
+
+/// Checks that the file is ours, and creates the tables if it is empty.
+pub(crate) fn set_up(connection: &Connection) -> Result<(), BoxError> {
+    let sql = "SELECT *, (SELECT count(*) FROM sqlite_schema) \
+               FROM pragma_application_id, pragma_user_version";
+    match connection.query_row(sql, (), |row| <(i64, i64, i64)>::try_from(row))? {
+        (APPLICATION_ID, 1, _) => {}
+        (0, 0, 0) => connection.execute_batch(&format!(
+            "BEGIN; PRAGMA application_id = {APPLICATION_ID}; {SCHEMA} COMMIT"
+        ))?,
+        (APPLICATION_ID, ..) => Err("a newer Coordinator has written it: upgrade this program")?,
+        _ => Err("it is the database of another program: give Coordinator a file of its own")?,
+    }
+    // The journal keeps its space, so renewals go on for a while on a full disk.
+    Ok(connection.execute_batch(
+        "PRAGMA journal_mode = PERSIST; PRAGMA journal_size_limit = 4194304;
+         PRAGMA synchronous = FULL",
+    )?)
+}
+
+pub(crate) struct Transaction<'a> {
+    sql: rusqlite::Transaction<'a>,
+    /// Changes when the file is created or replaced. Zero in a new file.
+    pub(crate) generation: u64,
+    /// Whether no process was running when this generation began (I5).
+    pub(crate) began_unused: bool,
+    /// Numbers all writes. It is at least the clock in microseconds, so it tells a row's age, too.
+    pub(crate) revision: u64,
+    stored_revision: u64,
+    /// The channels whose waiters must be woken.
+    pub(crate) changed: BTreeSet<u64>,
+}
+
+impl<'a> Transaction<'a> {
+    pub(crate) fn begin(connection: &'a mut Connection) -> rusqlite::Result<Self> {
+        let sql = connection.transaction()?;
+        let (generation, revision, began_unused) = sql
+            .prepare_cached("SELECT * FROM state")?
+            .query_row((), |row| row.try_into())?;
+        Ok(Self {
+            sql,
+            generation,
+            began_unused,
+            revision,
+            stored_revision: revision,
+            changed: BTreeSet::new(),
+        })
+    }
+
+    pub(crate) fn prepare(&self, sql: &str) -> rusqlite::Result<CachedStatement<'_>> {
+        self.sql.prepare_cached(sql)
+    }
+
+    /// Numbers a write to a record or topic.
+    pub(crate) fn next_revision(&mut self, name: &str) -> u64 {
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
+        self.changed.insert(channel(name));
+        self.revision = (self.revision + 1).max(now.as_micros().try_into().unwrap_or(0));
+        self.revision
+    }
+
+    /// Declares that writes up to the revision `lost` may be missing (I1).
+    pub(crate) fn begin_generation(&mut self, lost: u64, is_unused: bool) -> rusqlite::Result<()> {
+        self.revision = self.revision.max(lost);
+        (self.generation, self.began_unused) = (self.next_revision(IDENTITY_RECORD), is_unused);
+        let sql = &self.sql;
+        sql.execute("DELETE FROM record WHERE name = ?", [IDENTITY_RECORD])?;
+        // A swap that was prepared before the loss must fail.
+        sql.execute("UPDATE record SET revision = ?", [self.revision])?;
+        sql.execute_batch("DELETE FROM message")
+    }
+
+    pub(crate) fn commit(self) -> rusqlite::Result<()> {
+        if self.revision != self.stored_revision {
+            let sql = "UPDATE state SET generation = ?, revision = ?, began_unused = ?";
+            let state = (self.generation, self.revision, self.began_unused);
+            self.prepare(sql)?.execute(state)?;
+        }
+        // The first write of each minute cleans up.
+        if self.revision / MINUTE != self.stored_revision / MINUTE {
+            let ago = |span| self.revision.saturating_sub(span);
+            let sql = "DELETE FROM message WHERE revision < ?";
+            self.sql.execute(sql, [ago(MINUTE)])?;
+            let sql = "DELETE FROM record WHERE name GLOB ? || '*' AND revision < ?";
+            self.sql
+                .execute(sql, (LEASE_PREFIX, ago(LEASE_RETENTION)))?;
+        }
+        self.sql.commit()
+    }
+}
