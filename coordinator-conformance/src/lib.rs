@@ -112,6 +112,7 @@ pub mod lock;
 pub mod members;
 mod probe;
 mod process;
+pub mod proxy;
 mod random;
 mod report;
 

@@ -24,12 +24,12 @@ pub mod pgbouncer;
 pub mod postgres;
 #[cfg(unix)]
 pub mod process;
-pub mod proxy;
 pub mod redis;
 pub mod schema;
 mod settings;
 mod skip;
 
+pub use coordinator_conformance::proxy;
 pub use coordinator_servers::{Error, Reply, Stop};
 pub use pgbouncer::{PgBouncer, Pooling};
 pub use postgres::{Postgres, shared};

@@ -2,19 +2,45 @@
 //!
 //! It cannot imitate lost packets: the systems on both sides go on acknowledging, so that keepalives
 //! never fail through it. It needs tokio's real clock.
+//!
+//! To offer [`Faults::cut`](crate::Faults::cut), give each connection of the fixture a proxy of its
+//! own, and keep the proxies of a namespace in the order in which they were made.
+//!
+//! ```
+//! use coordinator_conformance::proxy::Proxy;
+//! use tokio::io::{AsyncReadExt, AsyncWriteExt};
+//! use tokio::net::{TcpListener, TcpStream};
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> std::io::Result<()> {
+//! let server = TcpListener::bind("127.0.0.1:0").await?;
+//! let proxy = Proxy::to(server.local_addr()?)?;
+//! let mut client = TcpStream::connect(proxy.address()).await?;
+//! let _served = server.accept().await?;
+//!
+//! proxy.cut().await;
+//! assert!(client.read_u8().await.is_err());
+//!
+//! proxy.heal();
+//! let mut client = TcpStream::connect(proxy.address()).await?;
+//! client.write_u8(7).await?;
+//! assert_eq!(server.accept().await?.0.read_u8().await?, 7);
+//! # Ok(())
+//! # }
+//! ```
 
 mod connection;
 mod pump;
 mod route;
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 use std::io;
-use std::net::{Shutdown, SocketAddr};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use coordinator_servers::listen_on_free_port;
 use socket2::SockRef;
 use tokio::net::{TcpListener, lookup_host};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -72,6 +98,7 @@ pub struct Proxy {
 #[derive(Debug)]
 struct Network {
     server: Mutex<SocketAddr>,
+    is_cut: AtomicBool,
     to_server: Way,
     to_client: Way,
     connections: Mutex<BTreeMap<u64, mpsc::UnboundedSender<Order>>>,
@@ -96,14 +123,16 @@ enum Door {
 }
 
 impl Proxy {
-    /// A proxy in front of the server at that address, on a port of 127.0.0.1.
+    /// A proxy in front of the server at that address, on a port of 127.0.0.1. It runs on the
+    /// tokio runtime of the caller.
     pub fn to(server: SocketAddr) -> io::Result<Self> {
-        let listener = listen_on_free_port().map_err(io::Error::other)?;
+        let listener = listen_on_free_port()?;
         let address = listener.local_addr()?;
         listener.set_nonblocking(true)?;
         let listener = TcpListener::from_std(listener)?;
         let network = Arc::new(Network {
             server: Mutex::new(server),
+            is_cut: AtomicBool::new(false),
             to_server: Way::default(),
             to_client: Way::default(),
             connections: Mutex::default(),
@@ -159,7 +188,19 @@ impl Proxy {
         ways.map(|way| way.passed.load(Ordering::Relaxed)).sum()
     }
 
+    /// Resets all connections, and closes each new one at once until [`Proxy::heal`].
+    pub async fn cut(&self) {
+        self.network.is_cut.store(true, Ordering::SeqCst);
+        self.reset_all().await;
+    }
+
+    /// Ends a [cut](Proxy::cut).
+    pub fn heal(&self) {
+        self.network.is_cut.store(false, Ordering::SeqCst);
+    }
+
     /// Refuses new connections, as a host does on which nothing listens. Those that are there stay.
+    /// Needs Linux; [`Proxy::cut`] does not.
     pub async fn refuse(&self) -> io::Result<()> {
         self.tell(Door::Close).await
     }
@@ -177,23 +218,23 @@ impl Proxy {
 
     /// Ends all connections in an orderly way, on both sides.
     pub async fn close_all(&self) {
-        self.cut(Cut::Close).await;
+        self.end_all(Cut::Close).await;
     }
 
     /// Resets all connections, on both sides.
     pub async fn reset_all(&self) {
-        self.cut(Cut::Reset).await;
+        self.end_all(Cut::Reset).await;
     }
 
     /// Ends all connections towards the server alone: it knows that its clients are gone, and they
     /// hear nothing, until they are cut off too.
     pub async fn close_server_side(&self) {
-        self.cut(Cut::ServerSide).await;
+        self.end_all(Cut::ServerSide).await;
     }
 
     /// Ends all connections towards clients alone: the server goes on serving nobody.
     pub async fn close_client_side(&self) {
-        self.cut(Cut::ClientSide).await;
+        self.end_all(Cut::ClientSide).await;
     }
 
     async fn tell(
@@ -207,7 +248,7 @@ impl Proxy {
     }
 
     /// Gives an order to all that are there, and waits until it is carried out.
-    async fn cut(&self, cut: Cut) {
+    async fn end_all(&self, cut: Cut) {
         let told: Vec<_> = {
             let connections = self.network.connections();
             let tell = |connection: &mpsc::UnboundedSender<Order>| {
@@ -251,6 +292,16 @@ impl Network {
     }
 }
 
+/// Chooses the port itself, below those of outgoing connections: a socket loses a port that the
+/// system chose when it stops listening.
+fn listen_on_free_port() -> io::Result<std::net::TcpListener> {
+    let random = RandomState::new();
+    (0..200)
+        .filter_map(|attempt| u16::try_from(15_000 + random.hash_one(attempt) % 17_000).ok())
+        .find_map(|port| std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok())
+        .ok_or_else(|| io::Error::other("found no free port on 127.0.0.1 for the proxy"))
+}
+
 /// Takes connections while the door is open.
 async fn attend(
     listener: TcpListener,
@@ -277,7 +328,14 @@ async fn attend(
             }
         };
         let (orders, given) = mpsc::unbounded_channel();
-        network.connections().insert(id, orders);
+        {
+            // Under the lock, so that a cut either finds this connection or is seen here.
+            let mut connections = network.connections();
+            if network.is_cut.load(Ordering::SeqCst) {
+                continue;
+            }
+            connections.insert(id, orders);
+        }
         tokio::spawn(Connection::new(id, Arc::clone(&network), given).serve(client));
     }
 }

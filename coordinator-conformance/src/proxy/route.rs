@@ -15,7 +15,8 @@ pub(super) fn host_and_port(url: &str) -> io::Result<(String, u16)> {
     let (host, port) = match authority.rsplit_once(':') {
         Some((host, port)) if !port.ends_with(']') => (host, port.parse().ok()),
         _ if url.starts_with("redis") => (authority, Some(OF_REDIS)),
-        _ => (authority, Some(OF_POSTGRES)),
+        _ if url.starts_with("postgres") => (authority, Some(OF_POSTGRES)),
+        _ => (authority, None),
     };
     let host = host.trim_matches(['[', ']']);
     // Neither a folder of sockets nor a list of hosts can be led through one proxy.
@@ -67,5 +68,6 @@ mod tests {
         assert_eq!(read("postgres://me@%2Ftmp:5/d"), None);
         assert_eq!(read("postgres://a:1,b:2/d"), None);
         assert_eq!(read("postgres:///d"), None);
+        assert_eq!(read("acme://h"), None);
     }
 }
