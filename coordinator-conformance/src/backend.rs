@@ -9,7 +9,7 @@ use crate::report::Report;
 use crate::{assignments, bus, checkpoints, lock, members};
 
 /// Runs the checks of all parts, one after the other, on the caller's runtime and its clock. The
-/// checks of a part that the backend lacks are skipped.
+/// checks of a part that the backend lacks are skipped, if the fixture expects that.
 pub async fn check_all(fixture: impl Into<Fixture<Backend>>) -> Report {
     let fixture = fixture.into();
     let mut report = Report::default();

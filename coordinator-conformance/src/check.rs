@@ -12,6 +12,7 @@ use tokio::runtime;
 use crate::fixture::{Fixture, LocalFuture};
 use crate::lab::Lab;
 use crate::report::{Failure, Outcome, Report, Stop, Verdict, broken};
+use crate::second_process;
 
 /// One clause of a contract, as something that a backend passes or fails.
 pub struct Check<P: ?Sized + 'static> {
@@ -41,22 +42,41 @@ impl<P: ?Sized + 'static> Check<P> {
     /// Runs this check, in a namespace of its own.
     pub async fn run(&self, fixture: Fixture<P>) -> Outcome {
         let seed = fixture.settings.seed;
-        let lab = Lab::new(fixture, fresh_namespace(), seed);
-        let stop = match unless_it_panics((self.run)(&lab)).await {
-            Ok(()) => return Outcome::Passed,
-            Err(stop) => stop,
-        };
-        match stop {
-            Stop::Skip(reason) => Outcome::Skipped { reason },
-            Stop::Fail { expected, seen } => Outcome::Failed(Failure {
-                check: self.full_name(),
-                covers: self.covers,
-                expected,
-                seen,
-                namespace: lab.namespace().to_owned(),
-                seed: lab.seed(),
-            }),
+        let run = second_process::count_run();
+        if let Some((wanted, namespace)) = second_process::task() {
+            if run != wanted {
+                // The first process has judged this check; the second only passes by.
+                return Outcome::Passed;
+            }
+            // Another seed gives other instances than those of the first process.
+            let lab = Lab::new(fixture, namespace, !seed, run);
+            let verdict = unless_it_panics((self.run)(&lab)).await;
+            drop(lab);
+            second_process::exit(verdict);
         }
+        let lab = Lab::new(fixture, fresh_namespace(), seed, run);
+        let (covers, expected, seen) = match unless_it_panics((self.run)(&lab)).await {
+            Ok(()) => return Outcome::Passed,
+            Err(Stop::Skip(reason)) if lab.fixture.expected_skips.contains(&reason) => {
+                let reason = reason.to_string();
+                return Outcome::Skipped { reason };
+            }
+            Err(Stop::Skip(reason)) => {
+                let line = format!(".expect_skips([coordinator_conformance::Skip::{reason:?}])");
+                let expected =
+                    format!("the check to run, or this line after `Fixture::from(…)`: {line}");
+                (&[][..], expected, reason.to_string())
+            }
+            Err(Stop::Fail { expected, seen }) => (self.covers, expected, seen),
+        };
+        Outcome::Failed(Failure {
+            check: self.full_name(),
+            covers,
+            expected,
+            seen,
+            namespace: lab.namespace().to_owned(),
+            seed: lab.seed(),
+        })
     }
 
     /// `part::name`.

@@ -13,7 +13,11 @@ use coordinator_core::{
     async_trait,
 };
 
+use crate::skip::Skip;
+
 pub(crate) type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
+type Address = Rc<dyn Fn(&str) -> String>;
 
 type Connect<P> = Rc<dyn Fn(&str) -> LocalFuture<'static, Option<Arc<P>>>>;
 
@@ -39,6 +43,8 @@ pub struct Fixture<P: ?Sized> {
     pub(crate) connect: Connect<P>,
     pub(crate) faults: Rc<dyn Faults>,
     pub(crate) settings: Settings,
+    pub(crate) expected_skips: Vec<Skip>,
+    pub(crate) address: Option<Address>,
 }
 
 /// The numbers of a [`Fixture`].
@@ -63,7 +69,7 @@ impl Default for Settings {
 
 impl<P: ?Sized + 'static> Fixture<P> {
     /// The fixture of a closure that gives shared parts; `None`: the store has no such part, and
-    /// all checks of it are skipped.
+    /// no check of it can run ([`Skip::NoPart`]).
     pub fn shared<F>(connect: F) -> Self
     where
         F: AsyncFn(&str) -> Option<Arc<P>> + 'static,
@@ -77,12 +83,29 @@ impl<P: ?Sized + 'static> Fixture<P> {
             }),
             faults: Rc::new(NoFaults),
             settings: Settings::default(),
+            expected_skips: Vec::new(),
+            address: None,
         }
     }
 
-    /// The same, and the store can be hurt: see [`Faults`]. Without, such checks are skipped.
+    /// The same, and the store can be hurt: see [`Faults`]. Without, such checks cannot run.
     pub fn faults(mut self, faults: impl Faults) -> Self {
         self.faults = Rc::new(faults);
+        self
+    }
+
+    /// The same, and checks may be skipped for these reasons too. A check that cannot run for any
+    /// other reason fails.
+    pub fn expect_skips(mut self, reasons: impl IntoIterator<Item = Skip>) -> Self {
+        self.expected_skips.extend(reasons);
+        self
+    }
+
+    /// The same, and a second process gets this text from
+    /// [`inherited_address`](crate::inherited_address): a URL, a path, or whatever else leads to the
+    /// store. The closure is called with the namespace, after the first connection to it.
+    pub fn address(mut self, of_namespace: impl Fn(&str) -> String + 'static) -> Self {
+        self.address = Some(Rc::new(of_namespace));
         self
     }
 
@@ -122,6 +145,8 @@ impl<P: ?Sized + 'static> Fixture<P> {
             }),
             faults: Rc::clone(&self.faults),
             settings: self.settings,
+            expected_skips: self.expected_skips.clone(),
+            address: self.address.clone(),
         }
     }
 }
@@ -132,6 +157,8 @@ impl<P: ?Sized> Clone for Fixture<P> {
             connect: Rc::clone(&self.connect),
             faults: Rc::clone(&self.faults),
             settings: self.settings,
+            expected_skips: self.expected_skips.clone(),
+            address: self.address.clone(),
         }
     }
 }
@@ -214,7 +241,7 @@ where
 pub enum Fault {
     /// It is done.
     Done,
-    /// The fixture has no way to do it: the check is skipped.
+    /// The fixture has no way to do it: the check cannot run. See [`Skip`].
     NotOffered,
 }
 

@@ -1,25 +1,29 @@
 //! Where one check works: its namespace, its connections, its deadlines.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_core::{ErrorKind, Instance};
+use coordinator_core::{ErrorKind, Instance, Topic};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::fixture::{Fault, Faults, Fixture, LocalFuture, Settings};
 use crate::random::Random;
-use crate::report::{Stop, Verdict, broken, skip};
+use crate::report::{Stop, Verdict, broken};
+use crate::skip::Skip;
 
 /// A TTL that outlasts every check.
 pub(crate) const LONG: Duration = Duration::from_secs(20);
 /// The first TTL of checks that wait for its end; doubled where a slow store made the look at it
 /// say nothing.
 pub(crate) const SHORT: Duration = Duration::from_millis(300);
+/// Added to such a TTL, so that a store which rounds down to tenths of a second loses the most.
+const UNEVEN: Duration = Duration::from_millis(99);
 /// How often such a check is tried again.
-const ATTEMPTS: u32 = 4;
+const ATTEMPTS: u32 = 8;
 /// How long to pause between two looks at a store whose change is awaited.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
@@ -28,7 +32,11 @@ const AWAY: Duration = Duration::from_millis(10);
 
 /// One check's place of work.
 pub(crate) struct Lab<P: ?Sized> {
-    fixture: Fixture<P>,
+    pub(crate) fixture: Fixture<P>,
+    /// How many checks this test has run before.
+    pub(crate) run: u64,
+    /// The sequence of the last frame that each instance has published on each topic.
+    pub(crate) published: RefCell<BTreeMap<(Instance, Topic), u64>>,
     namespace: String,
     seed: u64,
     random: RefCell<Random>,
@@ -45,9 +53,11 @@ pub(crate) enum Look {
 }
 
 impl<P: ?Sized + 'static> Lab<P> {
-    pub(crate) fn new(fixture: Fixture<P>, namespace: String, seed: u64) -> Self {
+    pub(crate) fn new(fixture: Fixture<P>, namespace: String, seed: u64, run: u64) -> Self {
         Self {
             fixture,
+            run,
+            published: RefCell::default(),
             namespace,
             seed,
             random: RefCell::new(Random::new(seed)),
@@ -88,9 +98,7 @@ impl<P: ?Sized + 'static> Lab<P> {
 
     async fn dial(&self, namespace: &str) -> Result<Arc<P>, Stop> {
         let connected = self.within("connecting", (self.fixture.connect)(namespace));
-        connected
-            .await?
-            .ok_or_else(|| skip("the backend has no such part"))
+        connected.await?.ok_or(Stop::Skip(Skip::NoPart))
     }
 
     /// The answer, if it comes before patience ends.
@@ -168,71 +176,77 @@ impl<P: ?Sized + 'static> Lab<P> {
         F: FnMut(Duration, String) -> LocalFuture<'a, Result<Look, Stop>>,
     {
         let mut ttl = SHORT;
-        for _ in 0..ATTEMPTS {
+        for attempt in 0..ATTEMPTS {
+            ttl = (SHORT * (1 << attempt) + UNEVEN).min(self.settings().max_ttl);
             self.attempt.set(self.attempt.get() + 1);
             if experiment(ttl, format!("try-{}", self.attempt.get())).await? == Look::Told {
                 return Ok(());
             }
-            ttl = (ttl * 2).min(self.settings().max_ttl);
         }
         Err(broken(
-            format!("answers fast enough to look at a lease of {:?}", ttl / 2),
+            format!("answers fast enough to look at a lease of {ttl:?}"),
             "each came too late to tell anything",
+        ))
+    }
+
+    /// Judges a TTL whose end was not seen in time. A slow machine or a store that rounds up explains
+    /// that for a short TTL, but not for the longest.
+    pub(crate) fn outlasted(&self, expected: &str, ttl: Duration) -> Result<Look, Stop> {
+        if ttl * 2 < self.long() {
+            return Ok(Look::TooLate);
+        }
+        Err(broken(
+            expected,
+            format_args!("a ttl of {ttl:?} was prolonged"),
         ))
     }
 
     /// Does a fault; skips the check where the fixture has no way to do it.
     pub(crate) async fn fault(
         &self,
-        what: &str,
+        lacking: Skip,
         fault: impl AsyncFnOnce(&dyn Faults, &str) -> Fault,
     ) -> Verdict {
         match fault(&*self.fixture.faults, &self.namespace).await {
             Fault::Done => Ok(()),
-            Fault::NotOffered => Err(skip(format!("the fixture offers no way to {what}"))),
+            Fault::NotOffered => Err(Stop::Skip(lacking)),
         }
     }
 
     pub(crate) async fn forget(&self) -> Verdict {
-        self.fault("make the store lose its memory", async |faults, at| {
-            faults.forget(at).await
-        })
-        .await?;
+        self.fault(Skip::NoForget, async |faults, at| faults.forget(at).await)
+            .await?;
         // It is away for a moment: its clock is all that it has to go by afterwards (K4).
         sleep(AWAY).await;
         Ok(())
     }
 
     pub(crate) async fn restart(&self) -> Verdict {
-        self.fault("restart the store", async |faults, at| {
-            faults.restart(at).await
-        })
-        .await
+        self.fault(Skip::NoRestart, async |faults, at| faults.restart(at).await)
+            .await
     }
 
     pub(crate) async fn mark(&self) -> Verdict {
-        self.fault("make the store lose its last writes", async |faults, at| {
-            faults.mark(at).await
-        })
-        .await
+        self.fault(Skip::NoRollBack, async |faults, at| faults.mark(at).await)
+            .await
     }
 
     pub(crate) async fn roll_back(&self) -> Verdict {
-        self.fault("make the store lose its last writes", async |faults, at| {
+        self.fault(Skip::NoRollBack, async |faults, at| {
             faults.roll_back(at).await
         })
         .await
     }
 
     pub(crate) async fn cut(&self, connection: usize) -> Verdict {
-        self.fault("cut a connection", async move |faults, at| {
+        self.fault(Skip::NoCut, async move |faults, at| {
             faults.cut(at, connection).await
         })
         .await
     }
 
     pub(crate) async fn heal(&self, connection: usize) -> Verdict {
-        self.fault("heal a connection", async move |faults, at| {
+        self.fault(Skip::NoCut, async move |faults, at| {
             faults.heal(at, connection).await
         })
         .await

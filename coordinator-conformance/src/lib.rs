@@ -7,7 +7,7 @@
 //!
 //! # How to test your own backend
 //!
-//! One line in a test file, with no other dependency; here for locks:
+//! One macro in a test file, with no other dependency; here for locks:
 //!
 //! ```
 //! # struct AcmeLocks;
@@ -15,9 +15,14 @@
 //! #     async fn dial(_namespace: &str) -> std::io::Result<Self> { Ok(Self) }
 //! # }
 //! // tests/conformance.rs: makes the tests `acme::a_grant_lasts_its_whole_ttl`, ….
-//! coordinator_conformance::lock_backend!(acme, async |namespace: &str| {
-//!     AcmeLocks::dial(namespace).await.unwrap()
-//! });
+//! use coordinator_conformance::{Fixture, Skip};
+//!
+//! coordinator_conformance::lock_backend!(
+//!     acme,
+//!     Fixture::from(async |namespace: &str| AcmeLocks::dial(namespace).await.unwrap())
+//!         .expect_skips(Skip::NO_FAULTS)
+//!         .expect_skips([Skip::NoWakes, Skip::NotFair])
+//! );
 //! ```
 //!
 //! | macro | for | the closure gives |
@@ -48,7 +53,7 @@
 //!
 //! What a store does when it loses its memory, its last writes or a connection can be checked only
 //! if the fixture can do that to it: implement [`Faults`]. Such checks wait out the store's
-//! quarantine, in real time too.
+//! quarantine, in real time too. A [`proxy`] cuts TCP connections.
 //!
 //! ```
 //! use coordinator_conformance::{Fault, Faults, Fixture, lock};
@@ -88,9 +93,24 @@
 //!
 //! # Skipped is not passed
 //!
-//! What a backend may lack (waking waiters, keeping messages, a limit for payloads) and what the
-//! fixture cannot do is skipped: the test prints a line with the reason, and the report has an
+//! A check cannot run if the backend lacks something optional (waking waiters, keeping messages) or
+//! the fixture cannot do a fault. Such a check fails, and gives the line that lists its [`Skip`] in
+//! [`Fixture::expect_skips`]. Once the reason is listed, the test prints it and the report has an
 //! entry. Where the contract says how a lacking capability is refused, that refusal is checked.
+//!
+//! # The second process
+//!
+//! Connections of one process share its statics and its clock, which hides errors that give two
+//! leaders. So one check of each part starts its own test again as a second process. That process
+//! runs the test up to this check, connects to the same namespace, and exits. Outside the test
+//! harness the program is started again with its arguments.
+//!
+//! A store at a fixed address needs nothing for this. A fixture that starts a server or chooses a
+//! file passes it on: see [`inherited_address`]. A store for one process lists
+//! [`Skip::NoSecondProcess`].
+//!
+//! Both processes run on one machine. So no check notices a backend that reads the wall clock of the
+//! client's machine where it should read that of the server.
 //!
 //! # When a check fails
 //!
@@ -115,9 +135,14 @@ mod process;
 pub mod proxy;
 mod random;
 mod report;
+mod second_process;
+mod skip;
+mod timing;
 
 pub use check::Check;
 #[doc(hidden)]
 pub use coordinator_core as core;
 pub use fixture::{Fault, Faults, Fixture, Planning};
 pub use report::{Failure, Outcome, Report};
+pub use second_process::inherited_address;
+pub use skip::Skip;

@@ -1,4 +1,7 @@
 //! The macros that make each check a test of its own.
+//!
+//! Names of functions are not hygienic: the function around the expression of the author has a name
+//! that cannot hide one of theirs.
 
 /// Tests of a [`LockBackend`](coordinator_core::LockBackend): `lock_backend!(name, fixture)` makes
 /// a module `name` with one `#[test]` per check of [`lock::CHECKS`](crate::lock::CHECKS).
@@ -58,7 +61,7 @@ macro_rules! cluster_bus {
 
 /// Tests of a whole [`Backend`](coordinator_core::Backend): `backend!(name, fixture)` makes a module
 /// `name` with a module for each part, and one `#[test]` per check in each. The checks of a part
-/// that the backend lacks are skipped.
+/// that the backend lacks are skipped, if [`Skip::NoPart`](crate::Skip::NoPart) is expected.
 ///
 /// The fixture's closure gives anything that is `Into<Backend>`; or it is a
 /// [`Fixture<Backend>`](crate::Fixture).
@@ -71,15 +74,15 @@ macro_rules! backend {
                 #[allow(unused_imports, reason = "the fixture may need nothing from outside")]
                 use super::super::*;
 
-                pub(super) fn fixture() -> $crate::Fixture<$crate::core::Backend> {
+                pub(super) fn __conformance_fixture() -> $crate::Fixture<$crate::core::Backend> {
                     $crate::Fixture::from($fixture)
                 }
             }
-            $crate::lock_backend! { lock, whole::fixture().locks() }
-            $crate::membership_store! { members, whole::fixture().members() }
-            $crate::assignment_store! { assignments, whole::fixture().planning() }
-            $crate::checkpoint_store! { checkpoints, whole::fixture().checkpoints() }
-            $crate::cluster_bus! { bus, whole::fixture().bus() }
+            $crate::lock_backend! { lock, whole::__conformance_fixture().locks() }
+            $crate::membership_store! { members, whole::__conformance_fixture().members() }
+            $crate::assignment_store! { assignments, whole::__conformance_fixture().planning() }
+            $crate::checkpoint_store! { checkpoints, whole::__conformance_fixture().checkpoints() }
+            $crate::cluster_bus! { bus, whole::__conformance_fixture().bus() }
         }
     };
 }
@@ -94,7 +97,7 @@ macro_rules! __tests {
                 #[allow(unused_imports, reason = "the fixture may need nothing from outside")]
                 use super::super::*;
 
-                pub(super) fn fixture() -> $crate::Fixture<$subject> {
+                pub(super) fn __conformance_fixture() -> $crate::Fixture<$subject> {
                     $crate::Fixture::from($fixture)
                 }
             }
@@ -111,7 +114,7 @@ macro_rules! __one_test {
             #[doc = $shows]
             #[test]
             fn $check() -> Result<(), $crate::Failure> {
-                $crate::$part::test(stringify!($check), given::fixture())
+                $crate::$part::test(stringify!($check), given::__conformance_fixture())
             }
         )*
     };

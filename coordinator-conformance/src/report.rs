@@ -3,6 +3,8 @@
 use std::error::Error;
 use std::fmt;
 
+use crate::skip::Skip;
+
 /// Why a check failed: which one, what it expected of the backend, and what it saw.
 ///
 /// Its `Debug` is its `Display`, so that a test which returns it prints a sentence.
@@ -11,7 +13,8 @@ use std::fmt;
 pub struct Failure {
     /// The check, as `trait::check`.
     pub check: String,
-    /// The clauses of the contract, the rules and the scenarios that the check stands for.
+    /// The clauses of the contract, the rules and the scenarios that the check stands for. Empty if
+    /// the check did not run.
     pub covers: &'static [&'static str],
     /// What the contract demands at this place.
     pub expected: String,
@@ -25,15 +28,14 @@ pub struct Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verdict = match self.covers {
+            [] => "the check did not run".to_owned(),
+            covers => format!("the backend breaks {}", covers.join(", ")),
+        };
         write!(
             f,
-            "{}: the backend breaks {}\n  expected: {}\n  seen:     {}\n  in namespace `{}`, seed {}",
-            self.check,
-            self.covers.join(", "),
-            self.expected,
-            self.seen,
-            self.namespace,
-            self.seed,
+            "{}: {verdict}\n  expected: {}\n  seen:     {}\n  in namespace `{}`, seed {}",
+            self.check, self.expected, self.seen, self.namespace, self.seed,
         )
     }
 }
@@ -51,12 +53,12 @@ impl Error for Failure {}
 pub enum Outcome {
     /// The backend did what the contract says.
     Passed,
-    /// The check does not concern this backend.
+    /// The check does not concern this backend, as the fixture expected.
     Skipped {
         /// What is absent.
         reason: String,
     },
-    /// The backend broke the contract.
+    /// The backend broke the contract, or the fixture did not expect the check to be skipped.
     Failed(Failure),
 }
 
@@ -124,7 +126,7 @@ impl fmt::Display for Report {
 #[derive(Debug)]
 pub(crate) enum Stop {
     /// The check does not concern this backend.
-    Skip(String),
+    Skip(Skip),
     /// The backend broke the contract.
     Fail {
         /// What the contract demands.
@@ -143,11 +145,6 @@ pub(crate) fn broken(expected: impl Into<String>, seen: impl fmt::Debug) -> Stop
         expected: expected.into(),
         seen: format!("{seen:?}"),
     }
-}
-
-/// The check does not concern this backend.
-pub(crate) fn skip(reason: impl Into<String>) -> Stop {
-    Stop::Skip(reason.into())
 }
 
 /// Fails unless `holds`.

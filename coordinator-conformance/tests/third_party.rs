@@ -1,9 +1,10 @@
-//! A backend of somebody else's is tested with one line, in real time, with nothing but a closure.
+//! A backend of somebody else's is tested in real time, with a closure and a list of what it lacks.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::{fmt, io};
 
+use coordinator_conformance::{Fixture, Skip};
 use coordinator_core::{
     Acquisition, Claim, FencingToken, Holder, Key, LockBackend, LockError, MemberId, Release,
     Renewal, StoreId, async_trait,
@@ -65,9 +66,41 @@ impl LockBackend for AcmeLocks {
     }
 }
 
-coordinator_conformance::lock_backend!(acme, async |namespace: &str| AcmeLocks::dial(namespace)
+/// The macro must not hide this name.
+fn fixture(plain: Fixture<dyn LockBackend>) -> Fixture<dyn LockBackend> {
+    plain.expect_skips(Skip::NO_FAULTS).expect_skips([
+        Skip::NoWakes,
+        Skip::NotFair,
+        Skip::NoSecondProcess,
+    ])
+}
+
+coordinator_conformance::lock_backend!(
+    acme,
+    fixture(Fixture::from(async |namespace: &str| AcmeLocks::dial(
+        namespace
+    )
     .await
-    .unwrap());
+    .unwrap()))
+);
+
+#[test]
+fn a_skip_fails_until_its_own_reason_is_listed() {
+    let run = |listed| {
+        let fixture =
+            Fixture::from(async |namespace: &str| AcmeLocks::dial(namespace).await.unwrap())
+                .expect_skips([listed]);
+        #[expect(
+            clippy::useless_conversion,
+            reason = "the macros do this, and the types must be inferred through it"
+        )]
+        coordinator_conformance::lock::test("tokens_rise_over_a_restart", Fixture::from(fixture))
+    };
+    let failure = run(Skip::NoCut).unwrap_err().to_string();
+    let line = ".expect_skips([coordinator_conformance::Skip::NoRestart])";
+    assert!(failure.contains(line), "{failure}");
+    run(Skip::NoRestart).unwrap();
+}
 
 /// What the backend lacks, and what its fixture cannot do, is skipped with a reason; no more.
 #[test]
@@ -76,9 +109,9 @@ fn what_is_absent_is_reported_as_skipped() {
         .enable_time()
         .build()
         .unwrap();
-    let report = runtime.block_on(coordinator_conformance::lock::check_all(
-        async |namespace: &str| AcmeLocks::dial(namespace).await.unwrap(),
-    ));
+    let report = runtime.block_on(coordinator_conformance::lock::check_all(fixture(
+        Fixture::from(async |namespace: &str| AcmeLocks::dial(namespace).await.unwrap()),
+    )));
     let failures: Vec<_> = report.failures().collect();
     assert!(failures.is_empty(), "{failures:?}");
     let skipped: Vec<_> = report.skipped().collect();
@@ -86,6 +119,7 @@ fn what_is_absent_is_reported_as_skipped() {
     assert_eq!(
         checks,
         [
+            "lock::two_processes_share_their_leases",
             "lock::tokens_rise_over_a_restart",
             "lock::a_waiter_is_woken_by_a_release",
             "lock::waiters_are_served_in_order",

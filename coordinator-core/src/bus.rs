@@ -327,8 +327,10 @@ impl Capabilities {
 /// 2. The frames of one `publish` call, and of successive calls, arrive in order.
 /// 3. Every subscriber of the topic gets each frame at most once. The publisher gets its own
 ///    frames, too.
-/// 4. A subscription is live before `subscribe` returns.
-/// 5. Nothing arrives from topics that were not subscribed to.
+/// 4. A subscription is live before `subscribe` returns. With `Start::Now`, a frame that was
+///    published earlier may or may not arrive, even if its `publish` had returned.
+/// 5. Nothing arrives from topics that were not subscribed to. `subscribe` to an empty list is
+///    `Rejected`, or gives a feed that yields no frame.
 /// 6. A feed that loses its connection yields `Disconnected`, and `Connected` when it is live
 ///    again. Frames may be missing without a further event, because the runtime finds such gaps by
 ///    the sequences. A *durable* bus yields each frame with a cursor, replays from cursors, and

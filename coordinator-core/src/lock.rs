@@ -169,14 +169,16 @@ impl LockCapabilities {
 ///
 /// # Contract
 /// 1. At every instant of the backend's own clock, a key has at most one lease that has not
-///    expired.
+///    expired. All processes share that clock and the leases.
 /// 2. A grant lasts `claim.ttl` from the grant or its last renewal, never less. Work may outlive
 ///    the async runtime on which the backend was connected, and trusts its lease meanwhile. So any
 ///    evidence that the holder's process is alive, for example an open connection, must last until
 ///    the last `Arc` of the backend is dropped. Each guard of a lease holds one. The last one may
 ///    be dropped on any thread, without a runtime.
 /// 3. A key's tokens strictly increase over all grants ever made, through release, expiry and
-///    restart. They exceed `claim.floor`, unless that is more than a day ahead of the store.
+///    restart. They exceed `claim.floor`, unless that is more than a day ahead of the store. A
+///    new token is at least the store's clock in milliseconds, because a count would repeat after a
+///    loss of memory (K1).
 /// 4. If a claim is sent twice, as identified by (instance, id), while its grant lasts, it is one
 ///    grant with one token, and the second request does not prolong it. A claim that was released
 ///    is `Rejected` for as long as the store remembers it, which is at least until the key's next

@@ -324,20 +324,25 @@ pub enum EndReason {
 ///
 /// # Contract
 /// 1. A member is live for its TTL from its join or last heartbeat, by the store's clock. Then it
-///    is due. A due or ended incarnation never comes back: its heartbeat is `Expired` (rule G1).
+///    is due. A due or ended incarnation never comes back: its heartbeat is `Expired` (rule G1),
+///    unless it was evicted (clause 6). All processes share that clock and the members.
 ///    Work may outlive the async runtime on which the store was connected. So any evidence that a
 ///    member's process is alive must last until the last `Arc` of this object is dropped. Each
 ///    guard of a shard holds one. The last one may be dropped on any thread, without a runtime.
-/// 2. The incarnations of one id strictly increase, through restart and loss of memory (K1).
+/// 2. The incarnations of one id strictly increase, through restart and loss of memory (K1). A new
+///    one is at least the store's clock in milliseconds.
 /// 3. If one (id, instance) calls `join` twice while it is live, the incarnation stays the same. If
 ///    another live instance has the name, `join` is `Taken`. If the name is free or its member is
-///    due, the old incarnation becomes a tombstone and a new one begins.
+///    due, the old incarnation becomes a tombstone and a new one begins, also for the same
+///    instance. The reason in the tombstone is `Evicted` after an eviction, else `Expired`.
 /// 4. A heartbeat with a `beat` no higher than the last one changes nothing. `seen` never goes
 ///    back. `draining` is taken only from the newest heartbeat (S3).
-/// 5. `leave` ends the incarnation at once. It is a tombstone from then on.
+/// 5. `leave` ends the incarnation at once. It is a tombstone from then on. `leave` of a due, ended
+///    or unknown incarnation is `NotLive` and changes nothing: a due one stays due.
 /// 6. After `evict` the heartbeats of that incarnation are `Evicted`. It is due when the TTL of its
 ///    last accepted heartbeat has passed, not before. If there is no record, one is created as
-///    evicted and due `max_ttl` later, because a missing record does not prove an end (G7).
+///    evicted and due `max_ttl` later, because a missing record does not prove an end (G7). The
+///    heartbeat of an incarnation that is both evicted and due is `Evicted`.
 /// 7. The versions grow as [`Versions`] says, and for no other reason. An answer has a snapshot if,
 ///    and only if, the caller does not know the newest versions.
 /// 8. Tombstones are kept for [`TOMBSTONE_RETENTION`] at least. The store measures how long ago
@@ -349,7 +354,8 @@ pub enum EndReason {
 ///     not know is `Expired`. A join under a static name without a floor is `Quarantined`, because
 ///     the store may have lost a higher incarnation of that name (K1).
 /// 11. A malformed name, a TTL out of bounds, a group of over [`MAX_MEMBERS`], or metadata over
-///     [`MAX_METADATA_BYTES`] is `Rejected`.
+///     [`MAX_METADATA_BYTES`] is `Rejected`. Every live record counts as a member, also one that
+///     `evict` marked or created.
 /// 12. `changed` is a hint. It may return at any time, for no reason.
 ///
 /// # Fencing

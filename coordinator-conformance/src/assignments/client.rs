@@ -46,6 +46,11 @@ impl Plans {
 }
 
 impl Planner<'_> {
+    /// Names a request in a failure.
+    fn call(&self, method: &str) -> String {
+        format!("`{method}` of {} in {}", self.keyspace, self.fleet.group)
+    }
+
     /// A swap of the document that was stored under `expected`, by this planner.
     pub(crate) fn request(&self, expected: Option<Epoch>, document: &str) -> Swap {
         let document = Bytes::copy_from_slice(document.as_bytes());
@@ -63,7 +68,9 @@ impl Planner<'_> {
     }
 
     pub(crate) async fn ask(&self, swap: &Swap) -> Result<Swapped, Stop> {
-        self.lab.answer("swap", self.store.swap(swap)).await
+        self.lab
+            .answer(&self.call("swap"), self.store.swap(swap))
+            .await
     }
 
     /// Swaps what must be stored.
@@ -72,7 +79,10 @@ impl Planner<'_> {
             Swapped::Stored(epoch) => Ok(epoch),
             refused
             @ (Swapped::Conflict { .. } | Swapped::Fenced { .. } | Swapped::NotEnded(_)) => {
-                Err(broken(format!("`Stored`, where {why}"), refused))
+                Err(broken(
+                    format!("{} to be `Stored`, where {why}", self.call("swap")),
+                    refused,
+                ))
             }
         }
     }
@@ -88,20 +98,24 @@ impl Planner<'_> {
     pub(crate) async fn refused(&self, swap: &Swap, wanted: Swapped, why: &str) -> Verdict {
         let before = self.load().await?;
         let answer = self.ask(swap).await?;
-        require_eq(&format!("`swap`, where {why}"), &answer, &wanted)?;
+        require_eq(
+            &format!("{}, where {why}", self.call("swap")),
+            &answer,
+            &wanted,
+        )?;
         let after = self.load().await?;
         require_eq("the document after a refused swap", &after, &before)
     }
 
     pub(crate) async fn load(&self) -> Result<Option<StoredDocument>, Stop> {
         let asked = self.store.load(&self.fleet.group, &self.keyspace);
-        self.lab.answer("load", asked).await
+        self.lab.answer(&self.call("load"), asked).await
     }
 
     pub(crate) async fn lead(&self, token: u64) -> Result<PlannerFence, Stop> {
         let token = FencingToken::new(token);
         let asked = self.store.lead(&self.fleet.group, &self.keyspace, token);
-        self.lab.answer("lead", asked).await
+        self.lab.answer(&self.call("lead"), asked).await
     }
 
     pub(crate) async fn is_rejected(&self, swap: &Swap, what: &str) -> Verdict {

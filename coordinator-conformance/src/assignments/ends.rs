@@ -9,9 +9,10 @@ use coordinator_core::{
 use tokio::time::{Instant, sleep};
 
 use super::client::{Plans, names};
-use crate::lab::{Look, SHORT, told_within, until};
+use crate::lab::{Look, SHORT, told_within};
 use crate::members::is_tombstone;
 use crate::report::{Verdict, require_eq};
+use crate::timing::lasts;
 
 pub(super) async fn a_life_that_lasts_is_not_ended(lab: &Plans) -> Verdict {
     let planner = lab.planner().await?;
@@ -92,26 +93,30 @@ pub(super) async fn an_evicted_life_ends_with_its_ttl(lab: &Plans) -> Verdict {
     let planner = &lab.planner().await?;
     lab.timed(|ttl, id| {
         Box::pin(async move {
-            let asked = Instant::now();
-            let life = planner.fleet.join(&id, ttl).await?;
-            let put_out =
-                planner
-                    .fleet
-                    .evict_is(&life.id, life.incarnation, Eviction::Marked, "it lives");
-            put_out.await?;
-            until(asked, ttl * 8 / 10).await;
             let known = planner.load().await?.map(|stored| stored.epoch);
-            let swap = planner.request_ending(known, &[&life]);
-            let answer = planner.ask(&swap).await?;
+            let (fleet, asked) = (&planner.fleet, Instant::now());
+            let life = fleet.join(&id, ttl).await?;
+            let marked = fleet
+                .evict_is(&life.id, life.incarnation, Eviction::Marked, "it lives")
+                .await;
             if told_within(asked, ttl) == Look::TooLate {
                 return Ok(Look::TooLate);
             }
-            let wanted = Swapped::NotEnded(names(&[&life]));
-            require_eq("`swap`, where the last ttl runs", &answer, &wanted)?;
-            planner.fleet.gone(&life).await?;
+            marked?;
+            let mut swap = planner.request_ending(known, &[&life]);
+            let what = format!("a `swap` that counts {id} as ended to be `NotEnded`");
+            let look = lasts(&what, asked, ttl, async || {
+                let answer = planner.ask(&swap).await?;
+                let refused = answer == Swapped::NotEnded(names(&[&life]));
+                Ok((!refused).then(|| format!("{answer:?}")))
+            })
+            .await?;
+            fleet.gone(&life).await?;
+            // The last swap may have come after the end, and been stored.
+            swap.expected = planner.load().await?.map(|stored| stored.epoch);
             planner.stored(&swap, "the last ttl has passed").await?;
-            is_tombstone(&planner.fleet.snapshot().await?, &life, EndReason::Evicted)?;
-            Ok(Look::Told)
+            is_tombstone(&fleet.snapshot().await?, &life, EndReason::Evicted)?;
+            Ok(look)
         })
     })
     .await

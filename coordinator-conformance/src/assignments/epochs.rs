@@ -1,9 +1,11 @@
 //! Epochs, which only rise.
 
-use coordinator_core::{Epoch, NUMBER_LIMIT, PlannerFence};
+use coordinator_core::{Epoch, NUMBER_LIMIT, PlannerFence, Swapped};
 
 use super::client::Plans;
 use crate::report::{Verdict, require, require_eq};
+use crate::second_process::{SecondProcess, is_second, serve};
+use crate::timing::follows_the_clock;
 
 /// That the second epoch is higher, and both are exact in every reader.
 pub(super) fn rises(over: &str, before: Epoch, after: Epoch) -> Verdict {
@@ -91,4 +93,38 @@ pub(super) async fn leading_reads_and_makes_no_epoch(lab: &Plans) -> Verdict {
         last = Some(epoch);
     }
     Ok(())
+}
+
+pub(super) async fn epochs_follow_the_clock(lab: &Plans) -> Verdict {
+    let mut planner = lab.planner().await?;
+    follows_the_clock("epoch", async |keyspace| {
+        planner.keyspace = keyspace.into();
+        let last = planner.load().await?.map(|stored| stored.epoch);
+        Ok(planner.put(last, "next").await?.get())
+    })
+    .await
+}
+
+pub(super) async fn two_processes_share_their_documents(lab: &Plans) -> Verdict {
+    let planner = lab.planner().await?;
+    if is_second() {
+        return serve(async |_, last| {
+            let epoch = planner.put(Some(Epoch::new(last)), "second").await?;
+            Ok(Some(epoch.get()))
+        })
+        .await;
+    }
+    SecondProcess::with(lab, async |second| {
+        let first = planner.put(None, "first").await?;
+        let found = second.ask("swap", first.get()).await?.map(Epoch::new);
+        rises("two processes", first, found.unwrap_or_default())?;
+        let (stale, why) = (
+            planner.request(Some(first), "stale"),
+            "a second process has swapped",
+        );
+        planner
+            .refused(&stale, Swapped::Conflict { found }, why)
+            .await
+    })
+    .await
 }

@@ -37,6 +37,10 @@ macro_rules! __assignments_checks {
                 "Absence is no end: a life that the store does not know is refused.";
             epochs::epochs_rise ["assignments 3", "K1"]
                 "Each stored document has a higher epoch.";
+            epochs::epochs_follow_the_clock ["assignments 3", "K1"]
+                "Epochs grow with the store's clock.";
+            epochs::two_processes_share_their_documents ["assignments 1", "assignments 3"]
+                "A second process swaps over the epoch of the first, whose next swap conflicts.";
             epochs::epochs_exceed_the_floor ["assignments 3", "K1", "K2"]
                 "An epoch is higher than the planner has seen, unless that is far ahead of the store.";
             epochs::epochs_rise_over_a_restart ["assignments 3", "assignments 5", "K4", "E20"]

@@ -6,7 +6,9 @@ use coordinator_core::{BusError, Bytes, FrameKind};
 
 use super::client::Bus;
 use crate::probe::bytes_of_all_kinds;
-use crate::report::{Verdict, skip};
+use crate::report::{Stop, Verdict, require_eq};
+use crate::second_process::{SecondProcess, is_second, serve};
+use crate::skip::Skip;
 
 /// The largest payload that a bus is tried with, whatever it promises.
 const LARGE: usize = 200_000;
@@ -112,7 +114,7 @@ pub(super) async fn a_subscription_is_live_when_it_returns(lab: &Bus) -> Verdict
 pub(super) async fn too_large_a_payload_is_rejected(lab: &Bus) -> Verdict {
     let (ann, bob) = (lab.peer("ann").await?, lab.peer("bob").await?);
     let Some(limit) = ann.bus.capabilities().payload_limit else {
-        return Err(skip("the bus states no limit for payloads"));
+        return Err(Stop::Skip(Skip::NoPayloadLimit));
     };
     let mut feed = bob.listen(&["news", "other"]).await?;
     let before = ann.frames("news", 2);
@@ -122,7 +124,7 @@ pub(super) async fn too_large_a_payload_is_rejected(lab: &Bus) -> Verdict {
         huge.topic = coordinator_core::Topic::named(topic);
         let batch = [huge.clone()];
         let asked = ann.bus.publish(&batch);
-        let what = format!("a payload of {} bytes", limit + 1);
+        let what = format!("`publish` on {topic} of a payload of {} bytes", limit + 1);
         lab.rejected(&what, asked, BusError::kind).await?;
     }
     let after = [
@@ -132,4 +134,27 @@ pub(super) async fn too_large_a_payload_is_rejected(lab: &Bus) -> Verdict {
     ann.publish(&after).await?;
     feed.gets(&before).await?;
     feed.gets(&after).await
+}
+
+pub(super) async fn two_processes_hear_each_other(lab: &Bus) -> Verdict {
+    if is_second() {
+        let bob = lab.peer("bob").await?;
+        let mut feed = bob.listen(&["news"]).await?;
+        return serve(async |_, _| {
+            let heard = feed.frame("the frame of the first process").await?;
+            bob.publish(&[bob.frame("echo", heard.payload)]).await?;
+            Ok(None)
+        })
+        .await;
+    }
+    let ann = lab.peer("ann").await?;
+    SecondProcess::with(lab, async |second| {
+        let mut feed = ann.listen(&["echo"]).await?;
+        let batch = ann.frames("news", 1);
+        ann.publish(&batch).await?;
+        second.ask("echo", 0).await?;
+        let echo = feed.frame("the frame of the second process").await?;
+        require_eq("the payload on echo", &echo.payload, &batch[0].payload)
+    })
+    .await
 }

@@ -1,15 +1,17 @@
 //! Publishers and subscribers, which take nothing for granted.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use coordinator_core::{
     Bytes, ClusterBus, Feed, FeedEvent, Frame, Instance, MemberId, Start, Topic,
 };
+use tokio::time::timeout;
 
 use crate::lab::Lab;
-use crate::report::{Stop, Verdict, broken, require_eq};
+use crate::report::{Stop, Verdict, broken, require};
 
 pub(crate) type Bus = Lab<dyn ClusterBus>;
 
@@ -26,6 +28,9 @@ pub(crate) struct Peer<'a> {
 pub(crate) struct Listener<'a> {
     pub(crate) lab: &'a Bus,
     pub(crate) feed: Box<dyn Feed>,
+    topics: Vec<Topic>,
+    /// The sequences from before the subscription that may still arrive (clause 4).
+    earlier: BTreeMap<(Instance, Topic), RangeInclusive<u64>>,
 }
 
 impl Bus {
@@ -63,8 +68,20 @@ impl<'a> Peer<'a> {
     }
 
     pub(crate) async fn publish(&self, batch: &[Frame]) -> Verdict {
-        let published = self.lab.answer("publish", self.bus.publish(batch));
-        published.await
+        for frame in batch {
+            let stream = (frame.instance, frame.topic.clone());
+            self.lab
+                .published
+                .borrow_mut()
+                .insert(stream, frame.sequence);
+        }
+        let topics: BTreeSet<_> = batch.iter().map(|frame| frame.topic.name()).collect();
+        let bytes: usize = batch.iter().map(|frame| frame.payload.len()).sum();
+        let what = format!(
+            "`publish` of {} frames ({bytes} bytes) on {topics:?}",
+            batch.len()
+        );
+        self.lab.answer(&what, self.bus.publish(batch)).await
     }
 
     pub(crate) async fn listen(&self, topics: &[&str]) -> Result<Listener<'a>, Stop> {
@@ -77,37 +94,90 @@ impl<'a> Peer<'a> {
         start: Start,
     ) -> Result<Listener<'a>, Stop> {
         let topics: Vec<Topic> = topics.iter().map(|topic| Topic::named(*topic)).collect();
-        let asked = self.bus.subscribe(&topics, start);
-        let feed = self.lab.answer("subscribe", asked).await?;
+        self.subscribe(topics, start).await
+    }
+
+    pub(crate) async fn subscribe(
+        &self,
+        topics: Vec<Topic>,
+        start: Start,
+    ) -> Result<Listener<'a>, Stop> {
+        let earlier = self
+            .lab
+            .published
+            .borrow()
+            .iter()
+            .filter(|((_, topic), _)| matches!(start, Start::Now) && topics.contains(topic))
+            .map(|(stream, last)| (stream.clone(), 1..=*last))
+            .collect();
+        let what = format!("`subscribe` to {:?} from {start:?}", names(&topics));
+        let feed = self
+            .lab
+            .answer(&what, self.bus.subscribe(&topics, start))
+            .await?;
         Ok(Listener {
             lab: self.lab,
             feed,
+            topics,
+            earlier,
         })
     }
 }
 
+fn names(topics: &[Topic]) -> Vec<&str> {
+    topics.iter().map(Topic::name).collect()
+}
+
 impl Listener<'_> {
-    pub(crate) async fn event(&mut self) -> Result<FeedEvent, Stop> {
-        let event = self.lab.within("the next event", self.feed.next()).await?;
-        event.ok_or_else(|| broken("an open feed", "its end"))
+    /// Says in a failure what this feed was allowed to yield.
+    pub(crate) fn to_yield(&self, allowed: &str) -> String {
+        format!("the feed of {:?} to yield {allowed}", names(&self.topics))
+    }
+
+    /// The next event, but for frames from before the subscription.
+    pub(crate) async fn event(&mut self, allowed: &str) -> Result<FeedEvent, Stop> {
+        let patience = self.lab.patience();
+        let seen = loop {
+            match timeout(patience, self.feed.next()).await {
+                Ok(Some(FeedEvent::Frame { frame, .. })) if self.is_earlier(&frame) => {}
+                Ok(Some(event)) => return Ok(event),
+                Ok(None) => break "the end of the feed".to_owned(),
+                Err(_) => break format!("nothing within {patience:?}"),
+            }
+        };
+        Err(Stop::Fail {
+            expected: self.to_yield(allowed),
+            seen,
+        })
+    }
+
+    /// Frames from before the subscription must come in order and once, like all others.
+    fn is_earlier(&mut self, frame: &Frame) -> bool {
+        let Some(left) = self.earlier.get_mut(&(frame.instance, frame.topic.clone())) else {
+            return false;
+        };
+        let is_earlier = left.contains(&frame.sequence);
+        *left = frame.sequence.saturating_add(1)..=*left.end();
+        is_earlier
     }
 
     /// The next frame: nothing else may come before it.
-    pub(crate) async fn frame(&mut self) -> Result<Frame, Stop> {
-        match self.event().await? {
+    pub(crate) async fn frame(&mut self, allowed: &str) -> Result<Frame, Stop> {
+        match self.event(allowed).await? {
             FeedEvent::Frame { frame, .. } => Ok(frame),
             other @ (FeedEvent::Gap(_)
             | FeedEvent::Malformed(_)
             | FeedEvent::Disconnected
-            | FeedEvent::Connected) => Err(broken("a frame: nothing was lost or cut", other)),
+            | FeedEvent::Connected) => Err(broken(self.to_yield(allowed), other)),
         }
     }
 
     /// The next frames are these, in this order.
     pub(crate) async fn gets(&mut self, wanted: &[Frame]) -> Verdict {
         for frame in wanted {
-            let seen = self.frame().await?;
-            require_eq("the next frame", &Short(&seen), &Short(frame))?;
+            let allowed = format!("{:?}", Short(frame));
+            let seen = self.frame(&allowed).await?;
+            require(seen == *frame, self.to_yield(&allowed), Short(&seen))?;
         }
         Ok(())
     }
@@ -122,14 +192,12 @@ impl Listener<'_> {
                 .push(frame);
         }
         for _ in wanted {
-            let seen = self.frame().await?;
+            let heads = streams.values().filter_map(|stream| stream.last().copied());
+            let allowed = format!("one of {:?}", heads.map(Short).collect::<Vec<_>>());
+            let seen = self.frame(&allowed).await?;
             let stream = streams.get_mut(&(seen.instance, seen.topic.clone()));
             let next = stream.and_then(Vec::pop);
-            require_eq(
-                "the next frame of its stream",
-                &Some(Short(&seen)),
-                &next.map(Short),
-            )?;
+            require(next == Some(&seen), self.to_yield(&allowed), Short(&seen))?;
         }
         Ok(())
     }

@@ -3,14 +3,15 @@
 use coordinator_core::{BusError, Cursor, FeedEvent, Frame, Start, Topic};
 
 use super::client::{Bus, Listener, Peer, Short};
-use crate::report::{Stop, Verdict, broken, require_eq, skip};
+use crate::report::{Stop, Verdict, broken, require_eq};
+use crate::skip::Skip;
 
 async fn durable(lab: &Bus) -> Result<Peer<'_>, Stop> {
     let ann = lab.peer("ann").await?;
     if ann.bus.capabilities().durable {
         Ok(ann)
     } else {
-        Err(skip("the bus is not durable"))
+        Err(Stop::Skip(Skip::NotDurable))
     }
 }
 
@@ -18,13 +19,14 @@ async fn durable(lab: &Bus) -> Result<Peer<'_>, Stop> {
 async fn replays(feed: &mut Listener<'_>, wanted: &[Frame]) -> Result<Vec<Cursor>, Stop> {
     let mut cursors = Vec::new();
     for expected in wanted {
-        let event = feed.event().await?;
+        let allowed = format!("{:?}, with a cursor", Short(expected));
+        let event = feed.event(&allowed).await?;
         let FeedEvent::Frame {
             frame,
             cursor: Some(cursor),
         } = event
         else {
-            return Err(broken("a frame with a cursor", event));
+            return Err(broken(feed.to_yield(&allowed), event));
         };
         require_eq("the next frame", &Short(&frame), &Short(expected))?;
         cursors.push(cursor);
@@ -66,11 +68,11 @@ pub(super) async fn a_durable_bus_keeps_what_was_published(lab: &Bus) -> Verdict
 pub(super) async fn the_past_is_rejected_by_a_bus_that_keeps_nothing(lab: &Bus) -> Verdict {
     let ann = lab.peer("ann").await?;
     if ann.bus.capabilities().durable {
-        return Err(skip("the bus is durable"));
+        return Err(Stop::Skip(Skip::Durable));
     }
     let topics = [Topic::named("news")];
     for start in [Start::Oldest, Start::After(Cursor::new("1"))] {
-        let what = format!("a subscription from {start:?}");
+        let what = format!("`subscribe` to news from {start:?}");
         let asked = async { ann.bus.subscribe(&topics, start).await.map(|_| "a feed") };
         lab.rejected(&what, asked, BusError::kind).await?;
     }

@@ -27,7 +27,7 @@ pub(super) async fn a_cut_feed_says_so_and_comes_back(lab: &Bus) -> Verdict {
     let mut last = before.len();
     // Of those sent during the cut some may have come through: in order, once, and none changed.
     loop {
-        match feed.event().await? {
+        match feed.event("frames, or a gap").await? {
             FeedEvent::Frame { frame, .. } => {
                 let place = usize::try_from(frame.sequence).unwrap_or(usize::MAX);
                 require(
@@ -42,7 +42,7 @@ pub(super) async fn a_cut_feed_says_so_and_comes_back(lab: &Bus) -> Verdict {
             }
             FeedEvent::Gap(_) => {}
             other @ (FeedEvent::Malformed(_) | FeedEvent::Disconnected | FeedEvent::Connected) => {
-                return Err(broken("frames, or a gap", other));
+                return Err(broken(feed.to_yield("frames, or a gap"), other));
             }
         }
     }
@@ -54,14 +54,15 @@ pub(super) async fn a_cut_feed_says_so_and_comes_back(lab: &Bus) -> Verdict {
 /// Reads until the bus says this; frames that were on their way may come before.
 async fn waits_for(feed: &mut Listener<'_>, wanted: &FeedEvent) -> Result<(), Stop> {
     loop {
-        let event = feed.event().await?;
+        let allowed = format!("`{wanted:?}`, after any frames and gaps");
+        let event = feed.event(&allowed).await?;
         if event == *wanted {
             return Ok(());
         }
         match event {
             FeedEvent::Frame { .. } | FeedEvent::Gap(_) => {}
             other @ (FeedEvent::Malformed(_) | FeedEvent::Disconnected | FeedEvent::Connected) => {
-                return Err(broken(format!("{wanted:?}"), other));
+                return Err(broken(feed.to_yield(&allowed), other));
             }
         }
     }

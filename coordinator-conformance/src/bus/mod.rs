@@ -31,10 +31,14 @@ macro_rules! __bus_checks {
                 "Each subscription, of each connection, gets each frame once.";
             arrival::the_publisher_gets_its_own_frames ["bus 3", "B2"]
                 "One's own frames arrive too, once.";
+            arrival::two_processes_hear_each_other ["bus 3"]
+                "Frames reach a second process, and come back from it.";
             arrival::a_subscription_is_live_when_it_returns ["bus 4", "B17"]
                 "What is published once `subscribe` has returned arrives.";
             topics::nothing_arrives_from_other_topics ["bus 5"]
                 "A subscription gets its own topics, and no other.";
+            topics::a_subscription_to_no_topic_gets_nothing ["bus 5"]
+                "An empty list of topics does not mean all topics.";
             topics::a_dropped_subscription_hurts_nobody ["bus 5", "bus 7", "B3", "B11"]
                 "After some feeds were dropped, publishing and the others go on.";
             topics::namespaces_do_not_hear_each_other ["bus 5", "M6"]

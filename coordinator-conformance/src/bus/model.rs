@@ -37,9 +37,8 @@ pub(super) async fn random_calls_match_the_model(lab: &Bus) -> Verdict {
     for _ in 0..STEPS {
         run.step().await?;
     }
-    while !run.ears.is_empty() {
-        run.catch_up(0).await?;
-        run.ears.pop();
+    for ear in 0..run.ears.len() {
+        run.catch_up(ear).await?;
     }
     Ok(())
 }

@@ -59,7 +59,10 @@ pub(super) async fn what_a_slow_feed_misses_is_seen(lab: &Bus) -> Verdict {
             return Ok(());
         }
     }
-    Err(broken("what is sent to a feed that was read up", "nothing"))
+    Err(broken(
+        slow.to_yield("new frames once it was read up"),
+        "nothing",
+    ))
 }
 
 /// Reads until this frame comes, or nothing more does: then it was dropped, as the queue was full.
@@ -73,7 +76,11 @@ async fn reads_up_to(
             Some(FeedEvent::Frame { frame, .. }) => {
                 // Rising sequences make every hole visible: the marker's own is the highest.
                 let wanted = format!("a frame after {last}, once and in order");
-                require(frame.sequence > *last, wanted, Short(&frame))?;
+                require(
+                    frame.sequence > *last,
+                    slow.to_yield(&wanted),
+                    Short(&frame),
+                )?;
                 *last = frame.sequence;
                 if frame == *marker {
                     return Ok(true);
@@ -81,7 +88,7 @@ async fn reads_up_to(
             }
             Some(FeedEvent::Gap(_)) => {}
             Some(FeedEvent::Malformed(_) | FeedEvent::Disconnected | FeedEvent::Connected)
-            | None => return Err(broken("frames, or a gap", event)),
+            | None => return Err(broken(slow.to_yield("frames, or a gap"), event)),
         }
     }
     Ok(false)

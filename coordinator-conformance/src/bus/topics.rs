@@ -4,9 +4,11 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
-use coordinator_core::{FeedEvent, Frame, MAX_NAME_BYTES, Start, Topic};
+use coordinator_core::{ErrorKind, FeedEvent, Frame, MAX_NAME_BYTES, Start, Topic};
+use tokio::time::timeout;
 
 use super::client::{Bus, Listener, Short};
+use crate::lab::SHORT;
 use crate::probe::{odd_names, poll_times};
 use crate::report::{Verdict, broken, require_eq};
 
@@ -50,6 +52,27 @@ pub(super) async fn nothing_arrives_from_other_topics(lab: &Bus) -> Verdict {
         both.gets_in_some_order(&[first, second].concat()).await?;
     }
     Ok(())
+}
+
+pub(super) async fn a_subscription_to_no_topic_gets_nothing(lab: &Bus) -> Verdict {
+    let ann = lab.peer("ann").await?;
+    let allowed = "`subscribe(&[])` to be `Rejected`, or to give a feed without frames";
+    let mut empty = match lab
+        .within("`subscribe(&[])`", ann.bus.subscribe(&[], Start::Now))
+        .await?
+    {
+        Ok(feed) => feed,
+        Err(error) if error.kind() == ErrorKind::Rejected => return Ok(()),
+        Err(error) => return Err(broken(allowed, error)),
+    };
+    let mut news = ann.listen(&["news"]).await?;
+    let batch = ann.frames("news", 1);
+    ann.publish(&batch).await?;
+    news.gets(&batch).await?;
+    match timeout(SHORT, empty.next()).await {
+        Ok(Some(FeedEvent::Frame { frame, .. })) => Err(broken(allowed, Short(&frame))),
+        Ok(_) | Err(_) => Ok(()),
+    }
 }
 
 pub(super) async fn a_dropped_subscription_hurts_nobody(lab: &Bus) -> Verdict {
@@ -96,9 +119,7 @@ pub(super) async fn a_channel_carries_payloads_as_they_are(lab: &Bus) -> Verdict
     // The channels of a store are the same in all of its namespaces.
     let name = format!("{}_news", lab.namespace());
     let channel = [Topic::channel_named(&*name)];
-    let subscribed = bob.bus.subscribe(&channel, Start::Now);
-    let feed = lab.answer("subscribe to a channel", subscribed).await?;
-    let mut heard = Listener { lab, feed };
+    let mut heard = bob.subscribe(channel.to_vec(), Start::Now).await?;
     let mut topic = bob.listen(&[&name]).await?;
     for text in ["{\"sku\": \"4711\"}", "prices: 5 €", "line\nline"] {
         let mut said = ann.frame(&name, text);
@@ -106,7 +127,7 @@ pub(super) async fn a_channel_carries_payloads_as_they_are(lab: &Bus) -> Verdict
         topic.gets(std::slice::from_ref(&said)).await?;
         said.topic = channel[0].clone();
         ann.publish(std::slice::from_ref(&said)).await?;
-        let frame = heard.frame().await?;
+        let frame = heard.frame(&format!("{text:?} from the channel")).await?;
         require_eq("the channel", &frame.topic, &said.topic)?;
         require_eq("what was said there", &frame.payload, &said.payload)?;
     }

@@ -3,6 +3,7 @@
 use super::client::{Checkpoints, load_fenced, loaded, save_fenced};
 use crate::join::join_all;
 use crate::report::Verdict;
+use crate::second_process::{SecondProcess, is_second, serve};
 
 pub(super) async fn a_saved_position_is_loaded(lab: &Checkpoints) -> Verdict {
     let (old, new) = (lab.worker().await?, lab.worker().await?);
@@ -81,4 +82,30 @@ pub(super) async fn a_store_that_forgot_refuses_its_old_owners(lab: &Checkpoints
         .load_is(5, loaded(None), "the store has forgotten it")
         .await?;
     worker.saved(5, 2, "page 2").await
+}
+
+pub(super) async fn two_processes_share_their_fences(lab: &Checkpoints) -> Verdict {
+    let worker = lab.worker().await?;
+    if is_second() {
+        return serve(async |_, token| {
+            worker
+                .load_is(token, loaded(Some("first")), "the first process has saved")
+                .await?;
+            Ok(None)
+        })
+        .await;
+    }
+    SecondProcess::with(lab, async |second| {
+        worker.load_is(10, loaded(None), "the shard is new").await?;
+        worker.saved(10, 1, "first").await?;
+        second.ask("load", 11).await?;
+        worker
+            .save_is(
+                (10, 2, "late"),
+                save_fenced(Some(11)),
+                "a second process has loaded",
+            )
+            .await
+    })
+    .await
 }

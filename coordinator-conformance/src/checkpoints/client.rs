@@ -56,6 +56,14 @@ pub(crate) fn save_fenced(by: Option<u64>) -> Save {
 }
 
 impl Worker<'_> {
+    /// Names a request in a failure.
+    fn call(&self, method: &str) -> String {
+        format!(
+            "`{method}` of shard {} of {} in {}",
+            self.shard, self.keyspace, self.group
+        )
+    }
+
     pub(crate) fn checkpoint(&self, token: u64, number: u64, position: &str) -> Checkpoint {
         Checkpoint::new(
             self.group.clone(),
@@ -72,14 +80,14 @@ impl Worker<'_> {
         let asked = self
             .store
             .load(&self.group, &self.keyspace, self.shard, token);
-        self.lab.answer("load", asked).await
+        self.lab.answer(&self.call("load"), asked).await
     }
 
     /// Loads, and demands this answer.
     pub(crate) async fn load_is(&self, token: u64, wanted: Load, why: &str) -> Verdict {
         let answer = self.load(token).await?;
         require_eq(
-            &format!("`load` with token {token}, where {why}"),
+            &format!("{} with token {token}, where {why}", self.call("load")),
             &answer,
             &wanted,
         )
@@ -87,7 +95,9 @@ impl Worker<'_> {
 
     pub(crate) async fn save(&self, token: u64, number: u64, position: &str) -> Result<Save, Stop> {
         let checkpoint = self.checkpoint(token, number, position);
-        self.lab.answer("save", self.store.save(&checkpoint)).await
+        self.lab
+            .answer(&self.call("save"), self.store.save(&checkpoint))
+            .await
     }
 
     /// Saves `position` as the `number`th under `token`, and demands this answer.
@@ -98,7 +108,10 @@ impl Worker<'_> {
         why: &str,
     ) -> Verdict {
         let answer = self.save(token, number, position).await?;
-        let what = format!("`save` {number} with token {token}, where {why}");
+        let what = format!(
+            "{}, number {number} of token {token}, where {why}",
+            self.call("save")
+        );
         require_eq(&what, &answer, &wanted)
     }
 

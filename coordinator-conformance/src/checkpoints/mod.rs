@@ -20,6 +20,8 @@ macro_rules! __checkpoints_checks {
                 "Once a newer owner has loaded, an older one can neither save nor load.";
             claims::of_many_claims_the_highest_stays ["checkpoints 1", "checkpoints ordering"]
                 "Of many claims at once the highest token holds the shard.";
+            claims::two_processes_share_their_fences ["checkpoints 1", "checkpoints 2"]
+                "A second process loads the position of the first, and shuts the first out.";
             saves::a_refused_save_changes_nothing ["checkpoints 2", "H14"]
                 "A position saved with a token below the fence is not loaded by anybody.";
             saves::a_late_duplicate_moves_nothing_back ["checkpoints 3", "H14"]

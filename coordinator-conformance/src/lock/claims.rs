@@ -60,7 +60,9 @@ pub(super) async fn asking_again_prolongs_nothing(lab: &Locks) -> Verdict {
                 }
                 until(Instant::now(), ttl / 50).await;
             }
-            Ok(Look::TooLate)
+            let what =
+                format!("{key} to be free a ttl after its grant, though `acquire` was repeated");
+            lab.outlasted(&what, ttl)
         })
     })
     .await

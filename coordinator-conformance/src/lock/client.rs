@@ -52,7 +52,9 @@ impl Client<'_> {
 
     pub(crate) async fn acquire(&self, claim: &Claim) -> Result<Acquisition, Stop> {
         let asked = self.backend.acquire(claim);
-        self.lab.answer("acquire", asked).await
+        self.lab
+            .answer(&format!("`acquire` of {}", claim.key), asked)
+            .await
     }
 
     /// Acquires what must be free.
@@ -82,7 +84,10 @@ impl Client<'_> {
         let claim = self.claim(key, self.lab.long());
         match self.acquire(&claim).await? {
             Acquisition::HeldBy(holder) => Ok(holder),
-            granted @ Acquisition::Granted(_) => Err(broken(format!("`HeldBy`: {why}"), granted)),
+            granted @ Acquisition::Granted(_) => Err(broken(
+                format!("`acquire` of {key} to be `HeldBy`: {why}"),
+                granted,
+            )),
         }
     }
 
@@ -112,7 +117,9 @@ impl Client<'_> {
 
     pub(crate) async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, Stop> {
         let asked = self.backend.renew(claim, token);
-        self.lab.answer("renew", asked).await
+        self.lab
+            .answer(&format!("`renew` of {}", claim.key), asked)
+            .await
     }
 
     /// Renews, and demands this answer.
@@ -124,7 +131,11 @@ impl Client<'_> {
         why: &str,
     ) -> Verdict {
         let renewed = self.renew(claim, token).await?;
-        require_eq(&format!("`renew`, where {why}"), &renewed, &wanted)
+        require_eq(
+            &format!("`renew` of {}, where {why}", claim.key),
+            &renewed,
+            &wanted,
+        )
     }
 
     /// Releases, and demands this answer.
@@ -136,8 +147,9 @@ impl Client<'_> {
         why: &str,
     ) -> Verdict {
         let asked = self.backend.release(claim, token, None);
-        let released = self.lab.answer("release", asked).await?;
-        require_eq(&format!("`release`, where {why}"), &released, &wanted)
+        let what = format!("`release` of {}", claim.key);
+        let released = self.lab.answer(&what, asked).await?;
+        require_eq(&format!("{what}, where {why}"), &released, &wanted)
     }
 
     /// Releases what is held.
@@ -154,12 +166,15 @@ impl Client<'_> {
         next: &MemberId,
     ) -> Verdict {
         let asked = self.backend.release(claim, token, Some(next));
-        let released = self.lab.answer("release", asked).await?;
-        require_eq("`release` for a successor", &released, &Release::Released)
+        let what = format!("`release` of {}", claim.key);
+        let released = self.lab.answer(&what, asked).await?;
+        require_eq(&format!("{what} for {next}"), &released, &Release::Released)
     }
 
     pub(crate) async fn holder(&self, key: &Key) -> Result<Option<Holder>, Stop> {
-        self.lab.answer("holder", self.backend.holder(key)).await
+        self.lab
+            .answer(&format!("`holder` of {key}"), self.backend.holder(key))
+            .await
     }
 
     /// Asks who holds the key, and demands that it be this grant.
@@ -179,7 +194,7 @@ impl Client<'_> {
     }
 
     pub(crate) async fn is_rejected(&self, claim: &Claim, why: &str) -> Verdict {
-        let what = format!("acquire, where {why}, ");
+        let what = format!("`acquire`, where {why},");
         let asked = self.backend.acquire(claim);
         self.lab.rejected(&what, asked, LockError::kind).await
     }

@@ -13,7 +13,8 @@ use super::client::{Client, Locks};
 use super::hints::{SOON, take_turn};
 use crate::join::join_all;
 use crate::process::Process;
-use crate::report::{Stop, Verdict, broken, require, require_eq, skip};
+use crate::report::{Stop, Verdict, broken, require, require_eq};
+use crate::skip::Skip;
 
 /// So many that a queue shows it if it is read in parts, or kept by process.
 const WAITERS: usize = 50;
@@ -39,9 +40,7 @@ pub(super) async fn many_waiters_are_served_in_order(lab: &Locks) -> Verdict {
     let (ann, key) = (lab.client("ann").await?, &Key::new("k"));
     let capabilities = ann.backend.capabilities();
     if !(capabilities.fair && capabilities.wakes) {
-        return Err(skip(
-            "the backend does not say that it serves waiters in order",
-        ));
+        return Err(Stop::Skip(Skip::NotFair));
     }
     let mut processes = Vec::new();
     for number in 0..PROCESSES {
@@ -85,7 +84,7 @@ async fn reaches(count: &watch::Sender<usize>, wanted: usize) {
 pub(super) async fn a_turn_that_is_not_taken_passes_on(lab: &Locks) -> Verdict {
     let (ann, key) = (lab.client("ann").await?, Key::new("k"));
     if !ann.backend.capabilities().wakes {
-        return Err(skip("the backend does not say that it wakes waiters"));
+        return Err(Stop::Skip(Skip::NoWakes));
     }
     let (claim, token) = ann.take(&key, lab.long()).await?;
     let mut lapses = 2;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coordinator_core::{Acquisition, Key};
+use coordinator_core::{Acquisition, FencingToken, Key};
 use tokio::time::{Instant, sleep};
 
 use super::client::{Client, Locks};
@@ -10,6 +10,7 @@ use crate::join::join_all;
 use crate::lab::{Look, told_within, until};
 use crate::process::Process;
 use crate::report::{Stop, Verdict, broken, require, require_eq};
+use crate::timing::lasts;
 
 const CROWD: usize = 10;
 
@@ -84,43 +85,29 @@ pub(super) async fn a_grant_lasts_its_whole_ttl(lab: &Locks) -> Verdict {
             let key = Key::new(key);
             let asked = Instant::now();
             let (_claim, token) = ann.take(&key, ttl).await?;
-            still_held(bob, &key, asked, ttl, (ann, token)).await
+            still_held(bob, &key, asked, ttl, token).await
         })
     })
     .await
 }
 
-/// Looks at the key late in a TTL that began at `from` or after it: nobody else may have it.
-async fn still_held(
+/// Asks for the key through a TTL that began between `from` and now: nobody else may have it.
+pub(super) async fn still_held(
     rival: &Client<'_>,
     key: &Key,
     from: Instant,
     ttl: Duration,
-    (holder, token): (&Client<'_>, coordinator_core::FencingToken),
+    token: FencingToken,
 ) -> Result<Look, Stop> {
-    let mut last = Look::TooLate;
-    for tenth in [4, 8] {
-        until(from, ttl * tenth / 10).await;
+    let what = format!("`acquire` and `holder` of {key} to tell a rival of the grant {token}");
+    lasts(&what, from, ttl, async || {
         let claim = rival.claim(key, ttl);
-        let answer = rival.acquire(&claim).await?;
-        let seen = rival.holder(key).await?;
-        last = told_within(from, ttl);
-        if last == Look::TooLate {
-            return Ok(last);
-        }
-        let passed = from.elapsed();
-        require(
-            matches!(&answer, Acquisition::HeldBy(told) if told.token == token),
-            format!("{} to hold {key} for {ttl:?}", holder.owner),
-            format!("{answer:?} after {passed:?}"),
-        )?;
-        require(
-            seen.as_ref().is_some_and(|seen| seen.token == token),
-            format!("`holder` to tell of {} for {ttl:?}", holder.owner),
-            format!("{seen:?} after {passed:?}"),
-        )?;
-    }
-    Ok(last)
+        let (answer, seen) = tokio::try_join!(rival.acquire(&claim), rival.holder(key))?;
+        let held = matches!(&answer, Acquisition::HeldBy(told) if told.token == token)
+            && seen.as_ref().is_some_and(|seen| seen.token == token);
+        Ok((!held).then(|| format!("{answer:?} and {seen:?}")))
+    })
+    .await
 }
 
 pub(super) async fn a_renewal_lasts_a_whole_ttl(lab: &Locks) -> Verdict {
@@ -138,10 +125,11 @@ pub(super) async fn a_renewal_lasts_a_whole_ttl(lab: &Locks) -> Verdict {
                     return Ok(Look::TooLate);
                 }
                 let wanted = coordinator_core::Renewal::Renewed;
-                require_eq("`renew` of a grant that lasts", &renewal, &wanted)?;
+                let what = format!("`renew` of {key}, for the whole ttl of {ttl:?}");
+                require_eq(&what, &renewal, &wanted)?;
                 asked = again;
             }
-            still_held(bob, &key, asked, ttl, (ann, token)).await
+            still_held(bob, &key, asked, ttl, token).await
         })
     })
     .await

@@ -11,7 +11,8 @@ use super::crowds::becomes_known;
 use crate::join::join_all;
 use crate::lab::SHORT;
 use crate::probe::poll_times;
-use crate::report::{Stop, Verdict, broken, require, require_eq, skip};
+use crate::report::{Stop, Verdict, broken, require, require_eq};
+use crate::skip::Skip;
 
 /// How long a wake-up may take.
 pub(super) const SOON: Duration = Duration::from_secs(2);
@@ -56,7 +57,7 @@ pub(super) async fn a_lease_is_said_to_last_no_longer_than_its_ttl(lab: &Locks) 
         .filter_map(|holder| holder?.free_in)
         .collect();
     if spans.is_empty() {
-        return Err(skip("the backend does not say how long a lease lasts"));
+        return Err(Stop::Skip(Skip::NoFreeIn));
     }
     require(
         spans.iter().all(|span| !span.is_zero() && *span <= ttl),
@@ -72,7 +73,7 @@ pub(super) async fn a_waiter_is_woken_by_a_release(lab: &Locks) -> Verdict {
         Key::new("k"),
     );
     if !bob.backend.capabilities().wakes {
-        return Err(skip("the backend does not say that it wakes waiters"));
+        return Err(Stop::Skip(Skip::NoWakes));
     }
     for _ in 0..3 {
         let (claim, token) = ann.take(&key, lab.long()).await?;
@@ -125,9 +126,7 @@ pub(super) async fn waiters_are_served_in_order(lab: &Locks) -> Verdict {
     let (ann, key) = (lab.client("ann").await?, Key::new("k"));
     let capabilities = ann.backend.capabilities();
     if !(capabilities.fair && capabilities.wakes) {
-        return Err(skip(
-            "the backend does not say that it serves waiters in order",
-        ));
+        return Err(Stop::Skip(Skip::NotFair));
     }
     let waiters = [
         lab.client("w-0").await?,
@@ -160,9 +159,7 @@ pub(super) async fn a_turn_is_for_one_claim(lab: &Locks) -> Verdict {
     let (ann, bob) = (lab.client("ann").await?, lab.client("bob").await?);
     let capabilities = ann.backend.capabilities();
     if !(capabilities.fair && capabilities.wakes) {
-        return Err(skip(
-            "the backend does not say that it serves waiters in order",
-        ));
+        return Err(Stop::Skip(Skip::NotFair));
     }
     let key = Key::new("k");
     let (began, mut passed_by) = (Instant::now(), 0);
@@ -196,7 +193,7 @@ pub(super) async fn a_turn_is_for_one_claim(lab: &Locks) -> Verdict {
         }
     }
     if passed_by == 0 {
-        return Err(skip("each turn was over before it could be taken"));
+        return Err(Stop::Skip(Skip::TooSlow));
     }
     Err(broken(
         "the lease to be kept for the claim that was woken",
@@ -208,7 +205,7 @@ pub(super) async fn a_turn_is_for_one_claim(lab: &Locks) -> Verdict {
 pub(super) async fn who_asks_with_another_claim_is_served(lab: &Locks) -> Verdict {
     let (ann, key) = (lab.client("ann").await?, &Key::new("k"));
     if !ann.backend.capabilities().wakes {
-        return Err(skip("the backend does not say that it wakes waiters"));
+        return Err(Stop::Skip(Skip::NoWakes));
     }
     let waiters = [lab.client("bob").await?, lab.client("dan").await?];
     let (claim, token) = ann.take(key, lab.long()).await?;

@@ -8,6 +8,7 @@ mod hints;
 mod loss;
 mod model;
 mod names;
+mod processes;
 mod releases;
 mod tokens;
 
@@ -29,6 +30,8 @@ macro_rules! __lock_checks {
                 "A renewal prolongs the grant to a whole TTL from then.";
             grants::a_lease_outlives_the_runtime_of_its_holder ["lock 1", "lock 2"]
                 "While a client's backend is kept, the end of its async runtime ends no lease of it.";
+            processes::two_processes_share_their_leases ["lock 1", "lock 2", "lock 3"]
+                "A second process has the same leases, the same tokens and the same clock.";
             crowds::thousands_of_leases_are_kept ["lock 2"]
                 "One client keeps three thousand leases through several TTLs.";
             grants::a_silent_holder_loses_its_lease ["lock 1", "lock 8"]
@@ -37,6 +40,8 @@ macro_rules! __lock_checks {
                 "Each grant after a release has a higher token.";
             tokens::tokens_rise_over_expiry ["lock 3", "K1", "K3", "E15"]
                 "A grant after an expiry has a higher token.";
+            tokens::tokens_follow_the_clock ["lock 3", "K1"]
+                "Tokens grow with the store's clock, which is all that is left after a loss of memory.";
             tokens::tokens_exceed_the_floor ["lock 3", "K1"]
                 "A token is higher than what the asker has seen.";
             tokens::a_floor_from_far_ahead_is_ignored ["lock 3", "K1", "K2"]

@@ -7,8 +7,9 @@ use tokio::time::Instant;
 
 use super::client::{Client, Locks};
 use super::tokens::rises;
-use crate::lab::{SHORT, until};
-use crate::report::{Stop, Verdict, broken, require, skip};
+use crate::lab::{Look, SHORT, told_within, until};
+use crate::report::{Stop, Verdict, broken, require};
+use crate::skip::Skip;
 
 /// So long a lease is kept for a successor (clause 7).
 const KEPT: Duration = Duration::from_secs(1);
@@ -171,50 +172,64 @@ pub(super) async fn a_release_after_a_loss_is_answered(lab: &Locks) -> Verdict {
     ann.let_go(&claim, token).await
 }
 
-/// Releases for a successor; skips the check where the lease is not kept.
+/// Releases for a successor; skips the check where the lease is not kept. `None`: the rival came
+/// too late to tell.
 async fn kept_for(
     lab: &Locks,
     key: &Key,
     next: &MemberId,
-) -> Result<(Instant, FencingToken), Stop> {
+) -> Result<Option<(Instant, FencingToken)>, Stop> {
     let (ann, eve) = (lab.client("ann").await?, lab.client("eve").await?);
     let (claim, token) = ann.take(key, lab.long()).await?;
     let asked = Instant::now();
     ann.hand_over(&claim, token, next).await?;
     let rival = eve.claim(key, lab.long());
     match eve.acquire(&rival).await? {
-        Acquisition::Granted(_) => Err(skip("the backend keeps no lease for a successor")),
+        Acquisition::Granted(_) if told_within(asked, KEPT) == Look::TooLate => Ok(None),
+        Acquisition::Granted(_) => Err(Stop::Skip(Skip::NoHandOver)),
         Acquisition::HeldBy(holder) => {
             let seen = holder.owner;
             require(
                 seen == *next,
-                format!("`HeldBy` {next}, for whom it is kept"),
+                format!("`HeldBy` {next}, for whom {key} is kept"),
                 seen,
             )?;
-            Ok((asked, token))
+            Ok(Some((asked, token)))
         }
     }
 }
 
 pub(super) async fn a_lease_kept_for_a_successor_is_its(lab: &Locks) -> Verdict {
-    let (bob, key) = (lab.client("bob").await?, Key::new("k"));
-    let (asked, token) = kept_for(lab, &key, &bob.owner).await?;
-    let claim = bob.claim(&key, lab.long());
-    match bob.acquire(&claim).await? {
-        Acquisition::Granted(new) => rises("a hand-over", token, new),
-        held @ Acquisition::HeldBy(_) if asked.elapsed() < KEPT => {
-            Err(broken("a grant for the successor", held))
-        }
-        Acquisition::HeldBy(_) => Err(skip("the store was too slow to hand over in time")),
-    }
+    let bob = &lab.client("bob").await?;
+    lab.timed(|_, key| {
+        Box::pin(async move {
+            let key = Key::new(key);
+            let Some((_, token)) = kept_for(lab, &key, &bob.owner).await? else {
+                return Ok(Look::TooLate);
+            };
+            let (_, new) = bob.take(&key, lab.long()).await?;
+            rises("a hand-over", token, new)?;
+            Ok(Look::Told)
+        })
+    })
+    .await
 }
 
 pub(super) async fn a_lease_is_not_kept_for_long(lab: &Locks) -> Verdict {
-    let (dan, key) = (lab.client("dan").await?, Key::new("k"));
-    let (asked, token) = kept_for(lab, &key, &"nobody".into()).await?;
-    until(asked, KEPT).await;
-    let (_, new) = dan
-        .eventually_granted(&key, lab.long(), SHORT, "it is kept for a second at most")
-        .await?;
-    rises("a hand-over that nobody took", token, new)
+    let dan = &lab.client("dan").await?;
+    lab.timed(|_, key| {
+        Box::pin(async move {
+            let key = Key::new(key);
+            let Some((asked, token)) = kept_for(lab, &key, &"nobody".into()).await? else {
+                return Ok(Look::TooLate);
+            };
+            until(asked, KEPT).await;
+            let (_, new) = dan
+                .eventually_granted(&key, lab.long(), SHORT, "it is kept for a second at most")
+                .await?;
+            rises("a hand-over that nobody took", token, new)?;
+            Ok(Look::Told)
+        })
+    })
+    .await
 }

@@ -5,6 +5,7 @@ use coordinator_core::{FencingToken, Key, NUMBER_LIMIT};
 use super::client::{Client, Locks};
 use crate::lab::SHORT;
 use crate::report::{Verdict, require};
+use crate::timing::follows_the_clock;
 
 /// That the second token is higher, and both are exact in every reader.
 pub(super) fn rises(over: &str, before: FencingToken, after: FencingToken) -> Verdict {
@@ -47,6 +48,16 @@ pub(super) async fn tokens_rise_over_expiry(lab: &Locks) -> Verdict {
         last = token;
     }
     Ok(())
+}
+
+pub(super) async fn tokens_follow_the_clock(lab: &Locks) -> Verdict {
+    let ann = lab.client("ann").await?;
+    follows_the_clock("token", async |key| {
+        let (claim, token) = ann.take(&Key::new(key), lab.long()).await?;
+        ann.let_go(&claim, token).await?;
+        Ok(token.get())
+    })
+    .await
 }
 
 pub(super) async fn tokens_exceed_the_floor(lab: &Locks) -> Verdict {

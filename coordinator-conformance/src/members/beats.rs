@@ -34,7 +34,11 @@ pub(super) async fn an_old_heartbeat_changes_nothing(lab: &Members) -> Verdict {
             let first = with(fleet.next_beat(&life), report(3, &[1]));
             let second = with(fleet.next_beat(&life), report(5, &[2]));
             let newest = Instant::now();
-            fleet.send(&second).await?;
+            let sent = fleet.send(&second).await;
+            if told_within(asked, ttl) == Look::TooLate {
+                return Ok(Look::TooLate);
+            }
+            sent?;
             let record = fleet.record(&life).await?;
             until(newest, ttl * 7 / 10).await;
             // The same number again with other contents, and a lower one.
@@ -74,7 +78,10 @@ pub(super) async fn an_old_heartbeat_changes_nothing(lab: &Members) -> Verdict {
                 }
                 until(Instant::now(), ttl / 50).await;
             }
-            Ok(Look::TooLate)
+            let what = format!(
+                "{id} to be due a ttl after its newest heartbeat, whatever older ones follow"
+            );
+            lab.outlasted(&what, ttl)
         })
     })
     .await

@@ -44,13 +44,20 @@ impl Members {
 }
 
 impl<P: ?Sized + 'static> Fleet<'_, P> {
+    /// Names a request in a failure.
+    fn call(&self, method: &str, id: &MemberId) -> String {
+        format!("`{method}` of {id} in {}", self.group)
+    }
+
     /// A request to join, of a new instance.
     pub(crate) fn request(&self, id: &str, ttl: Duration) -> Join {
         Join::new(self.group.clone(), id.into(), self.lab.instance(), ttl)
     }
 
     pub(crate) async fn ask_join(&self, join: &Join) -> Result<Joined, Stop> {
-        self.lab.answer("join", self.store.join(join)).await
+        self.lab
+            .answer(&self.call("join", &join.id), self.store.join(join))
+            .await
     }
 
     /// Joins under a name that must be free.
@@ -72,7 +79,10 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
                 Ok((life, snapshot))
             }
             taken @ Joined::Taken(_) => {
-                let what = format!("`Member`: the name {} is free", join.id);
+                let what = format!(
+                    "{} to be `Member`: the name is free",
+                    self.call("join", &join.id)
+                );
                 Err(broken(what, taken))
             }
         }
@@ -117,16 +127,19 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
 
     pub(crate) async fn ask_beat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, Stop> {
         let asked = self.store.heartbeat(heartbeat);
-        self.lab.answer("heartbeat", asked).await
+        self.lab
+            .answer(&self.call("heartbeat", &heartbeat.id), asked)
+            .await
     }
 
     /// Beats for a life that must be live; gives the news.
     pub(crate) async fn send(&self, heartbeat: &Heartbeat) -> Result<Option<Snapshot>, Stop> {
         match self.ask_beat(heartbeat).await? {
             HeartbeatOutcome::Alive { news, .. } => Ok(news),
-            ended @ (HeartbeatOutcome::Expired | HeartbeatOutcome::Evicted) => {
-                Err(broken(format!("`Alive`: {} lives", heartbeat.id), ended))
-            }
+            ended @ (HeartbeatOutcome::Expired | HeartbeatOutcome::Evicted) => Err(broken(
+                format!("{} to be `Alive`", self.call("heartbeat", &heartbeat.id)),
+                ended,
+            )),
         }
     }
 
@@ -143,13 +156,15 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
         why: &str,
     ) -> Verdict {
         let answer = self.ask_beat(&self.next_beat(life)).await?;
-        require_eq(&format!("`heartbeat`, where {why}"), &answer, &wanted)
+        let what = self.call("heartbeat", &life.id);
+        require_eq(&format!("{what}, where {why}"), &answer, &wanted)
     }
 
     pub(crate) async fn leave_is(&self, life: &Life, wanted: Leave, why: &str) -> Verdict {
         let asked = self.store.leave(&self.group, &life.id, life.incarnation);
-        let answer = self.lab.answer("leave", asked).await?;
-        require_eq(&format!("`leave`, where {why}"), &answer, &wanted)
+        let what = self.call("leave", &life.id);
+        let answer = self.lab.answer(&what, asked).await?;
+        require_eq(&format!("{what}, where {why}"), &answer, &wanted)
     }
 
     pub(crate) async fn leave(&self, life: &Life) -> Verdict {
@@ -164,13 +179,16 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
         why: &str,
     ) -> Verdict {
         let asked = self.store.evict(&self.group, id, incarnation);
-        let answer = self.lab.answer("evict", asked).await?;
-        require_eq(&format!("`evict`, where {why}"), &answer, &wanted)
+        let what = self.call("evict", id);
+        let answer = self.lab.answer(&what, asked).await?;
+        require_eq(&format!("{what}, where {why}"), &answer, &wanted)
     }
 
     pub(crate) async fn snapshot(&self) -> Result<Snapshot, Stop> {
         let asked = self.store.snapshot(&self.group);
-        self.lab.answer("snapshot", asked).await
+        self.lab
+            .answer(&format!("`snapshot` of {}", self.group), asked)
+            .await
     }
 
     pub(crate) async fn versions(&self) -> Result<Versions, Stop> {

@@ -12,6 +12,7 @@ use super::client::Members;
 use super::joins::is_tombstone;
 use crate::lab::{Look, SHORT, told_within, until};
 use crate::report::{Verdict, broken, require, require_eq};
+use crate::timing::lasts;
 
 pub(super) async fn leaving_ends_a_life_at_once(lab: &Members) -> Verdict {
     let (fleet, other) = (lab.fleet().await?, lab.fleet().await?);
@@ -49,6 +50,12 @@ pub(super) async fn leaving_touches_only_its_own_life(lab: &Members) -> Verdict 
     fleet
         .leave_is(&silent, Leave::NotLive, "its ttl has passed")
         .await?;
+    let state = fleet.state(&silent).await?;
+    require_eq(
+        "the state of bob, who was due before `leave`",
+        &state,
+        &MemberState::Due,
+    )?;
     let nobody = MemberId::from("nobody");
     let asked = fleet
         .store
@@ -66,27 +73,35 @@ pub(super) async fn an_evicted_member_is_refused_and_lives_out_its_ttl(lab: &Mem
             let asked = Instant::now();
             fleet.beat(&life).await?;
             let marked = fleet.evict_is(&life.id, life.incarnation, Eviction::Marked, "it lives");
-            marked.await?;
-            until(asked, ttl * 8 / 10).await;
-            fleet
-                .beat_is(&life, HeartbeatOutcome::Evicted, "it was put out")
-                .await?;
-            let state = fleet.state(&life).await?;
+            let marked = marked.await;
             if told_within(asked, ttl) == Look::TooLate {
                 return Ok(Look::TooLate);
             }
-            let lives = matches!(state, MemberState::Live { evicted: true, .. });
-            require(lives, "a last ttl for who was put out, marked so", state)?;
+            marked?;
+            let what = format!("{id} to be `Live` and marked as evicted");
+            let look = lasts(&what, asked, ttl, async || {
+                let state = fleet.state(&life).await?;
+                fleet
+                    .beat_is(&life, HeartbeatOutcome::Evicted, "it was put out")
+                    .await?;
+                let lives = matches!(state, MemberState::Live { evicted: true, .. });
+                Ok((!lives).then(|| format!("{state:?}")))
+            })
+            .await?;
             // Its refused heartbeats have prolonged nothing.
             fleet.gone(&life).await?;
             fleet
-                .beat_is(&life, HeartbeatOutcome::Evicted, "it was put out")
+                .beat_is(
+                    &life,
+                    HeartbeatOutcome::Evicted,
+                    "it is both evicted and due",
+                )
                 .await?;
             let state = fleet.state(&life).await?;
             require_eq("the state after the last ttl", &state, &MemberState::Due)?;
             fleet.join(&id, lab.long()).await?;
             is_tombstone(&fleet.snapshot().await?, &life, EndReason::Evicted)?;
-            Ok(Look::Told)
+            Ok(look)
         })
     })
     .await

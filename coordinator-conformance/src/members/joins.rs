@@ -6,6 +6,7 @@ use super::client::{Life, Members};
 use crate::join::join_all;
 use crate::lab::SHORT;
 use crate::report::{Verdict, broken, require, require_eq};
+use crate::timing::follows_the_clock;
 
 /// That the second incarnation is higher, and both are exact in every reader.
 pub(super) fn rises(over: &str, before: Incarnation, after: Incarnation) -> Verdict {
@@ -31,6 +32,16 @@ pub(super) async fn incarnations_rise(lab: &Members) -> Verdict {
         last = life.incarnation;
     }
     Ok(())
+}
+
+pub(super) async fn incarnations_follow_the_clock(lab: &Members) -> Verdict {
+    let fleet = lab.fleet().await?;
+    follows_the_clock("incarnation", async |id| {
+        let life = fleet.join(id, lab.long()).await?;
+        fleet.leave(&life).await?;
+        Ok(life.incarnation.get())
+    })
+    .await
 }
 
 pub(super) async fn incarnations_exceed_the_floor(lab: &Members) -> Verdict {
@@ -136,15 +147,22 @@ pub(super) async fn a_live_name_is_taken(lab: &Members) -> Verdict {
 
 pub(super) async fn a_due_name_is_free_and_leaves_a_tombstone(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
-    let old = fleet.join("ann", SHORT).await?;
-    fleet.gone(&old).await?;
-    let request = fleet.request("ann", lab.long());
-    let (new, snapshot) = fleet.enter(&request).await?;
-    rises("an expiry", old.incarnation, new.incarnation)?;
-    require_eq("the number of live members", &snapshot.live().count(), &1)?;
-    is_tombstone(&snapshot, &old, EndReason::Expired)?;
-    is_tombstone(&fleet.snapshot().await?, &old, EndReason::Expired)?;
-    fleet.sees_live(&new, "for it has just joined").await
+    for (id, same_instance) in [("ann", false), ("bob", true)] {
+        let old = fleet.join(id, SHORT).await?;
+        fleet.gone(&old).await?;
+        let mut request = fleet.request(id, lab.long());
+        if same_instance {
+            request.instance = old.instance;
+        }
+        let (new, snapshot) = fleet.enter(&request).await?;
+        rises("an expiry", old.incarnation, new.incarnation)?;
+        let live = snapshot.live().filter(|member| member.id == new.id).count();
+        require_eq(&format!("the number of live members named {id}"), &live, &1)?;
+        is_tombstone(&snapshot, &old, EndReason::Expired)?;
+        is_tombstone(&fleet.snapshot().await?, &old, EndReason::Expired)?;
+        fleet.sees_live(&new, "for it has just joined").await?;
+    }
+    Ok(())
 }
 
 /// That a snapshot has a tombstone of this life, with this reason.

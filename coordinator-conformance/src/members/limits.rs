@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
+use coordinator_core::{ErrorKind, Eviction, Joined, MemberId, MembershipError};
 use coordinator_core::{Group, Join, MAX_MEMBERS, MAX_METADATA_BYTES, MAX_NAME_BYTES, Profile};
-use coordinator_core::{MemberId, MembershipError};
 use tokio::time::Instant;
 
 use super::client::{Fleet, Members};
 use crate::join::join_all;
+use crate::lab::{Look, told_within};
 use crate::probe::odd_names;
-use crate::report::{Verdict, require, require_eq, skip};
+use crate::report::{Stop, Verdict, broken, require, require_eq};
+use crate::skip::Skip;
 
 pub(super) async fn groups_do_not_see_each_other(lab: &Members) -> Verdict {
     let mut fleet = lab.fleet().await?;
@@ -157,44 +159,55 @@ pub(super) async fn too_much_metadata_is_rejected(lab: &Members) -> Verdict {
     )
 }
 
+/// So many requests are under way at once while a group is filled.
+const WAVE: usize = 128;
+/// Twice as many members race for these last places of a group.
+const LAST_PLACES: usize = 8;
+
 pub(super) async fn a_full_group_takes_nobody_more(lab: &Members) -> Verdict {
-    let fleet = lab.fleet().await?;
-    let mut first = None;
+    let (fleet, ttl) = (&lab.fleet().await?, lab.settings().max_ttl);
     let begun = Instant::now();
-    for start in (0..MAX_MEMBERS).step_by(64) {
-        if begun.elapsed() > lab.settings().max_ttl * 3 / 4 {
-            // Each join is answered with all members, which costs the square of their number.
-            return Err(skip(
-                "the first members would be due before the last has joined",
-            ));
-        }
-        let batch = start..(start + 64).min(MAX_MEMBERS);
-        let joins = batch.map(|number| {
-            let fleet = &fleet;
-            async move {
-                fleet
-                    .join(&format!("member-{number}"), lab.settings().max_ttl)
-                    .await
-            }
-        });
-        for joined in join_all(joins).await {
-            first.get_or_insert(joined?);
-        }
+    let in_time = || match told_within(begun, ttl) {
+        Look::Told => Ok(()),
+        Look::TooLate => Err(Stop::Skip(Skip::TooSlow)),
+    };
+    let ids: Vec<_> = (0..MAX_MEMBERS + LAST_PLACES)
+        .map(|number| MemberId::new(format!("member-{number}")))
+        .collect();
+    let (early, late) = ids.split_at(MAX_MEMBERS - LAST_PLACES);
+    let joined = join_all(early[..WAVE].iter().map(|id| fleet.join(id.as_str(), ttl))).await;
+    let lives = joined.into_iter().collect::<Result<Vec<_>, _>>()?;
+    // Each join is answered with all members: eight million records for a whole group. The eviction
+    // of an unknown incarnation takes a place too (clause 6), and has a short answer.
+    for wave in early[WAVE..].chunks(WAVE) {
+        let enter =
+            |id| fleet.evict_is(id, lives[0].incarnation, Eviction::Entered, "it is unknown");
+        join_all(wave.iter().map(enter))
+            .await
+            .into_iter()
+            .collect::<Verdict>()?;
+        in_time()?;
     }
-    is_rejected(
-        &fleet,
-        &fleet.request("one-more", lab.long()),
-        "the group is full",
-    )
-    .await?;
-    let snapshot = fleet.snapshot().await?;
-    let more = snapshot
-        .members
-        .iter()
-        .any(|member| member.id == MemberId::from("one-more"));
-    require(!more, "no record of the rejected member", more)?;
-    if let Some(first) = first {
-        fleet.beat(&first).await?;
-    }
-    Ok(())
+    let answers = join_all(late.iter().map(async |id| {
+        let what = format!("`join` of {id} in {}, which is nearly full", fleet.group);
+        let join = fleet.request(id.as_str(), ttl);
+        match lab.within(&what, fleet.store.join(&join)).await? {
+            Ok(Joined::Member { .. }) => Ok(1),
+            Err(error) if error.kind() == ErrorKind::Rejected => Ok(0),
+            other => Err(broken(format!("{what}: `Member` or `Rejected`"), other)),
+        }
+    }))
+    .await;
+    let admitted = answers.into_iter().sum::<Result<usize, Stop>>()?;
+    let beat = fleet.beat(&lives[0]).await;
+    in_time()?;
+    let what = format!("the number of joins that get the last places of {MAX_MEMBERS}");
+    require_eq(&what, &admitted, &LAST_PLACES)?;
+    let records = fleet.snapshot().await?.members.len();
+    require_eq(
+        "the number of records of a full group",
+        &records,
+        &MAX_MEMBERS,
+    )?;
+    beat
 }

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use coordinator_core::{HeartbeatOutcome, MemberState};
+use coordinator_core::{HeartbeatOutcome, Incarnation, Joined, MemberId, MemberState};
 use tokio::time::{Instant, sleep};
 
-use super::client::{Fleet, Life, Members};
+use super::client::{Fleet, Members};
 use crate::lab::{Look, SHORT, told_within, until};
 use crate::process::Process;
 use crate::report::{Stop, Verdict, broken, require, require_eq};
+use crate::timing::lasts;
 
 pub(super) async fn a_member_is_listed_from_its_join(lab: &Members) -> Verdict {
     let (fleet, other) = (lab.fleet().await?, lab.fleet().await?);
@@ -51,7 +52,7 @@ pub(super) async fn a_member_lives_for_its_whole_ttl(lab: &Members) -> Verdict {
         Box::pin(async move {
             let asked = Instant::now();
             let life = fleet.join(&id, ttl).await?;
-            still_live(fleet, &life, asked).await
+            still_live(fleet, (&life.id, life.incarnation), asked, ttl).await
         })
     })
     .await
@@ -85,21 +86,26 @@ pub(super) async fn a_life_outlives_the_runtime_of_its_member(lab: &Members) -> 
     Ok(())
 }
 
-/// Looks at a life late in a TTL that began at `from` or after it.
-async fn still_live<P: ?Sized + 'static>(
+/// Asks for a name through a TTL that began between `from` and now: its member stays live.
+pub(super) async fn still_live<P: ?Sized + 'static>(
     fleet: &Fleet<'_, P>,
-    life: &Life,
+    (id, incarnation): (&MemberId, Incarnation),
     from: Instant,
+    ttl: Duration,
 ) -> Result<Look, Stop> {
-    until(from, life.ttl * 8 / 10).await;
-    let state = fleet.state(life).await?;
-    if told_within(from, life.ttl) == Look::TooLate {
-        return Ok(Look::TooLate);
-    }
-    let live = matches!(state, MemberState::Live { evicted: false, .. });
-    let wanted = format!("a live member within its ttl of {:?}", life.ttl);
-    require(live, wanted, state)?;
-    Ok(Look::Told)
+    let what = format!(
+        "{id} to be `Live` in {}, and a rival's `join` to be `Taken`,",
+        fleet.group
+    );
+    lasts(&what, from, ttl, async || {
+        let rival = fleet.request(id.as_str(), ttl);
+        let (snapshot, joined) = tokio::try_join!(fleet.snapshot(), fleet.ask_join(&rival))?;
+        let state = snapshot.get(id, incarnation).map(|record| record.state);
+        let live = matches!(state, Some(MemberState::Live { evicted: false, .. }))
+            && matches!(joined, Joined::Taken(_));
+        Ok((!live).then(|| format!("{state:?} and {joined:?}")))
+    })
+    .await
 }
 
 pub(super) async fn a_heartbeat_prolongs_to_a_whole_ttl(lab: &Members) -> Verdict {
@@ -116,10 +122,12 @@ pub(super) async fn a_heartbeat_prolongs_to_a_whole_ttl(lab: &Members) -> Verdic
                     return Ok(Look::TooLate);
                 }
                 let alive = matches!(answer, HeartbeatOutcome::Alive { .. });
-                require(alive, "`Alive` within the ttl", answer)?;
+                let what =
+                    format!("`heartbeat` of {id} to be `Alive` for the whole ttl of {ttl:?}");
+                require(alive, what, answer)?;
                 asked = again;
             }
-            still_live(fleet, &life, asked).await
+            still_live(fleet, (&life.id, life.incarnation), asked, ttl).await
         })
     })
     .await
@@ -139,7 +147,8 @@ pub(super) async fn a_silent_member_is_live_no_longer(lab: &Members) -> Verdict 
 
 pub(super) async fn an_expired_member_is_never_revived(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
-    let life = fleet.join("ann", SHORT).await?;
+    let mut life = fleet.join("ann", lab.long()).await?;
+    life.ttl = SHORT;
     fleet.beat(&life).await?;
     fleet.gone(&life).await?;
     for _ in 0..2 {

@@ -8,6 +8,7 @@ mod limits;
 mod lives;
 mod loss;
 mod model;
+mod processes;
 mod versions;
 
 use coordinator_core::MembershipStore;
@@ -28,12 +29,16 @@ macro_rules! __members_checks {
                 "A heartbeat prolongs a life to a whole TTL from then.";
             lives::a_life_outlives_the_runtime_of_its_member ["members 1"]
                 "While a member's store object is kept, the end of its async runtime does not end its life.";
+            processes::two_processes_share_their_members ["members 1", "members 3"]
+                "A second process has the same members and the same clock.";
             lives::a_silent_member_is_live_no_longer ["members 1", "M1"]
                 "A member that sends no heartbeat for its TTL is due.";
             lives::an_expired_member_is_never_revived ["members 1", "G1", "M2"]
                 "A heartbeat of a due life is `Expired`, and changes nothing.";
             joins::incarnations_rise ["members 2", "K1", "M2"]
                 "Each life of a name has a higher incarnation than the one before.";
+            joins::incarnations_follow_the_clock ["members 2", "K1"]
+                "Incarnations grow with the store's clock.";
             joins::incarnations_exceed_the_floor ["members 2", "K1", "K2"]
                 "An incarnation is higher than the asker has seen, unless that is far ahead of the store.";
             loss::incarnations_rise_over_a_restart ["members 2", "K4", "E20"]

@@ -66,6 +66,7 @@ crate::saboteurs! {
     /// Numbers later documents lower.
     epochs_fall = EpochsFall => [
         epochs_exceed_the_floor,
+        epochs_follow_the_clock,
         epochs_rise,
         epochs_rise_over_a_loss_of_memory,
         epochs_rise_over_a_restart,
@@ -75,6 +76,7 @@ crate::saboteurs! {
     epochs_repeat = EpochsRepeat => [
         a_swap_replaces_only_what_is_expected,
         epochs_exceed_the_floor,
+        epochs_follow_the_clock,
         epochs_rise,
         epochs_rise_over_a_loss_of_memory,
         epochs_rise_over_a_restart,
@@ -114,7 +116,7 @@ crate::saboteurs! {
     each_connection_is_a_store = StoresAreConnections => [members_and_assignments_are_one_store];
 }
 
-fn sabotaged(flaw: Flaw) -> Fixture<Planning> {
+fn sabotaged(flaw: Flaw) -> (Fixture<Planning>, Stores) {
     let stores = Stores::harmed(Harm {
         trusts_empty: flaw == Flaw::NoQuarantine,
         forgets_in_restarts: flaw == Flaw::RestartForgets,
@@ -138,7 +140,7 @@ fn sabotaged(flaw: Flaw) -> Fixture<Planning> {
             assignments,
         }))
     });
-    fixture.faults(stores).virtual_time()
+    (fixture, stores)
 }
 
 /// What the saboteurs of one namespace know together.

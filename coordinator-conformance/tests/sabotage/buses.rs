@@ -79,6 +79,7 @@ crate::saboteurs! {
     own_frames_are_left_out = LeavesOutOwn => [
         a_cut_feed_says_so_and_comes_back,
         a_frame_arrives_as_it_was_sent,
+        a_subscription_to_no_topic_gets_nothing,
         namespaces_do_not_hear_each_other,
         nothing_arrives_from_other_topics,
         random_calls_match_the_model,
@@ -94,6 +95,7 @@ crate::saboteurs! {
         a_frame_arrives_as_it_was_sent,
         a_slow_feed_holds_up_nobody,
         a_subscription_is_live_when_it_returns,
+        a_subscription_to_no_topic_gets_nothing,
         a_wait_for_a_frame_can_be_dropped,
         every_subscriber_gets_each_frame_once,
         namespaces_do_not_hear_each_other,
@@ -151,15 +153,27 @@ crate::saboteurs! {
     the_past_is_now = PretendsToRemember => [the_past_is_rejected_by_a_bus_that_keeps_nothing];
     /// Loses the frame of a wait that is dropped.
     a_dropped_wait_loses_a_frame = DropLoses => [a_wait_for_a_frame_can_be_dropped];
+    /// Delivers the last frames from before a subscription, as clause 4 allows.
+    earlier_frames_may_arrive = LogStartsEarly => [];
+    /// Takes an empty list of topics for a wildcard.
+    no_topic_is_any_topic = EmptyIsWildcard => [a_subscription_to_no_topic_gets_nothing];
+}
+
+crate::in_real_time! {
+    EmptyIsWildcard => a_subscription_to_no_topic_gets_nothing, "bus 5", "`subscribe(&[])`";
+    Leaks => nothing_arrives_from_other_topics, "bus 5", "the feed of [\"news\"] to yield frame 1";
 }
 
 impl Flaw {
     fn is_log(self) -> bool {
-        matches!(self, Self::Log | Self::LogSkips | Self::LogForgets)
+        matches!(
+            self,
+            Self::Log | Self::LogStartsEarly | Self::LogSkips | Self::LogForgets
+        )
     }
 }
 
-fn sabotaged(flaw: Flaw) -> Fixture<dyn ClusterBus> {
+fn sabotaged(flaw: Flaw) -> (Fixture<dyn ClusterBus>, Stores) {
     let stores = Stores::harmed(Harm {
         one_namespace: flaw == Flaw::OneNamespace,
         ..Harm::default()
@@ -177,7 +191,7 @@ fn sabotaged(flaw: Flaw) -> Fixture<dyn ClusterBus> {
         });
         Some(bus)
     });
-    fixture.faults(stores).virtual_time()
+    (fixture, stores)
 }
 
 /// What the saboteurs of one namespace know together.
@@ -251,6 +265,7 @@ impl Saboteur {
     fn place(&self, start: &Start) -> usize {
         let end = self.shared.log.lock().unwrap().len();
         match start {
+            Start::Now if self.flaw == Flaw::LogStartsEarly => end.saturating_sub(5),
             Start::Now => end,
             Start::Oldest if self.flaw == Flaw::LogForgets => end,
             Start::Oldest => 0,
@@ -301,6 +316,9 @@ impl ClusterBus for Saboteur {
         let mut asked: Vec<Topic> = topics.iter().map(|topic| self.bend_topic(topic)).collect();
         if self.flaw == Flaw::Leaks {
             asked.push(Topic::named("stray"));
+        }
+        if self.flaw == Flaw::EmptyIsWildcard && asked.is_empty() {
+            asked.push(Topic::named("news"));
         }
         let place = self.place(&start);
         let from = if self.flaw == Flaw::PretendsToRemember || self.flaw.is_log() {

@@ -101,7 +101,7 @@ crate::saboteurs! {
     each_connection_is_a_store = StoresAreConnections => [connections_name_their_store];
 }
 
-fn sabotaged(flaw: Flaw) -> Fixture<dyn CheckpointStore> {
+fn sabotaged(flaw: Flaw) -> (Fixture<dyn CheckpointStore>, Stores) {
     let stores = Stores::harmed(Harm {
         forgets_in_restarts: flaw == Flaw::RestartForgets,
         one_namespace: flaw == Flaw::OneNamespace,
@@ -119,7 +119,7 @@ fn sabotaged(flaw: Flaw) -> Fixture<dyn CheckpointStore> {
         });
         Some(checkpoints)
     });
-    fixture.faults(stores).virtual_time()
+    (fixture, stores)
 }
 
 type Place = (Group, Keyspace, ShardId);

@@ -14,7 +14,7 @@ use coordinator_core::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::harness::Overlap;
+use crate::harness::{Overlap, percent, whole_tenths};
 use crate::support::{Harm, Stores};
 
 crate::saboteurs! {
@@ -71,7 +71,6 @@ crate::saboteurs! {
         a_stale_token_releases_nothing,
         a_superseded_grant_is_not_renewed,
         an_expired_grant_is_not_renewed,
-        asking_again_prolongs_nothing,
         random_calls_match_the_model,
         the_holder_is_told_truly,
         tokens_rise_over_expiry,
@@ -82,10 +81,11 @@ crate::saboteurs! {
         a_holder_registers_again_after_a_loss_of_memory,
         a_lease_is_not_kept_for_long,
         a_lease_kept_for_a_successor_is_its,
-        a_released_claim_is_never_granted_again,
         a_new_process_under_an_old_name_claims_anew,
+        a_released_claim_is_never_granted_again,
         random_calls_match_the_model,
         tokens_exceed_the_floor,
+        tokens_follow_the_clock,
         tokens_rise_over_a_loss_of_memory,
         tokens_rise_over_a_restart,
         tokens_rise_over_releases,
@@ -151,10 +151,8 @@ crate::saboteurs! {
     ];
     /// Answers only when the holder is done, or nearly.
     a_claim_waits = AcquireWaits => [
-        a_grant_lasts_its_whole_ttl,
         a_holder_registers_again_after_a_loss_of_memory,
         a_lease_is_said_to_last_no_longer_than_its_ttl,
-        a_renewal_lasts_a_whole_ttl,
         a_new_process_under_an_old_name_claims_anew,
         a_rival_is_refused_and_told_who_holds,
         acquire_waits_for_no_holder,
@@ -184,6 +182,7 @@ crate::saboteurs! {
         random_calls_match_the_model,
         the_holder_is_told_truly,
         tokens_exceed_the_floor,
+        tokens_follow_the_clock,
         tokens_rise_over_a_restart,
         tokens_rise_over_lost_writes,
         tokens_rise_over_releases,
@@ -273,9 +272,49 @@ crate::saboteurs! {
     ];
     /// Mends TTLs.
     any_ttl_is_taken = TakesAnyTtl => [a_ttl_out_of_bounds_is_rejected];
+    /// Takes 10 % off the TTL of a grant.
+    grants_are_10_percent_short = Grant10Short => [
+        a_grant_lasts_its_whole_ttl,
+        a_lease_outlives_the_runtime_of_its_holder,
+        random_calls_match_the_model,
+    ];
+    /// Takes 15 % off the TTL of a grant.
+    grants_are_15_percent_short = Grant15Short => [
+        a_grant_lasts_its_whole_ttl,
+        a_lease_outlives_the_runtime_of_its_holder,
+        random_calls_match_the_model,
+    ];
+    /// Cuts the TTL of a grant to whole tenths of a second.
+    grants_are_cut_to_tenths = GrantInTenths => [
+        a_grant_lasts_its_whole_ttl,
+        asking_again_prolongs_nothing,
+    ];
+    /// Takes 10 % off the TTL of a renewal.
+    renewals_are_10_percent_short = Renewal10Short => [a_renewal_lasts_a_whole_ttl];
+    /// Takes 15 % off the TTL of a renewal.
+    renewals_are_15_percent_short = Renewal15Short => [a_renewal_lasts_a_whole_ttl];
+    /// Cuts the TTL of a renewal to whole tenths of a second.
+    renewals_are_cut_to_tenths = RenewalInTenths => [a_renewal_lasts_a_whole_ttl];
+    /// Counts the tokens of a key from 1, without the clock.
+    tokens_only_count = TokensCount => [tokens_follow_the_clock];
 }
 
-fn sabotaged(flaw: Flaw) -> Fixture<dyn LockBackend> {
+crate::in_real_time! {
+    Grant10Short => a_grant_lasts_its_whole_ttl, "lock 2", "whole ttl";
+    Grant15Short => a_grant_lasts_its_whole_ttl, "lock 2", "whole ttl";
+    GrantInTenths => a_grant_lasts_its_whole_ttl, "lock 2", "whole ttl";
+    Renewal10Short => a_renewal_lasts_a_whole_ttl, "lock 2", "whole ttl";
+    Renewal15Short => a_renewal_lasts_a_whole_ttl, "lock 2", "whole ttl";
+    RenewalInTenths => a_renewal_lasts_a_whole_ttl, "lock 2", "whole ttl";
+    TokensCount => tokens_follow_the_clock, "lock 3", "store's clock";
+    RepeatsAfterExpiry => tokens_rise_over_expiry, "lock 3", "a token above";
+    FloorIgnored => tokens_exceed_the_floor, "lock 3", "floor that the asker";
+    RenewRevives => an_expired_grant_is_not_renewed, "lock 5", "`renew` of";
+    RenewsAnyToken => only_the_grant_itself_is_renewed, "lock 5", "`renew` of";
+    GrantsInARace => of_many_claims_at_once_one_is_granted, "lock 1", "one grant";
+}
+
+fn sabotaged(flaw: Flaw) -> (Fixture<dyn LockBackend>, Stores) {
     let stores = Stores::harmed(Harm {
         trusts_empty: flaw == Flaw::NoQuarantine,
         forgets_in_restarts: flaw == Flaw::RestartForgets,
@@ -296,7 +335,7 @@ fn sabotaged(flaw: Flaw) -> Fixture<dyn LockBackend> {
         });
         Some(locks)
     });
-    fixture.faults(stores).virtual_time()
+    (fixture, stores)
 }
 
 /// What the saboteurs of one namespace know together.
@@ -425,6 +464,10 @@ impl Saboteur {
         let floor = claim.floor.filter(|_| self.flaw == Flaw::FloorBelieved);
         let told = match before.told {
             Some(told) if same || repeats => told,
+            last if self.flaw == Flaw::TokensCount => {
+                let floor = claim.floor.filter(|floor| *floor < token);
+                FencingToken::new(last.max(floor).map_or(0, FencingToken::get) + 1)
+            }
             _ => floor.map_or(token, |floor| token.max(FencingToken::new(floor.get() | 1))),
         };
         self.change(&claim.key, |note| {
@@ -527,7 +570,14 @@ impl Saboteur {
 #[async_trait]
 impl LockBackend for Saboteur {
     async fn acquire(&self, claim: &Claim) -> Result<Acquisition, LockError> {
-        let claim = &self.bend(claim);
+        let mut claim = self.bend(claim);
+        match self.flaw {
+            Flaw::Grant10Short => claim.ttl = percent(claim.ttl, 90),
+            Flaw::Grant15Short => claim.ttl = percent(claim.ttl, 85),
+            Flaw::GrantInTenths => claim.ttl = whole_tenths(claim.ttl),
+            _ => {}
+        }
+        let claim = &claim;
         let note = self.note(&claim.key);
         if let Some((next, since)) = note.kept {
             let refuses = match self.flaw {
@@ -603,6 +653,9 @@ impl LockBackend for Saboteur {
         let mut claim = self.bend(claim);
         let token = self.truth(&claim.key, token);
         match self.flaw {
+            Flaw::Renewal10Short => claim.ttl = percent(claim.ttl, 90),
+            Flaw::Renewal15Short => claim.ttl = percent(claim.ttl, 85),
+            Flaw::RenewalInTenths => claim.ttl = whole_tenths(claim.ttl),
             Flaw::RenewsForLess => claim.ttl = claim.ttl * 7 / 10,
             Flaw::EndsEarly => claim.ttl = claim.ttl * 10 / 7,
             Flaw::RenewsOneByOne => {

@@ -19,6 +19,8 @@ mod harness;
 mod locks;
 #[cfg(test)]
 mod members;
+#[cfg(test)]
+mod processes;
 
 use std::collections::BTreeSet;
 
@@ -43,6 +45,7 @@ fn every_check_rejects_a_sabotaged_backend() {
         assignments::rejecting(),
         checkpoints::rejecting(),
         buses::rejecting(),
+        processes::REJECTING.to_vec(),
     ]
     .concat()
     .into_iter()

@@ -14,7 +14,7 @@ use coordinator_core::{
     Snapshot, StoreId, Version, Versions, async_trait,
 };
 
-use crate::harness::Overlap;
+use crate::harness::{Overlap, percent, whole_tenths};
 use crate::support::{Harm, Stores};
 
 crate::saboteurs! {
@@ -68,6 +68,7 @@ crate::saboteurs! {
         a_missing_record_is_entered_as_evicted,
         a_static_name_waits_for_the_end_of_the_quarantine,
         incarnations_exceed_the_floor,
+        incarnations_follow_the_clock,
         incarnations_rise,
         incarnations_rise_over_a_loss_of_memory,
         incarnations_rise_over_a_restart,
@@ -81,6 +82,7 @@ crate::saboteurs! {
         evicting_the_ended_changes_nothing,
         expiries_are_counted,
         incarnations_exceed_the_floor,
+        incarnations_follow_the_clock,
         incarnations_rise,
         incarnations_rise_over_a_loss_of_memory,
         incarnations_rise_over_a_restart,
@@ -104,7 +106,9 @@ crate::saboteurs! {
     two_joins_at_once_both_win = JoinsInARace => [of_many_that_join_under_one_name_one_does];
     /// Lets a newcomer end who is live under its name.
     a_newcomer_takes_the_name = TakesOver => [
+        a_heartbeat_prolongs_to_a_whole_ttl,
         a_live_name_is_taken,
+        a_member_lives_for_its_whole_ttl,
         of_many_that_join_under_one_name_one_does,
         random_calls_match_the_model,
     ];
@@ -136,6 +140,7 @@ crate::saboteurs! {
         evicting_the_ended_changes_nothing,
         expiries_are_counted,
         incarnations_exceed_the_floor,
+        incarnations_follow_the_clock,
         incarnations_rise,
         incarnations_rise_over_a_restart,
         leaving_ends_a_life_at_once,
@@ -219,9 +224,74 @@ crate::saboteurs! {
     a_hint_is_a_change = HintsAreChanges => [hints_change_nothing];
     /// Takes the end of a member's async runtime for the end of its process.
     a_life_ends_with_a_runtime = EndsWithRuntime => [a_life_outlives_the_runtime_of_its_member];
+    /// Takes 10 % off the TTL of a join.
+    joins_are_10_percent_short = Join10Short => [
+        a_member_is_listed_from_its_join,
+        a_member_lives_for_its_whole_ttl,
+        random_calls_match_the_model,
+    ];
+    /// Takes 15 % off the TTL of a join.
+    joins_are_15_percent_short = Join15Short => [
+        a_member_is_listed_from_its_join,
+        a_member_lives_for_its_whole_ttl,
+        random_calls_match_the_model,
+    ];
+    /// Cuts the TTL of a join to whole tenths of a second.
+    joins_are_cut_to_tenths = JoinInTenths => [
+        a_member_lives_for_its_whole_ttl,
+        random_calls_match_the_model,
+    ];
+    /// Takes 10 % off the TTL of a heartbeat.
+    heartbeats_are_10_percent_short = Heartbeat10Short => [
+        a_heartbeat_prolongs_to_a_whole_ttl,
+        a_life_outlives_the_runtime_of_its_member,
+        an_evicted_member_is_refused_and_lives_out_its_ttl,
+    ];
+    /// Takes 15 % off the TTL of a heartbeat.
+    heartbeats_are_15_percent_short = Heartbeat15Short => [
+        a_heartbeat_prolongs_to_a_whole_ttl,
+        a_life_outlives_the_runtime_of_its_member,
+        an_evicted_member_is_refused_and_lives_out_its_ttl,
+    ];
+    /// Cuts the TTL of a heartbeat to whole tenths of a second.
+    heartbeats_are_cut_to_tenths = HeartbeatInTenths => [
+        a_heartbeat_prolongs_to_a_whole_ttl,
+        an_evicted_member_is_refused_and_lives_out_its_ttl,
+        random_calls_match_the_model,
+    ];
+    /// Counts the incarnations of a name from 1, without the clock.
+    incarnations_only_count = IncarnationsCount => [
+        incarnations_exceed_the_floor,
+        incarnations_follow_the_clock,
+    ];
+    /// Says `Expired` to a life that is both evicted and due.
+    an_eviction_is_forgotten_when_due = DueHidesEviction => [
+        an_evicted_member_is_refused_and_lives_out_its_ttl,
+    ];
+    /// Says `Left` to a life that is due.
+    a_due_life_leaves = DueLeaves => [
+        leaving_touches_only_its_own_life,
+        random_calls_match_the_model,
+    ];
+    /// Gives a due incarnation back to its own instance.
+    a_due_life_joins_again = DueRejoins => [a_due_name_is_free_and_leaves_a_tombstone];
 }
 
-fn sabotaged(flaw: Flaw) -> Fixture<dyn MembershipStore> {
+crate::in_real_time! {
+    Join10Short => a_member_lives_for_its_whole_ttl, "members 1", "whole ttl";
+    Join15Short => a_member_lives_for_its_whole_ttl, "members 1", "whole ttl";
+    JoinInTenths => a_member_lives_for_its_whole_ttl, "members 1", "whole ttl";
+    Heartbeat10Short => a_heartbeat_prolongs_to_a_whole_ttl, "members 1", "whole ttl";
+    Heartbeat15Short => a_heartbeat_prolongs_to_a_whole_ttl, "members 1", "whole ttl";
+    HeartbeatInTenths => a_heartbeat_prolongs_to_a_whole_ttl, "members 1", "whole ttl";
+    IncarnationsCount => incarnations_follow_the_clock, "members 2", "store's clock";
+    DueHidesEviction => an_evicted_member_is_refused_and_lives_out_its_ttl, "members 6", "`heartbeat` of";
+    DueLeaves => leaving_touches_only_its_own_life, "members 5", "`leave` of bob in fleet";
+    DueRejoins => a_due_name_is_free_and_leaves_a_tombstone, "members 3", "an incarnation above";
+    TakesEverybody => a_full_group_takes_nobody_more, "members 11", "last places";
+}
+
+fn sabotaged(flaw: Flaw) -> (Fixture<dyn MembershipStore>, Stores) {
     let stores = Stores::harmed(Harm {
         trusts_empty: flaw == Flaw::NoQuarantine,
         forgets_in_restarts: flaw == Flaw::RestartForgets,
@@ -239,7 +309,7 @@ fn sabotaged(flaw: Flaw) -> Fixture<dyn MembershipStore> {
         });
         Some(members)
     });
-    fixture.faults(stores).virtual_time()
+    (fixture, stores)
 }
 
 /// What the saboteurs of one namespace know together.
@@ -284,6 +354,13 @@ impl Saboteur {
             Flaw::IncarnationsFall => CEILING.abs_diff(incarnation.get()),
             // All lives of a minute have one number.
             Flaw::IncarnationsRepeat => incarnation.get() - incarnation.get() % 60_000,
+            Flaw::IncarnationsCount => {
+                let numbers = self.notes.numbers.lock().unwrap();
+                let earlier = numbers
+                    .iter()
+                    .filter(|((name, _), truth)| name == id && **truth < incarnation);
+                earlier.count() as u64 + 1
+            }
             _ => return incarnation,
         };
         let told = Incarnation::new(told);
@@ -386,6 +463,9 @@ impl Saboteur {
         join.profile = self.bend_profile(&join.profile);
         match self.flaw {
             Flaw::EndsEarly => join.ttl = join.ttl * 7 / 10,
+            Flaw::Join10Short => join.ttl = percent(join.ttl, 90),
+            Flaw::Join15Short => join.ttl = percent(join.ttl, 85),
+            Flaw::JoinInTenths => join.ttl = whole_tenths(join.ttl),
             Flaw::FloorIgnored => join.floor = None,
             Flaw::TakesAnyName => join.id = MemberId::new(short(join.id.as_str())),
             _ => {}
@@ -469,6 +549,22 @@ impl MembershipStore for Saboteur {
             });
         }
         match (&joined, self.flaw) {
+            (
+                Joined::Member {
+                    memory, snapshot, ..
+                },
+                Flaw::DueRejoins,
+            ) => {
+                let own = snapshot
+                    .members
+                    .iter()
+                    .filter(|member| member.instance == join.instance);
+                Ok(Joined::Member {
+                    incarnation: own.map(|member| member.incarnation).min().unwrap(),
+                    memory: memory.clone(),
+                    snapshot: snapshot.clone(),
+                })
+            }
             (Joined::Taken(_), Flaw::JoinsInARace) if raced => Ok(Self::pretend(join.instance)),
             (Joined::Taken(incumbent), Flaw::TakesOver) => {
                 let (id, incarnation) = (&incumbent.id, incumbent.incarnation);
@@ -514,8 +610,12 @@ impl MembershipStore for Saboteur {
             .as_ref()
             .map(|profile| self.bend_profile(profile));
         self.notes.beats.fetch_add(1, Ordering::SeqCst);
-        if self.flaw == Flaw::BeatsForLess {
-            beat.ttl = beat.ttl * 7 / 10;
+        match self.flaw {
+            Flaw::BeatsForLess => beat.ttl = beat.ttl * 7 / 10,
+            Flaw::Heartbeat10Short => beat.ttl = percent(beat.ttl, 90),
+            Flaw::Heartbeat15Short => beat.ttl = percent(beat.ttl, 85),
+            Flaw::HeartbeatInTenths => beat.ttl = whole_tenths(beat.ttl),
+            _ => {}
         }
         let life = (beat.id.clone(), beat.incarnation);
         if self.flaw == Flaw::OldBeatsCount {
@@ -561,6 +661,12 @@ impl MembershipStore for Saboteur {
                     HeartbeatOutcome::Expired
                 })
             }
+            HeartbeatOutcome::Evicted if self.flaw == Flaw::DueHidesEviction => {
+                Ok(match self.state(&beat.group, (&life.0, life.1)).await {
+                    Some(MemberState::Due) => HeartbeatOutcome::Expired,
+                    _ => HeartbeatOutcome::Evicted,
+                })
+            }
             ended @ (HeartbeatOutcome::Expired | HeartbeatOutcome::Evicted) => Ok(ended),
         }
     }
@@ -576,6 +682,11 @@ impl MembershipStore for Saboteur {
             let state = self.state(group, (id, incarnation)).await;
             let live = matches!(state, Some(MemberState::Live { .. }));
             return Ok(if live { Leave::Left } else { Leave::NotLive });
+        }
+        if self.flaw == Flaw::DueLeaves
+            && self.state(group, (id, incarnation)).await == Some(MemberState::Due)
+        {
+            return Ok(Leave::Left);
         }
         let left = self.inner.leave(group, id, incarnation).await?;
         if left == Leave::NotLive && self.flaw == Flaw::LeavesByName {
@@ -594,6 +705,10 @@ impl MembershipStore for Saboteur {
         incarnation: Incarnation,
     ) -> Result<Eviction, MembershipError> {
         let (group, incarnation) = (&self.bend_group(group), self.truth(id, incarnation));
+        if self.flaw == Flaw::TakesEverybody {
+            // A snapshot for each of thousands of evictions would take long.
+            return self.inner.evict(group, id, incarnation).await;
+        }
         let state = self.state(group, (id, incarnation)).await;
         match (self.flaw, state) {
             (Flaw::EvictsAtOnce, Some(MemberState::Live { .. })) => {

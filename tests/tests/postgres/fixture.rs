@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use coordinator_conformance::{Fault, Faults, Fixture};
+use coordinator_conformance::{Fault, Faults, Fixture, Skip, inherited_address};
 use coordinator_core::{Backend, async_trait};
-use coordinator_postgres::{PostgresBackend, PostgresConfig, migration_sql, role_sql};
+use coordinator_postgres::{PostgresBackend, PostgresConfig, Spill, migration_sql, role_sql};
 use coordinator_tests::servers::{Schema, fresh_schema, shared};
 use tokio_postgres::{Client, NoTls};
 
 /// The longest TTL of conformance's schemas: checks that wait out a quarantine wait for so long.
 pub(crate) const MAX_TTL: Duration = Duration::from_secs(20);
 
-/// How long a call may take: a group of the greatest size answers joins, 64 at a time, with all its members each.
+/// How long a call may take: a group of the greatest size answers joins with all its members each.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A client of the server, for what a test does behind the backend's back.
@@ -57,7 +57,7 @@ impl Who {
         let Self::Guest(known) = self else { return own };
         let role = format!("{}_guest", own.schema);
         let mut known = known.lock().await;
-        if known.insert(namespace.to_owned()) {
+        if inherited_address().is_none() && known.insert(namespace.to_owned()) {
             let owner = client(&own.url).await;
             let create = format!("create role {role} login password '{role}'");
             owner.batch_execute(&create).await.expect("a role");
@@ -78,6 +78,10 @@ impl Who {
 impl Schemas {
     /// URL and name of a namespace's schema; none where there is no server.
     fn of(&self, namespace: &str) -> Option<(String, String)> {
+        if let Some(address) = inherited_address() {
+            let (schema, url) = address.split_once(' ')?;
+            return Some((url.to_owned(), schema.to_owned()));
+        }
         let mut schemas = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if !schemas.contains_key(namespace) {
             schemas.insert(namespace.to_owned(), fresh_schema()?);
@@ -118,9 +122,14 @@ pub(crate) fn store_of_guest(change: fn(PostgresConfig) -> PostgresConfig) -> Fi
 
 fn store_for(who: Who, change: fn(PostgresConfig) -> PostgresConfig) -> Fixture<Backend> {
     // Where this process starts the server, it takes a moment.
-    shared();
+    let has_server = inherited_address().or_else(shared).is_some();
+    let of_bus: &[Skip] = match change(PostgresConfig::new("")).spill {
+        Spill::Always => &[Skip::Durable, Skip::NoPayloadLimit],
+        Spill::Overflow => &[Skip::NotDurable, Skip::NoPayloadLimit],
+        Spill::Never => &[Skip::NotDurable],
+    };
     let schemas = Schemas::default();
-    let faults = schemas.clone();
+    let (faults, known) = (schemas.clone(), schemas.clone());
     let connect = async move |namespace: &str| {
         let (url, schema) = schemas.of(namespace)?;
         let config = change(PostgresConfig::new(url).schema(schema).max_ttl(MAX_TTL));
@@ -131,6 +140,13 @@ fn store_for(who: Who, change: fn(PostgresConfig) -> PostgresConfig) -> Fixture<
     };
     Fixture::shared(connect)
         .faults(faults)
+        .address(move |namespace| {
+            let (url, schema) = known.of(namespace).expect("the check has connected");
+            format!("{schema} {url}")
+        })
+        .expect_skips([Skip::NoRestart, Skip::NoCut])
+        .expect_skips(of_bus.iter().copied())
+        .expect_skips((!has_server).then_some(Skip::NoPart))
         .max_ttl(MAX_TTL)
         .patience(PATIENCE)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use coordinator_conformance::{Fault, Faults, Fixture};
+use coordinator_conformance::{Fault, Faults, Fixture, Skip, inherited_address};
 use coordinator_core::{Backend, async_trait};
 use coordinator_redis::{ClientKind, RedisBackend, RedisConfig};
 use coordinator_servers::{Error, Talk};
@@ -13,8 +13,7 @@ use coordinator_tests::servers::redis::{Space, fresh_space, shared};
 /// The longest TTL of conformance's namespaces: checks that wait out a quarantine wait for so long.
 const MAX_TTL: Duration = Duration::from_secs(20);
 
-/// How long a call may take: a group of the greatest size answers joins, 64 at a time, with all its
-/// members each.
+/// How long a call may take: a group of the greatest size answers each join with all its members.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// How a store is used.
@@ -47,6 +46,13 @@ impl Spaces {
         spaces.get(namespace).map(work)
     }
 
+    /// The name of a namespace in the store, and the URL of the server.
+    fn address(&self, namespace: &str) -> Option<String> {
+        self.with(namespace, |space| {
+            format!("{} {}", space.name(), space.url())
+        })
+    }
+
     /// Runs commands on the keys of a namespace.
     fn fault(&self, namespace: &str, work: fn(&mut Keys) -> Result<(), Error>) -> Fault {
         let done = self.with(namespace, |space| {
@@ -69,20 +75,29 @@ impl Spaces {
 /// trusted to be new where it is empty.
 pub(crate) fn store(change: Change) -> Fixture<Backend> {
     // Where this process starts the server, it takes a moment.
-    shared();
+    let has_server = inherited_address().or_else(shared).is_some();
+    let durable = change(RedisConfig::new("")).durable;
     let spaces = Spaces::default();
-    let faults = spaces.clone();
+    let (faults, known) = (spaces.clone(), spaces.clone());
     let connect = async move |namespace: &str| {
-        let config = spaces.with(namespace, |space| {
-            let config = RedisConfig::new(space.url()).namespace(space.name());
-            change(config.max_ttl(MAX_TTL).trust_empty_store(true))
-        })?;
+        let address = inherited_address().or_else(|| spaces.address(namespace))?;
+        let (name, url) = address.split_once(' ')?;
+        let config = RedisConfig::new(url).namespace(name);
+        let config = change(config.max_ttl(MAX_TTL).trust_empty_store(true));
         let backend = RedisBackend::connect(config).await;
         let backend = backend.expect("a server that runs takes connections");
         Some(Arc::new(Backend::from(backend)))
     };
     Fixture::shared(connect)
         .faults(faults)
+        .address(move |namespace| known.address(namespace).expect("the check has connected"))
+        .expect_skips([Skip::NoRestart, Skip::NoCut])
+        .expect_skips([if durable {
+            Skip::Durable
+        } else {
+            Skip::NotDurable
+        }])
+        .expect_skips((!has_server).then_some(Skip::NoPart))
         .max_ttl(MAX_TTL)
         .patience(PATIENCE)
 }

@@ -1,10 +1,9 @@
 //! Connections to namespaces in servers that end with the process, for the checks of conformance.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_conformance::Fixture;
+use coordinator_conformance::{Fixture, Skip, inherited_address};
 use coordinator_core::Backend;
 use coordinator_redis::{ClientKind, RedisBackend, RedisConfig};
 use coordinator_tests::servers::redis::wanted_clients;
@@ -24,25 +23,30 @@ pub(crate) fn store(
     url: fn() -> Option<String>,
     change: Change,
 ) -> Fixture<Backend> {
-    let names = Arc::<Mutex<BTreeMap<String, String>>>::default();
+    // Where this process starts the servers, they take a moment.
+    let url = inherited_address().or_else(|| clients().contains(&client).then(url).flatten());
+    let address = url.clone();
+    let durable = change(RedisConfig::new("")).durable;
     let connect = async move |namespace: &str| {
-        if !clients().contains(&client) {
-            return None;
-        }
-        // Where this process starts the servers, they take a moment.
-        let url = tokio::task::spawn_blocking(url).await.expect("no panic")?;
-        let name = {
-            let mut names = names.lock().unwrap_or_else(PoisonError::into_inner);
-            let name = names.entry(namespace.to_owned());
-            name.or_insert_with(fresh_name).clone()
-        };
-        let config = RedisConfig::new(url).client(client).namespace(name);
+        let config = RedisConfig::new(url.clone()?)
+            .client(client)
+            .namespace(namespace);
         let config = change(config.max_ttl(MAX_TTL).trust_empty_store(true));
         let backend = RedisBackend::connect(config).await;
         let backend = backend.expect("servers that run take connections");
         Some(Arc::new(Backend::from(backend)))
     };
-    Fixture::shared(connect).max_ttl(MAX_TTL).patience(PATIENCE)
+    Fixture::shared(connect)
+        .max_ttl(MAX_TTL)
+        .patience(PATIENCE)
+        .expect_skips(Skip::NO_FAULTS)
+        .expect_skips([if durable {
+            Skip::Durable
+        } else {
+            Skip::NotDurable
+        }])
+        .expect_skips(address.is_none().then_some(Skip::NoPart))
+        .address(move |_| address.clone().expect("the check has connected"))
 }
 
 /// The clients of this run.

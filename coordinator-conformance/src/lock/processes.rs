@@ -1,0 +1,54 @@
+//! Leases between two processes.
+
+use std::time::Duration;
+
+use coordinator_core::{Acquisition, FencingToken, Key};
+use tokio::time::Instant;
+
+use super::client::Locks;
+use super::grants::still_held;
+use super::tokens::rises;
+use crate::report::{Verdict, broken, require_eq};
+use crate::second_process::{SecondProcess, is_second, millis, serve};
+
+pub(super) async fn two_processes_share_their_leases(lab: &Locks) -> Verdict {
+    if is_second() {
+        let bob = lab.client("bob").await?;
+        return serve(async |key, ttl| {
+            let claim = bob.claim(&Key::new(key), Duration::from_millis(ttl));
+            Ok(match bob.acquire(&claim).await? {
+                Acquisition::Granted(token) => Some(token.get()),
+                Acquisition::HeldBy(_) => None,
+            })
+        })
+        .await;
+    }
+    let (ann, key) = (&lab.client("ann").await?, Key::new("k"));
+    // A clock of the process may start with the first request.
+    ann.take(&Key::new("early"), lab.long()).await?;
+    SecondProcess::with(lab, async |bob| {
+        let take = &async |key: &str, ttl| {
+            let token = bob.ask(key, millis(ttl)).await?.map(FencingToken::new);
+            let what = format!("the free key {key} to be granted to the second process");
+            token.ok_or_else(|| broken(what, "HeldBy"))
+        };
+        let (claim, token) = ann.take(&key, lab.long()).await?;
+        let rival = bob.ask("k", millis(lab.long())).await?;
+        require_eq(
+            "the second process's token for k, which the first holds",
+            &rival,
+            &None,
+        )?;
+        ann.let_go(&claim, token).await?;
+        rises("two processes", token, take("k", lab.long()).await?)?;
+        lab.timed(|ttl, key| {
+            Box::pin(async move {
+                let asked = Instant::now();
+                let token = take(&key, ttl).await?;
+                still_held(ann, &Key::new(key), asked, ttl, token).await
+            })
+        })
+        .await
+    })
+    .await
+}
