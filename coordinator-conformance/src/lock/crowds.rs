@@ -147,10 +147,11 @@ async fn waits_and_dies(lab: &Locks, key: &Key) -> Verdict {
 pub(super) async fn thousands_of_leases_are_kept(lab: &Locks) -> Verdict {
     let ann = lab.client("ann").await?;
     let mut kept = Ok(());
-    for ttl in TTLS {
+    for (round, ttl) in TTLS.into_iter().enumerate() {
+        let ttl = ttl.min(lab.settings().max_ttl);
         let mut leases = JoinSet::new();
         for number in 0..LEASES {
-            let key = Key::new(format!("{}-{number}", ttl.as_millis()));
+            let key = Key::new(format!("{round}-{number}"));
             leases.spawn(keep(ann.backend.clone(), ann.claim(&key, ttl)));
         }
         kept = Ok(());
