@@ -98,7 +98,8 @@ pub enum Swapped {
 ///    tombstone *at that moment*. It makes tombstones of the due ones. Otherwise it changes
 ///    nothing.
 /// 2. A member without a record has not ended (G7): `NotEnded`.
-/// 3. The epochs of a keyspace strictly increase, through restart and loss of memory (K1).
+/// 3. The epochs of a keyspace strictly increase, through restart and loss of memory (K1). They
+///    are at least the store's clock in milliseconds.
 /// 4. `lead` raises the planner token and reads the document, in one atomic step. The epoch does
 ///    not change.
 /// 5. `load` returns the document as it was swapped in, byte for byte. It never returns an older

@@ -347,7 +347,7 @@ pub enum EndReason {
 ///    and only if, the caller does not know the newest versions.
 /// 8. Tombstones are kept for [`TOMBSTONE_RETENTION`] at least. The store measures how long ago
 ///    they ended by its own clock. Of those that no document names, only the newest [`MAX_MEMBERS`]
-///    need be kept.
+///    need be kept. A tombstone may lose its report.
 /// 9. Groups are independent of each other.
 /// 10. A store that lost its memory has another memory identity. During its quarantine members can
 ///     join and send heartbeats, but none is counted as ended (I2). A member that the store does

@@ -54,7 +54,7 @@ impl SqliteConfig {
         }
     }
 
-    /// Reads a URL such as `sqlite:fleet.db?max_ttl=10s`.
+    /// Reads a URL such as `sqlite:fleet.db?max_ttl_seconds=10`.
     pub fn from_url(url: &str) -> Result<Self, ConnectError> {
         use ConnectError::BadUrl;
         let rest = url.strip_prefix("sqlite:").unwrap_or_default();
@@ -67,10 +67,12 @@ impl SqliteConfig {
         }
         let path = percent_decoded(path).ok_or(BadUrl("write `%` in a path as `%25`"))?;
         let mut config = Self::new(path);
-        if !query.is_empty() {
-            let max_ttl = query.strip_prefix("max_ttl=").and_then(duration);
-            config.max_ttl = max_ttl.ok_or(BadUrl(
-                "the only parameter is `max_ttl`, as in `?max_ttl=10s`",
+        for parameter in query.split_terminator('&') {
+            let seconds = parameter
+                .strip_prefix("max_ttl_seconds=")
+                .and_then(|it| it.parse().ok());
+            config.max_ttl = seconds.map(Duration::from_secs).ok_or(BadUrl(
+                "the only parameter is `max_ttl_seconds`, a whole number",
             ))?;
         }
         Ok(config)
@@ -104,12 +106,4 @@ fn real_path(path: &Path) -> io::Result<PathBuf> {
         return Err(io::Error::other("it is not a file"));
     }
     path.canonicalize()
-}
-
-fn duration(text: &str) -> Option<Duration> {
-    let units = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000)];
-    units.into_iter().find_map(|(unit, millis)| {
-        let count: u32 = text.strip_suffix(unit)?.parse().ok()?;
-        Some(Duration::from_millis(millis) * count)
-    })
 }

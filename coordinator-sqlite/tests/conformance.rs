@@ -5,14 +5,14 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use coordinator_conformance::{Fault, Faults, Fixture};
+use coordinator_conformance::{Fault, Faults, Fixture, Skip, inherited_address};
 use coordinator_core::{Backend, async_trait};
-use coordinator_servers::Folder;
 use coordinator_sqlite::SqliteConfig;
+use tempfile::TempDir;
 
-const MAX_TTL: Duration = Duration::from_secs(6);
+const MAX_TTL: Duration = Duration::from_secs(10);
 
-struct Files(Folder);
+struct Files(TempDir);
 
 impl Files {
     fn of(&self, name: &str) -> PathBuf {
@@ -46,13 +46,20 @@ impl Faults for Files {
 }
 
 fn files() -> Fixture<Backend> {
-    let files = Files(Folder::new(None).unwrap());
-    let folder = files.of("");
+    // In memory if possible: beside a build, one flush to disk can outlast the TTLs of these checks.
+    let folder = TempDir::new_in("/dev/shm").or_else(|_| TempDir::new());
+    let files = Files(folder.unwrap());
+    let address = inherited_address().unwrap_or_else(|| files.of("").display().to_string());
+    let folder = PathBuf::from(&address);
     let connect = async move |namespace: &str| {
         let config = SqliteConfig::new(folder.join(namespace)).max_ttl(MAX_TTL);
         config.connect().await.unwrap()
     };
-    Fixture::from(connect).faults(files).max_ttl(MAX_TTL)
+    Fixture::from(connect)
+        .address(move |_| address.clone())
+        .expect_skips([Skip::NoCut, Skip::NotFair, Skip::NotDurable])
+        .faults(files)
+        .max_ttl(MAX_TTL)
 }
 
 coordinator_conformance::backend!(sqlite, files());

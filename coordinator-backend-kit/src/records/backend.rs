@@ -9,7 +9,6 @@ use coordinator_core::{Backend, StoreId};
 use super::namespace::{Namespace, in_time};
 use super::requests::Tables;
 use super::store::RecordStore;
-use crate::mutex::Mutex;
 use crate::store_adapter::StoreAdapter;
 use crate::store_error::StoreError;
 
@@ -72,12 +71,7 @@ impl RecordBackend {
                 "max_ttl is {max_ttl:?}, allowed are {MIN_TTL:?} to a day"
             )));
         }
-        let namespace = Arc::new(Namespace {
-            store: Box::new(store),
-            id,
-            max_ttl,
-            known: Mutex::default(),
-        });
+        let namespace = Arc::new(Namespace::new(store, id, max_ttl));
         in_time(namespace.identity(self.trust_empty_store)).await?;
         Ok(Backend::from_store(StoreAdapter::new(
             Tables::new(&namespace),

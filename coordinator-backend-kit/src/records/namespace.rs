@@ -1,5 +1,6 @@
 //! A store with its memory identity: notices a loss of data, and begins the quarantine (I1, I2).
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use coordinator_core::rules::{BadRecord, RequestContext};
@@ -22,6 +23,9 @@ pub(super) struct Namespace {
     pub(super) max_ttl: Duration,
     /// The identity that was read last.
     pub(super) known: Mutex<Identity>,
+    /// How many readings of identity and clock have begun, and the last one that has ended.
+    readings: AtomicU64,
+    last_reading: tokio::sync::Mutex<(u64, (Identity, Moment))>,
 }
 
 /// Identifies the data of a namespace since it last began anew.
@@ -39,6 +43,28 @@ impl Identity {
 }
 
 impl Namespace {
+    pub(super) fn new(store: impl RecordStore, id: StoreId, max_ttl: Duration) -> Self {
+        Self {
+            store: Box::new(store),
+            id,
+            max_ttl,
+            known: Mutex::default(),
+            readings: AtomicU64::new(0),
+            last_reading: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Reads the identity and the clock. Callers share a reading that began after their calls.
+    pub(super) async fn identity_and_time(&self) -> Result<(Identity, Moment), StoreError> {
+        let begun_before = self.readings.load(Ordering::SeqCst);
+        let mut last = self.last_reading.lock().await;
+        if last.0 <= begun_before {
+            let number = self.readings.fetch_add(1, Ordering::SeqCst) + 1;
+            *last = (number, tokio::try_join!(self.identity(false), self.now())?);
+        }
+        Ok(last.1)
+    }
+
     /// Reads the identity, and creates one if there is none.
     pub(super) async fn identity(&self, trust_empty: bool) -> Result<Identity, StoreError> {
         loop {

@@ -21,6 +21,14 @@ pub struct Record {
     pub value: Bytes,
 }
 
+impl Record {
+    /// A revision for a store that has none of its own. Unlike a counter, it does not repeat after
+    /// a restore. It fits a signed 64-bit column.
+    pub fn random_revision() -> u64 {
+        std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ()) >> 1
+    }
+}
+
 /// Named records with compare-and-swap, and a clock. [`RecordBackend`](crate::RecordBackend) makes
 /// leases, members, assignments and checkpoints of them.
 ///

@@ -175,7 +175,7 @@ impl<R: Kind> Writer<R> {
             let stored = namespace.load(&self.name).await?;
             // The clock is read after the record, so time never goes back from one write to the
             // next. An identity that is the same before and after is that of the record.
-            let (identity, now) = tokio::try_join!(namespace.identity(false), namespace.now())?;
+            let (identity, now) = namespace.identity_and_time().await?;
             if identity == known {
                 let revision = stored.as_ref().map(|stored| stored.revision);
                 let record =
@@ -202,8 +202,8 @@ impl<R: Kind> Writer<R> {
 
     /// A swap may have succeeded only because the store forgot the write of a rival (I2).
     async fn confirm(&self, identity: Identity) -> Result<(), StoreError> {
-        match self.table.namespace.identity(false).await {
-            Ok(found) if found == identity => Ok(()),
+        match self.table.namespace.identity_and_time().await {
+            Ok((found, _)) if found == identity => Ok(()),
             Ok(_) => Err(StoreError::indeterminate(
                 "the store has lost data during the request",
             )),

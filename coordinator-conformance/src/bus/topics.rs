@@ -120,6 +120,14 @@ pub(super) async fn a_channel_carries_payloads_as_they_are(lab: &Bus) -> Verdict
     let name = format!("{}_news", lab.namespace());
     let channel = [Topic::channel_named(&*name)];
     let mut heard = bob.subscribe(channel.to_vec(), Start::Now).await?;
+    let numbered = ann.frame(&name, "first");
+    let mut first = numbered.clone();
+    first.topic = channel[0].clone();
+    ann.publish(&[first]).await?;
+    if heard.frame("a first frame from the channel").await? == numbered {
+        // The store has no channels, so this is an ordinary topic.
+        return Ok(());
+    }
     let mut topic = bob.listen(&[&name]).await?;
     for text in ["{\"sku\": \"4711\"}", "prices: 5 €", "line\nline"] {
         let mut said = ann.frame(&name, text);

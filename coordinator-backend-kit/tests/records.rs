@@ -1,0 +1,171 @@
+//! The record backend over a map in virtual time, where races can be arranged.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test")]
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use coordinator_backend_kit::{IDENTITY_RECORD, Mutex, Record, RecordBackend, RecordStore};
+use coordinator_conformance::{Fault, Faults, Fixture, Skip};
+use coordinator_core::{
+    Acquisition, Backend, BoxError, Bytes, Claim, ClaimId, ErrorKind, FencingToken, Heartbeat,
+    HeartbeatOutcome, Instance, Join, Joined, Swap, Swapped, async_trait,
+};
+use tokio::time::{Instant, sleep};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+struct Data {
+    records: BTreeMap<String, Record>,
+    backup: BTreeMap<String, Record>,
+    revision: u64,
+    began: Option<Instant>,
+}
+
+#[derive(Clone, Default)]
+struct Map {
+    data: Arc<Mutex<Data>>,
+    namespace: String,
+    /// How long a swap is on its way.
+    delay: Duration,
+}
+
+impl Map {
+    async fn connect(&self, namespace: &str, delay: Duration) -> Backend {
+        let store = Self {
+            data: self.data.clone(),
+            namespace: namespace.into(),
+            delay,
+        };
+        let settings = RecordBackend::new(namespace).trust_empty_store(true);
+        settings.connect(store).await.unwrap()
+    }
+}
+
+#[async_trait]
+impl RecordStore for Map {
+    async fn load(&self, name: &str) -> Result<Option<Record>, BoxError> {
+        let name = format!("{}/{name}", self.namespace);
+        Ok(self.data.lock().records.get(&name).cloned())
+    }
+
+    async fn swap(
+        &self,
+        name: &str,
+        expected: Option<u64>,
+        value: Bytes,
+    ) -> Result<bool, BoxError> {
+        assert!(name.len() <= 255, "{name}");
+        tokio::task::yield_now().await;
+        sleep(self.delay).await;
+        let (name, mut data) = (format!("{}/{name}", self.namespace), self.data.lock());
+        if data.records.get(&name).map(|it| it.revision) != expected {
+            return Ok(false);
+        }
+        data.revision += 1;
+        let revision = data.revision;
+        data.records.insert(name, Record { revision, value });
+        Ok(true)
+    }
+
+    async fn now(&self) -> Result<SystemTime, BoxError> {
+        let began = *self.data.lock().began.get_or_insert_with(Instant::now);
+        Ok(UNIX_EPOCH + SECOND * 1_700_000_000 + began.elapsed())
+    }
+}
+
+#[async_trait]
+impl Faults for Map {
+    async fn forget(&self, namespace: &str) -> Fault {
+        self.data.lock().backup.clear();
+        self.roll_back(namespace).await
+    }
+
+    async fn mark(&self, _: &str) -> Fault {
+        let mut data = self.data.lock();
+        data.backup = data.records.clone();
+        Fault::Done
+    }
+
+    async fn roll_back(&self, namespace: &str) -> Fault {
+        sleep(Duration::from_millis(1)).await;
+        let mut data = self.data.lock();
+        data.records = data.backup.clone();
+        data.records
+            .remove(&format!("{namespace}/{IDENTITY_RECORD}"));
+        Fault::Done
+    }
+}
+
+fn fixture() -> Fixture<Backend> {
+    let map = Map::default();
+    let faults = map.clone();
+    Fixture::from(async move |namespace: &str| map.connect(namespace, Duration::ZERO).await)
+        .faults(faults)
+        .virtual_time()
+        .expect_skips([
+            Skip::NoRestart,
+            Skip::NoCut,
+            Skip::NotFair,
+            Skip::NoSecondProcess,
+        ])
+}
+
+coordinator_conformance::lock_backend!(locks, fixture().locks());
+coordinator_conformance::membership_store!(members, fixture().members());
+coordinator_conformance::assignment_store!(assignments, fixture().planning());
+coordinator_conformance::checkpoint_store!(checkpoints, fixture().checkpoints());
+
+/// I2.
+#[tokio::test(start_paused = true)]
+async fn a_swap_that_succeeds_because_a_rival_was_forgotten_is_no_grant() {
+    let map = Map::default();
+    let fast = map.connect("n", Duration::ZERO).await.locks.unwrap();
+    let slow = map.connect("n", SECOND * 2).await.locks.unwrap();
+    let [first, late] = [1, 2].map(|number| {
+        let instance = Instance::from_random(number);
+        Claim::new(
+            "k".into(),
+            "m".into(),
+            instance,
+            ClaimId::new(1),
+            SECOND * 10,
+        )
+    });
+    let (answer, _) = tokio::join!(slow.acquire(&late), async {
+        sleep(SECOND).await;
+        assert!(matches!(
+            fast.acquire(&first).await,
+            Ok(Acquisition::Granted(_))
+        ));
+        map.forget("n").await
+    });
+    assert_eq!(answer.unwrap_err().kind(), ErrorKind::Indeterminate);
+    let again = slow.acquire(&late).await.unwrap_err();
+    assert!(
+        matches!(again.kind(), ErrorKind::Quarantined { .. }),
+        "{again}"
+    );
+}
+
+/// S2, G1: the heartbeat was judged in time, and its swap arrives after that of the planner.
+#[tokio::test(start_paused = true)]
+async fn a_heartbeat_under_way_does_not_revive_a_member_whose_shards_have_moved() {
+    let map = Map::default();
+    let fast = map.connect("n", Duration::ZERO).await;
+    let slow = map.connect("n", SECOND * 3).await.members.unwrap();
+    let join = Join::new("g".into(), "m".into(), Instance::from_random(1), SECOND);
+    let Ok(Joined::Member { incarnation, .. }) = fast.members.unwrap().join(&join).await else {
+        panic!("the name is free");
+    };
+    let beat = Heartbeat::new("g".into(), "m".into(), incarnation, 1, SECOND * 10);
+    let mut swap = Swap::new("g".into(), "k".into(), FencingToken::new(1), Bytes::new());
+    swap.ended.push((join.id, incarnation));
+    let (beat, swapped) = tokio::join!(slow.heartbeat(&beat), async {
+        sleep(SECOND * 2).await;
+        fast.assignments.unwrap().swap(&swap).await
+    });
+    assert!(matches!(swapped, Ok(Swapped::Stored(_))), "{swapped:?}");
+    assert_eq!(beat.unwrap(), HeartbeatOutcome::Expired);
+}

@@ -1,0 +1,253 @@
+//! What people do to the file, and what they write for its name.
+#![cfg(unix)]
+#![allow(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::print_stdout,
+    reason = "a test"
+)]
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use coordinator_core::{
+    Acquisition, Backend, Checkpoint, Claim, ClaimId, FencingToken, Frame, Instance, Load,
+    LockError, Position, Renewal, Save, ShardId, Topic,
+};
+use coordinator_sqlite::SqliteConfig;
+use rusqlite::Connection;
+use tempfile::TempDir;
+
+async fn open(folder: &Path) -> Backend {
+    SqliteConfig::new(folder.join("db"))
+        .connect()
+        .await
+        .unwrap()
+}
+
+fn claim(owner: u128) -> Claim {
+    let (instance, ttl) = (Instance::from_random(owner), Duration::from_secs(30));
+    Claim::new("k".into(), "m".into(), instance, ClaimId::new(1), ttl)
+}
+
+async fn acquire(backend: &Backend, owner: u128) -> Result<Acquisition, LockError> {
+    backend.locks.as_ref().unwrap().acquire(&claim(owner)).await
+}
+
+async fn take(backend: &Backend) -> FencingToken {
+    match acquire(backend, 1).await.unwrap() {
+        Acquisition::Granted(token) => token,
+        Acquisition::HeldBy(holder) => panic!("{holder:?}"),
+    }
+}
+
+fn shell(folder: &Path, line: &str) {
+    let status = Command::new("sh")
+        .args(["-c", line])
+        .current_dir(folder)
+        .status();
+    assert!(status.unwrap().success(), "{line}");
+}
+
+/// I1, I2, I6: the newcomer comes first, so it cannot learn of the loss from the holder.
+#[tokio::test]
+async fn a_replaced_file_grants_nothing_to_a_newcomer_and_its_holder_goes_on() {
+    for loss in [
+        "rm db",
+        "rm db db-journal",
+        ": > db",
+        "cp old db",
+        "mv old db",
+        "cp other db",
+    ] {
+        let folder = TempDir::new().unwrap();
+        let holder = open(folder.path()).await;
+        shell(folder.path(), "cp db old");
+        let token = take(&holder).await;
+        let other = SqliteConfig::new(folder.path().join("other"));
+        other.connect().await.unwrap();
+        shell(folder.path(), loss);
+        let answer = acquire(&open(folder.path()).await, 2).await;
+        assert!(
+            matches!(answer, Err(LockError::Quarantined { .. })),
+            "{loss}: {answer:?}"
+        );
+        let renewal = holder.locks.unwrap().renew(&claim(1), token).await;
+        assert_eq!(renewal.unwrap(), Renewal::Renewed, "{loss}");
+    }
+}
+
+#[tokio::test]
+async fn a_holder_that_was_overlooked_begins_the_quarantine() {
+    let folder = TempDir::new().unwrap();
+    let holder = open(folder.path()).await;
+    let token = take(&holder).await;
+    shell(folder.path(), "rm -r db*");
+    let newcomer = open(folder.path()).await;
+    let renewal = holder.locks.unwrap().renew(&claim(1), token).await;
+    assert_eq!(renewal.unwrap(), Renewal::Renewed);
+    assert!(matches!(
+        acquire(&newcomer, 2).await,
+        Ok(Acquisition::HeldBy(_))
+    ));
+}
+
+/// I5.
+#[tokio::test]
+async fn processes_that_start_together_on_a_new_file_or_a_copy_need_not_wait() {
+    let folder = TempDir::new().unwrap();
+    let (one, other) = tokio::join!(open(folder.path()), open(folder.path()));
+    shell(
+        folder.path(),
+        "mkdir copy link; cp db copy; ln -s ../db link",
+    );
+    take(&one).await;
+    take(&open(&folder.path().join("copy")).await).await;
+    for rival in [other, open(&folder.path().join("link")).await] {
+        assert!(matches!(
+            acquire(&rival, 2).await,
+            Ok(Acquisition::HeldBy(_))
+        ));
+    }
+}
+
+#[tokio::test]
+async fn a_file_that_stays_locked_is_an_error_that_names_the_process() {
+    let folder = TempDir::new().unwrap();
+    let backend = open(folder.path()).await;
+    let lock = File::open(folder.path().join("db-run/lock")).unwrap();
+    lock.lock().unwrap();
+    let error = acquire(&backend, 1).await.unwrap_err().to_string();
+    assert!(
+        error.contains(&format!("process {}", std::process::id())),
+        "{error}"
+    );
+    lock.unlock().unwrap();
+    take(&backend).await;
+}
+
+/// K3.
+#[tokio::test]
+async fn old_messages_and_leases_are_deleted_and_nothing_else() {
+    let folder = TempDir::new().unwrap();
+    let backend = open(folder.path()).await;
+    take(&backend).await;
+    let sql = Connection::open(folder.path().join("db")).unwrap();
+    sql.execute_batch(
+        "INSERT INTO record VALUES ('lease.old', 1, x''), ('checkpoint.old', 1, x'');
+         INSERT INTO message VALUES (1, 'old', x'');
+         UPDATE state SET revision = (revision / 60000000 + 1) * 60000000 - 1",
+    )
+    .unwrap();
+    let frame = Frame::new(Topic::new("new"), "m".into(), claim(1).instance, "".into());
+    backend.bus.unwrap().publish(&[frame]).await.unwrap();
+    let all =
+        "SELECT group_concat(name) FROM (SELECT name FROM record UNION SELECT topic FROM message)";
+    let all: String = sql.query_row(all, (), |row| row.get(0)).unwrap();
+    assert_eq!(all, "checkpoint.old,identity,lease.k,new");
+}
+
+#[tokio::test]
+async fn a_wrong_url_or_file_is_refused_with_what_to_do() {
+    let folder = TempDir::new().unwrap();
+    open(folder.path()).await;
+    shell(folder.path(), "cp db newer; echo some notes > text");
+    for (name, sql) in [
+        ("newer", "PRAGMA user_version = 2"),
+        ("shop", "CREATE TABLE t (a)"),
+    ] {
+        Connection::open(folder.path().join(name))
+            .unwrap()
+            .execute_batch(sql)
+            .unwrap();
+    }
+    for (url, advice) in [
+        ("", "name a file"),
+        (":memory:", "use `memory:`"),
+        ("~", "not a file"),
+        ("~/no/db", "folder that exists"),
+        ("~/100%", "`%25`"),
+        ("~/db?mode=rwc", "only parameter"),
+        ("~/db?max_ttl_seconds=0", "allowed are"),
+        ("//~/d%62?max_ttl_seconds=5", "use 30s"),
+        ("~/text", "name another file"),
+        ("~/newer", "upgrade"),
+        ("~/shop", "file of its own"),
+    ] {
+        let url = format!("sqlite:{url}").replace('~', folder.path().to_str().unwrap());
+        let connected = async { SqliteConfig::from_url(&url)?.connect().await };
+        let error = connected.await.unwrap_err();
+        assert!(
+            error.to_string().contains(advice) && !error.is_transient(),
+            "{url}: {error}"
+        );
+    }
+    assert_eq!(
+        fs::read(folder.path().join("text")).unwrap(),
+        b"some notes\n"
+    );
+}
+
+/// The test starts itself again, with a small file system that only it sees.
+#[tokio::test]
+async fn a_full_disk_loses_nothing() {
+    const NAME: &str = "a_full_disk_loses_nothing";
+    let Some(disk) = std::env::var_os("SMALL_DISK") else {
+        let folder = TempDir::new().unwrap();
+        let with_disk = |program: &Path| {
+            let script = r#"mount -t tmpfs -o size=1m disk "$SMALL_DISK" && exec "$0" "$1""#;
+            let mut command = Command::new("unshare");
+            command
+                .args(["-rm", "sh", "-c", script])
+                .arg(program)
+                .arg(NAME);
+            command.env("SMALL_DISK", folder.path()).output()
+        };
+        if !with_disk("true".as_ref()).is_ok_and(|it| it.status.success()) {
+            return println!("skipped {NAME}: `unshare` cannot mount a file system here");
+        }
+        let output = with_disk(&std::env::current_exe().unwrap()).unwrap();
+        let output = String::from_utf8_lossy(&output.stdout);
+        return assert!(output.contains("1 passed"), "{output}");
+    };
+    let disk = Path::new(&disk);
+    let backend = open(disk).await;
+    let (token, store) = (take(&backend).await, backend.checkpoints.as_ref().unwrap());
+    let at = |text: &str| {
+        Checkpoint::new(
+            "g".into(),
+            "k".into(),
+            ShardId::new(0),
+            token,
+            Position::new(text),
+        )
+    };
+    let (small, large) = (at("small"), at(&"x".repeat(60_000)).number(2));
+    let load = || store.load(&small.group, &small.keyspace, small.shard, token);
+    load().await.unwrap();
+    store.save(&small).await.unwrap();
+
+    fs::write(disk.join("filler"), vec![0; 2 << 20]).unwrap_err();
+    let error = store.save(&large).await.unwrap_err().to_string();
+    assert!(error.contains("make room"), "{error}");
+    assert_eq!(
+        load().await.unwrap(),
+        Load::Loaded(Some(small.position.clone()))
+    );
+    let renewal = backend
+        .locks
+        .as_ref()
+        .unwrap()
+        .renew(&claim(1), token)
+        .await;
+    assert_eq!(renewal.unwrap(), Renewal::Renewed);
+    assert!(matches!(
+        acquire(&open(disk).await, 2).await,
+        Ok(Acquisition::HeldBy(_))
+    ));
+
+    fs::remove_file(disk.join("filler")).unwrap();
+    assert_eq!(store.save(&large).await.unwrap(), Save::Saved);
+}
