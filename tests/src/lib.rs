@@ -18,3 +18,8 @@ mod other_languages {}
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
 mod readme {}
+
+/// The programs of the guide for authors of backends.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/your-own-backend.md")]
+mod your_own_backend {}

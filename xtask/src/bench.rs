@@ -32,7 +32,7 @@ const TARGETS: &[(&str, Target)] = &[
 const OF_STORES: &str = "stores";
 
 /// The stores that it knows.
-const STORES: [&str; 2] = ["postgres", "redis"];
+const STORES: [&str; 3] = ["postgres", "redis", "sqlite"];
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     if let [store, ..] = arguments

@@ -8,7 +8,7 @@ use crate::background::{self, Background};
 use crate::error::Error;
 use crate::process::{self, cargo};
 use crate::report::Steps;
-use crate::servers::{Servers, Store};
+use crate::servers::{Servers, Store, install_extras};
 use crate::{docs, examples, packages, targets, test};
 
 /// The faults and hand-offs of the demo differ with its seed.
@@ -38,6 +38,7 @@ fn everything() -> Result<(), Error> {
     steps.step("format", || {
         process::run(&mut cargo(["fmt", "--all", "--check"]))
     });
+    install_extras();
     // Cargo locks the directory of a profile while it builds. With the tests built, they start at once.
     steps.step("build of the tests", test::build);
     let beside = start_beside_tests();

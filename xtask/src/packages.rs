@@ -14,12 +14,13 @@ use crate::process::{self, cargo};
 use crate::servers::{Servers, Store};
 
 /// The crates for users.
-const CRATES: [&str; 7] = [
+const CRATES: [&str; 8] = [
     "coordinator-core",
     "coordinator-backend-kit",
     "coordinator-memory",
     "coordinator-postgres",
     "coordinator-redis",
+    "coordinator-sqlite",
     "coordinator-node",
     "coordinator-conformance",
 ];

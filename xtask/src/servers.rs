@@ -16,6 +16,7 @@ use std::process::Command;
 
 use coordinator_servers::{POSTGRES_URL, REDIS_URL, REQUIRE};
 
+pub(crate) use self::install::install_extras;
 use crate::error::Error;
 
 /// A store that some tests need.

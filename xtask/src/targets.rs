@@ -42,12 +42,14 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
             continue;
         }
         // Not the tests: they prove nothing until they run. Examples show what users can compile. And
-        // not TLS: its provider needs a C compiler for that platform.
+        // not TLS or SQLite: they need a C compiler for that platform.
         let arguments = [
             "check",
             "--workspace",
-            "--exclude",
-            "coordinator-tests",
+            "--exclude=coordinator-tests",
+            "--exclude=coordinator-sqlite",
+            "--exclude=coordinator-cli",
+            "--exclude=coordinator-nats-example",
             "--no-default-features",
             "--features",
             FEATURES,

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use diff::Diff;
 
-const CRATES: [&str; 7] = [
+const CRATES: [&str; 8] = [
     "backend_kit",
     "conformance",
     "core",
@@ -19,6 +19,7 @@ const CRATES: [&str; 7] = [
     "node",
     "postgres",
     "redis",
+    "sqlite",
 ];
 
 /// Traits that differ between compilers, and methods for which the line of their trait stands.

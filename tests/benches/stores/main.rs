@@ -37,6 +37,8 @@ mod postgres;
 mod redis;
 #[cfg(unix)]
 mod run;
+#[cfg(unix)]
+mod sqlite;
 
 #[cfg(unix)]
 fn main() -> anyhow::Result<()> {

@@ -9,7 +9,7 @@ use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 use crate::figure::{Figure, table};
-use crate::{postgres, redis};
+use crate::{postgres, redis, sqlite};
 
 /// No group of figures takes longer: one that hangs is a failure, not a wait.
 const LIMIT: Duration = Duration::from_mins(4);
@@ -38,6 +38,7 @@ struct Options {
 enum Store {
     Postgres,
     Redis,
+    Sqlite,
 }
 
 /// So many rounds, or few if it is quick that is wanted.
@@ -62,6 +63,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
     match options.store {
         Store::Postgres => options.run(postgres::GROUPS, postgres::Bench::start),
         Store::Redis => options.run(redis::GROUPS, redis::Bench::start),
+        Store::Sqlite => options.run(sqlite::GROUPS, async |effort| sqlite::Bench::new(effort)),
     }
 }
 

@@ -15,6 +15,7 @@ use super::{LONG, Place, Store as _, Tested};
 /// A process that runs one node, and all it has said.
 pub(crate) struct Member {
     pub(crate) name: String,
+    url: String,
     program: Program,
     said: Vec<Event>,
     /// So many of these were asked for, or passed over.
@@ -33,6 +34,7 @@ impl Member {
             .args(orders);
         Ok(Self {
             name: name.to_owned(),
+            url: url.to_owned(),
             program: Program::start(&mut command)?,
             said: Vec::new(),
             read: 0,
@@ -107,7 +109,7 @@ impl Member {
     }
 
     pub(crate) fn suspend(&mut self) -> io::Result<Duration> {
-        self.program.suspend()
+        Place::suspend(&mut self.program, &self.url)
     }
 
     pub(crate) fn resume(&mut self) -> io::Result<Duration> {

@@ -1,8 +1,10 @@
 //! What differs between the stores.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
 
-use coordinator_tests::servers::Proxy;
+use coordinator_tests::servers::{Program, Proxy};
 
 use super::Tested;
 
@@ -42,6 +44,11 @@ pub(crate) trait Store: Sized {
     /// What a URL becomes for the member of this name.
     fn url_of(_member: &str, url: &str) -> String {
         url.to_owned()
+    }
+
+    /// Suspends the process of a member that uses this URL.
+    fn suspend(program: &mut Program, _url: &str) -> io::Result<Duration> {
+        program.suspend()
     }
 
     /// Waits until so many wait for leases here, no more and no fewer.

@@ -19,6 +19,8 @@ pub(crate) enum Package {
     Postgres,
     PgBouncer,
     Redis,
+    Nats,
+    Chromium,
 }
 
 /// A package manager, and what it calls things.
@@ -106,6 +108,21 @@ pub(crate) fn install(package: Package) -> Result<bool, Error> {
     done.map(|()| true)
 }
 
+/// On a machine that is there for tests, tries to install what some tests are skipped without.
+pub(crate) fn install_extras() {
+    for (program, package) in [
+        ("nats-server", Package::Nats),
+        ("chromium", Package::Chromium),
+    ] {
+        if env::var_os("CI").is_some()
+            && find_program(program, &["/usr/sbin"]).is_none()
+            && let Err(error) = install(package)
+        {
+            eprintln!("{error}");
+        }
+    }
+}
+
 /// What the user would type.
 pub(crate) fn by_hand(packages: &[Package]) -> String {
     let Some(manager) = manager() else {
@@ -135,6 +152,8 @@ impl Manager {
             Package::Postgres => self.postgres,
             Package::PgBouncer => self.pgbouncer,
             Package::Redis => self.redis,
+            Package::Nats => &["nats-server"],
+            Package::Chromium => &["chromium"],
         }
     }
 
