@@ -1,0 +1,27 @@
+//! The failures that have an exit code of their own.
+
+use std::fmt;
+use std::process::ExitCode;
+
+/// Added to an error as its context.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Failure {
+    NoStore = 69,
+}
+
+impl Failure {
+    pub(crate) fn code_of(error: &anyhow::Error) -> ExitCode {
+        error
+            .downcast_ref::<Self>()
+            .map_or(1, |failure| *failure as u8)
+            .into()
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NoStore => "no store",
+        })
+    }
+}
