@@ -8,6 +8,7 @@
 //! |---|---|---|
 //! | to connect, and to shut down on a signal | [`Node::builder`] | [`NodeBuilder`], [`connect()`] |
 //! | exactly one process to run the scheduler | [`Node::election`] | [`Election`], [`ElectionConfig`], [`Leadership`] |
+//! | a backup at three, once for the whole fleet | `Node::schedule` | `Schedule`, see [Features](#features) |
 //! | to know who leads | [`Election::observe`] | [`Observer`] |
 //! | a leader over nothing but a bus | [`ElectionConfig::by_vote`] | [`Quorum`] |
 //! | one process at a time to change account 42, and late writes refused | [`Node::lock`] | [`Lock`], [`LockGuard`] |
@@ -66,6 +67,7 @@
 //! | `redis-fred` | all of `redis`, and `client=fred` in the URL |
 //! | `sqlite` | URLs `sqlite:…`, for the processes of one machine, and the crate `coordinator_node::sqlite`: `SqliteConfig` |
 //! | `memory` | the URL `memory:`, and the crate `coordinator_node::memory`: `MemoryStore`, with virtual time and faults for unit tests |
+//! | `schedule` | `Node::schedule`: work by cron expressions, with time zones |
 //! | `signal` | `signal::terminate()`, which ends at SIGTERM or Ctrl-C, for [`NodeBuilder::shutdown_on`] |
 //! | `metrics` | the counters of [`telemetry`], through the `metrics` facade |
 #![cfg_attr(docsrs, feature(doc_cfg))]
@@ -90,6 +92,8 @@ mod node;
 mod node_inner;
 mod planner;
 mod resilient_subscription;
+#[cfg(feature = "schedule")]
+mod schedule;
 mod shards;
 #[cfg(feature = "signal")]
 pub mod signal;
@@ -136,6 +140,8 @@ pub use lease::LeaseView;
 pub use lock::{Lock, LockConfig, LockGuard};
 pub use members::{BadMetadata, MemberSource, Members};
 pub use node::Node;
+#[cfg(feature = "schedule")]
+pub use schedule::{LastRun, Schedule, ScheduleState, ScheduledRun};
 pub use shards::{DenseShard, OwnedShard, Router, Sharding, Shards};
 pub use vote::Quorum;
 

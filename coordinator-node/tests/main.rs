@@ -25,6 +25,8 @@ mod members_by_bus;
 mod metrics;
 mod planner;
 mod quiet;
+#[cfg(feature = "schedule")]
+mod schedule;
 mod shards;
 mod shards_at_the_edge;
 mod shards_under_faults;

@@ -41,7 +41,7 @@ impl Leadership {
         Self { held, node }
     }
 
-    pub(super) fn state(&self) -> &Arc<LeaseState> {
+    pub(crate) fn state(&self) -> &Arc<LeaseState> {
         self.held.state()
     }
 

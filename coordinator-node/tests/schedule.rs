@@ -1,0 +1,207 @@
+//! Work by the clock.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use coordinator_memory::MemoryStore;
+use coordinator_node::{Node, Schedule};
+use jiff::Timestamp;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// Members whose wall clocks start at a chosen time, and the runs that they have begun.
+struct Fleet {
+    store: MemoryStore,
+    origin: (Instant, Timestamp),
+    begun: Arc<Mutex<Vec<Timestamp>>>,
+}
+
+impl Fleet {
+    fn at(time: &str) -> Self {
+        Self {
+            store: MemoryStore::new(),
+            origin: (Instant::now(), time.parse().unwrap()),
+            begun: Arc::default(),
+        }
+    }
+
+    async fn start(&self, name: &str, schedule: impl FnOnce(&Node) -> Schedule) -> Node {
+        let (backend, link) = (self.store.connect(name), self.store.link(name));
+        let shown = backend.clock.as_ref().unwrap().wall_millis().cast_signed();
+        link.wall_step((self.origin.1 + self.origin.0.elapsed()).as_millisecond() - shown);
+        let builder = Node::builder("g").member(name).backend(backend);
+        let node = builder.start().await.unwrap();
+        let (schedule, begun) = (schedule(&node), self.begun.clone());
+        tokio::spawn(async move {
+            let runs = schedule.run(async |run| {
+                begun.lock().unwrap().push(run.due);
+                sleep(Duration::from_secs(20)).await;
+                Err("a failure ends no schedule".into())
+            });
+            link.run(runs).await.transpose().unwrap();
+        });
+        node
+    }
+
+    async fn until(&self, seconds: f64) {
+        sleep_until(self.origin.0 + Duration::from_secs_f64(seconds)).await;
+    }
+
+    /// The due times that have begun, in minutes since the start.
+    fn minutes(&self) -> Vec<i64> {
+        let minute = |due: &Timestamp| due.duration_since(self.origin.1).as_mins();
+        self.begun.lock().unwrap().iter().map(minute).collect()
+    }
+}
+
+const MIDNIGHT: &str = "2025-01-01T00:00Z";
+
+fn minutely(node: &Node) -> Schedule {
+    node.schedule("job", "* * * * *")
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_due_time_begins_once_through_200_changes_of_leaders_whose_clocks_differ() {
+    let fleet = Fleet::at(MIDNIGHT);
+    let mut random = StdRng::seed_from_u64(1);
+    let mut nodes = vec![fleet.start("0", minutely).await];
+    let locks = fleet.store.connect("observer").locks.unwrap();
+    let key = "g/election/schedule/job".into();
+    let mut last_token = None;
+    for round in 1..=200 {
+        let name = round.to_string();
+        nodes.push(fleet.start(&name, minutely).await);
+        fleet
+            .store
+            .link(name)
+            .wall_step(random.random_range(-9_000..9_000));
+        // From before the due time until after the end of its run.
+        fleet
+            .until(f64::from(round * 120) + random.random_range(-15.0..25.0))
+            .await;
+        let leader = locks.holder(&key).await.unwrap().unwrap();
+        assert!(last_token.replace(leader.token) < Some(leader.token));
+        let node = nodes.remove(
+            nodes
+                .iter()
+                .position(|node| *node.id() == leader.owner)
+                .unwrap(),
+        );
+        let link = fleet.store.link(node.id());
+        match round % 5 {
+            0 => link.crash(),
+            1 => link.pause(),
+            2 => link.cut_replies(),
+            3 => drop(node.shutdown().await),
+            _ => {
+                fleet.store.restart();
+                link.cut();
+            }
+        }
+        sleep(Duration::from_secs(25)).await;
+        link.heal();
+        link.resume();
+        sleep(Duration::from_secs(15)).await;
+        link.crash();
+    }
+    fleet.until(402.5 * 60.0).await;
+    assert_eq!(fleet.minutes(), (1..=402).collect::<Vec<_>>());
+}
+
+#[tokio::test(start_paused = true)]
+async fn times_that_were_due_while_nobody_lived_are_caught_up_once_or_skipped() {
+    for (limit, expected) in [
+        (Duration::MAX, &[1, 5, 6][..]),
+        (Duration::from_secs(15), &[1, 6]),
+    ] {
+        let fleet = Fleet::at(MIDNIGHT);
+        let first = fleet.start("a", minutely).await;
+        fleet.until(90.0).await;
+        first.shutdown().await.unwrap();
+        fleet.until(330.0).await;
+        fleet
+            .start("b", |node| minutely(node).skip_after(limit))
+            .await;
+        fleet.until(390.0).await;
+        assert_eq!(fleet.minutes(), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_due_time_whose_save_is_not_answered_begins_once_in_this_term_or_the_next() {
+    for outage in [1.0, 20.0] {
+        let fleet = Fleet::at(MIDNIGHT);
+        fleet.start("a", minutely).await;
+        let link = fleet.store.link("a");
+        link.delay(Duration::from_millis(100));
+        // The load is answered, and the save is on its way.
+        fleet.until(60.25).await;
+        link.cut_replies();
+        fleet.until(60.25 + outage).await;
+        assert_eq!(fleet.minutes(), [0; 0]);
+        link.heal();
+        fleet.until(150.0).await;
+        assert_eq!(fleet.minutes(), [1, 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_forgot_repeats_nothing() {
+    let fleet = Fleet::at(MIDNIGHT);
+    fleet.start("a", minutely).await;
+    fleet.until(65.0).await;
+    fleet.store.forget_everything();
+    fleet.until(125.0).await;
+    fleet.store.link("a").crash();
+    fleet.store.forget_everything();
+    fleet.start("b", minutely).await;
+    fleet.until(210.0).await;
+    assert_eq!(fleet.minutes(), [1, 2, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_edited_schedule_does_not_catch_up_times_that_were_never_due() {
+    let fleet = Fleet::at(MIDNIGHT);
+    let first = fleet
+        .start("a", |node| node.schedule("job", "@daily"))
+        .await;
+    fleet.until(150.0).await;
+    first.shutdown().await.unwrap();
+    fleet.start("b", minutely).await;
+    fleet.until(210.0).await;
+    assert_eq!(fleet.minutes(), [3]);
+}
+
+/// Berlin changes its clocks at 01:00 UTC: from 2 to 3 in March, and from 3 to 2 in October.
+#[tokio::test(start_paused = true)]
+async fn summer_time_neither_drops_nor_repeats_a_fixed_time() {
+    for (start, cron, expected) in [
+        ("2025-03-30T00:00Z", "30 2,14 * * *", &[60][..]),
+        ("2025-10-26T00:00Z", "30 2,14 * * *", &[30]),
+        ("2025-03-30T00:00Z", "30 * * * *", &[30, 90]),
+        ("2025-10-26T00:00Z", "30 * * * *", &[30, 90]),
+    ] {
+        let fleet = Fleet::at(start);
+        let schedule = |node: &Node| node.schedule("job", cron).time_zone("Europe/Berlin");
+        let node = fleet.start("a", schedule).await;
+        fleet.until(95.0 * 60.0).await;
+        assert_eq!(fleet.minutes(), expected, "{cron} from {start}");
+        node.shutdown().await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_schedule_is_rejected_with_advice() {
+    let node = Fleet::at(MIDNIGHT).start("a", minutely).await;
+    for (schedule, expected) in [
+        (node.schedule("job", "5m"), "*/5 * * * *"),
+        (node.schedule("job", "0 0 30 2 *"), "never due"),
+        (node.schedule("", "@daily"), "name is empty"),
+        (minutely(&node).time_zone("Berlin"), "Europe/Berlin"),
+        (minutely(&node).skip_after(Duration::ZERO), "choose more"),
+    ] {
+        let error = schedule.run(async |_| Ok(())).await.unwrap_err();
+        assert!(error.to_string().contains(expected), "{error}");
+    }
+}
