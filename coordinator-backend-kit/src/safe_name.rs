@@ -7,6 +7,9 @@ use xxhash_rust::xxh3::xxh3_128;
 /// The longest result of [`safe_name`].
 pub const MAX_SAFE_NAME_BYTES: usize = 100;
 
+/// How much of a long name stays in front of its hash.
+pub(crate) const KEPT_BYTES: usize = MAX_SAFE_NAME_BYTES - 34;
+
 /// Turns any text into lower-case letters, digits, `-` and `_`, for a broker's subject or a store's
 /// key. Different texts give different names, and the result never changes between versions.
 ///
@@ -30,7 +33,7 @@ pub fn safe_name(text: &str) -> String {
     }
     if name.len() > MAX_SAFE_NAME_BYTES {
         let hash = format!("__{:032x}", xxh3_128(text.as_bytes()));
-        name.replace_range(MAX_SAFE_NAME_BYTES - hash.len().., &hash);
+        name.replace_range(KEPT_BYTES.., &hash);
     }
     name
 }

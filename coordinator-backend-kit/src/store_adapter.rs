@@ -1,5 +1,6 @@
 //! The backend traits, for a store that implements only the requests behind them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,9 +9,9 @@ use coordinator_core::{
     CheckpointError, CheckpointStore, Claim, Epoch, ErrorKind, Eviction, FencingToken, Group,
     Guarantees, Heartbeat, HeartbeatOutcome, Holder, Incarnation, Join, Joined, Key, Keyspace,
     Leave, Load, LockBackend, LockCapabilities, LockError, MAX_POSITION_BYTES, MemberId,
-    MembershipError, MembershipStore, PlannerFence, Release, Renewal, Save, ShardId, Snapshot,
-    StoreId, StoredDocument, Swap, Swapped, Versions, async_trait, check_key, check_keyspace,
-    check_member,
+    MembershipError, MembershipStore, PlannerFence, Position, Release, Renewal, Save, ShardId,
+    Snapshot, StoreId, StoredCheckpoint, StoredDocument, Swap, Swapped, Versions, async_trait,
+    check_key, check_keyspace, check_member,
 };
 
 use crate::request_error::RequestError;
@@ -70,6 +71,13 @@ pub trait LeaseRequests: Send + Sync + 'static {
     /// See [`LockBackend::capabilities`].
     fn capabilities(&self) -> LockCapabilities {
         LockCapabilities::new()
+    }
+    /// See [`LockBackend::holders`]. The default, `None`, says that the store cannot do it.
+    fn holders(
+        &self,
+        _prefix: &Key,
+    ) -> impl Future<Output = Result<Option<BTreeMap<Key, Holder>>, Self::Error>> + Send {
+        async { Ok(None) }
     }
 }
 
@@ -137,6 +145,13 @@ pub trait AssignmentRequests: Send + Sync + 'static {
         keyspace: &Keyspace,
         known: Option<Epoch>,
     ) -> impl Future<Output = Result<(), Self::Error>> + Send;
+    /// See [`AssignmentStore::keyspaces`]. The default, `None`, says that the store cannot do it.
+    fn keyspaces(
+        &self,
+        _group: &Group,
+    ) -> impl Future<Output = Result<Option<BTreeSet<Keyspace>>, Self::Error>> + Send {
+        async { Ok(None) }
+    }
 }
 
 /// The requests behind a [`CheckpointStore`]: each has the contract of the method of the same name.
@@ -157,6 +172,25 @@ pub trait CheckpointRequests: Send + Sync + 'static {
         &self,
         checkpoint: &Checkpoint,
     ) -> impl Future<Output = Result<Save, Self::Error>> + Send;
+    /// See [`CheckpointStore::list`]. The default, `None`, says that the store cannot do it.
+    fn list(
+        &self,
+        _group: &Group,
+        _keyspace: &Keyspace,
+    ) -> impl Future<Output = Result<Option<BTreeMap<ShardId, StoredCheckpoint>>, Self::Error>> + Send
+    {
+        async { Ok(None) }
+    }
+    /// See [`CheckpointStore::replace`]. The default, `None`, says that the store cannot do it.
+    fn replace(
+        &self,
+        _group: &Group,
+        _keyspace: &Keyspace,
+        _shard: ShardId,
+        _new: &StoredCheckpoint,
+    ) -> impl Future<Output = Result<Option<bool>, Self::Error>> + Send {
+        async { Ok(None) }
+    }
 }
 
 /// Implements the backend traits for a store that implements the requests behind them. It rejects
@@ -186,6 +220,17 @@ async fn checked<T, E: RequestError>(
 ) -> Result<T, (ErrorKind, BoxError)> {
     check.map_err(|bad| (ErrorKind::Rejected, bad.into()))?;
     request.await.map_err(E::into_parts)
+}
+
+/// Like [`checked`], for a request that a store need not implement.
+async fn optional<T, E: RequestError>(
+    check: Result<(), impl Into<BoxError>>,
+    request: impl Future<Output = Result<Option<T>, E>>,
+) -> Result<T, (ErrorKind, BoxError)> {
+    let reason = "this backend does not implement that";
+    checked(check, request)
+        .await?
+        .ok_or_else(|| (ErrorKind::Rejected, reason.into()))
 }
 
 /// Checks that a position is short enough to be stored.
@@ -254,6 +299,11 @@ impl<R: LeaseRequests, S: StoreInfo> LockBackend for StoreAdapter<R, S> {
 
     fn guarantees(&self) -> Guarantees {
         self.store.guarantees()
+    }
+
+    async fn holders(&self, prefix: &Key) -> Result<BTreeMap<Key, Holder>, LockError> {
+        let holders = optional(check_key(prefix), self.requests.holders(prefix)).await;
+        holders.map_err(|error| error.into_lock_error("list", prefix))
     }
 }
 
@@ -358,6 +408,11 @@ impl<R: AssignmentRequests, S: StoreInfo> AssignmentStore for StoreAdapter<R, S>
     fn guarantees(&self) -> Guarantees {
         self.store.guarantees()
     }
+
+    async fn keyspaces(&self, group: &Group) -> Result<BTreeSet<Keyspace>, AssignmentError> {
+        let keyspaces = optional(group.check(), self.requests.keyspaces(group)).await;
+        keyspaces.map_err(|error| error.into_assignment_error("list", &"*".into()))
+    }
 }
 
 #[async_trait]
@@ -388,5 +443,29 @@ impl<R: CheckpointRequests, S: StoreInfo> CheckpointStore for StoreAdapter<R, S>
 
     fn guarantees(&self) -> Guarantees {
         self.store.guarantees()
+    }
+
+    async fn list(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+    ) -> Result<BTreeMap<ShardId, StoredCheckpoint>, CheckpointError> {
+        let request = self.requests.list(group, keyspace);
+        let list = optional(check_keyspace(group, keyspace), request).await;
+        list.map_err(|error| error.into_checkpoint_error("list", keyspace))
+    }
+
+    async fn replace(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        new: &StoredCheckpoint,
+    ) -> Result<bool, CheckpointError> {
+        let position = new.position.as_ref().map_or("", Position::as_str);
+        let check = check_keyspace(group, keyspace).map_err(BoxError::from);
+        let check = check.and_then(|()| Ok(check_position(position)?));
+        let replaced = optional(check, self.requests.replace(group, keyspace, shard, new)).await;
+        replaced.map_err(|error| error.into_checkpoint_error("replace", keyspace))
     }
 }

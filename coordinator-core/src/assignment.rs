@@ -1,11 +1,12 @@
 //! The store for shard assignments, which are replaced by compare-and-swap.
 
+use std::collections::BTreeSet;
 use std::future::pending;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use crate::errors::AssignmentError;
+use crate::errors::{AssignmentError, UNSUPPORTED};
 use crate::guarantees::Guarantees;
 use crate::names::{Group, Keyspace, MemberId, StoreId};
 use crate::numbers::{Epoch, FencingToken, Incarnation};
@@ -157,6 +158,24 @@ pub trait AssignmentStore: Send + Sync + 'static {
     ) -> Result<(), AssignmentError> {
         let _ = (group, keyspace, known);
         pending().await
+    }
+
+    /// `async fn keyspaces(&self, group: &Group) -> Result<BTreeSet<Keyspace>, AssignmentError>`
+    ///
+    /// Lists the keyspaces that have a document, or a planner that is about to write the first.
+    /// The default is `Rejected`.
+    ///
+    /// ```
+    /// # use coordinator_core::{AssignmentError, AssignmentStore, Group};
+    /// # async fn example(store: &dyn AssignmentStore, group: &Group) -> Result<(), AssignmentError> {
+    /// for keyspace in store.keyspaces(group).await? {
+    ///     let document = store.load(group, &keyspace).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
+    async fn keyspaces(&self, group: &Group) -> Result<BTreeSet<Keyspace>, AssignmentError> {
+        let _ = group;
+        Err(AssignmentError::rejected("list", "*", UNSUPPORTED))
     }
 
     /// Identifies the store and its namespace.

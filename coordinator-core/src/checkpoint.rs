@@ -1,12 +1,13 @@
 //! Fenced checkpoints, which say how far the work on a shard has come.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use crate::errors::CheckpointError;
+use crate::errors::{CheckpointError, UNSUPPORTED};
 use crate::guarantees::Guarantees;
 use crate::names::{Group, Keyspace, StoreId};
 use crate::numbers::{FencingToken, ShardId};
@@ -89,6 +90,26 @@ impl Checkpoint {
     }
 }
 
+/// The checkpoint of a shard, as an operator reads and changes it.
+///
+/// ```
+/// # use coordinator_core::*;
+/// # async fn example(store: &dyn CheckpointStore, group: &Group, orders: &Keyspace) -> Result<(), CheckpointError> {
+/// for (shard, stored) in store.list(group, orders).await? {
+///     let fence = FencingToken::new(stored.fence.get() + 1);
+///     let cleared = StoredCheckpoint { fence, position: None };
+///     let is_cleared = store.replace(group, orders, shard, &cleared).await?;
+/// }
+/// # Ok(()) }
+/// ```
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StoredCheckpoint {
+    /// The highest token that has claimed the shard.
+    pub fence: FencingToken,
+    /// The last saved position.
+    pub position: Option<Position>,
+}
+
 /// The answer to [`CheckpointStore::load`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Load {
@@ -159,6 +180,34 @@ pub trait CheckpointStore: Send + Sync + 'static {
     ///
     /// Stores a position, unless the token is no longer the highest.
     async fn save(&self, checkpoint: &Checkpoint) -> Result<Save, CheckpointError>;
+
+    /// `async fn list(&self, group, keyspace) -> Result<BTreeMap<ShardId, StoredCheckpoint>, _>`
+    ///
+    /// Reads the checkpoints of a keyspace, and claims none. The default is `Rejected`.
+    async fn list(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+    ) -> Result<BTreeMap<ShardId, StoredCheckpoint>, CheckpointError> {
+        let _ = group;
+        Err(CheckpointError::rejected("list", keyspace, UNSUPPORTED))
+    }
+
+    /// `async fn replace(&self, group, keyspace, shard, new) -> Result<bool, CheckpointError>`
+    ///
+    /// Replaces fence and position in one atomic step, if the stored fence is lower than the new
+    /// one, or there is none. So all who have claimed the shard are fenced. Returns whether it did;
+    /// a store may also refuse while a transaction holds the shard. The default is `Rejected`.
+    async fn replace(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        new: &StoredCheckpoint,
+    ) -> Result<bool, CheckpointError> {
+        let _ = (group, shard, new);
+        Err(CheckpointError::rejected("replace", keyspace, UNSUPPORTED))
+    }
 
     /// Identifies the store and its namespace.
     fn store(&self) -> StoreId;

@@ -11,6 +11,9 @@ use crate::topic::Topic;
 /// An error of a backend's client library.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync + 'static>;
 
+/// The reason that the defaults of optional methods give.
+pub(crate) const UNSUPPORTED: &str = "this backend does not implement that";
+
 /// Writes an error with its causes in one line. Leaves out causes that the text has already.
 pub fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = error.to_string();

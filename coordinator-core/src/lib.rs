@@ -56,7 +56,9 @@ pub use bus::{
     NotDurable, Payload, Start,
 };
 pub use bytes::Bytes;
-pub use checkpoint::{Checkpoint, CheckpointStore, Load, MAX_POSITION_BYTES, Position, Save};
+pub use checkpoint::{
+    Checkpoint, CheckpointStore, Load, MAX_POSITION_BYTES, Position, Save, StoredCheckpoint,
+};
 pub use document::{
     BadDocument, DOCUMENT_FORMAT, Document, Evidence, IllegalStep, Layout, MAX_SHARDS,
     MEMBER_FORMAT, MemberIndex, MemberLife, Mismatch, Slot,

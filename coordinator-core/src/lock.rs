@@ -1,11 +1,12 @@
 //! The trait of lock backends, which grant leases on named keys, with its requests and answers.
 
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::time::Duration;
 
 use async_trait::async_trait;
 
-use crate::errors::LockError;
+use crate::errors::{LockError, UNSUPPORTED};
 use crate::guarantees::Guarantees;
 use crate::names::{Key, MemberId, StoreId};
 use crate::numbers::{ClaimId, FencingToken, Instance};
@@ -243,6 +244,21 @@ pub trait LockBackend: Send + Sync + 'static {
     ///
     /// Returns the present holder of the lease.
     async fn holder(&self, key: &Key) -> Result<Option<Holder>, LockError>;
+
+    /// `async fn holders(&self, prefix: &Key) -> Result<BTreeMap<Key, Holder>, LockError>`
+    ///
+    /// Lists the held leases whose keys begin with `prefix`, which includes a group and its `/`.
+    /// The list is for operators: it is not atomic, and may be slow. The default is `Rejected`.
+    ///
+    /// ```
+    /// # use coordinator_core::{Key, LockBackend, LockError};
+    /// # async fn example(locks: &dyn LockBackend) -> Result<(), LockError> {
+    /// let leaders = locks.holders(&Key::scoped(&"billing".into(), "election", "")).await?;
+    /// # Ok(()) }
+    /// ```
+    async fn holders(&self, prefix: &Key) -> Result<BTreeMap<Key, Holder>, LockError> {
+        Err(LockError::rejected("list", prefix, UNSUPPORTED))
+    }
 
     /// `async fn wait_turn(&self, claim: &Claim) -> Result<(), LockError>`
     ///

@@ -1,5 +1,6 @@
 //! The traits of a backend, for one member's connection. Each call becomes a request to the store.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinator_backend_kit::{
@@ -10,8 +11,8 @@ use coordinator_core::{
     Acquisition, BusError, Capabilities, Checkpoint, Claim, ClusterBus, Epoch, Eviction, Feed,
     FencingToken, Frame, Group, Guarantee, Guarantees, Heartbeat, HeartbeatOutcome, Holder,
     Incarnation, Join, Joined, Key, Keyspace, Leave, Load, LockCapabilities, MemberId,
-    PlannerFence, Release, Renewal, Save, ShardId, Snapshot, Start, StoreId, StoredDocument, Swap,
-    Swapped, Topic, Versions, async_trait,
+    PlannerFence, Release, Renewal, Save, ShardId, Snapshot, Start, StoreId, StoredCheckpoint,
+    StoredDocument, Swap, Swapped, Topic, Versions, async_trait,
 };
 use tokio::time::sleep;
 
@@ -92,6 +93,12 @@ impl LeaseRequests for Connection {
 
     fn capabilities(&self) -> LockCapabilities {
         LockCapabilities::new().wakes().fair()
+    }
+
+    async fn holders(&self, prefix: &Key) -> Result<Option<BTreeMap<Key, Holder>>, StoreError> {
+        let prefix = prefix.clone();
+        self.request(move |state| Ok(Some(state.data.holders(&prefix, state.now()))))
+            .await
     }
 }
 
@@ -232,6 +239,15 @@ impl AssignmentRequests for Connection {
         };
         self.wait_for_hint(change).await
     }
+
+    async fn keyspaces(&self, group: &Group) -> Result<Option<BTreeSet<Keyspace>>, StoreError> {
+        let group = group.clone();
+        self.request(move |state| {
+            let keys = state.data.assignments.keys().filter(|key| key.0 == group);
+            Ok(Some(keys.map(|key| key.1.clone()).collect()))
+        })
+        .await
+    }
 }
 
 impl CheckpointRequests for Connection {
@@ -252,6 +268,36 @@ impl CheckpointRequests for Connection {
     async fn save(&self, checkpoint: &Checkpoint) -> Result<Save, StoreError> {
         let request = checkpoint.clone();
         self.request(move |state| Ok(state.save(&request))).await
+    }
+
+    async fn list(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+    ) -> Result<Option<BTreeMap<ShardId, StoredCheckpoint>>, StoreError> {
+        let key = |shard| (group.clone(), keyspace.clone(), ShardId::new(shard));
+        let keys = key(0)..=key(u16::MAX);
+        self.request(move |state| {
+            let records = state.data.checkpoints.range(keys);
+            let stored = records.filter_map(|(key, record)| Some((key.2, record.stored()?)));
+            Ok(Some(stored.collect()))
+        })
+        .await
+    }
+
+    async fn replace(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        new: &StoredCheckpoint,
+    ) -> Result<Option<bool>, StoreError> {
+        let (key, new) = ((group.clone(), keyspace.clone(), shard), new.clone());
+        self.request(move |state| {
+            let record = state.data.checkpoints.entry(key).or_default();
+            Ok(Some(record.replace(&new)))
+        })
+        .await
     }
 }
 

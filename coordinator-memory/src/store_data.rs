@@ -43,6 +43,14 @@ impl StoreData {
         self.leases.get(key)?.holder(now)
     }
 
+    pub(crate) fn holders(&self, prefix: &Key, now: Moment) -> BTreeMap<Key, Holder> {
+        self.leases
+            .range(prefix..)
+            .take_while(|(key, _)| key.as_str().starts_with(prefix.as_str()))
+            .filter_map(|(key, lease)| Some((key.clone(), lease.holder(now)?)))
+            .collect()
+    }
+
     pub(crate) fn snapshot(&self, group: &Group, now: Moment) -> Snapshot {
         let record = self.groups.get(group);
         record.map_or_else(Snapshot::default, |record| record.snapshot(now))

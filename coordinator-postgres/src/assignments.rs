@@ -1,5 +1,6 @@
 //! One assignment document for each keyspace, replaced by compare-and-swap in one statement.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coordinator_backend_kit::{AssignmentRequests, Refusal};
@@ -20,6 +21,7 @@ use crate::store_error::{StoreError, unsigned};
 const LOAD: &str = "select epoch, document from {schema}.assignment \
     where id = $1 and group_name = $2 and keyspace = $3";
 const EPOCH: &str = "select epoch from {schema}.assignment where id = $1";
+const KEYSPACES: &str = "select keyspace from {schema}.assignment where group_id = $1";
 const LEAD: &str = "select fenced_by, epoch, document from {schema}.lead($1, $2, $3, $4, $5)";
 const SWAP: &str = "select verdict, number, living \
     from {schema}.swap($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)";
@@ -135,6 +137,17 @@ impl AssignmentRequests for Assignments {
             waiter.notified().await;
         }
         Ok(())
+    }
+
+    async fn keyspaces(&self, group: &Group) -> Result<Option<BTreeSet<Keyspace>>, StoreError> {
+        let rows = self
+            .connections
+            .call(KEYSPACES, &[(&group_id(group), Type::UUID)])
+            .await?;
+        let names = rows
+            .iter()
+            .map(|row| row.try_get::<_, &str>(0).map(Keyspace::from));
+        Ok(Some(names.collect::<Result<_, _>>()?))
     }
 }
 

@@ -30,6 +30,13 @@ use writers::BlockingWriters;
 
 const HOLDER: &str = "select 1::bigint, verdict, token, owner, instance, free_in, quarantine \
     from {schema}.lease_holder($1, $2)";
+/// The second half of the union finds the leases of programs of schema version 1.
+const HOLDERS: &str = "select 1::bigint, verdict, token, owner, instance, free_in, quarantine, k.key \
+    from (select id, key from {schema}.row_lease \
+            where starts_with(key, $1) and not released and expires_at > clock_timestamp() \
+        union select id, key from {schema}.fence \
+            where starts_with(key, $1) and not released and path <> 'row') as k, \
+    {schema}.lease_holder(k.id, k.key) where verdict = 'held'";
 const RAISE_FENCE: &str = "select {schema}.row_raise($1, $2, $3, $4, $5, $6, $7)";
 const RAISE_UNPROVEN_FENCE: &str = "select {schema}.raise_unproven($1, $2, $3, $4, $5, $6, $7)";
 const RESTORE: &str = "select renewed::text from {schema}.row_renew($1, $2, $3, $4, $5, $6, $7)";
@@ -385,6 +392,19 @@ impl LeaseRequests for Leases {
             Some(_) => LockCapabilities::new().wakes().fair().pauses(),
             None => LockCapabilities::new(),
         }
+    }
+
+    async fn holders(&self, prefix: &Key) -> Result<Option<BTreeMap<Key, Holder>>, StoreError> {
+        let rows = self
+            .connections
+            .call(HOLDERS, &[(&prefix.as_str(), Type::TEXT)])
+            .await?;
+        let mut holders = BTreeMap::new();
+        for row in &rows {
+            let key: &str = row.try_get(7)?;
+            holders.insert(key.into(), LeaseAnswer::read(row)?.holder());
+        }
+        Ok(Some(holders))
     }
 }
 

@@ -1,5 +1,6 @@
 //! The assignment documents: one per keyspace, replaced by a compare-and-swap script.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -20,6 +21,7 @@ use crate::store_error::StoreError;
 
 static LOAD: Script = script!(plain, [], "assignment_load");
 static EPOCH: Script = script!(plain, [], "assignment_epoch");
+static LIST: Script = script!(plain, [], "assignment_list");
 static LEAD: Script = script!(plain, [], "assignment_lead");
 static SWAP: Script = script!(new, ["fields", "member_common"], "assignment_swap");
 
@@ -137,6 +139,17 @@ impl AssignmentRequests for Assignments {
             waiter.notified().await;
         }
         Ok(())
+    }
+
+    async fn keyspaces(&self, group: &Group) -> Result<Option<BTreeSet<Keyspace>>, StoreError> {
+        let tag = self.connections.names.tag(group.as_str());
+        let keys = [tag.key("named", "")];
+        let answer = self.connections.run(&LIST, &tag, &keys, Vec::new()).await?;
+        let names = answer
+            .list()?
+            .iter()
+            .map(|name| name.text().map(Keyspace::from));
+        names.collect::<Result<_, _>>().map(Some)
     }
 }
 

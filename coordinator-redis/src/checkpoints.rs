@@ -1,20 +1,26 @@
 //! Checkpoints: the positions of shards, each guarded by the highest token that has claimed the
 //! shard.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use coordinator_backend_kit::CheckpointRequests;
-use coordinator_core::{Checkpoint, FencingToken, Group, Keyspace, Load, Position, Save, ShardId};
+use coordinator_core::{
+    Checkpoint, FencingToken, Group, Keyspace, Load, Position, Save, ShardId, StoredCheckpoint,
+};
 
 use crate::connections::Connections;
 use crate::names::Tag;
 use crate::reply::{Value, part, verdict};
+use crate::scan::scan;
 use crate::script::{Script, script};
 use crate::store_error::StoreError;
 
 static LOAD: Script = script!(plain, ["checkpoint_common"], "checkpoint_load");
 static SAVE: Script = script!(plain, ["checkpoint_common"], "checkpoint_save");
+static LIST: Script = script!(plain, ["checkpoint_common"], "checkpoint_list");
+static REPLACE: Script = script!(plain, ["checkpoint_common"], "checkpoint_replace");
 
 /// Key of the hash that holds a keyspace's checkpoints.
 pub(crate) fn checkpoints_key(tag: &Tag, keyspace: &str) -> Bytes {
@@ -86,5 +92,40 @@ impl CheckpointRequests for Checkpoints {
             }),
             (other, _) => Err(StoreError::unreadable(other)),
         }
+    }
+
+    async fn list(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+    ) -> Result<Option<BTreeMap<ShardId, StoredCheckpoint>>, StoreError> {
+        let tag = self.connections.names.tag(group.as_str());
+        let key = checkpoints_key(&tag, keyspace.as_str());
+        let mut list = BTreeMap::new();
+        for row in scan(&self.connections, &LIST, (&tag, key), &[]).await? {
+            let (shard, parts) = verdict(&row)?;
+            let shard = shard.parse().map_err(|_| StoreError::unreadable(shard))?;
+            let fence = part(parts, 0)?.token()?;
+            let position = parts
+                .get(1)
+                .map(Value::text)
+                .transpose()?
+                .map(Position::new);
+            list.insert(shard, StoredCheckpoint { fence, position });
+        }
+        Ok(Some(list))
+    }
+
+    async fn replace(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        new: &StoredCheckpoint,
+    ) -> Result<Option<bool>, StoreError> {
+        let mut args = vec![shard.to_string().into(), new.fence.to_string().into()];
+        args.extend(new.position.iter().map(|it| Bytes::from(it.to_string())));
+        let answer = self.run(&REPLACE, group, keyspace, args).await?;
+        Ok(Some(answer.number()? == 1))
     }
 }

@@ -22,6 +22,7 @@ mod netstring;
 mod notifier;
 mod pubsub_mode;
 mod reply;
+mod scan;
 mod script;
 mod server_info;
 mod server_monitor;

@@ -3,6 +3,7 @@
 
 mod wait_queue;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use crate::connections::Connections;
 use crate::names::Tag;
 use crate::notifier::NotificationTopic;
 use crate::reply::{Value, hex, microseconds, or_empty, part, quarantined, verdict};
+use crate::scan::scan;
 use crate::script::{Script, script};
 use crate::store_error::StoreError;
 use wait_queue::WaiterGuard;
@@ -24,6 +26,7 @@ use wait_queue::WaiterGuard;
 static ACQUIRE: Script = script!(new, ["lock_acquire_fast", "lock_common"], "lock_acquire");
 static RELEASE: Script = script!(plain, ["lock_release_fast", "lock_common"], "lock_release");
 static HOLDER: Script = script!(plain, ["lock_common"], "lock_holder");
+static LIST: Script = script!(plain, [], "lock_list");
 static WAIT: Script = script!(new, ["lock_common"], "lock_wait");
 static LEAVE: Script = script!(plain, ["lock_common"], "lock_leave");
 static SWEEP: Script = script!(new, ["lock_common"], "lock_sweep");
@@ -206,6 +209,17 @@ impl LeaseRequests for Locks {
 
     fn capabilities(&self) -> LockCapabilities {
         LockCapabilities::new().wakes().fair()
+    }
+
+    async fn holders(&self, prefix: &Key) -> Result<Option<BTreeMap<Key, Holder>>, StoreError> {
+        let tag = self.connections.names.tag(&group_of(prefix));
+        let args = [prefix.to_string().into(), lease_key(&tag, &"".into())];
+        let mut holders = BTreeMap::new();
+        for row in scan(&self.connections, &LIST, (&tag, index_key(&tag)), &args).await? {
+            let (key, parts) = verdict(&row)?;
+            holders.insert(key.into(), holder(parts)?);
+        }
+        Ok(Some(holders))
     }
 }
 

@@ -61,6 +61,15 @@ impl RecordStore for Database {
         Ok(())
     }
 
+    async fn names(&self, prefix: &str) -> Result<Vec<String>, BoxError> {
+        let pattern = format!("{prefix}*");
+        let names = self.run(move |it| {
+            let mut select = it.prepare("SELECT name FROM record WHERE name GLOB ?")?;
+            select.query_map([pattern], |row| row.get(0))?.collect()
+        });
+        Ok(names.await?)
+    }
+
     fn guarantees(&self) -> Guarantees {
         let remedy = "use Postgres";
         Guarantees::unknown()

@@ -1,5 +1,6 @@
 //! The requests of the four traits, each as a rule of `coordinator-core` on its record.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coordinator_core::rules::{
@@ -9,7 +10,7 @@ use coordinator_core::{
     Acquisition, Bytes, Checkpoint, Claim, Epoch, Eviction, FencingToken, Group, Heartbeat,
     HeartbeatOutcome, Holder, Incarnation, Join, Joined, Key, Keyspace, Leave, Load,
     LockCapabilities, MemberId, PlannerFence, Release, Renewal, Save, ShardId, Snapshot,
-    StoredDocument, Swap, Swapped, Version, Versions,
+    StoredCheckpoint, StoredDocument, Swap, Swapped, Version, Versions,
 };
 
 use super::namespace::{Identity, Namespace};
@@ -184,6 +185,13 @@ impl LeaseRequests for Tables {
     fn capabilities(&self) -> LockCapabilities {
         LockCapabilities::new().wakes()
     }
+
+    async fn holders(&self, prefix: &Key) -> Answer<Option<BTreeMap<Key, Holder>>> {
+        let held = self.leases.list(&[], prefix.as_str(), |key, lease, now| {
+            Some((key.into(), lease.holder(now)?))
+        });
+        held.await.map(Some)
+    }
 }
 
 impl MemberRequests for Tables {
@@ -302,6 +310,14 @@ impl AssignmentRequests for Tables {
             self.assignments.watch(&key, revision, None).await?;
         }
     }
+
+    async fn keyspaces(&self, group: &Group) -> Answer<Option<BTreeSet<Keyspace>>> {
+        let parent = [group.as_str()];
+        let names = self
+            .assignments
+            .list(&parent, "", |name, _, _| Some(name.into()));
+        names.await.map(Some)
+    }
 }
 
 impl CheckpointRequests for Tables {
@@ -325,6 +341,32 @@ impl CheckpointRequests for Tables {
         let key = [new.group.as_str(), new.keyspace.as_str(), &shard];
         self.checkpoints
             .apply(&key, move |it, _| it.save(&request))
+            .await
+    }
+
+    async fn list(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+    ) -> Answer<Option<BTreeMap<ShardId, StoredCheckpoint>>> {
+        let parent = [group.as_str(), keyspace.as_str()];
+        let stored = self.checkpoints.list(&parent, "", |shard, it, _| {
+            shard.parse().ok().zip(it.stored())
+        });
+        stored.await.map(Some)
+    }
+
+    async fn replace(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        new: &StoredCheckpoint,
+    ) -> Answer<Option<bool>> {
+        let key = [group.as_str(), keyspace.as_str(), &shard.to_string()];
+        let new = new.clone();
+        self.checkpoints
+            .apply(&key, move |it, _| Some(it.replace(&new)))
             .await
     }
 }

@@ -4,6 +4,8 @@ use std::time::{Duration, SystemTime};
 
 use coordinator_core::{BoxError, Bytes, Guarantees, async_trait};
 
+use crate::store_error::StoreError;
+
 /// The name of the record that identifies the data of a namespace. Delete it after a restore, before
 /// clients connect: then nothing is granted until all forgotten leases have ended.
 pub const IDENTITY_RECORD: &str = "identity";
@@ -38,7 +40,7 @@ pub struct Record {
 ///
 /// # Errors
 /// Return the client's errors as they are. They count as `Indeterminate` from `swap`, and as
-/// `Unavailable` otherwise. To choose, return a [`StoreError`](crate::StoreError).
+/// `Unavailable` otherwise. To choose, return a [`StoreError`].
 ///
 /// # Cancel safety
 /// Calls run concurrently, and any may be dropped. A dropped `swap` may still take effect.
@@ -69,6 +71,15 @@ pub trait RecordStore: Send + Sync + 'static {
         let _ = (name, known);
         tokio::time::sleep(Duration::from_millis(200)).await;
         Ok(())
+    }
+
+    /// `async fn names(&self, prefix: &str) -> Result<Vec<String>, BoxError>`
+    ///
+    /// Lists the names that begin with `prefix`, in any order. Only the history and tools for
+    /// operators need it. The default refuses.
+    async fn names(&self, prefix: &str) -> Result<Vec<String>, BoxError> {
+        let _ = prefix;
+        Err(StoreError::rejected("this store does not implement `RecordStore::names`").into())
     }
 
     /// The guarantees that the store gives, for nodes that require some.

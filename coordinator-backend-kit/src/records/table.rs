@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_core::Moment;
 use coordinator_core::rules::{Codec, RequestContext};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
@@ -13,7 +14,7 @@ use tokio::time::sleep;
 
 use super::namespace::{Identity, Namespace, damaged, in_time};
 use crate::mutex::Mutex;
-use crate::safe_name::safe_name;
+use crate::safe_name::{KEPT_BYTES, safe_name};
 use crate::store_error::StoreError;
 
 /// A kind of record.
@@ -75,6 +76,41 @@ impl<R: Kind> Table<R> {
         answer.lock().take().ok_or_else(dropped)
     }
 
+    /// Reads the records whose key is `parent` and one more part, which begins with `prefix`.
+    /// `pick` gets that part.
+    pub(super) async fn list<T, C: FromIterator<T>>(
+        &self,
+        parent: &[&str],
+        prefix: &str,
+        pick: impl Fn(&str, R, Moment) -> Option<T>,
+    ) -> Result<C, StoreError> {
+        let namespace = &self.namespace;
+        let mut start = Self::name(&[parent, &[""]].concat());
+        start.extend(safe_name(prefix).chars().take(KEPT_BYTES));
+        let names = async {
+            namespace
+                .store
+                .names(&start)
+                .await
+                .map_err(StoreError::unavailable)
+        };
+        let (names, identity, now) =
+            in_time(async { tokio::try_join!(names, namespace.identity(false), namespace.now()) })
+                .await?;
+        let mut picked = Vec::new();
+        for name in names {
+            if let Some(stored) = in_time(namespace.load(&name)).await? {
+                let (key, record) =
+                    decode(&stored.value, identity).ok_or_else(|| damaged(&name))?;
+                let part = key[parent.len()]
+                    .as_str()
+                    .filter(|part| part.starts_with(prefix));
+                picked.extend(part.and_then(|part| pick(part, record, now)));
+            }
+        }
+        Ok(picked.into_iter().collect())
+    }
+
     /// Waits until a record may have changed, at most for `limit`.
     pub(super) async fn watch(
         &self,
@@ -107,6 +143,17 @@ impl<R: Kind> Table<R> {
         // In a task of its own, so that a caller who gives up does not fail the others.
         drop(tokio::spawn(writer.run()));
     }
+}
+
+/// Reads a record, and the key in its header.
+fn decode<R: Kind>(value: &[u8], identity: Identity) -> Option<(Value, R)> {
+    let mut lines = value.splitn(2, |byte| *byte == b'\n');
+    let mut header: Value = serde_json::from_slice(lines.next()?).ok()?;
+    let mut record = R::from_bytes(lines.next()?).ok()?;
+    if header["memory"] != identity.began {
+        record.inherit(identity);
+    }
+    Some((header.get_mut("key")?.take(), record))
 }
 
 /// Serves the queue of one record until it is empty.
@@ -191,13 +238,8 @@ impl<R: Kind> Writer<R> {
     }
 
     fn decode(&self, value: &[u8], identity: Identity) -> Option<R> {
-        let mut lines = value.splitn(2, |byte| *byte == b'\n');
-        let header: Value = serde_json::from_slice(lines.next()?).ok()?;
-        let mut record = R::from_bytes(lines.next()?).ok()?;
-        if header["memory"] != identity.began {
-            record.inherit(identity);
-        }
-        (header["key"] == self.key).then_some(record)
+        let (key, record) = decode(value, identity)?;
+        (key == self.key).then_some(record)
     }
 
     /// A swap may have succeeded only because the store forgot the write of a rival (I2).

@@ -1,7 +1,7 @@
 //! The position of one shard, fenced by the highest token that has claimed it.
 
 use super::codec::{Unknown, json_codec, object};
-use crate::checkpoint::{Checkpoint, Load, Position, Save};
+use crate::checkpoint::{Checkpoint, Load, Position, Save, StoredCheckpoint};
 use crate::numbers::FencingToken;
 
 /// The position of one shard, and its fence. It is never deleted.
@@ -45,6 +45,24 @@ impl CheckpointRecord {
                 Save::Saved
             }
         }
+    }
+
+    /// Reads the checkpoint without claiming it. `None` if no token has claimed it.
+    pub fn stored(&self) -> Option<StoredCheckpoint> {
+        Some(StoredCheckpoint {
+            fence: self.fence?,
+            position: self.position.clone(),
+        })
+    }
+
+    /// Replaces the checkpoint if the new fence is higher. Returns whether it did.
+    pub fn replace(&mut self, new: &StoredCheckpoint) -> bool {
+        let is_higher = Some(new.fence) > self.fence;
+        if is_higher {
+            self.claim(new.fence);
+            self.position.clone_from(&new.position);
+        }
+        is_higher
     }
 
     fn claim(&mut self, token: FencingToken) {
