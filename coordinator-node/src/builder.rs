@@ -14,6 +14,7 @@ use coordinator_core::{
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use crate::clock::SystemClock;
@@ -23,6 +24,7 @@ use crate::errors::{ConnectError, StartError};
 use crate::members::check_metadata;
 use crate::node::Node;
 use crate::node_inner::NodeInner;
+use crate::operator::Operator;
 use crate::tasks::{Tasks, TokioExecutor};
 
 /// The default drain timeout of work.
@@ -43,6 +45,8 @@ type Shutdown = Pin<Box<dyn Future<Output = ()> + Send + 'static>>;
 ///         .url(url) // postgres://user@host/database, redis://host, memory:
 ///         .member("billing-0") // optional: a name that outlasts restarts
 ///         .metadata("http", "10.0.0.7:8080")
+///         .keep_history() // for `coordinator history`
+///         .drain_on_request() // for `coordinator drain`
 ///         .wait_for_store(Duration::from_secs(60))
 ///         .shutdown_on(coordinator_node::signal::terminate()) // feature `signal`
 ///         .start()
@@ -61,6 +65,8 @@ pub struct NodeBuilder {
     required: Vec<Guarantee>,
     wait_for_store: Duration,
     shutdown_on: Option<Shutdown>,
+    keeps_history: bool,
+    drains_on_request: bool,
 }
 
 impl NodeBuilder {
@@ -78,6 +84,8 @@ impl NodeBuilder {
             required: Vec::new(),
             wait_for_store: Duration::ZERO,
             shutdown_on: None,
+            keeps_history: false,
+            drains_on_request: false,
         }
     }
 
@@ -158,6 +166,34 @@ impl NodeBuilder {
         self
     }
 
+    /// Records the node's terms and locks, and the moves of shards that it plans, with their causes,
+    /// for `coordinator history` and [`Operator::history`]. Off by default.
+    ///
+    /// Entries are written in the background, so a crash loses the last ones, and a shutdown takes
+    /// up to a second longer. A group keeps the newest 96 KiB, as checkpoints of the keyspaces
+    /// `coordinator:history:…`.
+    pub fn keep_history(mut self) -> Self {
+        self.keeps_history = true;
+        self
+    }
+
+    /// Shuts the node down, as by [`Self::shutdown_on`], when `coordinator drain` or
+    /// [`Operator::ask_to_drain`] asks for it. Off by default.
+    pub fn drain_on_request(mut self) -> Self {
+        self.drains_on_request = true;
+        self
+    }
+
+    /// Connects to the backend without joining the group. Must be called in a tokio runtime.
+    ///
+    /// # Errors
+    /// A setting is not allowed, or the store does not answer.
+    pub async fn operator(mut self) -> Result<Operator, StartError> {
+        let trust = self.check()?;
+        let (backend, _) = self.take_backend().await?;
+        Ok(Operator::new(self.into_context(backend, trust)?))
+    }
+
     /// Starts the node: connects to the backend, checks the settings, and joins the group. Must be
     /// called in a tokio runtime.
     ///
@@ -172,10 +208,15 @@ impl NodeBuilder {
         let (backend, store) = self.take_backend().await?;
         self.check_parts(&backend)?;
         let shutdown_on = self.shutdown_on.take();
-        let inner = Arc::new(self.assemble(backend, trust).await?);
+        let profile = std::mem::take(&mut self.profile);
+        let context = self.into_context(backend, trust)?;
+        let inner = Arc::new(NodeInner::start(context, profile).await?);
         let node = Node { inner, store };
         if let Some(signal) = shutdown_on {
             node.shut_down_on(signal);
+        }
+        if let Some(request) = node.inner.context.drain_requested.clone() {
+            node.shut_down_on(Box::pin(request.cancelled_owned()));
         }
         Ok(node)
     }
@@ -251,7 +292,11 @@ impl NodeBuilder {
         })
     }
 
-    async fn assemble(self, backend: Backend, trust: LeaseTiming) -> Result<NodeInner, StartError> {
+    fn into_context(
+        self,
+        backend: Backend,
+        trust: LeaseTiming,
+    ) -> Result<Arc<Context>, StartError> {
         let random = match backend.seed {
             Some(seed) => StdRng::seed_from_u64(seed),
             None => StdRng::try_from_rng(&mut rand::rngs::SysRng)
@@ -261,7 +306,7 @@ impl NodeBuilder {
             Some(executor) => executor.clone(),
             None => Arc::new(TokioExecutor::current()),
         };
-        let context = Arc::new(Context::new(ContextParts {
+        let mut context = Context::new(ContextParts {
             group: self.group,
             member_id: self.member,
             clock: backend
@@ -274,8 +319,10 @@ impl NodeBuilder {
             drain_timeout: self.drain_timeout,
             required: self.required,
             random,
-        }));
-        NodeInner::start(context, self.profile).await
+        });
+        context.history = self.keeps_history.then(Arc::default);
+        context.drain_requested = self.drains_on_request.then(CancellationToken::new);
+        Ok(Arc::new(context))
     }
 
     fn rejected(&self, what: &'static str, source: impl Into<BoxError>) -> StartError {

@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::active_work::ActiveWork;
 use crate::clock::{SteadyClock, WatchedClock};
+use crate::history::Recorder;
 use crate::tasks::Tasks;
 
 /// The state that every part of a node needs.
@@ -42,6 +43,10 @@ pub(crate) struct Context {
     pub(crate) draining: CancellationToken,
     /// The second shutdown signal: all work has ended, and the node's own tasks end.
     pub(crate) stopping: CancellationToken,
+    /// Cancelled when an operator asks this node to shut down. `None` unless the node obeys that.
+    pub(crate) drain_requested: Option<CancellationToken>,
+    /// `None` unless the node keeps a history.
+    pub(crate) history: Option<Arc<Recorder>>,
     /// The work in progress. Shutdown waits for each, up to its drain timeout.
     pub(crate) work: ActiveWork,
     /// Releases still waiting for the store. Shutdown waits up to 2 s for them.
@@ -98,6 +103,8 @@ impl Context {
             required: parts.required,
             draining: CancellationToken::new(),
             stopping,
+            drain_requested: None,
+            history: None,
             work: ActiveWork::default(),
             pending_releases: ActiveWork::default(),
             cut_short: Mutex::default(),

@@ -206,8 +206,8 @@ impl Election {
         match elected {
             Some(held) => {
                 let (handovers, priority) = (&self.node.handovers, self.inner.config.priority);
-                handovers.register(&self.inner.key, held.handle(), priority);
                 let token = held.state().lease_info().token;
+                handovers.register(&self.inner.key, token, held.handle(), priority);
                 let mut history = self.history();
                 history.floor = history.floor.max(Some(token));
                 drop(history);
@@ -227,10 +227,12 @@ impl Election {
         Observer::start(&self.node, locks, &self.inner.key, &self.inner.changed)
     }
 
-    /// Waits out the cool-down after a loss.
+    /// Waits out the cool-down after a loss, or the pause after a request to resign.
     async fn cool_down(&self) -> Result<(), AcquireError> {
         let context = &self.node.context;
-        let Some(not_before) = self.history().not_before else {
+        let pause = self.node.handovers.take_pause(&self.inner.key);
+        let pause_ends = pause.map(|pause| context.now() + pause);
+        let Some(not_before) = self.history().not_before.max(pause_ends) else {
             return Ok(());
         };
         tokio::select! {

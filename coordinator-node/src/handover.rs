@@ -1,15 +1,15 @@
 //! The messages between members about elections: requests to hand over, and announcements of
-//! candidates.
+//! candidates. The requests of operators travel with them.
 //!
 //! No message grants anything. It only makes a leader drain, so a lost or repeated message does no
 //! harm; the lease alone decides who leads (W7).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
-use coordinator_core::{Bytes, Key, MemberId, Moment, Topic, scoped};
+use coordinator_core::{Bytes, FencingToken, Instance, Key, MemberId, Moment, Topic, scoped};
 use tracing::{debug, info};
 
 use crate::bus::{Bus, Incoming};
@@ -23,6 +23,8 @@ const CANDIDACY_TIMEOUT: Duration = Duration::from_secs(15);
 /// A leader hands over to a candidate of higher priority only after the candidate has been there
 /// for this long. Otherwise two members could take the lead from each other in turn (W7).
 const HANDOVER_DELAY: Duration = Duration::from_secs(30);
+/// A leader that was asked to resign does not campaign for this long, so that another one wins.
+const RESIGN_PAUSE: Duration = Duration::from_secs(2);
 /// The largest number of candidates that one leader remembers.
 const MAX_CANDIDATES: usize = 1_024;
 
@@ -37,27 +39,33 @@ pub(crate) enum ElectionMessage {
         member: MemberId,
         priority: u32,
     },
+    /// To the leader of this term: finish.
+    Resign { key: Key, token: FencingToken },
+    /// To this instance of a member: shut down.
+    Drain { instance: Instance },
 }
 
 impl ElectionMessage {
     const VERSION: u8 = 1;
 
     fn encode(&self) -> Bytes {
-        let (kind, key, member, priority) = match self {
-            Self::HandOver { key, to } => (1, key, to, 0),
+        let (kind, key, subject, priority) = match self {
+            Self::HandOver { key, to } => (1, key.as_str(), to.to_string(), 0),
             Self::Candidate {
                 key,
                 member,
                 priority,
-            } => (2, key, member, *priority),
+            } => (2, key.as_str(), member.to_string(), *priority),
+            Self::Resign { key, token } => (3, key.as_str(), token.to_string(), 0),
+            Self::Drain { instance } => (4, "", instance.to_string(), 0),
         };
         let mut bytes = vec![Self::VERSION, kind];
         bytes.extend(priority.to_be_bytes());
-        // The key has a length prefix; the member's name takes the rest.
-        let length = u32::try_from(key.as_str().len()).unwrap_or(u32::MAX);
+        // The key has a length prefix; the subject takes the rest.
+        let length = u32::try_from(key.len()).unwrap_or(u32::MAX);
         bytes.extend(length.to_be_bytes());
-        bytes.extend(key.as_str().as_bytes());
-        bytes.extend(member.as_str().as_bytes());
+        bytes.extend(key.as_bytes());
+        bytes.extend(subject.as_bytes());
         bytes.into()
     }
 
@@ -67,9 +75,10 @@ impl ElectionMessage {
         let (priority, rest) = rest.split_first_chunk()?;
         let (length, rest) = rest.split_first_chunk()?;
         let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
-        let (key, member) = rest.split_at_checked(length)?;
+        let (key, subject) = rest.split_at_checked(length)?;
         let key = Key::from(str::from_utf8(key).ok()?);
-        let member = MemberId::from(str::from_utf8(member).ok()?);
+        let subject = str::from_utf8(subject).ok()?;
+        let member = MemberId::from(subject);
         match (version, kind) {
             (Self::VERSION, 1) => Some(Self::HandOver { key, to: member }),
             (Self::VERSION, 2) => {
@@ -80,6 +89,14 @@ impl ElectionMessage {
                     priority,
                 })
             }
+            (Self::VERSION, 3) => subject
+                .parse()
+                .ok()
+                .map(|token| Self::Resign { key, token }),
+            (Self::VERSION, 4) => subject
+                .parse()
+                .ok()
+                .map(|instance| Self::Drain { instance }),
             _ => None,
         }
     }
@@ -97,9 +114,12 @@ pub(crate) struct Handovers {
 struct State {
     listening: bool,
     terms: BTreeMap<Key, LedTerm>,
+    /// The elections from which this node has resigned on request, until it campaigns again.
+    resigned: BTreeSet<Key>,
 }
 
 struct LedTerm {
+    token: FencingToken,
     handle: LeaseHandle,
     priority: u32,
     candidates: BTreeMap<MemberId, Candidate>,
@@ -127,18 +147,35 @@ impl Handovers {
     }
 
     /// Registers a term of this node, which can then be asked to hand over.
-    pub(crate) fn register(self: &Arc<Self>, key: &Key, handle: LeaseHandle, priority: u32) {
+    pub(crate) fn register(
+        self: &Arc<Self>,
+        key: &Key,
+        token: FencingToken,
+        handle: LeaseHandle,
+        priority: u32,
+    ) {
         let mut state = self.state();
         state.terms.retain(|_, term| !term.handle.is_finished());
         state.terms.insert(
             key.clone(),
             LedTerm {
+                token,
                 handle,
                 priority,
                 candidates: BTreeMap::new(),
             },
         );
-        if self.bus.is_some() && !std::mem::replace(&mut state.listening, true) {
+        drop(state);
+        self.start_listening();
+    }
+
+    /// How long to wait before the next campaign, if the last term was asked to resign.
+    pub(crate) fn take_pause(&self, key: &Key) -> Option<Duration> {
+        self.state().resigned.remove(key).then_some(RESIGN_PAUSE)
+    }
+
+    pub(crate) fn start_listening(self: &Arc<Self>) {
+        if self.bus.is_some() && !std::mem::replace(&mut self.state().listening, true) {
             let handovers = self.clone();
             // The task ends with `stopping`.
             drop(
@@ -165,6 +202,24 @@ impl Handovers {
         let now = self.context.now();
         let mut state = self.state();
         match message {
+            ElectionMessage::Resign { key, token } => {
+                if let Some(term) = state.terms.get(&key)
+                    && term.token == token
+                    && !term.handle.is_finished()
+                {
+                    info!(%key, "asked to resign");
+                    term.handle.drain(None);
+                    state.resigned.insert(key);
+                }
+            }
+            ElectionMessage::Drain { instance } => {
+                if let Some(requested) = &self.context.drain_requested
+                    && instance == self.context.instance
+                {
+                    info!("asked to drain");
+                    requested.cancel();
+                }
+            }
             ElectionMessage::HandOver { key, to } => {
                 if let Some(term) = state.terms.get(&key) {
                     info!(%key, member = %to, "asked to hand over");

@@ -7,6 +7,7 @@ mod held;
 mod options;
 mod requests;
 mod state;
+mod term_record;
 
 pub(crate) use driver::{Campaign, CampaignConfig};
 pub use guard::LeaseView;

@@ -18,6 +18,7 @@
 //! | to send a request to the owner of a key | [`Node::router`] | [`Router`] |
 //! | to tell everyone, and to know what was missed | [`Node::bus`] | [`Bus`], [`Topic`], [`Subscription`] |
 //! | a readiness probe | [`Node::health`] | [`Health`] |
+//! | a tool that looks at a group without joining it | [`NodeBuilder::operator`] | [`Operator`] |
 //! | fenced writes to the store itself, or an outbox | `Node::postgres`, `Node::redis` | the crates `postgres` and `redis`, see [Features](#features) |
 //!
 //! ```no_run
@@ -84,12 +85,14 @@ mod election;
 mod errors;
 mod handover;
 mod health;
+mod history;
 mod keyspace;
 mod lease;
 mod lock;
 mod members;
 mod node;
 mod node_inner;
+mod operator;
 mod planner;
 mod resilient_subscription;
 #[cfg(feature = "schedule")]
@@ -135,11 +138,13 @@ pub use errors::{
 #[doc(hidden)]
 pub use health::MembershipHealth as Standing;
 pub use health::{Health, MembershipHealth};
+pub use history::HistoryEntry;
 pub use keyspace::{DEFAULT_SHARDS, Handoff, OnError, ShardConfig};
 pub use lease::LeaseView;
 pub use lock::{Lock, LockConfig, LockGuard};
 pub use members::{BadMetadata, MemberSource, Members};
 pub use node::Node;
+pub use operator::Operator;
 #[cfg(feature = "schedule")]
 pub use schedule::{LastRun, Schedule, ScheduleState, ScheduledRun};
 pub use shards::{DenseShard, OwnedShard, Router, Sharding, Shards};

@@ -21,6 +21,8 @@ use crate::vote::Voters;
 
 /// How long the node's own tasks may take for their last requests, once all work has ended.
 const LAST_REPLIES_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a shutdown waits for the last entries of the history.
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state that all handles and guards of one node share. When the last of them is dropped, the
 /// node shuts down in the background.
@@ -65,6 +67,10 @@ impl NodeInner {
             bus,
             keyspaces,
         };
+        services.start_history();
+        if services.context.drain_requested.is_some() {
+            services.handovers.start_listening();
+        }
         drop(stop_unless_started.disarm());
         Ok(Self {
             services,
@@ -112,6 +118,28 @@ impl NodeServices {
             .map_or_else(Bus::missing, |runtime| runtime.bus())
     }
 
+    fn start_history(&self) {
+        let context = self.context.clone();
+        if let Some(history) = context.history.clone()
+            && let Some(store) = context.backend.checkpoints.clone()
+        {
+            drop(self.context.tasks.spawn(async move {
+                let writing = history.run(&*store, &context.group, context.fork_random());
+                context.stopping.run_until_cancelled(writing).await
+            }));
+        }
+    }
+
+    /// Comes after the releases and the leave, so that no successor waits for it.
+    async fn flush_history(&self) {
+        let context = &self.context;
+        if let (Some(history), Some(store)) = (&context.history, &context.backend.checkpoints) {
+            let mut random = context.fork_random();
+            let flushed = history.flush(&**store, &context.group, &mut random);
+            drop(tokio::time::timeout(HISTORY_TIMEOUT, flushed).await);
+        }
+    }
+
     /// Drains, then releases the leases and leaves the group, then stops. Each step has a time
     /// limit.
     async fn run_shutdown(&self) -> Result<(), ShutdownError> {
@@ -132,6 +160,7 @@ impl NodeServices {
             // group.
             overran => overran,
         };
+        self.flush_history().await;
         if let Some(bus) = &self.bus {
             bus.close().await;
         }

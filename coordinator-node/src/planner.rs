@@ -2,6 +2,7 @@
 //! assigns shards.
 
 mod driver;
+mod moves;
 mod requests;
 
 use std::sync::Arc;

@@ -18,6 +18,7 @@ use tracing::{debug, info, trace, warn};
 
 use super::held::{DrainRequest, HeldLease};
 use super::requests::{BackendEvent, Reply, Requests};
+use super::term_record::TermRecord;
 use super::{LeaseState, LeaseStateParts};
 use crate::active_work::WorkTicket;
 use crate::context::Context;
@@ -94,6 +95,7 @@ struct Driver {
     drain_sender: mpsc::Sender<DrainRequest>,
     finished: watch::Sender<Option<Outcome>>,
     state: Option<Arc<LeaseState>>,
+    record: Option<Box<TermRecord>>,
     work: Option<WorkTicket>,
     pending_release: Option<WorkTicket>,
     error: Option<LockError>,
@@ -160,6 +162,7 @@ impl Driver {
             drain_sender,
             finished: watch::Sender::new(None),
             state: None,
+            record: None,
             work: None,
             pending_release: None,
             error: None,
@@ -269,6 +272,9 @@ impl Driver {
     /// Asks the work to finish, for a shutdown or a transfer. A campaign without a lease is
     /// withdrawn when the node shuts down.
     fn drain(&mut self, next: Option<MemberId>) {
+        if let Some(record) = &mut self.record {
+            record.drain(&self.context, next.as_ref());
+        }
         if self.state.is_some() {
             let within = self.config.drain_timeout;
             return self.dispatch(Event::Drain { within, next });
@@ -445,6 +451,7 @@ impl Driver {
                 .pending_releases
                 .begin(name.clone(), trust.ttl()),
         );
+        self.record = TermRecord::begin(&self.context, state.lease_info());
         self.state = Some(state.clone());
         self.config.changed.notify_waiters();
         self.answer(Ok(Some(HeldLease {
@@ -468,6 +475,9 @@ impl Driver {
         }
         self.requests.stop_listening();
         let cause = state.lose(cause);
+        if let Some(record) = self.record.take() {
+            record.end(&self.context, cause);
+        }
         let CampaignConfig { key, label, .. } = &self.config;
         let token = state.lease_info().token;
         let (group, member) = (&self.context.group, &self.context.member_id);

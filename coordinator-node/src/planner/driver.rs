@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, trace, warn};
 
+use super::moves::MoveTracker;
 use super::requests::{Requests, Stores};
 use crate::context::Context;
 use crate::errors::AcquireError;
@@ -58,6 +59,7 @@ pub(super) struct Driver {
     trusted_until: Option<Moment>,
     memory: Option<MemoryId>,
     pending: Option<Pending>,
+    moves: Option<Box<MoveTracker>>,
     end: CancellationToken,
     /// Set once planning should end. The driver still waits for the last answer.
     ending: bool,
@@ -85,8 +87,10 @@ impl Driver {
         let mut membership_state = membership.state();
         membership_state.mark_changed();
         let keyspace = config.keyspace.clone();
+        let track = |recorder| Box::new(MoveTracker::new(recorder, keyspace.clone()));
         Self {
             requests: Requests::new(context, stores.clone(), keyspace.clone()),
+            moves: context.history.clone().map(track),
             machine: Planner::new(config, strategy),
             lease: PlannerLease::CoolingDown(context.now()),
             context: context.clone(),
@@ -270,6 +274,9 @@ impl Driver {
     }
 
     fn answered(&mut self, event: Event) {
+        if let Some(moves) = &mut self.moves {
+            moves.answered(&event);
+        }
         if let Event::SnapshotAnswered {
             answer: Ok(snapshot),
             ..
@@ -326,6 +333,9 @@ impl Driver {
             request: plan.request,
             summary: plan.summary,
         });
+        if let Some(moves) = &mut self.moves {
+            moves.planned(&plan);
+        }
         self.requests.swap(plan);
     }
 

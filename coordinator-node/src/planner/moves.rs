@@ -1,0 +1,171 @@
+//! Finds the moves of shards and their causes for the history, in the answers that a planner gets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use coordinator_core::machine::planner::{PlannedSwap, PlannerEvent};
+use coordinator_core::{
+    Document, EndReason, Epoch, Eviction, Keyspace, Layout, MemberLife, MemberState, PlannerFence,
+    ShardId, Slot, Snapshot, StoredDocument, Swapped,
+};
+
+use crate::history::{HistoryEntry, Recorder};
+
+/// A larger move becomes several entries, so that each fits into the ledger.
+const MAX_SHARDS_PER_ENTRY: usize = 1_024;
+
+pub(super) struct MoveTracker {
+    recorder: Arc<Recorder>,
+    keyspace: Keyspace,
+    document: Option<Document>,
+    /// The members that had shards when no hand-off was under way. All others are new.
+    established: BTreeSet<MemberLife>,
+    snapshot: Arc<Snapshot>,
+    /// The members that this planner has evicted. A snapshot shows them only as due.
+    evicted: BTreeSet<MemberLife>,
+    plan: Option<PlannedSwap>,
+}
+
+impl MoveTracker {
+    pub(super) fn new(recorder: Arc<Recorder>, keyspace: Keyspace) -> Self {
+        Self {
+            recorder,
+            keyspace,
+            document: None,
+            established: BTreeSet::new(),
+            snapshot: Arc::default(),
+            evicted: BTreeSet::new(),
+            plan: None,
+        }
+    }
+
+    pub(super) fn planned(&mut self, plan: &PlannedSwap) {
+        self.plan = Some(plan.clone());
+    }
+
+    pub(super) fn answered(&mut self, event: &PlannerEvent) {
+        match event {
+            PlannerEvent::LeadAnswered {
+                answer: Ok(PlannerFence::Led(stored)),
+                ..
+            } => {
+                self.established.clear();
+                self.loaded(stored.as_ref());
+            }
+            PlannerEvent::LoadAnswered {
+                answer: Ok(stored), ..
+            } => self.loaded(stored.as_ref()),
+            PlannerEvent::SnapshotAnswered {
+                answer: Ok(snapshot),
+                ..
+            } => self.snapshot = snapshot.clone(),
+            PlannerEvent::SwapAnswered {
+                request,
+                answer: Ok(Swapped::Stored(epoch)),
+            } => self.stored(*request, *epoch),
+            PlannerEvent::EvictAnswered {
+                life,
+                answer: Ok(Eviction::Marked),
+            } => {
+                self.evicted.insert(life.clone());
+            }
+            _ => {}
+        }
+    }
+
+    fn loaded(&mut self, stored: Option<&StoredDocument>) {
+        match stored.and_then(|it| Document::decode(it.epoch, &it.document).ok()) {
+            Some(document) => self.remember(document),
+            None => self.document = None,
+        }
+    }
+
+    fn stored(&mut self, request: u64, epoch: Epoch) {
+        if let Some(plan) = self.plan.take_if(|plan| plan.request == request)
+            && let Ok(new) = Document::decode(epoch, &plan.document)
+        {
+            if plan.expected == self.document.as_ref().map(|old| old.epoch) {
+                self.record_moves(&new);
+            }
+            self.remember(new);
+        }
+    }
+
+    fn remember(&mut self, document: Document) {
+        let is_moving = |slot: &Slot| matches!(slot, Slot::Revoking { .. });
+        if self.established.is_empty() || !document.slots.iter().any(is_moving) {
+            let owners: BTreeSet<_> = document.slots.iter().filter_map(Slot::owner).collect();
+            self.established = owners
+                .iter()
+                .filter_map(|at| document.member(*at))
+                .cloned()
+                .collect();
+        }
+        self.evicted.retain(|life| document.members.contains(life));
+        self.document = Some(document);
+    }
+
+    fn record_moves(&self, new: &Document) {
+        let empty = Document::new(new.planner, new.layout, new.routing);
+        let old = self.document.as_ref().unwrap_or(&empty);
+        let mut moves = BTreeMap::<_, Vec<_>>::new();
+        for shard in (0..=u16::MAX).take(old.slots.len().max(new.slots.len())) {
+            let token = |document: &Document| document.slots.get(usize::from(shard))?.token();
+            if token(old) != token(new) {
+                let shard = ShardId::new(shard);
+                moves
+                    .entry((old.owner(shard), new.owner(shard)))
+                    .or_default()
+                    .push(shard);
+            }
+        }
+        for ((from, to), shards) in moves {
+            for shards in shards.chunks(MAX_SHARDS_PER_ENTRY) {
+                self.recorder.record(&HistoryEntry {
+                    from: from.map(|life| life.0.clone()),
+                    to: to.map(|life| life.0.clone()),
+                    shards: shards.to_vec(),
+                    cause: self.cause(from, to),
+                    ..HistoryEntry::new("shards", self.keyspace.as_str(), new.epoch.into())
+                });
+            }
+        }
+    }
+
+    fn cause(&self, from: Option<&MemberLife>, to: Option<&MemberLife>) -> String {
+        let Some(old) = &self.document else {
+            return "first assignment".to_owned();
+        };
+        if let Some(from) = from
+            && let Some(reason) = self.reason_to_give_up(from)
+        {
+            return format!("{} {reason}", from.0);
+        }
+        match to {
+            _ if old.layout == Layout::Dense => "the members changed".to_owned(),
+            Some(to) if !self.established.contains(to) => format!("{} joined", to.0),
+            _ if from.is_none() => "had no owner".to_owned(),
+            _ => "rebalanced".to_owned(),
+        }
+    }
+
+    fn reason_to_give_up(&self, life: &MemberLife) -> Option<&'static str> {
+        let member = self.snapshot.get(&life.0, life.1)?;
+        let end = match member.state {
+            MemberState::Ended { reason, .. } => reason,
+            MemberState::Live { evicted: true, .. } => EndReason::Evicted,
+            MemberState::Due if self.evicted.contains(life) => EndReason::Evicted,
+            MemberState::Due => EndReason::Expired,
+            MemberState::Live { .. } => {
+                let serves = member.profile.keyspaces.contains(&self.keyspace);
+                return (!serves).then_some("stopped serving");
+            }
+        };
+        Some(match end {
+            EndReason::Left => "left",
+            EndReason::Expired => "missed its heartbeats",
+            EndReason::Evicted => "was evicted",
+            EndReason::Died => "died",
+        })
+    }
+}
