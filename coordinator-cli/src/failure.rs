@@ -3,10 +3,15 @@
 use std::fmt;
 use std::process::ExitCode;
 
-/// Added to an error as its context.
+/// Added to an error as its context. The numbers follow `sysexits.h` and the shell.
 #[derive(Debug, Clone, Copy)]
+#[cfg_attr(not(unix), allow(dead_code, reason = "most belong to `exec`"))]
 pub(crate) enum Failure {
     NoStore = 69,
+    NotAcquired = 75,
+    Lost = 76,
+    NotExecutable = 126,
+    NotFound = 127,
 }
 
 impl Failure {
@@ -22,6 +27,10 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NoStore => "no store",
+            Self::NotAcquired => "not acquired",
+            Self::Lost => "lost",
+            Self::NotExecutable => "cannot run",
+            Self::NotFound => "not found",
         })
     }
 }

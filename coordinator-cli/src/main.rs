@@ -1,19 +1,28 @@
 //! The `coordinator` command.
 
+mod exec;
 mod failure;
+mod log;
+mod shell;
 mod target;
 
-use std::io::{Write as _, stderr};
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, Parser, Subcommand};
 
 use crate::failure::Failure;
 use crate::target::Target;
 
+const EXAMPLES: &str = "Examples:
+  coordinator exec --elect scheduler -- ./scheduler.py
+  coordinator exec --every '0 3 * * *' --name backup -- ./backup.sh
+  coordinator watch
+
+COORDINATOR_LOG=debug shows what a command does.";
+
 /// Elections, locks, shards and schedules for any program, over SQLite, Postgres or Redis.
 #[derive(Parser)]
-#[command(name = "coordinator", version)]
+#[command(name = "coordinator", version, after_help = EXAMPLES)]
 struct Arguments {
     #[command(flatten)]
     target: Target,
@@ -22,17 +31,29 @@ struct Arguments {
 }
 
 #[derive(Subcommand)]
-enum Command {}
+enum Command {
+    Exec(Box<exec::Options>),
+    #[command(flatten)]
+    Shell(shell::Command),
+}
 
-#[tokio::main(flavor = "current_thread")]
-async fn main() -> ExitCode {
-    run(Arguments::parse()).await.unwrap_or_else(|error| {
-        let text = coordinator_core::with_causes(error.as_ref());
-        writeln!(stderr(), "coordinator: {text}").ok();
+fn main() -> ExitCode {
+    let outcome = exec::run_as_helper().unwrap_or_else(|| run(shell::parse()));
+    outcome.unwrap_or_else(|error| {
+        log::say(&coordinator_core::with_causes(error.as_ref()));
         Failure::code_of(&error)
     })
 }
 
+#[tokio::main(flavor = "current_thread")]
 async fn run(Arguments { target, command }: Arguments) -> anyhow::Result<ExitCode> {
-    match command {}
+    log::start(match &command {
+        Command::Exec(options) => options.log_filter(),
+        // The libraries' warnings would garble tables and the live view.
+        _ => "coordinator::=info",
+    });
+    match command {
+        Command::Exec(options) => exec::run(&target, &options).await,
+        Command::Shell(command) => command.run(Arguments::command()),
+    }
 }

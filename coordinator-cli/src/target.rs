@@ -1,14 +1,21 @@
 //! Which store and group a command is about.
 
-use anyhow::Context as _;
-use coordinator_core::Backend;
+use std::env;
+use std::fs::DirBuilder;
+use std::path::PathBuf;
+use std::sync::Once;
+
+use anyhow::{Context as _, anyhow};
+use coordinator_core::{Backend, without_passwords};
+use coordinator_node::ConnectError;
+use tracing::info;
 
 use crate::failure::Failure;
 
 #[derive(Clone, clap::Args)]
 #[command(next_help_heading = "Store")]
 pub(crate) struct Target {
-    /// The URL of the store: sqlite:FILE, postgres://… or redis://…
+    /// The URL of the store: sqlite:FILE, postgres://… or redis://… [default: a file of this user]
     #[arg(
         long,
         global = true,
@@ -17,7 +24,7 @@ pub(crate) struct Target {
         hide_env_values = true
     )]
     backend: Option<String>,
-    /// The group, as in `Node::builder`
+    /// The fleet within the store: only processes of one group see each other
     #[arg(
         long,
         global = true,
@@ -30,13 +37,53 @@ pub(crate) struct Target {
 impl Target {
     /// The URL, with its password.
     pub(crate) fn url(&self) -> anyhow::Result<String> {
-        self.backend.clone().context("name a store by --backend")
+        match &self.backend {
+            // No other process could see such a store.
+            Some(url) if url.starts_with("memory:") => Err(bad_url(url)),
+            Some(url) => Ok(url.clone()),
+            None => local_url().context(Failure::NoStore),
+        }
     }
 
     /// Connects without joining the group.
     pub(crate) async fn connect(&self) -> anyhow::Result<Backend> {
-        coordinator_node::connect(&self.url()?)
-            .await
-            .context(Failure::NoStore)
+        match coordinator_node::connect(&self.url()?).await {
+            Err(ConnectError::BadUrl { url }) => Err(bad_url(&url)),
+            connected => connected.context(Failure::NoStore),
+        }
     }
+}
+
+fn bad_url(url: &str) -> anyhow::Error {
+    let url = without_passwords(url);
+    anyhow!("`{url}` names none: write `sqlite:FILE`, `postgres://…` or `redis://…`")
+        .context(Failure::NoStore)
+}
+
+/// The URL of a file in the user's state directory, which is created.
+fn local_url() -> anyhow::Result<String> {
+    static NOTICE: Once = Once::new();
+    const ADVICE: &str = "set --backend or COORDINATOR_URL";
+
+    let variable = if cfg!(windows) {
+        "LOCALAPPDATA"
+    } else {
+        "XDG_STATE_HOME"
+    };
+    let folder = env::var_os(variable)
+        .map(PathBuf::from)
+        .filter(|path| path.is_absolute())
+        .or_else(|| Some(env::home_dir()?.join(".local/state")))
+        .with_context(|| format!("this user has no home folder: {ADVICE}"))?
+        .join("coordinator");
+    let mut builder = DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    let created = builder.recursive(true).create(&folder);
+    created.map_err(|error| anyhow!("cannot create {}: {error}; {ADVICE}", folder.display()))?;
+    let file = folder.join("coordinator.db").display().to_string();
+    let url = format!("sqlite:{}", file.replace('%', "%25").replace('?', "%3F"));
+    // In every process, because a server that lacks its URL would else lead alone, unnoticed.
+    NOTICE.call_once(|| info!("using {url}, for this machine only; for a fleet, {ADVICE}"));
+    Ok(url)
 }

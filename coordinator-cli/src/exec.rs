@@ -1,0 +1,30 @@
+//! `coordinator exec`: runs a program for as long as a lease is held.
+//!
+//! This process, the supervisor, holds the lease. The program has a process group of its own. A
+//! third process, the watchdog, kills that group unless the supervisor keeps moving a deadline.
+
+mod options;
+#[cfg(unix)]
+mod unix;
+
+pub(crate) use self::options::Options;
+#[cfg(not(unix))]
+pub(crate) use self::refused::{run, run_as_helper};
+#[cfg(unix)]
+pub(crate) use self::unix::{run, run_as_helper};
+
+#[cfg(not(unix))]
+mod refused {
+    use std::process::ExitCode;
+
+    use super::Options;
+    use crate::target::Target;
+
+    pub(crate) async fn run(_: &Target, _: &Options) -> anyhow::Result<ExitCode> {
+        anyhow::bail!("`exec` needs the process groups of Unix: on Windows, use WSL")
+    }
+
+    pub(crate) fn run_as_helper() -> Option<anyhow::Result<ExitCode>> {
+        None
+    }
+}

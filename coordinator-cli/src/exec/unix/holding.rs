@@ -1,0 +1,195 @@
+//! The leases under which a program runs, and the variables that describe them.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+use coordinator_node::{DenseShard, FencingToken, LeaseView, OwnedShard};
+use futures_util::FutureExt as _;
+use jiff::Timestamp;
+use tokio::sync::mpsc::{self, UnboundedReceiver};
+
+/// Shards arrive one by one. The program is started for all that come within this time.
+const GATHER: Duration = Duration::from_millis(20);
+
+pub(super) type Variables = BTreeMap<&'static str, String>;
+
+/// The work that a lease allows.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Subject {
+    Whole,
+    Due(Timestamp),
+    Shard(u16, NonZeroU16),
+    Part(u16, NonZeroU16),
+}
+
+pub(super) struct Grant {
+    lease: LeaseView,
+    subject: Subject,
+    /// The first revision without this grant.
+    revoked_in: Option<u64>,
+    /// A shard passes on when its guard is dropped.
+    _guard: Box<dyn Send>,
+}
+
+impl Grant {
+    fn new(lease: LeaseView, subject: Subject, guard: impl Send + 'static) -> Self {
+        Self {
+            lease,
+            subject,
+            revoked_in: None,
+            _guard: Box::new(guard),
+        }
+    }
+
+    fn is_draining(&self) -> bool {
+        self.lease.draining().now_or_never().is_some()
+    }
+}
+
+impl From<OwnedShard> for Grant {
+    fn from(shard: OwnedShard) -> Self {
+        Self::new(
+            shard.view(),
+            Subject::Shard(shard.id().get(), shard.count()),
+            shard,
+        )
+    }
+}
+
+impl From<DenseShard> for Grant {
+    fn from(part: DenseShard) -> Self {
+        Self::new(part.view(), Subject::Part(part.index(), part.count()), part)
+    }
+}
+
+/// All grants that the program may be using. Each change makes a new revision.
+pub(super) struct Holding {
+    grants: Vec<Grant>,
+    arrivals: UnboundedReceiver<Grant>,
+    revision: u64,
+    /// The highest token so far. It serves for all shards: their tokens are epochs of one
+    /// assignment, so the next owner of any of them gets a higher one.
+    token: FencingToken,
+}
+
+impl Holding {
+    /// One lease, whose guard stays with the caller.
+    pub(super) fn of(lease: LeaseView, subject: Subject) -> Self {
+        let mut holding = Self::fed_by(mpsc::unbounded_channel().1);
+        holding.add(Grant::new(lease, subject, ()));
+        holding
+    }
+
+    pub(super) fn fed_by(arrivals: UnboundedReceiver<Grant>) -> Self {
+        Self {
+            grants: Vec::new(),
+            arrivals,
+            revision: 0,
+            token: FencingToken::new(0),
+        }
+    }
+
+    /// Gives back all that is revoked or lost, and waits until something is held. No program may run.
+    pub(super) async fn until_any(&mut self) {
+        loop {
+            tokio::time::sleep(GATHER).await;
+            self.refresh();
+            self.grants
+                .retain(|grant| grant.revoked_in.is_none() && grant.lease.token().is_ok());
+            if !self.grants.is_empty() {
+                return;
+            }
+            if let Some(grant) = self.arrivals.recv().await {
+                self.add(grant);
+            }
+        }
+    }
+
+    /// Takes note of new grants and revocations. Returns whether there were any.
+    pub(super) fn refresh(&mut self) -> bool {
+        let mut changed = false;
+        while let Ok(grant) = self.arrivals.try_recv() {
+            self.add(grant);
+            changed = true;
+        }
+        for grant in &mut self.grants {
+            if grant.revoked_in.is_none() && grant.is_draining() {
+                grant.revoked_in = Some(self.revision + 1);
+                changed = true;
+            }
+        }
+        self.revision += u64::from(changed);
+        changed
+    }
+
+    /// Gives back the grants that a program no longer uses once it follows this revision.
+    pub(super) fn ack(&mut self, revision: u64) {
+        if revision <= self.revision {
+            self.grants
+                .retain(|grant| grant.revoked_in.is_none_or(|first| first > revision));
+        }
+    }
+
+    pub(super) fn awaits_ack(&self) -> bool {
+        self.grants.iter().any(|grant| grant.revoked_in.is_some())
+    }
+
+    /// How long all grants are still trusted. `None` if there are none.
+    pub(super) fn trust_left(&self) -> Option<Duration> {
+        self.grants
+            .iter()
+            .map(|grant| grant.lease.trust_left())
+            .min()
+    }
+
+    pub(super) fn variables(&self) -> Variables {
+        let mut variables = Variables::new();
+        let mut set = |name, value: &dyn ToString| drop(variables.insert(name, value.to_string()));
+        set("COORDINATOR_TOKEN", &self.token);
+        set("COORDINATOR_REVISION", &self.revision);
+        match self.grants.last().map(|grant| grant.subject) {
+            None | Some(Subject::Whole) => {}
+            Some(Subject::Due(due)) => set("COORDINATOR_DUE", &due),
+            Some(Subject::Shard(_, count)) => {
+                set("COORDINATOR_SHARDS", &self.numbers().join(","));
+                set("COORDINATOR_COUNT", &count);
+            }
+            Some(Subject::Part(_, count)) => {
+                set("COORDINATOR_INDEX", &self.numbers().concat());
+                set("COORDINATOR_COUNT", &count);
+            }
+        }
+        variables
+    }
+
+    /// The share of this member, for the log.
+    pub(super) fn share(&self) -> Option<String> {
+        match (self.grants.last()?.subject, self.numbers().len()) {
+            (Subject::Whole | Subject::Due(_), _) | (Subject::Part(..), 0) => None,
+            (Subject::Shard(_, count), held) => Some(format!("{held} of {count} shards")),
+            (Subject::Part(index, count), _) => Some(format!("index {index} of {count}")),
+        }
+    }
+
+    /// The shards or the part that are not revoked, in order.
+    fn numbers(&self) -> Vec<String> {
+        let kept = self
+            .grants
+            .iter()
+            .filter(|grant| grant.revoked_in.is_none());
+        kept.filter_map(|grant| match grant.subject {
+            Subject::Shard(number, _) | Subject::Part(number, _) => Some(number.to_string()),
+            Subject::Whole | Subject::Due(_) => None,
+        })
+        .collect()
+    }
+
+    fn add(&mut self, grant: Grant) {
+        self.token = self.token.max(grant.lease.token().unwrap_or(self.token));
+        let place = self
+            .grants
+            .partition_point(|held| held.subject < grant.subject);
+        self.grants.insert(place, grant);
+    }
+}

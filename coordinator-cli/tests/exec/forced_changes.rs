@@ -1,0 +1,301 @@
+//! Two programs never run at once, however the leader is changed.
+//!
+//! `COORDINATOR_TEST_CHANGES` is the number of changes of each kind, for each store and language.
+
+use std::env;
+use std::fmt::Display;
+use std::io::pipe;
+use std::process::Command;
+use std::sync::mpsc::Receiver;
+use std::time::{Duration, Instant};
+
+use coordinator_node::Node;
+use coordinator_servers::{Binaries, Postgres, REQUIRE, Redis, RedisProgram, Stop, Template};
+use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP};
+use nix::sys::signal::kill;
+use nix::unistd::Pid;
+
+use crate::lab::{Lab, PATIENCE, Process, Running, lines_of};
+
+/// The stamps come from a grandchild that ignores SIGTERM: only a kill of the group ends them.
+const WRAPPER: &str = r#"trap '' TERM; RUN="$COORDINATOR_TOKEN $PPID $$" "$@"; true"#;
+/// Bash has no monotonic clock but that of Linux. Elsewhere the order of its lines counts alone.
+const BASH: &str = r#"while :; do
+    [ -e /proc/uptime ] && read now _ < /proc/uptime
+    echo "$RUN ${now:-0}"; read -t 0.01 || [ $? -gt 128 ] || sleep 0.01
+done"#;
+const PYTHON: &str = r#"import os, time
+while True:
+    os.write(1, f"{os.environ['RUN']} {time.clock_gettime(time.CLOCK_MONOTONIC)}\n".encode())
+    time.sleep(0.01)"#;
+const NODE: &str = "process.on('SIGTERM', () => {});
+setInterval(() => console.log(`${process.env.RUN} ${Number(process.hrtime.bigint()) / 1e9}`), 10)";
+
+#[test]
+fn on_sqlite() {
+    let Some(python) = python() else { return };
+    let lab = Lab::new();
+    // A file has no server to restart. It is locked until all leases are lost, and then deleted.
+    force_changes(&lab, "sqlite:fleet.db?max_ttl=1s", |outage| {
+        let mut command = lab.program(&python);
+        command.arg("-uc").arg(
+            "import sqlite3; file = sqlite3.connect('fleet.db', 60); file.execute('begin exclusive'); print('locked'); input()",
+        );
+        let mut locker = Process::start(command);
+        locker.after("locked");
+        outage();
+        std::fs::remove_file(lab.0.path().join("fleet.db")).unwrap();
+    });
+}
+
+#[test]
+fn on_postgres() {
+    let Some(mut server) = postgres() else { return };
+    let url = format!("{}?max_ttl_seconds=1", server.url());
+    force_changes(&Lab::new(), &url, |outage| {
+        server.stop(Stop::Fast).unwrap();
+        outage();
+        server.start_again().unwrap();
+    });
+}
+
+#[test]
+fn on_redis() {
+    let Some(program) = found("redis-bin", RedisProgram::find()) else {
+        return;
+    };
+    let mut server = Redis::start(&program, &[]).unwrap();
+    let url = format!("{}?max_ttl_seconds=1", server.url());
+    force_changes(&Lab::new(), &url, |outage| {
+        server.crash().unwrap();
+        outage();
+        server.start_again().unwrap();
+    });
+}
+
+#[tokio::test]
+async fn postgres_keeps_the_lock_of_a_killed_supervisor_from_a_rival_that_would_not_wait() {
+    let Some(server) = postgres() else { return };
+    let lab = Lab::new();
+    let options = format!("--backend {}?direct=true --lock job", server.url());
+    let mut holder = lab.exec(&options, "echo held; cat");
+    holder.after("held");
+    let rival = Node::builder("default")
+        .url(server.url())
+        .start()
+        .await
+        .unwrap();
+    holder.child.signal(SIGKILL);
+    let attempt = tokio::time::timeout(Duration::from_secs(1), rival.lock("job").acquire());
+    assert!(attempt.await.is_err());
+}
+
+/// `restart` takes the store away, calls its argument, and brings the store back.
+fn force_changes(lab: &Lab, url: &str, mut restart: impl FnMut(&mut dyn FnMut())) {
+    let changes = env::var("COORDINATOR_TEST_CHANGES").map_or(1, |text| text.parse().unwrap());
+    let programs = [
+        ("bash", interpreter("bash", "-c", "echo $BASH"), "-c", BASH),
+        ("python", python(), "-Sc", PYTHON),
+        (
+            "node",
+            interpreter("node", "-p", "process.execPath"),
+            "-e",
+            NODE,
+        ),
+    ];
+    let mut fleets = Vec::new();
+    for (name, path, flag, script) in programs {
+        let Some(path) = path else { continue };
+        let mut command = lab.command(&format!("exec --elect {name} --ttl 1s -- sh -c"));
+        command.args([WRAPPER, "sh", &path, flag, script]);
+        command
+            .env("COORDINATOR_URL", url)
+            .env("COORDINATOR_LOG", "off");
+        fleets.push(Fleet::start(name, command));
+    }
+    std::thread::scope(|scope| {
+        for fleet in &mut fleets {
+            scope.spawn(move || (0..changes).for_each(|_| fleet.suffer_signals()));
+        }
+    });
+    for _ in 0..changes {
+        restart(&mut || fleets.iter_mut().for_each(Fleet::await_silence));
+        fleets.iter_mut().for_each(Fleet::await_change);
+    }
+    for Fleet {
+        name,
+        runs,
+        stamps,
+        least_gap,
+        ..
+    } in fleets
+    {
+        let store = url.split(':').next().unwrap();
+        println!("{store}, {name}: {runs} runs, {stamps} stamps, at least {least_gap:.3} s apart");
+    }
+}
+
+#[derive(Debug, Default, Clone, Copy)]
+struct Stamp {
+    token: u64,
+    supervisor: u32,
+    program: i32,
+    time: f64,
+}
+
+/// Two supervisors in one election, whose programs write their stamps into one pipe.
+struct Fleet {
+    name: &'static str,
+    command: Command,
+    supervisors: Vec<Running>,
+    lines: Receiver<String>,
+    last: Stamp,
+    runs: u32,
+    stamps: u32,
+    least_gap: f64,
+}
+
+impl Fleet {
+    fn start(name: &'static str, mut command: Command) -> Self {
+        let (reader, writer) = pipe().unwrap();
+        command.stdout(writer);
+        let mut fleet = Self {
+            name,
+            command,
+            supervisors: Vec::new(),
+            lines: lines_of(reader),
+            last: Stamp::default(),
+            runs: 0,
+            stamps: 0,
+            least_gap: f64::MAX,
+        };
+        fleet.await_change();
+        fleet
+    }
+
+    fn suffer_signals(&mut self) {
+        while self.read(Duration::ZERO) {}
+        kill(Pid::from_raw(self.last.program), SIGKILL).ok();
+        self.await_change();
+
+        self.take_leader().signal(SIGKILL);
+        self.await_change();
+
+        let stopped = self.take_leader();
+        stopped.signal(SIGSTOP);
+        // A process that is stopped within a transaction of SQLite blocks its rivals.
+        let changed = self.changes_within(Duration::from_secs(4));
+        stopped.signal(SIGCONT);
+        self.supervisors.push(stopped);
+        if !changed {
+            self.await_change();
+        }
+    }
+
+    fn take_leader(&mut self) -> Running {
+        loop {
+            let leads = |process: &Running| process.0.id() == self.last.supervisor;
+            match self.supervisors.iter().position(leads) {
+                Some(index) => return self.supervisors.remove(index),
+                None => self.await_change(),
+            }
+        }
+    }
+
+    /// Also reads some stamps of the new run, between which those of an old one would show.
+    fn changes_within(&mut self, span: Duration) -> bool {
+        let (runs, began) = (self.runs, Instant::now());
+        while self.runs == runs && began.elapsed() < span {
+            self.supervisors
+                .retain_mut(|process| process.0.try_wait().unwrap().is_none());
+            while self.supervisors.len() < 2 {
+                self.supervisors
+                    .push(Running(self.command.spawn().unwrap()));
+            }
+            self.read(Duration::from_millis(100));
+        }
+        for _ in 0..5 {
+            self.read(Duration::from_millis(100));
+        }
+        self.runs > runs
+    }
+
+    fn await_change(&mut self) {
+        assert!(
+            self.changes_within(PATIENCE),
+            "{}: nobody follows {:?}",
+            self.name,
+            self.last
+        );
+    }
+
+    fn await_silence(&mut self) {
+        let began = Instant::now();
+        while self.read(Duration::from_millis(20))
+            || kill(Pid::from_raw(self.last.program), None).is_ok()
+        {
+            assert!(
+                began.elapsed() < PATIENCE,
+                "{} runs without a store",
+                self.name
+            );
+        }
+    }
+
+    /// Checks the next stamp, if one comes in time.
+    fn read(&mut self, wait: Duration) -> bool {
+        let Ok(line) = self.lines.recv_timeout(wait) else {
+            return false;
+        };
+        let words: Vec<_> = line.split(' ').collect();
+        let stamp = Stamp {
+            token: words[0].parse().unwrap(),
+            supervisor: words[1].parse().unwrap(),
+            program: words[2].parse().unwrap(),
+            time: words[3].parse().unwrap(),
+        };
+        let last = std::mem::replace(&mut self.last, stamp);
+        self.stamps += 1;
+        if stamp.program != last.program {
+            assert!(
+                stamp.token > last.token && stamp.time >= last.time,
+                "two ran at once: {last:?}, {stamp:?}"
+            );
+            self.runs += 1;
+            self.least_gap = self.least_gap.min(stamp.time - last.time);
+        }
+        true
+    }
+}
+
+fn postgres() -> Option<Postgres> {
+    let binaries = found("postgres-bin", Binaries::find())?;
+    let template = Template::of_this_run(&binaries).unwrap();
+    let template = template.unwrap_or_else(|| Template::make(binaries).unwrap());
+    Some(Postgres::start(&template, &[]).unwrap())
+}
+
+pub(crate) fn python() -> Option<String> {
+    interpreter("python3", "-c", "import sys; print(sys.executable)")
+}
+
+/// Asks an interpreter for its path, because the shims of version managers need the real home.
+fn interpreter(name: &str, flag: &str, script: &str) -> Option<String> {
+    let output = found(name, Command::new(name).args([flag, script]).output())?;
+    Some(String::from_utf8(output.stdout).unwrap().trim().to_owned())
+}
+
+fn found<T>(part: &str, result: Result<T, impl Display>) -> Option<T> {
+    let skip = |why| {
+        let required = env::var(REQUIRE).unwrap_or_default();
+        assert!(
+            !required.split(',').any(|word| word.trim() == part),
+            "{REQUIRE} asks for {part}: {why}"
+        );
+        println!(
+            "skipped {} with {part}: {why}",
+            std::thread::current().name().unwrap()
+        );
+    };
+    result.map_err(skip).ok()
+}

@@ -1,0 +1,158 @@
+//! The ordinary way of each job, and its likeliest mistakes.
+
+use std::fs;
+
+use nix::sys::signal::Signal::SIGTERM;
+
+use crate::lab::{Lab, Process};
+
+const LEAD: &str =
+    "trap 'exit 3' TERM; echo token=$COORDINATOR_TOKEN; while :; do sleep 1 & wait; done";
+
+fn token(process: &mut Process) -> u64 {
+    process.after("token=").parse().unwrap()
+}
+
+#[test]
+fn a_standby_takes_over_with_a_higher_token() {
+    let lab = Lab::new();
+    let mut first = lab.exec("--elect job", LEAD);
+    let old = token(&mut first);
+    let mut second = lab.exec("--elect job", LEAD);
+    second.after("stands by");
+    first.child.signal(SIGTERM);
+    assert_eq!(first.end().code(), Some(3));
+    assert!(token(&mut second) > old);
+}
+
+#[test]
+fn every_job_but_a_schedule_ends_with_its_program_and_leaves_no_process() {
+    for job in ["--elect a", "--lock a", "--shards a --count 2", "--dense a"] {
+        let lab = Lab::new();
+        assert_eq!(lab.exec(job, "sleep 100 & exit 7").end().code(), Some(7));
+        assert_eq!(lab.exec(job, "kill -9 $$").end().code(), Some(137));
+        assert_eq!(fs::read_dir(&lab.0).unwrap().count(), 1, "only the store");
+    }
+}
+
+#[test]
+fn a_held_lock_is_waited_for_or_given_up() {
+    let lab = Lab::new();
+    let mut holder = lab.exec("--lock job", "echo held; cat; touch done");
+    holder.after("held");
+    lab.expect("exec --lock job --try true", 75, "another process holds");
+    lab.expect(
+        "exec --lock job --wait 0.1 true",
+        75,
+        "not free within 100ms",
+    );
+    let mut waiter = lab.exec("--lock job", "test -e done");
+    waiter.after("waiting for the lock");
+    drop(holder.child.0.stdin.take());
+    assert!(waiter.end().success());
+}
+
+#[test]
+fn programs_are_restarted_with_their_new_shards() {
+    let lab = Lab::new();
+    let start = || {
+        lab.exec(
+            "--shards orders --count 4",
+            "echo mine=$COORDINATOR_SHARDS; exec cat",
+        )
+    };
+    let mut first = start();
+    first.after("mine=0,1,2,3");
+    let mut second = start();
+    let both = [first.after("mine="), second.after("mine=")].join(",");
+    let mut shards: Vec<_> = both.split(',').collect();
+    shards.sort_unstable();
+    assert_eq!(shards, ["0", "1", "2", "3"]);
+    lab.expect("exec --shards orders --count 8 true", 1, "fixed(4)");
+    second.child.signal(SIGTERM);
+    first.after("mine=0,1,2,3");
+}
+
+#[test]
+fn a_program_that_acks_follows_a_new_cut_without_a_restart() {
+    let script = r#"
+        follow() {
+            . "$COORDINATOR_FILE"
+            echo "$$ of $COORDINATOR_COUNT: $COORDINATOR_INDEX"
+            echo $COORDINATOR_REVISION > "$COORDINATOR_ACK"
+        }
+        trap follow HUP; follow; echo pid=$$
+        while :; do sleep 1 & wait $!; done"#;
+    let lab = Lab::new();
+    let mut first = lab.exec("--dense feeds --on-change HUP", script);
+    let pid = first.after("pid=");
+    let mut second = lab.exec("--dense feeds", script);
+    let mut indexes = [first.after(&format!("{pid} of 2:")), second.after(" of 2:")];
+    indexes.sort();
+    assert_eq!(indexes, ["0", "1"]);
+}
+
+#[test]
+fn a_program_that_does_not_ack_is_dead_before_its_shards_move() {
+    let lab = Lab::new();
+    let options = "--shards orders --count 4 --on-change usr1 --drain-timeout 1s";
+    let mut first = lab.exec(options, "trap '' USR1; echo pid=$$; exec cat");
+    let pid = first.after("pid=");
+    assert!(
+        lab.exec(options, &format!("! kill -0 {pid}"))
+            .end()
+            .success()
+    );
+    first.after("did not write the revision");
+    assert_ne!(first.after("pid="), pid);
+}
+
+#[test]
+fn a_schedule_goes_on_after_a_failure_and_in_another_process() {
+    let lab = Lab::new();
+    let start = || {
+        lab.exec(
+            "--every *_*_*_*_*_* --name job",
+            "echo due=$COORDINATOR_DUE; exit 4",
+        )
+    };
+    let mut first = start();
+    first.after("exit code 4");
+    let mut second = start();
+    let due = first.after("due=");
+    first.child.signal(SIGTERM);
+    first.end();
+    let next = second.after("due=");
+    assert!(next > due && !first.seen.contains(&format!("due={next}")));
+}
+
+#[test]
+fn mistakes_are_answered_with_advice() {
+    let lab = Lab::new();
+    fs::write(lab.0.path().join("job.sh"), "").unwrap();
+    for (words, code, advice) in [
+        ("-- true", 2, "--elect"),
+        ("--elect a", 2, "<PROGRAM>"),
+        ("--elect a --lock b true", 2, "cannot be used with"),
+        ("--elect a --try true", 2, "cannot be used with"),
+        ("--elect a --ttl 5m true", 1, "200ms to 30s"),
+        ("--elect a job.sh", 127, "write `./job.sh`"),
+        ("--elect a ./job.sh", 126, "chmod +x"),
+        ("--lock a echo_hello", 127, "sh -c"),
+        ("--lock a --wait soon true", 2, "30s"),
+        ("--lock= true", 1, "name is empty"),
+        ("--shards a true", 2, "--count"),
+        ("--shards a --count 0 true", 2, "1..=16384"),
+        ("--dense a --count 2 true", 2, "cannot be used with"),
+        ("--dense a --on-change kill true", 2, "usr1"),
+        ("--every @daily true", 2, "--name"),
+        ("--every 5m --name a true", 1, "*/5 * * * *"),
+        (
+            "--every @daily --name a --time-zone Berlin true",
+            1,
+            "Europe/Berlin",
+        ),
+    ] {
+        println!("{}", lab.expect(&format!("exec {words}"), code, advice));
+    }
+}

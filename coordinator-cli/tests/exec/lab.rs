@@ -1,0 +1,128 @@
+//! A private home folder, and processes whose output a test waits for.
+
+use std::io::{BufRead as _, BufReader, Read, pipe};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use tempfile::TempDir;
+
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_coordinator");
+
+pub(crate) struct Lab(pub(crate) TempDir);
+
+impl Lab {
+    pub(crate) fn new() -> Self {
+        Self(TempDir::new().unwrap())
+    }
+
+    pub(crate) fn program(&self, program: &str) -> Command {
+        let mut command = Command::new(program);
+        command
+            .env_clear()
+            .env("PATH", std::env::var_os("PATH").unwrap());
+        command.envs(["HOME", "TMPDIR"].map(|name| (name, self.0.path())));
+        command.current_dir(&self.0).stdin(Stdio::piped());
+        command
+    }
+
+    /// The command with these arguments. `_` stands for a space within one, except in a URL.
+    pub(crate) fn command(&self, words: &str) -> Command {
+        let mut command = self.program(BINARY);
+        for word in words.split(' ') {
+            command.arg(word.replace('_', if word.contains(':') { "_" } else { " " }));
+        }
+        command
+    }
+
+    pub(crate) fn exec(&self, options: &str, script: &str) -> Process {
+        let mut command = self.command(&format!("exec {options} -- sh -c"));
+        command.arg(script);
+        Process::start(command)
+    }
+
+    /// Runs a command to its end, checks its code and a part of its output, and returns all of that.
+    #[track_caller]
+    pub(crate) fn expect(&self, words: &str, code: i32, part: &str) -> String {
+        let mut process = Process::start(self.command(words));
+        let (status, text) = (process.end(), process.seen.clone());
+        assert!(
+            status.code() == Some(code) && text.contains(part),
+            "{words}: {status}\n{text}"
+        );
+        text
+    }
+}
+
+/// Dropping it kills the process.
+pub(crate) struct Running(pub(crate) Child);
+
+impl Running {
+    pub(crate) fn signal(&self, signal: Signal) {
+        kill(Pid::from_raw(self.0.id().cast_signed()), signal).unwrap();
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.kill().ok();
+        self.0.wait().ok();
+    }
+}
+
+pub(crate) struct Process {
+    pub(crate) child: Running,
+    pub(crate) seen: String,
+    lines: Receiver<String>,
+}
+
+impl Process {
+    pub(crate) fn start(mut command: Command) -> Self {
+        let (reader, writer) = pipe().unwrap();
+        command.stdout(writer.try_clone().unwrap()).stderr(writer);
+        Self {
+            child: Running(command.spawn().unwrap()),
+            seen: String::new(),
+            lines: lines_of(reader),
+        }
+    }
+
+    /// Waits for a line with this text, and returns the rest of it.
+    #[track_caller]
+    pub(crate) fn after(&mut self, text: &str) -> String {
+        let deadline = Instant::now() + PATIENCE;
+        while let Some(line) = self.line(deadline) {
+            if let Some((_, rest)) = line.split_once(text) {
+                return rest.trim().to_owned();
+            }
+        }
+        panic!("ended without `{text}`:\n{}", self.seen);
+    }
+
+    /// Waits for the end of the output, which proves that all descendants have ended, too.
+    #[track_caller]
+    pub(crate) fn end(&mut self) -> ExitStatus {
+        let deadline = Instant::now() + PATIENCE;
+        while self.line(deadline).is_some() {}
+        self.child.0.wait().unwrap()
+    }
+
+    #[track_caller]
+    fn line(&mut self, deadline: Instant) -> Option<String> {
+        let line = self
+            .lines
+            .recv_timeout(deadline.saturating_duration_since(Instant::now()));
+        assert_ne!(line, Err(RecvTimeoutError::Timeout), "{}", self.seen);
+        line.ok().inspect(|line| self.seen.extend([line, "\n"]))
+    }
+}
+
+pub(crate) fn lines_of(reader: impl Read + Send + 'static) -> Receiver<String> {
+    let (sender, lines) = channel();
+    let mut read = BufReader::new(reader).lines().map_while(Result::ok);
+    std::thread::spawn(move || read.try_for_each(|line| sender.send(line)));
+    lines
+}

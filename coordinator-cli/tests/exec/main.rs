@@ -1,0 +1,15 @@
+//! `coordinator exec` and the habits of the shell, with the real binary.
+#![cfg(unix)]
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::print_stdout,
+    reason = "tests fail by panicking, and print their figures"
+)]
+
+mod forced_changes;
+mod jobs;
+mod lab;
+mod shell;
+mod signals;

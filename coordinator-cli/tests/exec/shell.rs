@@ -1,0 +1,92 @@
+//! The default store, and the habits of a command.
+
+use crate::lab::Lab;
+
+#[test]
+fn without_a_url_a_file_in_the_state_directory_is_used_and_named_once() {
+    let lab = Lab::new();
+    let text = lab.expect(
+        "exec --lock a true",
+        0,
+        ".local/state/coordinator/coordinator.db",
+    );
+    assert_eq!(text.lines().count(), 1, "{text}");
+    let state = lab.0.path().join("100% odd?");
+    let output = lab
+        .command("exec -q --lock a true")
+        .env("XDG_STATE_HOME", &state)
+        .output()
+        .unwrap();
+    assert!(output.status.success() && output.stderr.is_empty());
+    assert!(state.join("coordinator/coordinator.db").exists());
+}
+
+#[test]
+fn a_store_that_cannot_be_used_has_its_code_and_no_password_is_shown() {
+    let lab = Lab::new();
+    let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let place = format!("me:secret@{}", server.local_addr().unwrap());
+    std::thread::spawn(move || server.incoming().for_each(drop));
+    for (words, code) in [
+        (
+            format!("exec --backend postgres://{place}/db --lock a true"),
+            69,
+        ),
+        (format!("exec --backend redis://{place} --lock a true"), 69),
+        (format!("exec --backend mysql://{place} --lock a true"), 69),
+        (
+            "exec --backend sqlite:no/folder.db --lock a true".into(),
+            69,
+        ),
+        ("exec --backend memory: --lock a true".into(), 69),
+        ("exec --backend= --lock a true".into(), 69),
+        (format!("exec --lock a redis://{place}"), 127),
+        (format!("redis://{place}"), 2),
+        (format!("man redis://{place}"), 2),
+        (format!("completions redis://{place}"), 2),
+    ] {
+        let text = lab.expect(&words, code, "");
+        println!("{text}");
+        assert!(!text.contains("secret"), "{text}");
+    }
+}
+
+#[test]
+fn neither_colours_nor_the_control_characters_of_a_name_are_written() {
+    let lab = Lab::new();
+    assert!(!lab.expect("exec --help", 0, "Examples:").contains('\x1b'));
+    assert!(
+        !lab.expect("exec --elect \x1b[2J true", 0, "leads")
+            .contains('\x1b')
+    );
+}
+
+#[test]
+fn completions_and_manual_pages_know_the_options() {
+    let lab = Lab::new();
+    for shell in ["bash", "zsh", "fish"] {
+        lab.expect(&format!("completions {shell}"), 0, "skip-after");
+    }
+    lab.expect("completions", 2, "<SHELL>");
+    lab.expect("completions csh", 2, "bash");
+    lab.expect("man", 0, ".TH coordinator");
+    lab.expect("man --into man1", 0, "");
+    let page = std::fs::read_to_string(lab.0.path().join("man1/coordinator-exec.1"));
+    assert!(page.unwrap().contains("COORDINATOR_TOKEN"));
+    lab.expect("man --into man1/coordinator.1", 1, "cannot write into");
+    lab.expect("man --into", 2, "<FOLDER>");
+}
+
+#[test]
+fn a_closed_pipe_is_no_failure() {
+    let lab = Lab::new();
+    for words in ["man", "completions bash", "exec --elect a true"] {
+        let closed = || std::io::pipe().unwrap().1;
+        let status = lab
+            .command(words)
+            .stdout(closed())
+            .stderr(closed())
+            .status();
+        assert!(status.unwrap().success(), "{words}");
+    }
+}

@@ -1,0 +1,116 @@
+//! Signals to the supervisor and the watchdog, and the terminal.
+
+use std::io::Write as _;
+use std::os::unix::process::ExitStatusExt as _;
+
+use nix::sys::signal::Signal::{SIGCONT, SIGINT, SIGKILL, SIGSTOP, SIGTERM};
+
+use crate::lab::{BINARY, Lab, Process};
+
+const STUBBORN: &str = "trap '' TERM; sleep 100 & echo ready; wait";
+
+#[test]
+fn a_second_ctrl_c_ends_at_once() {
+    let lab = Lab::new();
+    let mut process = lab.exec("--elect job --drain-timeout 1h", STUBBORN);
+    process.after("ready");
+    process.child.signal(SIGINT);
+    process.after("a second Ctrl-C");
+    process.child.signal(SIGINT);
+    assert_eq!(process.end().signal(), Some(SIGINT as i32));
+}
+
+#[test]
+fn a_program_that_does_not_finish_is_killed_and_the_lock_released() {
+    let lab = Lab::new();
+    let mut process = lab.exec("--lock job --drain-timeout 100ms", STUBBORN);
+    process.after("ready");
+    process.child.signal(SIGTERM);
+    assert_eq!(process.end().code(), Some(137));
+    lab.expect("exec --lock job --try echo free", 0, "free");
+}
+
+#[test]
+fn the_children_of_a_shell_get_their_time_to_finish() {
+    let lab = Lab::new();
+    let script =
+        "(trap 'sleep 0.3; echo saved; exit' TERM; echo ready; while :; do sleep 1; done); true";
+    let mut process = lab.exec("--lock job", script);
+    process.after("ready");
+    process.child.signal(SIGTERM);
+    process.after("saved");
+    assert_eq!(process.end().signal(), Some(SIGTERM as i32));
+}
+
+#[test]
+fn the_program_of_a_stopped_supervisor_dies_and_the_lock_is_reported_lost() {
+    let lab = Lab::new();
+    let fifo = lab.0.path().join("fifo");
+    nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).unwrap();
+    let mut reader = lab.program("cat");
+    reader.arg(fifo);
+    let mut reader = Process::start(reader);
+    let mut process = lab.exec("--lock job --ttl 3s", &format!("exec > fifo; {STUBBORN}"));
+    reader.after("ready");
+    process.child.signal(SIGSTOP);
+    reader.end();
+    process.child.signal(SIGCONT);
+    assert_eq!(process.end().code(), Some(76));
+}
+
+#[test]
+fn a_killed_supervisor_leaves_no_process_and_no_file() {
+    let lab = Lab::new();
+    let mut process = lab.exec("--lock job", STUBBORN);
+    process.after("ready");
+    process.child.signal(SIGKILL);
+    process.end();
+    assert_eq!(
+        std::fs::read_dir(&lab.0).unwrap().count(),
+        1,
+        "only the store"
+    );
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn the_program_dies_with_the_watchdog_even_if_the_supervisor_dies_too() {
+    let lab = Lab::new();
+    // The watchdog is the other child of the supervisor.
+    let kill_watchdog =
+        "kill -9 $(grep -sl \"^PPid:.$PPID$\" /proc/[0-9]*/status | cut -d/ -f3 | grep -vx $$)";
+    let mut process = lab.exec("--lock a", &format!("{kill_watchdog}; {STUBBORN}"));
+    process.after("the watchdog has died");
+    assert_eq!(process.end().code(), Some(1));
+    let script = format!("kill -STOP $PPID; {kill_watchdog} $PPID; exec sleep 100");
+    assert_eq!(lab.exec("--lock b", &script).end().signal(), Some(9));
+}
+
+#[test]
+fn the_program_reads_the_terminal_and_then_the_caller_does() {
+    let Some(python) = crate::forced_changes::python() else {
+        return;
+    };
+    let lab = Lab::new();
+    let mut command = lab.program(&python);
+    let script = r#""$0" exec --lock job -- sh -c 'read a; echo inner=$a'; read b; echo outer=$b"#;
+    command.args([
+        "-c",
+        "import pty, sys; pty.spawn(sys.argv[1:])",
+        "sh",
+        "-c",
+        script,
+        BINARY,
+    ]);
+    let mut process = Process::start(command);
+    process
+        .child
+        .0
+        .stdin
+        .as_ref()
+        .unwrap()
+        .write_all(b"one\ntwo\n")
+        .unwrap();
+    assert_eq!(process.after("inner="), "one");
+    assert_eq!(process.after("outer="), "two");
+}
