@@ -276,7 +276,7 @@ pub(crate) fn timeouts_without_idle_limit(config: &PostgresConfig) -> Timeouts {
     }
 }
 
-fn check(config: &PostgresConfig) -> Result<(), ConnectError> {
+pub(crate) fn check(config: &PostgresConfig) -> Result<(), ConnectError> {
     let longest = Duration::from_hours(24);
     if config.max_ttl < Duration::from_secs(1) || config.max_ttl > longest {
         return Err(ConnectError::BadSetting {

@@ -20,6 +20,7 @@ mod members;
 mod names;
 mod notifier;
 mod pool;
+mod probe;
 mod query;
 mod reconnecting_session;
 mod role;
@@ -36,6 +37,8 @@ pub use bus::Outbox;
 pub use config::{Cursors, Leases, PostgresConfig, Spill, Takeover};
 pub use error::ConnectError;
 pub use fence::{Fence, FenceError, SaveIn};
+#[doc(hidden)]
+pub use probe::{NetworkPath, Probe};
 pub use role::role_sql;
 pub use schema::migration_sql;
 pub use transaction::PgTx;

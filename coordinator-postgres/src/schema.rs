@@ -85,7 +85,10 @@ pub fn migration_sql(config: &PostgresConfig) -> Result<String, ConnectError> {
         )
     });
     let steps: String = steps.collect();
-    let made = schema.sql("create schema if not exists {schema}");
+    // `create schema if not exists` would demand a right on the database even of the schema's owner.
+    let made = schema.sql(
+        "do $coordinator$ begin if pg_catalog.to_regnamespace('{schema}') is null then create schema {schema}; end if; end $coordinator$",
+    );
     Ok(format!("begin;\n{made};\n{steps}commit;\n"))
 }
 
@@ -217,7 +220,7 @@ async fn migrate(
 }
 
 /// The version of the schema. 0: it does not exist.
-async fn version(client: &Client, schema: &Schema) -> Result<i32, ConnectError> {
+pub(crate) async fn version(client: &Client, schema: &Schema) -> Result<i32, ConnectError> {
     let failed = |error| ConnectError::failed("read the schema's version", error);
     // Read from the catalogue: after a wait for a lock, `to_regclass` would answer from the
     // session's cache.

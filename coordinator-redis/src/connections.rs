@@ -340,7 +340,7 @@ impl fmt::Debug for Connections {
 
 /// Opens the listening connection and subscribes to this process's channel. Also tries the
 /// namespace's channel, so that missing rights show now.
-async fn listen(
+pub(crate) async fn listen(
     client: Arc<dyn Client>,
     names: &Names,
     own_channel: &Bytes,
@@ -365,7 +365,7 @@ fn log_quarantine(namespace: &str, info: &ServerInfo) {
     }
 }
 
-fn check(config: &RedisConfig) -> Result<(), ConnectError> {
+pub(crate) fn check(config: &RedisConfig) -> Result<(), ConnectError> {
     let bad = |setting, given, wanted| {
         Err(ConnectError::BadSetting {
             setting,

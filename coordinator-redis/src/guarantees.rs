@@ -43,7 +43,7 @@ const IGNORED_MIN_REPLICAS: &str = "0 (before 6.2.7 Redis does not apply it to s
 pub(crate) struct Settings(BTreeMap<String, String>);
 
 impl Settings {
-    fn get(&self, name: &str) -> Option<&str> {
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
     }
 

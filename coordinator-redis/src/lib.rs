@@ -20,6 +20,7 @@ mod members;
 mod names;
 mod netstring;
 mod notifier;
+mod probe;
 mod pubsub_mode;
 mod reply;
 mod scan;
@@ -40,3 +41,5 @@ pub use backend::RedisBackend;
 pub use config::{ClientKind, RedisConfig};
 pub use error::ConnectError;
 pub use fence::{FenceError, FencedWrites};
+#[doc(hidden)]
+pub use probe::Probe;

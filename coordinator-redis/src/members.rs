@@ -1,6 +1,6 @@
 //! The members of all groups. Each operation is one script, judged by the server's clock.
 
-mod encoding;
+pub(crate) mod encoding;
 
 use std::sync::Arc;
 
@@ -243,7 +243,7 @@ impl MemberRequests for Members {
 }
 
 /// The versions that this process knows of a group, as arguments.
-fn known_args(since: Option<&KnownSince>) -> [Bytes; 3] {
+pub(crate) fn known_args(since: Option<&KnownSince>) -> [Bytes; 3] {
     let versions = since.map_or_else(Versions::default, |(_, versions)| *versions);
     [
         since.map_or_else(Bytes::new, |(memory, _)| text(memory.as_str())),

@@ -73,12 +73,22 @@ pub(crate) async fn handshake(
     own_channel: &Bytes,
     acl_hint: &str,
 ) -> Result<ServerInfo, ConnectError> {
-    let host = client.address();
     let name = format!("{:016x}", rand::random::<u64>());
     let channels = [names.own_tag().channel(), own_channel.clone()];
     let identity_args = identity_args(config, settings, &name);
     let preferred = pubsub_mode::preferred(client, config, settings);
-    let info = match query(client, names, preferred, identity_args, &channels).await {
+    let answer = query(client, names, preferred, identity_args, &channels).await;
+    check(answer, &client.address(), config, acl_hint)
+}
+
+/// Refuses another `max_ttl`, and a user who lacks rights.
+pub(crate) fn check(
+    answer: Result<ServerInfo, StoreError>,
+    host: &str,
+    config: &RedisConfig,
+    acl_hint: &str,
+) -> Result<ServerInfo, ConnectError> {
+    let info = match answer {
         Ok(info) => info,
         Err(StoreError::OtherMaxTtl { stored }) => {
             return Err(ConnectError::OtherMaxTtl {
@@ -87,7 +97,7 @@ pub(crate) async fn handshake(
                 ours: config.max_ttl,
             });
         }
-        Err(error) => return Err(unusable(&host, error)),
+        Err(error) => return Err(unusable(host, error)),
     };
     if info.missing.is_empty() {
         return Ok(info);
@@ -95,10 +105,10 @@ pub(crate) async fn handshake(
     let missing = info.missing.join(", ");
     let text = format!("it may not run {missing} on keys or to channels of the namespace");
     let denied = StoreError::Denied(text.into());
-    Err(unusable(&host, denied.with_acl_hint(None, acl_hint)))
+    Err(unusable(host, denied.with_acl_hint(None, acl_hint)))
 }
 
-fn parse(answer: &Value) -> Result<ServerInfo, StoreError> {
+pub(crate) fn parse(answer: &Value) -> Result<ServerInfo, StoreError> {
     let parts = answer.list()?;
     let missing = part(parts, 3)?.list()?.iter();
     let missing: Result<_, StoreError> =

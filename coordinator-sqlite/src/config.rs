@@ -14,8 +14,8 @@ use crate::database::Database;
 /// The settings of a SQLite backend. The [crate's page](crate) has an example.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SqliteConfig {
-    path: PathBuf,
-    max_ttl: Duration,
+    pub(crate) path: PathBuf,
+    pub(crate) max_ttl: Duration,
 }
 
 /// Why a SQLite backend cannot be used.

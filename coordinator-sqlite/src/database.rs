@@ -15,7 +15,7 @@ use crate::run_folder::{RunFolder, file_id, last_user};
 use crate::transaction::{Transaction, set_up};
 
 /// Shorter than the kit's limit, so that the error can name the cause.
-const TIMEOUT: Duration = Duration::from_secs(4);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_BATCH: usize = 1024;
 
 type Statements = Box<dyn FnOnce(&mut Transaction<'_>) -> rusqlite::Result<()> + Send>;
@@ -68,16 +68,20 @@ impl Database {
         });
         drop(self.requests.send((statements, committed)));
         let Ok(Ok(commit)) = lenient_timeout(TIMEOUT, commit).await else {
-            let (path, user) = (self.path.display(), last_user(&self.path));
-            return Err(StoreError::indeterminate(format!(
-                "`{path}` has been busy for {TIMEOUT:?}, last by process {}: if a process is \
-                 suspended, continue or end it",
-                user.as_deref().unwrap_or("?")
-            )));
+            return Err(busy(&self.path));
         };
         commit?;
         answer.await.map_err(StoreError::indeterminate)
     }
+}
+
+pub(crate) fn busy(path: &Path) -> StoreError {
+    StoreError::indeterminate(format!(
+        "`{}` has been busy for {TIMEOUT:?}, last by process {}: if a process is \
+         suspended, continue or end it",
+        path.display(),
+        last_user(path).as_deref().unwrap_or("?")
+    ))
 }
 
 struct Worker {
@@ -123,7 +127,7 @@ impl Worker {
             }
         };
         let mut it = Transaction::begin(&mut connection)?;
-        let is_replaced = generation == 0 || it.generation != generation || it.revision < revision;
+        let is_replaced = it.is_replaced((generation, revision));
         // The folder was deleted, too, and a new process has taken itself for the first.
         let is_overlooked =
             it.began_unused && self.generation.is_some_and(|ours| ours != it.generation);

@@ -71,11 +71,15 @@ impl RecordStore for Database {
     }
 
     fn guarantees(&self) -> Guarantees {
-        let remedy = "use Postgres";
-        Guarantees::unknown()
-            .given(Guarantee::SurvivesCrash, "each write is flushed to disk")
-            .given(Guarantee::NeverEvicts, "no lease is removed to make room")
-            .missing(Guarantee::SurvivesFailover, "there is one file", remedy)
-            .missing(Guarantee::SeesDeadHolders, "leases end by ttl", remedy)
+        guarantees()
     }
+}
+
+pub(crate) fn guarantees() -> Guarantees {
+    let remedy = "use Postgres";
+    Guarantees::unknown()
+        .given(Guarantee::SurvivesCrash, "each write is flushed to disk")
+        .given(Guarantee::NeverEvicts, "no lease is removed to make room")
+        .missing(Guarantee::SurvivesFailover, "there is one file", remedy)
+        .missing(Guarantee::SeesDeadHolders, "leases end by ttl", remedy)
 }

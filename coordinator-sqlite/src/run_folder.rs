@@ -60,12 +60,7 @@ impl RunFolder {
     }
 
     pub(crate) fn mark(&self) -> io::Result<Mark> {
-        let (mut file, mut text) = (&self.lock, [0; 64]);
-        file.rewind()?;
-        let length = file.read(&mut text)?;
-        let text = String::from_utf8_lossy(&text[..length]);
-        let mut numbers = text.split_whitespace().flat_map(str::parse);
-        Ok(numbers.next().zip(numbers.next()).unwrap_or_default())
+        read_mark(&self.lock)
     }
 
     /// The text has a fixed length, so a full disk does not refuse it.
@@ -76,7 +71,16 @@ impl RunFolder {
     }
 }
 
-fn folder_of(database: &Path) -> PathBuf {
+pub(crate) fn read_mark(mut lock: &File) -> io::Result<Mark> {
+    let mut text = [0; 64];
+    lock.rewind()?;
+    let length = lock.read(&mut text)?;
+    let text = String::from_utf8_lossy(&text[..length]);
+    let mut numbers = text.split_whitespace().flat_map(str::parse);
+    Ok(numbers.next().zip(numbers.next()).unwrap_or_default())
+}
+
+pub(crate) fn folder_of(database: &Path) -> PathBuf {
     let mut name = database.to_owned();
     name.as_mut_os_string().push("-run");
     name

@@ -8,6 +8,7 @@ use coordinator_core::BoxError;
 use rusqlite::{CachedStatement, Connection};
 
 use crate::notifier::channel;
+use crate::run_folder::Mark;
 
 /// "Cord", in the header of the file.
 const APPLICATION_ID: i64 = 0x436f_7264;
@@ -20,17 +21,24 @@ const SCHEMA: &str = "
 const MINUTE: u64 = 60_000_000;
 const LEASE_RETENTION: u64 = 8 * 24 * 60 * MINUTE;
 
-/// Checks that the file is ours, and creates the tables if it is empty.
-pub(crate) fn set_up(connection: &Connection) -> Result<(), BoxError> {
+/// Whether the file has no tables yet. Fails unless it is empty or ours.
+pub(crate) fn is_empty(connection: &Connection) -> Result<bool, BoxError> {
     let sql = "SELECT *, (SELECT count(*) FROM sqlite_schema) \
                FROM pragma_application_id, pragma_user_version";
     match connection.query_row(sql, (), |row| <(i64, i64, i64)>::try_from(row))? {
-        (APPLICATION_ID, 1, _) => {}
-        (0, 0, 0) => connection.execute_batch(&format!(
-            "BEGIN; PRAGMA application_id = {APPLICATION_ID}; {SCHEMA} COMMIT"
-        ))?,
+        (APPLICATION_ID, 1, _) => Ok(false),
+        (0, 0, 0) => Ok(true),
         (APPLICATION_ID, ..) => Err("a newer Coordinator has written it: upgrade this program")?,
         _ => Err("it is the database of another program: give Coordinator a file of its own")?,
+    }
+}
+
+/// Checks that the file is ours, and creates the tables if it is empty.
+pub(crate) fn set_up(connection: &Connection) -> Result<(), BoxError> {
+    if is_empty(connection)? {
+        connection.execute_batch(&format!(
+            "BEGIN; PRAGMA application_id = {APPLICATION_ID}; {SCHEMA} COMMIT"
+        ))?;
     }
     // The journal keeps its space, so renewals go on for a while on a full disk.
     Ok(connection.execute_batch(
@@ -70,6 +78,11 @@ impl<'a> Transaction<'a> {
 
     pub(crate) fn prepare(&self, sql: &str) -> rusqlite::Result<CachedStatement<'_>> {
         self.sql.prepare_cached(sql)
+    }
+
+    /// Whether this is another file than that of the last commit, or an older copy.
+    pub(crate) fn is_replaced(&self, (generation, revision): Mark) -> bool {
+        generation == 0 || self.generation != generation || self.revision < revision
     }
 
     /// Numbers a write to a record or topic.

@@ -217,7 +217,7 @@ fn text_of<'a>(
 }
 
 /// Reads the news of a group, as `news` in `member_common.lua` writes them.
-pub(super) fn read_news(reply: &Value) -> Result<GroupNews, StoreError> {
+pub(crate) fn read_news(reply: &Value) -> Result<GroupNews, StoreError> {
     let [
         now,
         memory,

@@ -1,0 +1,107 @@
+//! A session for `coordinator doctor`, which also works where a backend cannot start.
+
+use std::time::Duration;
+
+use coordinator_core::Guarantees;
+
+use crate::config::PostgresConfig;
+use crate::connections::{check, timeouts_without_idle_limit};
+use crate::error::ConnectError;
+use crate::liveness_reports::LivenessReports;
+use crate::names::Schema;
+use crate::session::{Session, Target, ignore_notifications};
+use crate::{guarantees, schema, server_info};
+
+/// A session that is dialled like those of a backend, and prepares nothing. Not a stable API.
+#[derive(Debug)]
+pub struct Probe {
+    config: PostgresConfig,
+    schema: Schema,
+    target: Target,
+    session: Session,
+    options_refused: bool,
+}
+
+/// How a session reaches the server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NetworkPath {
+    /// Found or declared to be direct.
+    Direct,
+    /// Through a proxy or address translation.
+    Translated,
+    /// Through a pooler.
+    Pooled,
+}
+
+impl Probe {
+    /// The version of the schema that this build needs.
+    pub const SCHEMA_VERSION: i32 = schema::VERSION;
+
+    /// Logs in.
+    pub async fn connect(config: PostgresConfig) -> Result<Self, ConnectError> {
+        let mut config = config.read()?;
+        check(&config)?;
+        config.connect_timeout = config.connect_timeout.min(Duration::from_hours(24));
+        let schema = Schema::new(&config.schema)?;
+        let target = Target::new(
+            &config.url,
+            &config.application_name,
+            config.connect_timeout,
+        )?;
+        let dial = |timeouts| Box::pin(target.dial(timeouts, ignore_notifications()));
+        let (session, options_refused) =
+            match dial(Some(timeouts_without_idle_limit(&config))).await {
+                Err(ConnectError::Pooler { .. }) => (dial(None).await?, true),
+                dialled => (dialled?, false),
+            };
+        Ok(Self {
+            config,
+            schema,
+            target,
+            session,
+            options_refused,
+        })
+    }
+
+    /// Refuses a standby and a server that is too old, as a backend does.
+    pub async fn handshake(&self) -> Result<NetworkPath, ConnectError> {
+        let info = server_info::handshake(&self.session, &self.target).await?;
+        let is_lent = server_info::refuse_pooler(&self.session, &info, &self.target).is_err();
+        let looks_direct = info.has_same_addresses(self.session.addresses());
+        Ok(if self.options_refused || is_lent {
+            NetworkPath::Pooled
+        } else if self.config.direct.unwrap_or(looks_direct) {
+            NetworkPath::Direct
+        } else {
+            NetworkPath::Translated
+        })
+    }
+
+    /// Whether a death frees leases with this TTL at once, on a direct path.
+    pub fn covers_ttl(&self, ttl: Duration) -> bool {
+        LivenessReports::new(&self.config, &self.schema).covers_ttl(ttl)
+    }
+
+    /// The guarantees that follow from the server's settings.
+    pub async fn guarantees(&self) -> Result<Guarantees, ConnectError> {
+        Ok(guarantees::of(&guarantees::probe(&self.session).await?))
+    }
+
+    /// The version of the schema. 0: it does not exist.
+    pub async fn schema_version(&self) -> Result<i32, ConnectError> {
+        schema::version(self.session.client(), &self.schema).await
+    }
+
+    /// Returns each row of a query as a JSON object. `{schema}` stands for the schema, and
+    /// `{fleet_lock}` for the advisory lock that its processes share.
+    pub async fn query(&self, query: &str) -> Result<Vec<String>, ConnectError> {
+        let query = self
+            .schema
+            .sql(query)
+            .replace("{fleet_lock}", &self.schema.fleet_lock().to_string());
+        let query = format!("select pg_catalog.to_json(answer)::text from ({query}) as answer");
+        let rows = self.session.client().query_typed(&query, &[]).await;
+        let rows = rows.map_err(|error| ConnectError::failed("read its state", error))?;
+        Ok(rows.iter().map(|row| row.get(0)).collect())
+    }
+}
