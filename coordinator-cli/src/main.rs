@@ -1,9 +1,12 @@
 //! The `coordinator` command.
 
+mod doctor;
 mod exec;
 mod failure;
 mod log;
+mod migrate;
 mod shell;
+mod store_kind;
 mod target;
 
 use std::process::ExitCode;
@@ -33,6 +36,8 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     Exec(Box<exec::Options>),
+    Doctor(doctor::Doctor),
+    Migrate(migrate::Migrate),
     #[command(flatten)]
     Shell(shell::Command),
 }
@@ -54,6 +59,8 @@ async fn run(Arguments { target, command }: Arguments) -> anyhow::Result<ExitCod
     });
     match command {
         Command::Exec(options) => exec::run(&target, &options).await,
+        Command::Doctor(doctor) => doctor.run(&target).await,
+        Command::Migrate(migrate) => migrate.run(&target).await,
         Command::Shell(command) => command.run(Arguments::command()),
     }
 }

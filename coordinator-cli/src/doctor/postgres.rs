@@ -1,0 +1,350 @@
+//! The checks of a Postgres server, and of the path to it.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::{Context as _, Result};
+use coordinator_core::trust::DEFAULT_TTL;
+use coordinator_core::{Group, Guarantee, Guarantees};
+use coordinator_node::postgres::{
+    ConnectError, Leases, NetworkPath, PostgresConfig, Probe, Spill, Takeover,
+};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::common::{self, Member, NO_START, list};
+use super::report::{Level, Report};
+
+const CONNECTIONS_PER_PROCESS: u64 = 6;
+
+pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Result<()> {
+    let config = &PostgresConfig::from_url(url)?;
+    let probe = &Probe::connect(config.clone()).await?;
+    report.reached = true;
+    let server: &Server = &row(probe, include_str!("postgres/server.sql")).await?;
+    let Some(path) = handshake(report, probe, server).await? else {
+        return Ok(());
+    };
+    pooler(report, path, server);
+    let is_usable = schema(report, probe, config, server).await?;
+    let waits_for_ttl = is_usable && identity(report, probe, config).await?.waits_for_ttl;
+    if config.trust_empty_store {
+        common::trusts_empty_store(report);
+    }
+    if server.lacks_standby {
+        report
+            .problem(
+                "writes",
+                "a synchronous standby is required, and none is connected",
+            )
+            .means("Every grant and renewal waits for it.")
+            .fix("start the standby, or empty `synchronous_standby_names`");
+    }
+    common::guarantees(report, &probe.guarantees().await?);
+    common::guarantees(
+        report,
+        &sees_dead_holders(probe, config, path, waits_for_ttl),
+    );
+    common::timing(report, async || {
+        let query = "select (extract(epoch from clock_timestamp()) * 1e6)::bigint as value";
+        let Column { value } = row(probe, query).await?;
+        Ok(vec![UNIX_EPOCH + Duration::from_micros(value)])
+    })
+    .await?;
+    notifications(report, server.queue_usage);
+    sessions(report, probe, path).await?;
+    if is_usable {
+        let all: Vec<GroupMember> = rows(probe, include_str!("postgres/members.sql")).await?;
+        let ours = all.into_iter().filter(|it| it.group == group.as_str());
+        common::members(report, group, ours.map(|it| it.member));
+    }
+    Ok(())
+}
+
+/// Returns `None` for a server that cannot be used: its other properties do not matter.
+async fn handshake(
+    report: &mut Report,
+    probe: &Probe,
+    server: &Server,
+) -> Result<Option<NetworkPath>> {
+    let (version, path) = (
+        format!("Postgres {}", server.version),
+        probe.handshake().await,
+    );
+    if let Err(ConnectError::TooOld { .. }) = path {
+        report
+            .problem("version", version)
+            .means(NO_START)
+            .fix("upgrade to Postgres 14 or later");
+        return Ok(None);
+    }
+    report.ok("version", version);
+    if let Err(ConnectError::ReadOnly { host }) = path {
+        common::not_primary(report, &format!("{host} is a read-only standby"));
+        return Ok(None);
+    }
+    let path = path?;
+    report.ok("primary", "yes");
+    Ok(Some(path))
+}
+
+fn pooler(report: &mut Report, path: NetworkPath, server: &Server) {
+    if path != NetworkPath::Pooled {
+        return report.ok("pooler", "none");
+    }
+    report.warning("pooler", "the URL leads to a pooler, such as PgBouncer")
+        .means("There is no bus, and a released lease passes on within a second instead of at once.")
+        .fix("give Coordinator the URL of the server itself, and leave the pooler to the application");
+    // Sessions on a direct path override these defaults.
+    let set = |setting| {
+        format!(
+            "`alter role {} set default_transaction_{setting}`",
+            server.role
+        )
+    };
+    if server.isolation != "read committed" {
+        report
+            .warning("settings", format!("transactions are {}", server.isolation))
+            .means("Requests fail when processes change the same rows.")
+            .fix(set("isolation = 'read committed'"));
+    }
+    if server.is_read_only {
+        report
+            .problem("writes", "transactions are read-only")
+            .means(NO_START)
+            .fix(set("read_only = off"));
+    }
+}
+
+/// Returns whether the schema exists, and the role may use it.
+async fn schema(
+    report: &mut Report,
+    probe: &Probe,
+    config: &PostgresConfig,
+    server: &Server,
+) -> Result<bool> {
+    let (schema, role, needed) = (&config.schema, &server.role, Probe::SCHEMA_VERSION);
+    let print = format!("the output of `coordinator migrate --print --role {role}` for this URL");
+    let grant = format!("let the owner of the schema apply {print}");
+    let version = match probe.schema_version().await {
+        Err(ConnectError::NoRights { missing }) => {
+            report.problem("rights", missing).means(NO_START).fix(grant);
+            return Ok(false);
+        }
+        version => version?,
+    };
+    let found = match version {
+        0 => format!("`{schema}` is not set up in database {}", server.database),
+        _ if version == needed => format!("`{schema}` is at version {version}"),
+        _ => format!("`{schema}` is at version {version}, this program at {needed}"),
+    };
+    let may_migrate: Column<bool> = row(probe, include_str!("postgres/may_migrate.sql")).await?;
+    if version >= needed {
+        report.ok("schema", found);
+    } else if !may_migrate.value {
+        report
+            .problem("schema", found)
+            .means(format!(
+                "No process can start: role {role} may not migrate it."
+            ))
+            .fix(format!("let an administrator apply {print}"));
+    } else if config.migrate {
+        report
+            .note("schema", found)
+            .means(format!(
+                "The next process that starts migrates it, which role {role} may do."
+            ))
+            .fix("to do that now, run `coordinator migrate`");
+    } else {
+        report
+            .problem("schema", found)
+            .means("No process can start: the URL has migrate=false.")
+            .fix("run `coordinator migrate`");
+    }
+    if version == 0 {
+        return Ok(false);
+    }
+    let missing = texts(probe, include_str!("postgres/missing_rights.sql")).await?;
+    if missing.is_empty() {
+        report.ok("rights", format!("role {role} may use the whole schema"));
+    } else {
+        report
+            .problem("rights", format!("role {role} lacks {}", list(&missing)))
+            .means("Processes fail when they need one of these.")
+            .fix(grant);
+    }
+    Ok(missing.is_empty())
+}
+
+async fn identity(report: &mut Report, probe: &Probe, config: &PostgresConfig) -> Result<Identity> {
+    let identity: Identity = row(probe, include_str!("postgres/identity.sql")).await?;
+    common::max_ttl(
+        report,
+        Duration::from_millis(identity.max_ttl),
+        config.max_ttl,
+    );
+    common::quarantine(report, Duration::from_millis(identity.quarantine));
+    if config.spill == Spill::Always
+        && let Column { value: true } =
+            row(probe, "select {schema}.log_is_ahead() as value").await?
+    {
+        report
+            .problem(
+                "schema",
+                "the stored messages were restored from another server",
+            )
+            .means("No process with a durable bus can start.")
+            .fix(format!(
+                "stop all processes, and run `select \"{}\".log_repair()`",
+                config.schema
+            ));
+    }
+    Ok(identity)
+}
+
+/// A backend knows this only once it runs, and advises in terms of Rust.
+fn sees_dead_holders(
+    probe: &Probe,
+    config: &PostgresConfig,
+    path: NetworkPath,
+    schema_waits: bool,
+) -> Guarantees {
+    let guarantee = Guarantee::SeesDeadHolders;
+    let url_waits = config.takeover == Takeover::WaitOut || config.leases == Leases::Row;
+    let (found, remedy) = match path {
+        _ if schema_waits => ("the schema was created with leases=row", "use a new schema"),
+        _ if url_waits => (
+            "the URL has takeover=wait-out or leases=row",
+            "remove that, unless something ends sessions on the server",
+        ),
+        NetworkPath::Pooled => (
+            "the pooler hides the end of a session",
+            "connect to the server itself",
+        ),
+        NetworkPath::Translated => (
+            "the path has a proxy or translated addresses, or the URL has direct=false",
+            "connect to the server's own address, or set `direct=true` if nothing on the path closes connections",
+        ),
+        NetworkPath::Direct if !probe.covers_ttl(DEFAULT_TTL) => (
+            "sessions time out sooner than the default ttl",
+            "on Linux, set `connect_timeout` to your longest ttl; elsewhere, use a ttl of up to 4s",
+        ),
+        NetworkPath::Direct => {
+            return Guarantees::unknown().given(guarantee, "the path to the server is direct");
+        }
+    };
+    Guarantees::unknown().missing(guarantee, found, remedy)
+}
+
+fn notifications(report: &mut Report, usage: f64) {
+    let found = format!("the queue is {:.0}% full", usage * 100.0);
+    let level = match usage {
+        ..0.1 => return report.ok("notifications", found),
+        ..0.9 => Level::Warning,
+        _ => Level::Problem,
+    };
+    report.add(level, "notifications", found)
+        .means("A session that listens keeps a transaction open. From 90% hand-overs are slow, and at 100% publishing fails.")
+        .fix("find the oldest `xact_start` in `pg_stat_activity`, and end that session");
+}
+
+async fn sessions(report: &mut Report, probe: &Probe, path: NetworkPath) -> Result<()> {
+    let long = texts(probe, include_str!("postgres/long_transactions.sql")).await?;
+    if long.is_empty() {
+        report.ok("transactions", "this role sees none older than 5 minutes");
+    } else {
+        report
+            .warning("transactions", format!("open for long: {}", list(&long)))
+            .means("Renewals get slower, and durable messages may wait for their end.")
+            .fix("end them, if need be by `select pg_terminate_backend(PID)`");
+    }
+    // A pooler has limits of its own, and hides its clients.
+    if path != NetworkPath::Pooled {
+        let Limit {
+            name,
+            used,
+            allowed,
+        } = row(probe, include_str!("postgres/connections.sql")).await?;
+        common::connections(report, used, allowed, CONNECTIONS_PER_PROCESS, &name);
+        common::processes(
+            report,
+            &texts(probe, include_str!("postgres/processes.sql")).await?,
+        );
+    }
+    Ok(())
+}
+
+async fn rows<T: DeserializeOwned>(probe: &Probe, query: &str) -> Result<Vec<T>> {
+    let rows = probe.query(query).await?;
+    rows.iter()
+        .map(|row| Ok(serde_json::from_str(row)?))
+        .collect()
+}
+
+async fn row<T: DeserializeOwned>(probe: &Probe, query: &str) -> Result<T> {
+    rows(probe, query)
+        .await?
+        .pop()
+        .context("a row of the schema was deleted: use a new schema")
+}
+
+async fn texts(probe: &Probe, query: &str) -> Result<Vec<String>> {
+    let rows = rows(probe, query).await?;
+    Ok(rows.into_iter().map(|Column { value }| value).collect())
+}
+
+#[derive(Deserialize)]
+struct Column<T> {
+    value: T,
+}
+
+#[derive(Deserialize)]
+struct Server {
+    version: String,
+    role: String,
+    database: String,
+    isolation: String,
+    is_read_only: bool,
+    lacks_standby: bool,
+    queue_usage: f64,
+}
+
+/// Spans are in milliseconds.
+#[derive(Deserialize)]
+struct Identity {
+    max_ttl: u64,
+    quarantine: u64,
+    waits_for_ttl: bool,
+}
+
+#[derive(Deserialize)]
+struct Limit {
+    name: String,
+    used: u64,
+    allowed: u64,
+}
+
+#[derive(Deserialize)]
+struct GroupMember {
+    group: String,
+    #[serde(flatten)]
+    member: Member,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A real queue holds 8 GB.
+    #[test]
+    fn a_filling_queue_is_a_warning_before_it_is_a_problem() {
+        for (usage, level) in [
+            (0.01, Level::Ok),
+            (0.5, Level::Warning),
+            (0.9, Level::Problem),
+        ] {
+            let mut report = Report::new("");
+            notifications(&mut report, usage);
+            assert_eq!(report.level, level);
+        }
+    }
+}

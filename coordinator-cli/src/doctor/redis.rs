@@ -1,0 +1,187 @@
+//! The checks of a Redis or Valkey server, or of all primaries of a cluster.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use anyhow::{Result, bail};
+use coordinator_core::{Group, Guarantee, with_causes};
+use coordinator_node::redis::{ConnectError, Probe, RedisConfig};
+
+use super::common::{self, Member, NO_START};
+use super::report::Report;
+
+const CONNECTIONS_PER_PROCESS: u64 = 5;
+
+pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Result<()> {
+    let config = &RedisConfig::from_url(url)?;
+    let probe = &match Probe::connect(config.clone()).await {
+        Err(ConnectError::Replica { host }) => {
+            report.reached = true;
+            common::not_primary(report, &format!("{host} is a read-only replica"));
+            return Ok(());
+        }
+        probe => probe?,
+    };
+    report.reached = true;
+    // Before the handshake, which subscribes as a process does.
+    let pattern = format!("{}:wake:*", config.namespace);
+    let listeners = probe.query(&["PUBSUB", "CHANNELS", &pattern]).await;
+    server(report, probe).await?;
+    let is_usable = handshake(report, probe, config, group).await?;
+    if config.trust_empty_store {
+        common::trusts_empty_store(report);
+    }
+    // No setting gives these two, so the backend has no remedy to offer.
+    let guarantees = probe
+        .guarantees()
+        .missing(
+            Guarantee::SurvivesFailover,
+            "Redis replicates asynchronously",
+            "use Postgres with a synchronous standby",
+        )
+        .missing(
+            Guarantee::SeesDeadHolders,
+            "Redis cannot tell a dead process from a silent one",
+            "choose a short ttl, or use Postgres",
+        );
+    common::guarantees(report, &guarantees);
+    common::timing(report, async || clocks(probe).await).await?;
+    for (host, info) in probe.query(&["INFO"]).await? {
+        capacity(report, &host, &info.concat());
+    }
+    // Processes work without the right to `PUBSUB`.
+    if let Ok(listeners) = listeners {
+        let count: usize = listeners.iter().map(|(_, channels)| channels.len()).sum();
+        report.ok(
+            "processes",
+            format!("{count} connected to namespace `{}`", config.namespace),
+        );
+    }
+    if is_usable {
+        common::members(report, group, Member::live_in(&probe.members(group).await?));
+    }
+    Ok(())
+}
+
+async fn server(report: &mut Report, probe: &Probe) -> Result<()> {
+    let eviction = match probe.check_server().await {
+        Err(ConnectError::Evicts { host, policy }) => {
+            Some(format!("{host} has maxmemory-policy {policy}"))
+        }
+        other => other.map(|()| None)?,
+    };
+    let version = match probe.setting("valkey_version") {
+        Some(version) => format!("Valkey {version}"),
+        None => format!(
+            "Redis {}",
+            probe.setting("redis_version").unwrap_or_default()
+        ),
+    };
+    report.ok("version", version);
+    let has_replicas = probe
+        .setting("connected_slaves")
+        .is_some_and(|count| count != "0");
+    if has_replicas && !probe.stops_when_cut_off() {
+        report
+            .warning(
+                "primary",
+                "yes, but it also accepts writes when cut off from its replicas",
+            )
+            .means("After a fail-over two processes may hold one lease.")
+            .fix("set `min-replicas-to-write 1`, on Redis 6.2.7 or later");
+    } else {
+        report.ok("primary", "yes");
+    }
+    if let Some(found) = eviction {
+        report
+            .problem("settings", found)
+            .means("No process can start, and running ones get no new lease.")
+            .fix("set `maxmemory-policy noeviction`");
+    }
+    Ok(())
+}
+
+/// Returns whether the user may use the namespace.
+async fn handshake(
+    report: &mut Report,
+    probe: &Probe,
+    config: &RedisConfig,
+    group: &Group,
+) -> Result<bool> {
+    match probe.handshake(group).await {
+        Ok(quarantine) => {
+            report.ok(
+                "rights",
+                format!("the user may use namespace `{}`", config.namespace),
+            );
+            common::max_ttl(report, config.max_ttl, config.max_ttl);
+            common::quarantine(report, quarantine);
+        }
+        Err(ConnectError::OtherMaxTtl { stored, ours, .. }) => {
+            common::max_ttl(report, stored, ours);
+        }
+        Err(ConnectError::Refused { source, .. }) => {
+            report
+                .problem("rights", source.to_string())
+                .means(NO_START)
+                .fix("let an administrator run that command");
+            return Ok(false);
+        }
+        Err(error) => return Err(error.into()),
+    }
+    match probe.check_writes(group).await {
+        Ok(()) => report.ok("writes", "accepted"),
+        Err(error) => {
+            report
+                .problem("writes", with_causes(&error))
+                .means("Nothing is granted, and leases may expire.");
+        }
+    }
+    Ok(true)
+}
+
+async fn clocks(probe: &Probe) -> Result<Vec<SystemTime>> {
+    let answers = probe.query(&["TIME"]).await?;
+    let clocks = answers.iter().map(|(host, time)| {
+        let [seconds, micros] = time.as_slice() else {
+            bail!("{host} does not tell its time");
+        };
+        Ok(UNIX_EPOCH
+            + Duration::from_secs(seconds.parse()?)
+            + Duration::from_micros(micros.parse()?))
+    });
+    clocks.collect()
+}
+
+/// Judges the answer of one server to `INFO`.
+fn capacity(report: &mut Report, host: &str, info: &str) {
+    let text = |name| {
+        info.lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+    };
+    let number = |name| text(name)?.parse::<u64>().ok();
+    if let (Some(used), Some(limit)) = (number("used_memory"), number("maxmemory")) {
+        let found = format!("{} of {} MiB in use at {host}", used >> 20, limit >> 20);
+        if limit == 0 {
+            report.ok(
+                "memory",
+                format!("{} MiB in use at {host}, no limit", used >> 20),
+            );
+        } else if used < limit / 10 * 9 {
+            report.ok("memory", found);
+        } else {
+            report
+                .warning("memory", found)
+                .means("A full server refuses writes, or evicts keys.")
+                .fix("raise `maxmemory`, or delete other data");
+        }
+    }
+    if let (Some(used), Some(allowed)) = (number("connected_clients"), number("maxclients")) {
+        common::connections(
+            report,
+            used,
+            allowed,
+            CONNECTIONS_PER_PROCESS,
+            &format!("maxclients at {host}"),
+        );
+    }
+}

@@ -1,0 +1,174 @@
+//! The findings, and their layout for people.
+
+use std::env;
+use std::io::{IsTerminal as _, stdout};
+
+use crossterm::style::{Color, Stylize as _};
+use serde::Serialize;
+
+/// The column at which the text of a finding begins.
+const INDENT: usize = 27;
+
+#[derive(Serialize)]
+pub(super) struct Report {
+    store: String,
+    pub(super) reached: bool,
+    /// The worst level of any finding.
+    pub(super) level: Level,
+    findings: Vec<Finding>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Level {
+    Ok,
+    /// A limit that many fleets accept.
+    Note,
+    /// Processes work, but slowly or at a risk.
+    Warning,
+    /// Processes cannot start, or cannot work.
+    Problem,
+}
+
+#[derive(Serialize)]
+pub(super) struct Finding {
+    check: String,
+    level: Level,
+    found: String,
+    means: Option<String>,
+    fix: Option<String>,
+}
+
+impl Finding {
+    pub(super) fn means(&mut self, consequence: impl Into<String>) -> &mut Self {
+        self.means = Some(consequence.into());
+        self
+    }
+
+    pub(super) fn fix(&mut self, remedy: impl Into<String>) {
+        self.fix = Some(remedy.into());
+    }
+}
+
+impl Report {
+    pub(super) fn new(store: &str) -> Self {
+        Self {
+            store: printable(store),
+            reached: false,
+            level: Level::Ok,
+            findings: Vec::new(),
+        }
+    }
+
+    pub(super) fn add(
+        &mut self,
+        level: Level,
+        check: &str,
+        found: impl AsRef<str>,
+    ) -> &mut Finding {
+        self.level = self.level.max(level);
+        let index = self.findings.len();
+        self.findings.push(Finding {
+            check: check.to_owned(),
+            level,
+            found: printable(found.as_ref()),
+            means: None,
+            fix: None,
+        });
+        &mut self.findings[index]
+    }
+
+    pub(super) fn ok(&mut self, check: &str, found: impl AsRef<str>) {
+        self.add(Level::Ok, check, found);
+    }
+
+    pub(super) fn note(&mut self, check: &str, found: impl AsRef<str>) -> &mut Finding {
+        self.add(Level::Note, check, found)
+    }
+
+    pub(super) fn warning(&mut self, check: &str, found: impl AsRef<str>) -> &mut Finding {
+        self.add(Level::Warning, check, found)
+    }
+
+    pub(super) fn problem(&mut self, check: &str, found: impl AsRef<str>) -> &mut Finding {
+        self.add(Level::Problem, check, found)
+    }
+
+    /// Wrapped and coloured only for a terminal.
+    pub(super) fn to_text(&self) -> String {
+        let is_terminal = stdout().is_terminal();
+        let has_colours = is_terminal && env::var_os("NO_COLOR").is_none_or(|it| it.is_empty());
+        let size = is_terminal
+            .then(crossterm::terminal::size)
+            .and_then(Result::ok);
+        let width = size.map_or(usize::MAX, |(columns, _)| columns.max(60).into()) - INDENT;
+        let mut lines = vec![self.store.clone(), String::new()];
+        for finding in &self.findings {
+            let fix = finding.fix.as_ref().map(|fix| format!("Fix: {fix}"));
+            let parts = [Some(&finding.found), finding.means.as_ref(), fix.as_ref()];
+            let mut margin = format!("{} {:19}", finding.level.label(has_colours), finding.check);
+            for line in parts
+                .into_iter()
+                .flatten()
+                .flat_map(|part| wrap(&printable(part), width))
+            {
+                lines.push(margin + &line);
+                margin = " ".repeat(INDENT);
+            }
+        }
+        let count = |level| self.findings.iter().filter(|it| it.level == level).count();
+        let (problems, warnings) = (count(Level::Problem), count(Level::Warning));
+        lines.push(format!("\nproblems: {problems}, warnings: {warnings}"));
+        lines.join("\n")
+    }
+}
+
+impl Level {
+    fn label(self, has_colours: bool) -> String {
+        let (word, colour) = match self {
+            Self::Ok => ("ok     ", Color::DarkGreen),
+            Self::Note => ("note   ", Color::DarkCyan),
+            Self::Warning => ("warning", Color::DarkYellow),
+            Self::Problem => ("problem", Color::Red),
+        };
+        if has_colours {
+            word.with(colour).to_string()
+        } else {
+            word.to_owned()
+        }
+    }
+}
+
+fn printable(text: &str) -> String {
+    text.replace('\n', " ")
+        .replace(char::is_control, "\u{fffd}")
+}
+
+/// Text in backticks is never broken, so that a command can be copied.
+fn wrap(text: &str, width: usize) -> Vec<String> {
+    let (mut lines, mut is_quoted) = (Vec::<String>::new(), false);
+    let words = text.split(|letter| {
+        is_quoted ^= letter == '`';
+        letter == ' ' && !is_quoted
+    });
+    for word in words {
+        match lines.last_mut() {
+            Some(line) if line.chars().count() + word.chars().count() < width => {
+                line.extend([" ", word]);
+            }
+            _ => lines.push(word.to_owned()),
+        }
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn lines_are_filled_and_commands_stay_whole() {
+        assert_eq!(
+            super::wrap("now run `a b c d` on it too", 7),
+            ["now run", "`a b c d`", "on it", "too"]
+        );
+    }
+}

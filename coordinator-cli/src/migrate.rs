@@ -1,0 +1,110 @@
+//! `coordinator migrate`: creates or upgrades the schema, or prints the SQL for that.
+
+use std::io::{ErrorKind, Write as _, stdout};
+use std::process::ExitCode;
+
+use anyhow::{Context as _, anyhow, ensure};
+use coordinator_node::postgres::{
+    ConnectError, PostgresBackend, PostgresConfig, Probe, migration_sql, role_sql,
+};
+
+use crate::failure::Failure;
+use crate::store_kind::StoreKind;
+use crate::target::Target;
+
+/// Create or upgrade the Postgres schema, or print the SQL for that
+///
+/// The first process does this by itself, if its role may. Use this command where another role
+/// owns the schema. It can be repeated, and run while the fleet works. A new schema keeps the
+/// max_ttl_seconds of the URL for good, so give the same as the processes have.
+#[derive(clap::Args)]
+#[command(after_help = "Examples:
+  coordinator migrate --backend postgres://owner@db/app
+  coordinator migrate --print --role app | psql -v ON_ERROR_STOP=1 -d app
+  coordinator migrate --print --backend 'postgres://?schema=staging' > staging.sql")]
+pub(crate) struct Migrate {
+    /// Print the SQL, and do not connect
+    #[arg(long)]
+    print: bool,
+    /// Also print the grants that let this role use the schema
+    #[arg(long, requires = "print", value_parser = role_name)]
+    role: Option<String>,
+    // As it was given: `--print` has no use for the default store.
+    #[arg(from_global)]
+    backend: Option<String>,
+}
+
+impl Migrate {
+    pub(crate) async fn run(self, target: &Target) -> anyhow::Result<ExitCode> {
+        let text = if self.print {
+            self.sql(self.backend.as_deref().unwrap_or("postgres://"))?
+        } else {
+            apply(target).await? + "\n"
+        };
+        match stdout().write_all(text.as_bytes()) {
+            Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error.into()),
+            _ => Ok(ExitCode::SUCCESS),
+        }
+    }
+
+    fn sql(&self, url: &str) -> anyhow::Result<String> {
+        ensure!(
+            StoreKind::of(url)? == StoreKind::Postgres,
+            "only Postgres has SQL to print: give a postgres:// URL, or none"
+        );
+        let config = PostgresConfig::from_url(url)?;
+        let grants = self.role.as_ref().map(|role| role_sql(&config, role));
+        Ok(migration_sql(&config)? + &grants.transpose()?.unwrap_or_default())
+    }
+}
+
+fn role_name(name: &str) -> Result<String, &'static str> {
+    if name.is_empty() || name.contains(char::is_control) {
+        return Err("give the name of a Postgres role");
+    }
+    Ok(name.to_owned())
+}
+
+async fn apply(target: &Target) -> anyhow::Result<String> {
+    let url = target.url()?;
+    match StoreKind::of(&url).context(Failure::NoStore)? {
+        StoreKind::Postgres => Box::pin(apply_to_postgres(&url)).await.map_err(explain),
+        StoreKind::Redis => Ok("Redis has no schema: nothing to do".into()),
+        StoreKind::Sqlite => target
+            .connect()
+            .await
+            .map(|_| "the file is up to date".into()),
+    }
+}
+
+async fn apply_to_postgres(url: &str) -> Result<String, ConnectError> {
+    // `migrate=false` in the URL is meant for the processes of the fleet.
+    let config = PostgresConfig::from_url(url)?.migrate(true);
+    let found = Probe::connect(config.clone())
+        .await?
+        .schema_version()
+        .await?;
+    PostgresBackend::connect(config.clone()).await?;
+    let (schema, needed) = (config.schema, Probe::SCHEMA_VERSION);
+    Ok(match found {
+        0 => format!("created schema `{schema}` at version {needed}"),
+        _ if found < needed => {
+            format!("upgraded schema `{schema}` from version {found} to {needed}")
+        }
+        _ => format!("schema `{schema}` is at version {found}: nothing to do"),
+    })
+}
+
+/// Replaces the advice that names Rust functions.
+fn explain(error: ConnectError) -> anyhow::Error {
+    let otherwise = "or give an administrator the output of `coordinator migrate --print`";
+    match error {
+        ConnectError::NoRights { missing } => {
+            anyhow!("{missing}: use a role that owns the schema or may create it, {otherwise}")
+        }
+        ConnectError::NotMigrated { schema, .. } => {
+            anyhow!("only its owner may upgrade schema `{schema}`: use that role, {otherwise}")
+        }
+        error => anyhow!(error).context(Failure::NoStore),
+    }
+}

@@ -1,0 +1,102 @@
+//! Runs the command, and reads its findings.
+
+use std::fmt::Display;
+use std::io::{Write as _, stderr};
+use std::process::Command;
+use std::{env, thread};
+
+use coordinator_node::Node;
+use coordinator_servers::REQUIRE;
+use serde_json::Value;
+
+/// Checks the exit code, and returns all output. The home folder must stay empty.
+#[track_caller]
+pub(crate) fn run(arguments: &[&str], code: i32) -> String {
+    let home = tempfile::tempdir().unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_coordinator"));
+    let output = command
+        .env_clear()
+        .env("HOME", home.path())
+        .args(arguments)
+        .output()
+        .unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.code(), Some(code), "{text}");
+    assert_eq!(home.path().read_dir().unwrap().count(), 0);
+    assert!(
+        !text.contains(['\x1b', '\u{9b}']) && !text.contains("hunter2"),
+        "{text:?}"
+    );
+    text
+}
+
+#[track_caller]
+pub(crate) fn says(arguments: &[&str], code: i32, words: &str) {
+    let text = run(arguments, code);
+    assert!(text.contains(words), "{text}");
+}
+
+#[track_caller]
+pub(crate) fn doctor(url: &str, code: i32) -> Findings {
+    let text = run(&["doctor", "--json", "--backend", url], code);
+    Findings(serde_json::from_str(&text).expect(&text))
+}
+
+pub(crate) struct Findings(Value);
+
+impl Findings {
+    #[track_caller]
+    pub(crate) fn has(&self, level: &str, check: &str, words: &str) -> &Self {
+        let mut all = self.0["findings"].as_array().unwrap().iter();
+        let found = all.find(|it| {
+            it["level"] == level && it["check"] == check && it.to_string().contains(words)
+        });
+        assert!(
+            found.is_some(),
+            "no {level} of {check} with `{words}` in {:#}",
+            self.0
+        );
+        self
+    }
+}
+
+/// Starts a member, whose version would clear a terminal, and checks that the doctor sees it.
+pub(crate) async fn seen_member(url: &str) -> Node {
+    let node = Node::builder("default")
+        .url(url)
+        .metadata("version", "1.4\x1b[2J\u{9b}");
+    let node = node
+        .metadata("secret", "hunter2")
+        .weight(3)
+        .start()
+        .await
+        .unwrap();
+    doctor(url, 0)
+        .has("ok", "members", "1 with ttl 10s, weight 3")
+        .has("ok", "members", node.id().as_str());
+    says(&["doctor", "--backend", url], 0, "version 1.4");
+    says(
+        &["doctor", "--backend", url, "--group", "other"],
+        0,
+        "none in group `other`",
+    );
+    node
+}
+
+/// Skips the test aloud if a program is missing, or fails if it is required.
+pub(crate) fn found<T>(part: &str, program: Result<T, impl Display>) -> Option<T> {
+    let skip = |why| {
+        let required = env::var(REQUIRE).unwrap_or_default();
+        assert!(
+            required.split(',').all(|it| it.trim() != part),
+            "{REQUIRE} asks for {part}: {why}"
+        );
+        writeln!(
+            stderr(),
+            "skipped {}: {why}",
+            thread::current().name().unwrap()
+        )
+        .unwrap();
+    };
+    program.map_err(skip).ok()
+}

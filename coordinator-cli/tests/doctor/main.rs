@@ -1,0 +1,9 @@
+//! `coordinator doctor` and `coordinator migrate`, against private stores.
+
+#![cfg(test)]
+#![cfg(unix)]
+
+mod fixture;
+mod postgres;
+mod redis;
+mod sqlite;

@@ -1,0 +1,173 @@
+//! Postgres: direct, as a standby, and behind PgBouncer.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::{Child, Command, Stdio};
+
+use coordinator_servers::{
+    Account, Binaries, Folder, PGBOUNCER_PLACES, Postgres, Stop, Template, find_program,
+};
+
+use crate::fixture::{doctor, found, run, says, seen_member};
+
+/// A server, and the URL of its role `app`, which has no rights.
+fn server() -> Option<(Postgres, String)> {
+    let binaries = found("postgres-bin", Binaries::find())?;
+    let template = Template::of_this_run(&binaries).unwrap();
+    let template = template.unwrap_or_else(|| Template::make(binaries).unwrap());
+    let server = Postgres::start(&template, &[]).unwrap();
+    psql(&server, "create role app login password 'hunter2'");
+    let url = format!("postgres://app:hunter2@{}/postgres", server.address());
+    Some((server, url))
+}
+
+#[track_caller]
+fn psql(server: &Postgres, sql: &str) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, sql).unwrap();
+    let mut psql = server.binaries().command("psql");
+    psql.args(["-X", "-v", "ON_ERROR_STOP=1", "-d", &server.url(), "-f"]);
+    let output = psql.arg(file.path()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_advice_leads_from_an_empty_database_to_a_running_fleet() {
+    let Some((server, app)) = server() else {
+        return;
+    };
+    let owner = format!("{}?migrate=false", server.url());
+    doctor(&app, 1).has("problem", "schema", "migrate --print --role app");
+    says(&["migrate", "--backend", &app], 1, "migrate --print");
+    doctor(&server.url(), 0).has("note", "schema", "not set up");
+    doctor(&owner, 1).has("problem", "schema", "migrate=false");
+    says(&["migrate", "--backend", &owner], 0, "created schema");
+    says(&["migrate", "--backend", &owner], 0, "nothing to do");
+    doctor(&app, 1).has("problem", "rights", "migrate --print --role app");
+    psql(&server, &run(&["migrate", "--print", "--role", "app"], 0));
+
+    let _node = seen_member(&app).await;
+    doctor(&app, 0)
+        .has(
+            "ok",
+            "processes",
+            "1 connected: coordinator (app@127.0.0.1)",
+        )
+        .has("ok", "pooler", "none")
+        .has("ok", "clock", "within")
+        .has("ok", "quarantine", "none")
+        .has("warning", "survives-crash", "fsync = on");
+    doctor(
+        &format!("{app}?max_ttl_seconds=5&direct=false&spill=always"),
+        1,
+    )
+    .has("problem", "settings", "max_ttl_seconds=30")
+    .has("note", "sees-dead-holders", "direct=true");
+    psql(
+        &server,
+        "revoke delete on coordinator.checkpoint from app; alter role app connection limit 6",
+    );
+    doctor(&app, 1)
+        .has("problem", "rights", "lacks delete on checkpoint")
+        .has("warning", "connections", "role's connection limit");
+}
+
+#[test]
+fn the_owner_of_a_schema_migrates_it_without_a_right_on_the_database() {
+    let Some((server, app)) = server() else {
+        return;
+    };
+    let sql = run(&["migrate", "--print"], 0);
+    let first_step = sql
+        .split_inclusive("$step$; end if; end $coordinator$;")
+        .next()
+        .unwrap();
+    psql(
+        &server,
+        &format!("create schema coordinator authorization app; set role app; {first_step} commit"),
+    );
+    doctor(&app, 0).has("note", "schema", "at version 1");
+    says(&["migrate", "--backend", &app], 0, "from version 1");
+
+    let staging = format!("{app}?schema=staging&max_ttl_seconds=600");
+    psql(
+        &server,
+        &run(
+            &["migrate", "--print", "--role", "app", "--backend", &staging],
+            0,
+        ),
+    );
+    doctor(&staging, 0)
+        .has("ok", "schema", "staging")
+        .has("ok", "settings", "600s");
+    psql(&server, "select staging.restored()");
+    doctor(&staging, 0).has("note", "quarantine", "no lease");
+}
+
+#[test]
+fn a_server_that_cannot_serve_is_explained() {
+    let Some((mut server, app)) = server() else {
+        return;
+    };
+    let wrong = app.replace("hunter2", "hunter22");
+    doctor(&wrong, 69).has("problem", "connection", "password");
+    says(&["migrate", "--backend", &wrong], 69, "password");
+    let standby = Postgres::standby_of(&server, server.port(), &[]).unwrap();
+    doctor(&standby.url(), 1)
+        .has("ok", "version", "Postgres")
+        .has("problem", "primary", "standby");
+    says(&["migrate", "--backend", &standby.url()], 69, "standby");
+    drop(standby);
+    server.stop(Stop::Fast).unwrap();
+    doctor(&app, 69).has("problem", "connection", "check that it runs");
+    server
+        .set(&[("synchronous_standby_names", "standby")])
+        .unwrap();
+    server.start_again().unwrap();
+    doctor(&server.url(), 1).has("problem", "writes", "start the standby");
+}
+
+struct KillOnDrop(Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        drop((self.0.kill(), self.0.wait()));
+    }
+}
+
+#[test]
+fn a_pooler_is_a_warning_and_makes_the_defaults_of_the_role_count() {
+    let program = find_program("pgbouncer", PGBOUNCER_PLACES).ok_or("there is no `pgbouncer`");
+    let Some(program) = found("pgbouncer", program) else {
+        return;
+    };
+    let Some((server, _)) = server() else { return };
+    psql(
+        &server,
+        "grant create on database postgres to app; alter role app set default_transaction_isolation = serializable",
+    );
+    let account = Account::for_servers().unwrap();
+    let folder = Folder::new(account.as_ref()).unwrap();
+    let (path, port) = (folder.path().display(), server.port());
+    let settings = format!(
+        "[databases]\npostgres = host=127.0.0.1 port={port} user=app password=hunter2\n[pgbouncer]\n\
+         unix_socket_dir = {path}\npidfile = {path}/pgbouncer.pid\nauth_type = any\npool_mode = transaction\n"
+    );
+    let mut command = Command::new(program);
+    command.arg(
+        folder
+            .write("pgbouncer.ini", &settings, account.as_ref())
+            .unwrap(),
+    );
+    Account::run(account.as_ref(), &mut command);
+    let mut pooler = KillOnDrop(command.stderr(Stdio::piped()).spawn().unwrap());
+    let mut log = BufReader::new(pooler.0.stderr.take().unwrap()).lines();
+    assert!(log.any(|line| line.unwrap().contains("process up")));
+
+    let url = format!("host={path} port=6432 user=app password=hunter2 dbname=postgres");
+    says(&["migrate", "--backend", &url], 0, "created schema");
+    doctor(&url, 0)
+        .has("warning", "pooler", "no bus")
+        .has("warning", "settings", "read committed")
+        .has("note", "sees-dead-holders", "pooler")
+        .has("ok", "rights", "app");
+}
