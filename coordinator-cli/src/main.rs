@@ -3,6 +3,7 @@
 mod doctor;
 mod exec;
 mod failure;
+mod inspect;
 mod log;
 mod migrate;
 mod shell;
@@ -39,6 +40,8 @@ enum Command {
     Doctor(doctor::Doctor),
     Migrate(migrate::Migrate),
     #[command(flatten)]
+    Inspect(inspect::Command),
+    #[command(flatten)]
     Shell(shell::Command),
 }
 
@@ -61,6 +64,7 @@ async fn run(Arguments { target, command }: Arguments) -> anyhow::Result<ExitCod
         Command::Exec(options) => exec::run(&target, &options).await,
         Command::Doctor(doctor) => doctor.run(&target).await,
         Command::Migrate(migrate) => migrate.run(&target).await,
+        Command::Inspect(command) => command.run(&target).await,
         Command::Shell(command) => command.run(Arguments::command()),
     }
 }

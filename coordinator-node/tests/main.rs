@@ -15,6 +15,7 @@ mod bus;
 mod closures;
 mod election;
 mod handoff;
+mod history;
 mod late_join;
 mod leases_at_the_edge;
 mod leases_under_faults;

@@ -1,0 +1,134 @@
+//! `checkpoint list`, `show` and `reset`.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use coordinator_core::{FencingToken, Position, ShardId, StoredCheckpoint};
+use coordinator_node::Operator;
+use serde::Serialize;
+
+use super::fleet::{self, ShardName, none, part};
+use super::output::{Output, fit, print, print_data, print_json};
+
+#[derive(clap::Subcommand)]
+pub(crate) enum Command {
+    /// List the positions of all shards
+    #[command(after_help = "Examples:
+  coordinator checkpoint list orders")]
+    List {
+        /// Only this keyspace
+        keyspace: Option<String>,
+        #[command(flatten)]
+        output: Output,
+    },
+    /// Print the whole position of one shard
+    #[command(after_help = "Examples:
+  coordinator checkpoint show orders/17")]
+    Show {
+        /// KEYSPACE/NUMBER, or the number alone if there is one keyspace
+        shard: ShardName,
+        #[command(flatten)]
+        output: Output,
+    },
+    /// Remove or set the position of a shard that has no live owner
+    #[command(after_help = "Examples:
+  coordinator checkpoint reset orders/17
+  coordinator checkpoint reset orders/17 --to 1500")]
+    Reset {
+        /// KEYSPACE/NUMBER, or the number alone if there is one keyspace
+        shard: ShardName,
+        /// The new position. Without one, the next owner starts from the beginning
+        #[arg(long, value_name = "POSITION", allow_negative_numbers = true)]
+        to: Option<Position>,
+    },
+}
+
+#[derive(Serialize)]
+struct Checkpoint {
+    keyspace: String,
+    shard: u16,
+    token: u64,
+    position: Option<String>,
+}
+
+impl Command {
+    pub(super) async fn run(self, operator: &Operator) -> Result<()> {
+        match self {
+            Self::List { keyspace, output } => list(operator, keyspace.as_deref(), output).await,
+            Self::Show { shard, output } => show(operator, &shard, output).await,
+            Self::Reset { shard, to } => reset(operator, &shard, to).await,
+        }
+    }
+}
+
+async fn read(operator: &Operator, keyspace: &str) -> Result<BTreeMap<u16, Checkpoint>> {
+    let store = part(operator.backend().checkpoints.as_ref())?;
+    let stored = store.list(operator.group(), &keyspace.into()).await?;
+    let checkpoints = stored.into_iter().map(|(shard, stored)| Checkpoint {
+        keyspace: keyspace.to_owned(),
+        shard: shard.get(),
+        token: stored.fence.get(),
+        position: stored.position.map(|it| it.to_string()),
+    });
+    Ok(checkpoints.map(|it| (it.shard, it)).collect())
+}
+
+async fn list(operator: &Operator, keyspace: Option<&str>, output: Output) -> Result<()> {
+    let mut all = Vec::new();
+    for keyspace in fleet::keyspaces(operator, keyspace).await? {
+        all.extend(read(operator, &keyspace.name).await?.into_values());
+    }
+    let rows = all.iter().map(|it| {
+        [
+            format!("{}/{}", it.keyspace, it.shard),
+            it.token.to_string(),
+            fit(it.position.as_deref().unwrap_or("-"), 48),
+        ]
+    });
+    let if_empty = match keyspace {
+        Some(name) => format!("`{name}` has no checkpoints"),
+        None => none(operator, "checkpoints"),
+    };
+    output.table(&all, ["SHARD", "TOKEN", "POSITION"], rows, &if_empty)
+}
+
+async fn show(operator: &Operator, name: &ShardName, output: Output) -> Result<()> {
+    let (keyspace, shard) = name.find(operator).await?;
+    let checkpoint = read(operator, &keyspace).await?.remove(&shard.number);
+    if output.json {
+        return print_json(&checkpoint);
+    }
+    let position = checkpoint
+        .and_then(|it| it.position)
+        .with_context(|| format!("{keyspace}/{} has no saved position", shard.number))?;
+    print_data(position.as_bytes())
+}
+
+async fn reset(operator: &Operator, name: &ShardName, position: Option<Position>) -> Result<()> {
+    let (keyspace, shard) = name.find(operator).await?;
+    let label = format!("{keyspace}/{}", shard.number);
+    let old = read(operator, &keyspace).await?.remove(&shard.number);
+    // The epoch also covers a former owner that was paused before it claimed the shard.
+    let epoch = fleet::keyspaces(operator, Some(&keyspace)).await?[0].epoch;
+    let fence = FencingToken::new(old.as_ref().map_or(epoch, |it| it.token.max(epoch)) + 1);
+    // The owner is read after the fence. So a later owner is not fenced: it either claims the
+    // shard first, and the replacement fails, or it loads the new position.
+    if let Some(owner) = name.find(operator).await?.1.owner {
+        bail!(
+            "{owner} is working on {label}: first stop or drain all members that serve `{keyspace}`"
+        );
+    }
+    let (new, shard) = (
+        StoredCheckpoint { fence, position },
+        ShardId::new(shard.number),
+    );
+    let store = part(operator.backend().checkpoints.as_ref())?;
+    let is_replaced = store
+        .replace(operator.group(), &keyspace.into(), shard, &new)
+        .await?;
+    ensure!(is_replaced, "{label} is in use, and was not reset");
+    print(&match old.and_then(|it| it.position) {
+        Some(old) => format!("{label} is reset; its position was: {old}"),
+        None => format!("{label} is reset; it had no position"),
+    })
+}

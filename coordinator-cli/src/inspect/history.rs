@@ -1,0 +1,194 @@
+//! `history` and `why`.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
+
+use anyhow::Result;
+use coordinator_node::Operator;
+use jiff::{SignedDuration, Timestamp};
+use serde::Serialize;
+use serde_json::json;
+
+use super::fleet::{ShardName, none, time_of};
+use super::output::{Output, counted, local_time, print, print_json, ranges, readable};
+
+pub(super) const WHO_RECORDS: &str =
+    "only `coordinator exec` and nodes built with `keep_history()` record changes";
+/// Moves with one cause count as one change if they are no further apart.
+const SAME_CHANGE: SignedDuration = SignedDuration::from_secs(10);
+
+#[derive(Serialize)]
+struct Change {
+    at: Timestamp,
+    kind: String,
+    name: String,
+    shards: Vec<u16>,
+    token: u64,
+    from: Option<String>,
+    to: Option<String>,
+    cause: String,
+}
+
+impl Change {
+    fn subject(&self) -> String {
+        match ranges(&self.shards) {
+            shards if shards.is_empty() => format!("{} {}", self.kind, self.name),
+            shards if shards.len() <= 12 => format!("{}/{shards}", self.name),
+            _ => format!("{}, {}", self.name, counted(self.shards.len(), "shard")),
+        }
+    }
+
+    fn concerns(&self, member: &str) -> bool {
+        let mut names = self.from.iter().chain(&self.to);
+        names.any(|name| name == member || readable(name) == member)
+    }
+}
+
+/// The oldest first.
+async fn changes(operator: &Operator) -> Result<Vec<Change>> {
+    let changes = operator.history().await?.into_iter().map(|entry| Change {
+        at: entry.at.try_into().unwrap_or(Timestamp::MAX),
+        kind: entry.kind,
+        name: entry.name,
+        shards: entry.shards.iter().map(|shard| shard.get()).collect(),
+        token: entry.token.get(),
+        from: entry.from.map(|id| id.to_string()),
+        to: entry.to.map(|id| id.to_string()),
+        cause: entry.cause,
+    });
+    Ok(changes.collect())
+}
+
+/// A line of the live views. In a large fleet, the moves of one join would else fill them.
+#[derive(Clone, PartialEq, Serialize)]
+pub(super) struct Summary {
+    pub(super) at: Timestamp,
+    pub(super) kind: String,
+    pub(super) name: String,
+    pub(super) shards: BTreeSet<u16>,
+    pub(super) from: BTreeSet<String>,
+    pub(super) to: BTreeSet<String>,
+    pub(super) cause: String,
+}
+
+/// The newest first.
+pub(super) async fn summaries(operator: &Operator, limit: usize) -> Result<Vec<Summary>> {
+    let mut summaries = Vec::<Summary>::new();
+    for change in changes(operator).await?.into_iter().rev() {
+        let Change {
+            at,
+            kind,
+            name,
+            shards,
+            from,
+            to,
+            cause,
+            ..
+        } = change;
+        let same = summaries
+            .iter_mut()
+            .rfind(|it| (&it.name, &it.cause) == (&name, &cause));
+        if let Some(same) = same
+            && !shards.is_empty()
+            && same.at.duration_since(at) <= SAME_CHANGE
+        {
+            same.shards.extend(shards);
+            same.from.extend(from);
+            same.to.extend(to);
+        } else if summaries.len() < limit {
+            summaries.push(Summary {
+                at,
+                kind,
+                name,
+                shards: shards.into_iter().collect(),
+                from: from.into_iter().collect(),
+                to: to.into_iter().collect(),
+                cause,
+            });
+        }
+    }
+    Ok(summaries)
+}
+
+fn table(output: Output, changes: &[Change], if_empty: &str) -> Result<()> {
+    let rows = changes.iter().map(|change| {
+        let time = local_time(change.at, "%F %T");
+        let [from, to] = [&change.from, &change.to].map(|it| it.clone().unwrap_or_default());
+        [time, change.subject(), from, to, change.cause.clone()]
+    });
+    output.table(
+        &changes,
+        ["TIME", "WHAT", "FROM", "TO", "CAUSE"],
+        rows,
+        if_empty,
+    )
+}
+
+#[derive(clap::Args)]
+pub(crate) struct History {
+    /// Only this election, lock or keyspace
+    name: Option<String>,
+    /// Only what this member got or gave up
+    #[arg(long)]
+    member: Option<String>,
+    /// How many of the newest entries to show
+    #[arg(short = 'n', long, default_value = "40")]
+    limit: NonZeroUsize,
+    #[command(flatten)]
+    output: Output,
+}
+
+impl History {
+    pub(super) async fn run(self, operator: &Operator) -> Result<()> {
+        let mut changes = changes(operator).await?;
+        let if_empty = if changes.is_empty() {
+            format!("{}: {WHO_RECORDS}", none(operator, "history"))
+        } else {
+            "no entry matches; `coordinator history` shows the others".to_owned()
+        };
+        changes.retain(|it| self.name.as_ref().is_none_or(|name| it.name == *name));
+        changes.retain(|it| self.member.as_ref().is_none_or(|name| it.concerns(name)));
+        let first = changes.len().saturating_sub(self.limit.get());
+        table(self.output, &changes[first..], &if_empty)
+    }
+}
+
+#[derive(clap::Args)]
+pub(crate) struct Why {
+    /// KEYSPACE/NUMBER, or the number alone if there is one keyspace
+    shard: ShardName,
+    #[command(flatten)]
+    output: Output,
+}
+
+impl Why {
+    pub(super) async fn run(self, operator: &Operator) -> Result<()> {
+        let (keyspace, shard) = self.shard.find(operator).await?;
+        let mut moves = changes(operator).await?;
+        moves.retain_mut(|it| {
+            it.shards.retain(|number| *number == shard.number);
+            it.name == keyspace && !it.shards.is_empty()
+        });
+        let grant = moves.iter().find(|it| Some(it.token) == shard.token);
+        let cause = grant.map(|it| it.cause.as_str());
+        if self.output.json {
+            return print_json(
+                &json!({ "keyspace": keyspace, "now": shard, "cause": cause, "history": moves }),
+            );
+        }
+        let name = format!("{keyspace}/{}", shard.number);
+        if let (Some(owner), Some(token)) = (&shard.owner, shard.token) {
+            let since = local_time(time_of(token), "%F %T");
+            let cause = cause.unwrap_or("the cause is not on record");
+            print(&format!("{name} went to {owner} at {since}: {cause}"))?;
+        } else {
+            print(&format!("{name} has no live owner"))?;
+        }
+        if shard.next.is_some() {
+            print(&format!("it is {}", shard.state_in_words()))?;
+        }
+        print("")?;
+        let if_empty = format!("no moves are on record: old ones are dropped, and {WHO_RECORDS}");
+        table(self.output, &moves, &if_empty)
+    }
+}

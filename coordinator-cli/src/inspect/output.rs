@@ -1,0 +1,168 @@
+//! Tables, JSON, and text that is safe for a terminal.
+
+use std::fmt::Write as _;
+use std::io::{IsTerminal as _, Write as _, stdout};
+
+use anyhow::Result;
+use coordinator_core::Instance;
+use crossterm::style::Stylize as _;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use ratatui::text::Span;
+use serde::Serialize;
+
+#[derive(Clone, Copy, clap::Args)]
+pub(crate) struct Output {
+    /// Print JSON
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+impl Output {
+    /// Prints `value` as JSON, or the rows as a table, or `if_empty` to the standard error.
+    pub(super) fn table<const N: usize>(
+        self,
+        value: &impl Serialize,
+        header: [&str; N],
+        rows: impl Iterator<Item = [String; N]>,
+        if_empty: &str,
+    ) -> Result<()> {
+        if self.json {
+            return print_json(value);
+        }
+        let mut table = vec![header.map(String::from)];
+        table.extend(rows.map(|row| {
+            row.map(|cell| {
+                if cell.is_empty() {
+                    "-".to_owned()
+                } else {
+                    readable(&cell)
+                }
+            })
+        }));
+        if table.len() == 1 {
+            note(if_empty);
+            return Ok(());
+        }
+        let widest = |column: usize| table.iter().map(|row| width(&row[column])).max();
+        let widths: Vec<_> = (0..N).filter_map(widest).collect();
+        for (number, row) in table.iter().enumerate() {
+            let cells = row.iter().zip(&widths);
+            let line: String = cells.map(|(cell, width)| fit(cell, width + 2)).collect();
+            if number == 0 && has_colours() {
+                writeln!(stdout(), "{}", line.trim_end().bold())?;
+            } else {
+                writeln!(stdout(), "{}", line.trim_end())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn print_json(value: &impl Serialize) -> Result<()> {
+    let mut line = String::new();
+    // JSON allows the control characters from U+007F on, and some terminals obey them.
+    for letter in serde_json::to_string(value)?.chars() {
+        if letter.is_control() {
+            write!(line, "\\u{:04x}", u32::from(letter))?;
+        } else {
+            line.push(letter);
+        }
+    }
+    Ok(writeln!(stdout(), "{line}")?)
+}
+
+/// Prints the user's own data and a newline: escaped for a terminal, and else unchanged.
+pub(super) fn print_data(data: &[u8]) -> Result<()> {
+    if stdout().is_terminal() {
+        return Ok(writeln!(
+            stdout(),
+            "{}",
+            escaped(&String::from_utf8_lossy(data))
+        )?);
+    }
+    Ok(stdout().write_all(&[data, b"\n"].concat())?)
+}
+
+pub(super) fn print(text: &str) -> Result<()> {
+    Ok(writeln!(stdout(), "{}", readable(text))?)
+}
+
+pub(super) fn note(text: &str) {
+    crate::log::say(&readable(text));
+}
+
+pub(super) fn has_colours() -> bool {
+    stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+}
+
+fn escaped(text: &str) -> String {
+    let mut safe = String::new();
+    for letter in text.chars() {
+        if letter.is_control() {
+            safe.extend(letter.escape_default());
+        } else {
+            safe.push(letter);
+        }
+    }
+    safe
+}
+
+/// Escapes control characters, and cuts the random names of members to eight digits.
+pub(super) fn readable(text: &str) -> String {
+    let is_random = |id: &str| id.parse::<Instance>().is_ok();
+    let parts =
+        text.split("member-")
+            .enumerate()
+            .map(|(at, part)| match part.split_at_checked(36) {
+                Some((id, rest)) if at > 0 && is_random(id) => [&id[..8], rest].concat(),
+                _ => part.to_owned(),
+            });
+    escaped(&parts.collect::<Vec<_>>().join("member-"))
+}
+
+pub(super) fn width(text: &str) -> usize {
+    Span::raw(text).width()
+}
+
+/// Pads or cuts the text to so many columns.
+pub(super) fn fit(text: &str, columns: usize) -> String {
+    let mut text = text.to_owned();
+    if width(&text) > columns {
+        text = text.chars().take(columns).collect();
+        while width(&text) >= columns && text.pop().is_some() {}
+        text.push('…');
+    }
+    let padding = " ".repeat(columns.saturating_sub(width(&text)));
+    text + &padding
+}
+
+pub(super) fn local_time(time: Timestamp, format: &str) -> String {
+    TimeZone::system()
+        .to_datetime(time)
+        .strftime(format)
+        .to_string()
+}
+
+pub(super) fn age(since: Timestamp) -> String {
+    match Timestamp::now().duration_since(since).as_secs().max(0) {
+        seconds @ ..120 => format!("{seconds}s"),
+        seconds @ 120..7_200 => format!("{}m", seconds / 60),
+        seconds @ 7_200..172_800 => format!("{}h", seconds / 3_600),
+        seconds => format!("{}d", seconds / 86_400),
+    }
+}
+
+pub(super) fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Writes rising numbers as `0-3,7`.
+pub(super) fn ranges(shards: &[u16]) -> String {
+    let runs = shards.chunk_by(|a, b| a.checked_add(1) == Some(*b));
+    let runs = runs.map(|run| match run {
+        [first, .., last] => format!("{first}-{last}"),
+        _ => run[0].to_string(),
+    });
+    runs.collect::<Vec<_>>().join(",")
+}

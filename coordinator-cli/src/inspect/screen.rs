@@ -1,0 +1,289 @@
+//! The live view as lines of text. Each member has a letter and a colour, and so have its shards.
+
+use std::collections::BTreeSet;
+
+use jiff::{SignedDuration, Timestamp};
+use ratatui::style::{Color, Style, Stylize as _};
+use ratatui::text::{Line, Span};
+
+use super::fleet::{Keyspace, Shard, State, time_of};
+use super::history::{Summary, WHO_RECORDS};
+use super::monitor::Overview;
+use super::output::{age, counted, fit, local_time, readable, width};
+
+const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
+/// Light enough for black letters. Red and yellow are left for trouble.
+const COLOURS: [u8; 11] = [75, 114, 183, 180, 80, 218, 149, 105, 152, 139, 72];
+/// How long a shard is highlighted after it has moved.
+const FRESH: SignedDuration = SignedDuration::from_secs(5);
+/// The columns in front of a row of shards, for the number of the first.
+const GUTTER: usize = 6;
+
+type Lines = Vec<Line<'static>>;
+
+pub(super) struct Screen<'a> {
+    pub(super) overview: &'a Overview,
+    pub(super) columns: usize,
+    pub(super) has_colours: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Section<'a> {
+    Leases,
+    Members,
+    Shards(&'a Keyspace),
+    Changes,
+}
+
+impl Screen<'_> {
+    pub(super) fn lines(&self, rows: usize) -> Lines {
+        let mut sections = vec![Section::Leases, Section::Members];
+        let keyspaces = self.overview.keyspaces.iter();
+        let room = (rows.saturating_sub(9) / 2).max(1);
+        let mut lines = self.header(keyspaces.len().saturating_sub(room));
+        sections.extend(keyspaces.take(room).map(Section::Shards));
+        sections.push(Section::Changes);
+        let gap = usize::from(rows >= 8 * sections.len());
+        let mut left = rows.saturating_sub(lines.len() + sections.len() * (1 + gap));
+        for (at, section) in sections.iter().enumerate() {
+            // Each may take more than an equal share, and leaves what it does not need.
+            let later = sections.len() - at - 1;
+            let share = (left * 2 / (2 + later)).min(left.saturating_sub(later));
+            let (title, body) = self.section(*section, share.max(1));
+            left = left.saturating_sub(body.len());
+            lines.extend(vec![Line::default(); gap]);
+            let rule = "─".repeat(self.columns.saturating_sub(title.width() + 1));
+            lines.push(title + Span::raw(" ") + rule.dim());
+            lines.extend(body);
+        }
+        lines
+    }
+
+    fn header(&self, hidden: usize) -> Lines {
+        let title = format!(" coordinator · {}", readable(&self.overview.group));
+        let keys = format!("{} · q quits ", local_time(Timestamp::now(), "%T"));
+        let title = fit(&title, self.columns.saturating_sub(width(&keys)));
+        let mut lines = vec![Line::from(vec![title.bold(), keys.into()]).reversed()];
+        if let Some(error) = &self.overview.error {
+            let text = fit(&format!(" OUT OF DATE: {}", readable(error)), self.columns);
+            lines.push(Line::styled(text, self.style_of(State::Unowned)));
+        }
+        if hidden > 0 {
+            let hidden = counted(hidden, "more keyspace");
+            lines.push(
+                format!(" {hidden}: `coordinator watch KEYSPACE` shows one")
+                    .dim()
+                    .into(),
+            );
+        }
+        lines
+    }
+
+    fn section(&self, section: Section<'_>, rows: usize) -> (Line<'static>, Lines) {
+        let Overview {
+            members,
+            leaders,
+            locks,
+            ..
+        } = self.overview;
+        let (title, body) = match section {
+            Section::Leases => {
+                let counts = [
+                    counted(leaders.len(), "leader"),
+                    counted(locks.len(), "lock"),
+                ];
+                (counts.join(", "), self.leases(rows))
+            }
+            Section::Members => (counted(members.len(), "member"), self.members(rows)),
+            Section::Shards(keyspace) => return self.shards(keyspace, rows),
+            Section::Changes => ("last changes".to_owned(), self.changes(rows)),
+        };
+        (title.bold().into(), body)
+    }
+
+    fn leases(&self, rows: usize) -> Lines {
+        let leaders = self.overview.leaders.iter().map(|it| (it, " leads "));
+        let locks = self.overview.locks.iter().map(|it| (it, " holds "));
+        let items = leaders.chain(locks).map(|(lease, verb)| {
+            let short = |name| fit(&readable(name), 30).trim_end().to_owned();
+            Line::from(vec![
+                self.mark(&lease.member, 3),
+                format!(" {}", short(&lease.member)).into(),
+                verb.dim(),
+                short(&lease.name).bold(),
+                format!(" {:3}", age(lease.since)).dim(),
+            ])
+        });
+        self.grid(items.collect(), rows)
+    }
+
+    fn members(&self, rows: usize) -> Lines {
+        let members = &self.overview.members;
+        let names = members.iter().map(|it| width(&readable(&it.name)));
+        let name_width = names.max().unwrap_or(0).min(30);
+        let most = members.iter().map(|it| it.shards).max().unwrap_or(0);
+        let digits = most.to_string().len();
+        let is_roomy = members.len() <= rows * (self.columns / (name_width + digits + 27));
+        let items = members.iter().map(|member| {
+            let name = format!(" {}", fit(&readable(&member.name), name_width));
+            let mut item =
+                Line::from(self.mark(&member.name, if is_roomy { 3 } else { 1 })) + Span::raw(name);
+            if most > 0 {
+                item.push_span(format!(" {:digits$}", member.shards).bold());
+            }
+            if is_roomy && most > 0 {
+                let bar = "━".repeat((member.shards * 10).div_ceil(most));
+                let colour = item.spans[0].style.bg.unwrap_or_default();
+                item.push_span(format!(" {bar:10}").fg(colour));
+            }
+            if is_roomy {
+                item.push_span(format!(" up {:4}", age(member.since)).dim());
+            }
+            item
+        });
+        self.grid(items.collect(), rows)
+    }
+
+    /// Sets items in as many columns as fit, and counts those that do not.
+    fn grid(&self, mut items: Lines, rows: usize) -> Lines {
+        let cell = items.iter().map(Line::width).max().unwrap_or(0) + 2;
+        let per_row = (self.columns / cell).max(1);
+        if items.len() > per_row * rows {
+            let hidden = items.split_off(per_row * rows - 1).len();
+            items.push(format!("+{hidden} more").dim().into());
+        }
+        let padded = |item: &Line<'static>| {
+            let padding = " ".repeat(cell.saturating_sub(item.width() + 1));
+            [vec![" ".into()], item.spans.clone(), vec![padding.into()]].concat()
+        };
+        items
+            .chunks(per_row)
+            .map(|row| row.iter().flat_map(padded).collect())
+            .collect()
+    }
+
+    /// Draws the widest cells that fit. If none do, a cell shows the worst of several shards.
+    fn shards(&self, keyspace: &Keyspace, rows: usize) -> (Line<'static>, Lines) {
+        let count = keyspace.shards.len();
+        let per_row =
+            |width: usize| 1_usize << (self.columns.saturating_sub(GUTTER) / width).max(1).ilog2();
+        let cell_width = [6, 4, 3, 2]
+            .into_iter()
+            .find(|width| count <= per_row(*width) * rows)
+            .unwrap_or(1);
+        let per_cell = count.div_ceil(per_row(1) * rows).next_power_of_two();
+        let mut title =
+            Line::from(format!("{}: {}", readable(&keyspace.name), counted(count, "shard")).bold());
+        if per_cell > 1 {
+            title.push_span(format!(", {per_cell} per cell, + just moved").dim());
+        }
+        for (state, sign) in [(State::Moving, '>'), (State::Unowned, '!')] {
+            if let count @ 1.. = keyspace.count(state) {
+                title.push_span(Span::raw(" "));
+                title.push_span(Span::styled(
+                    format!(" {sign} {count} {} ", state.word()),
+                    self.style_of(state),
+                ));
+            }
+        }
+        let lines = keyspace
+            .shards
+            .chunks(per_row(cell_width) * per_cell)
+            .map(|row| {
+                let worst = row
+                    .chunks(per_cell)
+                    .filter_map(|cell| cell.iter().max_by_key(|it| (it.state, it.token)));
+                let mut line = Line::from(format!("{:5} ", row[0].number).dim());
+                for shard in worst {
+                    let gap = usize::from(cell_width > 3);
+                    line.push_span(match (per_cell, shard.state) {
+                        (2.., State::Owned) if is_fresh(shard) => "+".bold(),
+                        (2.., State::Owned) => "▪".fg(self.on(COLOURS[1]).bg.unwrap_or_default()),
+                        _ => self.cell(shard, cell_width - gap),
+                    });
+                    line.push_span(" ".repeat(gap));
+                }
+                line
+            });
+        (title, lines.collect())
+    }
+
+    fn cell(&self, shard: &Shard, width: usize) -> Span<'static> {
+        let sign = |sign| Span::styled(format!("{sign:^width$}"), self.style_of(shard.state));
+        match (shard.state, &shard.owner) {
+            (State::Owned, Some(owner)) if is_fresh(shard) => {
+                self.mark(owner, width).bold().reversed()
+            }
+            (State::Owned, Some(owner)) => self.mark(owner, width),
+            (State::Moving, _) => sign('>'),
+            (State::Unowned | State::Owned, _) => sign('!'),
+        }
+    }
+
+    fn changes(&self, rows: usize) -> Lines {
+        let changes = self.overview.changes.iter().take(rows);
+        let cells: Vec<_> = changes.map(|it| (it, describe(it))).collect();
+        if cells.is_empty() {
+            return vec![format!(" {WHO_RECORDS}").dim().into()];
+        }
+        let widths = [0, 1].map(|at| {
+            let widest = cells.iter().map(|(_, texts)| width(&texts[at])).max();
+            widest.unwrap_or(0).min(self.columns * (3 + 2 * at) / 12)
+        });
+        let rest = self.columns.saturating_sub(14 + widths[0] + widths[1]);
+        let lines = cells.iter().map(|(change, [subject, holders])| {
+            Line::from(vec![
+                local_time(change.at, " %T ").dim(),
+                format!("{}  {}  ", fit(subject, widths[0]), fit(holders, widths[1])).into(),
+                fit(&readable(&change.cause), rest).dim(),
+            ])
+        });
+        lines.collect()
+    }
+
+    fn mark(&self, member: &str, width: usize) -> Span<'static> {
+        let Some(mark) = self.overview.marks.get(member) else {
+            return format!("{:^width$}", '·').into();
+        };
+        let letter = char::from(LETTERS[mark % LETTERS.len()]);
+        Span::styled(
+            format!("{letter:^width$}"),
+            self.on(COLOURS[mark % COLOURS.len()]),
+        )
+    }
+
+    fn style_of(&self, state: State) -> Style {
+        self.on(if state == State::Moving { 226 } else { 203 })
+            .bold()
+    }
+
+    fn on(&self, colour: u8) -> Style {
+        if self.has_colours {
+            Style::new()
+                .fg(Color::Indexed(16))
+                .bg(Color::Indexed(colour))
+        } else {
+            Style::new()
+        }
+    }
+}
+
+/// The subject of a change, and its holders.
+fn describe(change: &Summary) -> [String; 2] {
+    let subject = match change.shards.len() {
+        0 => format!("{} {}", change.kind, change.name),
+        count => format!("{}, {}", change.name, counted(count, "shard")),
+    };
+    let side = |names: &BTreeSet<String>| match names.len() {
+        0 | 1 => names.first().map_or("nobody", String::as_str).to_owned(),
+        count => counted(count, "member"),
+    };
+    let holders = format!("{} → {}", side(&change.from), side(&change.to));
+    [readable(&subject), readable(&holders)]
+}
+
+fn is_fresh(shard: &Shard) -> bool {
+    shard
+        .token
+        .is_some_and(|token| Timestamp::now().duration_since(time_of(token)) < FRESH)
+}

@@ -1,0 +1,121 @@
+//! `serve`. All requests are answered from one copy of the state, so visitors cost the store nothing.
+
+use std::net::{IpAddr, SocketAddr};
+
+use anyhow::{Context as _, Result};
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::uri::Authority;
+use axum::http::{StatusCode, header};
+use axum::middleware::{Next, from_fn};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::get;
+use coordinator_node::Operator;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+
+use super::metrics::Metrics;
+use super::monitor::{self, Overview};
+use super::output::{note, print};
+
+type Latest = State<watch::Receiver<Overview>>;
+
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    /// ADDRESS:PORT, or a port on loopback. There is no login
+    #[arg(long, default_value = "127.0.0.1:9466", value_name = "ADDRESS", value_parser = address)]
+    listen: SocketAddr,
+}
+
+fn address(text: &str) -> Result<SocketAddr, &'static str> {
+    let port = text.strip_prefix("localhost:").unwrap_or(text).parse();
+    let address = port
+        .map(|port| ([127, 0, 0, 1], port).into())
+        .or_else(|_| text.parse());
+    address.map_err(|_| "write a port, or an address and a port, as in 0.0.0.0:9466")
+}
+
+impl Arguments {
+    pub(super) async fn run(self, operator: &Operator) -> Result<()> {
+        let listener = TcpListener::bind(self.listen).await.with_context(|| {
+            format!(
+                "cannot listen on {} (--listen chooses another)",
+                self.listen
+            )
+        })?;
+        let (state, updates) = monitor::start(operator).await?;
+        let file = |kind, text: &'static str| get(move || async move { reply(kind, text.into()) });
+        let mut routes = Router::new()
+            .route("/", file("text/html", include_str!("page.html")))
+            .route("/page.css", file("text/css", include_str!("page.css")))
+            .route("/page.js", file("text/javascript", include_str!("page.js")))
+            .route("/healthz", file("text/plain", "ok\n"))
+            .route("/readyz", get(ready))
+            .route("/metrics", get(metrics))
+            .route("/state.json", get(json))
+            .with_state(state);
+        if self.listen.ip().is_loopback() {
+            routes = routes.layer(from_fn(only_local_names));
+        } else {
+            note("all who reach this address can read the names and metadata of the group");
+        }
+        print(&format!(
+            "serving the group `{}` at http://{}/",
+            operator.group(),
+            listener.local_addr()?
+        ))?;
+        tokio::select! {
+            never = updates => match never {},
+            () = coordinator_node::signal::terminate() => Ok(()),
+            ended = axum::serve(listener, routes) => Ok(ended?),
+        }
+    }
+}
+
+async fn ready(State(state): Latest) -> Response {
+    match &state.borrow().error {
+        Some(error) => (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")).into_response(),
+        None => reply("text/plain", "ok\n".into()),
+    }
+}
+
+async fn metrics(State(state): Latest) -> Response {
+    reply(
+        "text/plain; version=0.0.4",
+        Metrics(&state.borrow()).to_string(),
+    )
+}
+
+async fn json(State(state): Latest) -> Result<Response, StatusCode> {
+    let json = serde_json::to_string(&*state.borrow());
+    let json = json.map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)?;
+    Ok(reply("application/json", json))
+}
+
+fn reply(kind: &str, body: String) -> Response {
+    let kind = format!("{kind}; charset=utf-8");
+    let headers = [
+        (header::CONTENT_TYPE, kind.as_str()),
+        (
+            header::CONTENT_SECURITY_POLICY,
+            "default-src 'self'; img-src data:",
+        ),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::CACHE_CONTROL, "no-store"),
+    ];
+    (headers, body).into_response()
+}
+
+/// A web site could point its own name at loopback, and so read the state through the browser.
+async fn only_local_names(request: Request, next: Next) -> Response {
+    let is_local = |authority: Authority| {
+        let host = authority.host().trim_matches(['[', ']']);
+        host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok()
+    };
+    let host = request.headers().get(header::HOST);
+    if host.is_none_or(|host| host.as_bytes().try_into().is_ok_and(is_local)) {
+        return next.run(request).await;
+    }
+    let text = "on loopback, the Host header must be localhost or an IP address\n";
+    (StatusCode::FORBIDDEN, text).into_response()
+}

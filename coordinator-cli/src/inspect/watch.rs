@@ -1,0 +1,103 @@
+//! `watch`: the terminal, its keys, and when to draw.
+
+use std::io::{IsTerminal as _, stdout};
+
+use anyhow::{Result, ensure};
+use coordinator_node::Operator;
+use crossterm::event::{self, Event, KeyCode, KeyModifiers};
+use ratatui::text::Text;
+use tokio::sync::{mpsc, watch};
+
+use super::fleet;
+use super::monitor::{self, Overview};
+use super::output::{has_colours, print_json};
+use super::screen::Screen;
+
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    /// Show the shards of this keyspace only
+    keyspace: Option<String>,
+    /// Print the whole state as one line of JSON whenever it changes
+    #[arg(long)]
+    json: bool,
+}
+
+impl Arguments {
+    pub(super) async fn run(self, operator: &Operator) -> Result<()> {
+        ensure!(
+            self.json || stdout().is_terminal(),
+            "the live view needs a terminal: use --json in a pipe"
+        );
+        // Refuses a wrong name before the screen is taken over.
+        fleet::keyspaces(operator, self.keyspace.as_deref()).await?;
+        let (state, updates) = monitor::start(operator).await?;
+        tokio::select! {
+            never = updates => match never {},
+            () = coordinator_node::signal::terminate() => Ok(()),
+            ended = self.print(state.clone()), if self.json => ended,
+            ended = self.draw(state), if !self.json => ended,
+        }
+    }
+
+    fn latest(&self, state: &mut watch::Receiver<Overview>) -> Overview {
+        let mut overview = state.borrow_and_update().clone();
+        if let Some(name) = &self.keyspace {
+            overview.keyspaces.retain(|it| it.name == *name);
+        }
+        overview
+    }
+
+    async fn print(&self, mut state: watch::Receiver<Overview>) -> Result<()> {
+        loop {
+            let printed = self.latest(&mut state);
+            print_json(&printed)?;
+            while self.latest(&mut state) == printed {
+                state.changed().await?;
+            }
+        }
+    }
+
+    async fn draw(&self, mut state: watch::Receiver<Overview>) -> Result<()> {
+        let _restore = RestoreTerminal;
+        let mut terminal = ratatui::try_init()?;
+        let (sender, mut events) = mpsc::channel(16);
+        std::thread::spawn(move || {
+            while event::read().is_ok_and(|event| sender.blocking_send(event).is_ok()) {}
+        });
+        loop {
+            let overview = self.latest(&mut state);
+            terminal.draw(|frame| {
+                let area = frame.area();
+                let screen = Screen {
+                    overview: &overview,
+                    columns: area.width.into(),
+                    has_colours: has_colours(),
+                };
+                frame.render_widget(Text::from(screen.lines(area.height.into())), area);
+            })?;
+            tokio::select! {
+                changed = state.changed() => changed?,
+                event = events.recv() => if event.as_ref().is_none_or(is_quit) {
+                    return Ok(());
+                },
+            }
+        }
+    }
+}
+
+fn is_quit(event: &Event) -> bool {
+    event.as_key_press_event().is_some_and(|key| {
+        matches!(
+            (key.code, key.modifiers),
+            (KeyCode::Char('q') | KeyCode::Esc, _) | (KeyCode::Char('c'), KeyModifiers::CONTROL)
+        )
+    })
+}
+
+struct RestoreTerminal;
+
+impl Drop for RestoreTerminal {
+    fn drop(&mut self) {
+        ratatui::try_restore().ok();
+    }
+}

@@ -1,0 +1,149 @@
+use std::fmt::Display;
+use std::io::{Write as _, stderr};
+use std::process::Stdio;
+use std::time::Duration;
+
+use coordinator_node::{Node, NodeBuilder, ShardConfig};
+use coordinator_servers::REQUIRE;
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
+use tokio::process::Command;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Has characters that keys, patterns and hash tags treat specially.
+pub(crate) const GROUP: &str = "Shop/%*}";
+/// Would clear a terminal, add an element to a page, and end a label or a line of the history.
+pub(crate) const ODD_NAME: &str = "<img src=x>\"\x1b[2J\u{9b}\t\n%09";
+const DEADLINE: Duration = Duration::from_secs(90);
+
+pub(crate) struct Fleet {
+    pub(crate) url: String,
+    pub(crate) home: TempDir,
+}
+
+impl Fleet {
+    pub(crate) fn new() -> Self {
+        let home = TempDir::new().unwrap();
+        let url = format!("sqlite:{}/fleet.db", home.path().display());
+        Self { url, home }
+    }
+
+    pub(crate) fn at(url: String) -> Self {
+        Self { url, ..Self::new() }
+    }
+
+    pub(crate) fn builder(&self, name: &str) -> NodeBuilder {
+        Node::builder(GROUP)
+            .url(&self.url)
+            .member(name)
+            .ttl(Duration::from_secs(30))
+    }
+
+    /// A candidate for `scheduler` that serves the four shards of `orders`, and appends its name
+    /// to their positions.
+    pub(crate) async fn worker(&self, name: &'static str) -> Node {
+        let node = self
+            .builder(name)
+            .keep_history()
+            .drain_on_request()
+            .start()
+            .await
+            .unwrap();
+        tokio::spawn(node.election("scheduler").run(|term| async move {
+            term.draining().await;
+            Ok(())
+        }));
+        let orders = ShardConfig::new("orders", 4)
+            .grace_period(Duration::ZERO)
+            .reshard_interval(Duration::from_millis(100));
+        tokio::spawn(node.sharding(orders).run(move |shard| async move {
+            let before: Option<String> = shard.load().await?;
+            shard.save(before.unwrap_or_default() + name).await?;
+            shard.draining().await;
+            Ok(())
+        }));
+        self.until("history orders", |all| {
+            all.iter().any(|it| it["to"] == name)
+        })
+        .await;
+        self.until("history scheduler", |all| !all.is_empty()).await;
+        node
+    }
+
+    pub(crate) fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_coordinator"));
+        command
+            .args(line.split(' '))
+            .env_clear()
+            .env("HOME", self.home.path())
+            .env("COORDINATOR_URL", &self.url)
+            .env("COORDINATOR_GROUP", GROUP)
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true);
+        command
+    }
+
+    /// Checks the exit code and a part of the output, in which runs of spaces count as one.
+    pub(crate) async fn says(&self, line: &str, code: i32, part: &str) -> String {
+        let output = in_time(self.command(line).output()).await.unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(output.status.code(), Some(code), "{line}: {text}");
+        let words: Vec<_> = text.split(' ').filter(|word| !word.is_empty()).collect();
+        assert!(
+            words.join(" ").contains(part),
+            "{line}: no {part:?} in {text}"
+        );
+        text
+    }
+
+    /// Waits until the JSON of a command is as wanted.
+    pub(crate) async fn until(&self, line: &str, wanted: impl Fn(&[Value]) -> bool) {
+        let read = async || self.says(&format!("{line} --json"), 0, "").await;
+        eventually(read, |text| {
+            wanted(&serde_json::from_str::<Vec<_>>(text).unwrap())
+        })
+        .await;
+    }
+}
+
+pub(crate) async fn eventually(read: impl AsyncFn() -> String, wanted: impl Fn(&str) -> bool) {
+    let began = Instant::now();
+    loop {
+        let text = read().await;
+        if wanted(&text) {
+            return;
+        }
+        assert!(began.elapsed() < DEADLINE, "still: {text}");
+        sleep(Duration::from_millis(200)).await;
+    }
+}
+
+pub(crate) async fn in_time<T>(future: impl Future<Output = T>) -> T {
+    timeout(DEADLINE, future).await.unwrap()
+}
+
+pub(crate) async fn line_with(output: Option<impl AsyncRead + Unpin>, part: &str) -> String {
+    let mut lines = BufReader::new(output.unwrap()).lines();
+    loop {
+        let line = in_time(lines.next_line()).await.unwrap().unwrap();
+        if line.contains(part) {
+            return line;
+        }
+    }
+}
+
+/// Skips the test aloud if a program is missing, or fails if it is required.
+pub(crate) fn found<T>(part: &str, program: Result<T, impl Display>) -> Option<T> {
+    let skip = |why| {
+        let required = std::env::var(REQUIRE).unwrap_or_default();
+        assert!(
+            required.split(',').all(|it| it.trim() != part),
+            "{REQUIRE} asks for {part}: {why}"
+        );
+        writeln!(stderr(), "skipped a test that needs {part}: {why}").ok();
+    };
+    program.map_err(skip).ok()
+}

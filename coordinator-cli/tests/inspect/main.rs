@@ -1,0 +1,12 @@
+//! The commands for operators, run as a user would against nodes of this process.
+#![cfg(unix)]
+#![allow(
+    clippy::unwrap_used,
+    clippy::panic,
+    reason = "the helpers of tests fail by panic"
+)]
+
+mod fixture;
+mod live;
+mod mistakes;
+mod stores;
