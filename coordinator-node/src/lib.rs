@@ -8,6 +8,7 @@
 //! |---|---|---|
 //! | to connect, and to shut down on a signal | [`Node::builder`] | [`NodeBuilder`], [`connect()`] |
 //! | exactly one process to run the scheduler | [`Node::election`] | [`Election`], [`ElectionConfig`], [`Leadership`] |
+//! | a backup at three, once for the whole fleet | `Node::schedule` | `Schedule`, see [Features](#features) |
 //! | to know who leads | [`Election::observe`] | [`Observer`] |
 //! | a leader over nothing but a bus | [`ElectionConfig::by_vote`] | [`Quorum`] |
 //! | one process at a time to change account 42, and late writes refused | [`Node::lock`] | [`Lock`], [`LockGuard`] |
@@ -17,6 +18,7 @@
 //! | to send a request to the owner of a key | [`Node::router`] | [`Router`] |
 //! | to tell everyone, and to know what was missed | [`Node::bus`] | [`Bus`], [`Topic`], [`Subscription`] |
 //! | a readiness probe | [`Node::health`] | [`Health`] |
+//! | a tool that looks at a group without joining it | [`NodeBuilder::operator`] | [`Operator`] |
 //! | fenced writes to the store itself, or an outbox | `Node::postgres`, `Node::redis` | the crates `postgres` and `redis`, see [Features](#features) |
 //!
 //! ```no_run
@@ -66,6 +68,7 @@
 //! | `redis-fred` | all of `redis`, and `client=fred` in the URL |
 //! | `sqlite` | URLs `sqlite:…`, for the processes of one machine, and the crate `coordinator_node::sqlite`: `SqliteConfig` |
 //! | `memory` | the URL `memory:`, and the crate `coordinator_node::memory`: `MemoryStore`, with virtual time and faults for unit tests |
+//! | `schedule` | `Node::schedule`: work by cron expressions, with time zones |
 //! | `signal` | `signal::terminate()`, which ends at SIGTERM or Ctrl-C, for [`NodeBuilder::shutdown_on`] |
 //! | `metrics` | the counters of [`telemetry`], through the `metrics` facade |
 #![cfg_attr(docsrs, feature(doc_cfg))]
@@ -82,14 +85,18 @@ mod election;
 mod errors;
 mod handover;
 mod health;
+mod history;
 mod keyspace;
 mod lease;
 mod lock;
 mod members;
 mod node;
 mod node_inner;
+mod operator;
 mod planner;
 mod resilient_subscription;
+#[cfg(feature = "schedule")]
+mod schedule;
 mod shards;
 #[cfg(feature = "signal")]
 pub mod signal;
@@ -131,11 +138,15 @@ pub use errors::{
 #[doc(hidden)]
 pub use health::MembershipHealth as Standing;
 pub use health::{Health, MembershipHealth};
+pub use history::HistoryEntry;
 pub use keyspace::{DEFAULT_SHARDS, Handoff, OnError, ShardConfig};
 pub use lease::LeaseView;
 pub use lock::{Lock, LockConfig, LockGuard};
 pub use members::{BadMetadata, MemberSource, Members};
 pub use node::Node;
+pub use operator::Operator;
+#[cfg(feature = "schedule")]
+pub use schedule::{LastRun, Schedule, ScheduleState, ScheduledRun};
 pub use shards::{DenseShard, OwnedShard, Router, Sharding, Shards};
 pub use vote::Quorum;
 

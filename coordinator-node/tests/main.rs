@@ -15,6 +15,7 @@ mod bus;
 mod closures;
 mod election;
 mod handoff;
+mod history;
 mod late_join;
 mod leases_at_the_edge;
 mod leases_under_faults;
@@ -25,6 +26,8 @@ mod members_by_bus;
 mod metrics;
 mod planner;
 mod quiet;
+#[cfg(feature = "schedule")]
+mod schedule;
 mod shards;
 mod shards_at_the_edge;
 mod shards_under_faults;

@@ -61,12 +61,25 @@ impl RecordStore for Database {
         Ok(())
     }
 
-    fn guarantees(&self) -> Guarantees {
-        let remedy = "use Postgres";
-        Guarantees::unknown()
-            .given(Guarantee::SurvivesCrash, "each write is flushed to disk")
-            .given(Guarantee::NeverEvicts, "no lease is removed to make room")
-            .missing(Guarantee::SurvivesFailover, "there is one file", remedy)
-            .missing(Guarantee::SeesDeadHolders, "leases end by ttl", remedy)
+    async fn names(&self, prefix: &str) -> Result<Vec<String>, BoxError> {
+        let pattern = format!("{prefix}*");
+        let names = self.run(move |it| {
+            let mut select = it.prepare("SELECT name FROM record WHERE name GLOB ?")?;
+            select.query_map([pattern], |row| row.get(0))?.collect()
+        });
+        Ok(names.await?)
     }
+
+    fn guarantees(&self) -> Guarantees {
+        guarantees()
+    }
+}
+
+pub(crate) fn guarantees() -> Guarantees {
+    let remedy = "use Postgres";
+    Guarantees::unknown()
+        .given(Guarantee::SurvivesCrash, "each write is flushed to disk")
+        .given(Guarantee::NeverEvicts, "no lease is removed to make room")
+        .missing(Guarantee::SurvivesFailover, "there is one file", remedy)
+        .missing(Guarantee::SeesDeadHolders, "leases end by ttl", remedy)
 }

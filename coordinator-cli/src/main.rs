@@ -1,0 +1,70 @@
+//! The `coordinator` command.
+
+mod doctor;
+mod exec;
+mod failure;
+mod inspect;
+mod log;
+mod migrate;
+mod shell;
+mod store_kind;
+mod target;
+
+use std::process::ExitCode;
+
+use clap::{CommandFactory as _, Parser, Subcommand};
+
+use crate::failure::Failure;
+use crate::target::Target;
+
+const EXAMPLES: &str = "Examples:
+  coordinator exec --elect scheduler -- ./scheduler.py
+  coordinator exec --every '0 3 * * *' --name backup -- ./backup.sh
+  coordinator watch
+
+COORDINATOR_LOG=debug shows what a command does.";
+
+/// Elections, locks, shards and schedules for any program, over SQLite, Postgres or Redis.
+#[derive(Parser)]
+#[command(name = "coordinator", version, after_help = EXAMPLES)]
+struct Arguments {
+    #[command(flatten)]
+    target: Target,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    Exec(Box<exec::Options>),
+    Doctor(doctor::Doctor),
+    Migrate(migrate::Migrate),
+    #[command(flatten)]
+    Inspect(inspect::Command),
+    #[command(flatten)]
+    Shell(shell::Command),
+}
+
+fn main() -> ExitCode {
+    let outcome = exec::run_as_helper().unwrap_or_else(|| run(shell::parse()));
+    outcome.unwrap_or_else(|error| {
+        log::say(&coordinator_core::with_causes(error.as_ref()));
+        Failure::code_of(&error)
+    })
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn run(Arguments { target, command }: Arguments) -> anyhow::Result<ExitCode> {
+    log::start(match &command {
+        Command::Exec(options) => options.log_filter(),
+        // The libraries' warnings would garble tables and the live view.
+        _ => "coordinator::=info",
+    });
+    match command {
+        Command::Exec(options) => exec::run(&target, &options).await,
+        Command::Doctor(doctor) => doctor.run(&target).await,
+        Command::Migrate(migrate) => migrate.run(&target).await,
+        Command::Inspect(command) => command.run(&target).await,
+        Command::Shell(command) => command.run(Arguments::command()),
+    }
+}
