@@ -20,7 +20,7 @@ pub use coordinator_core::rules::Refusal;
 pub use lenient_timeout::{TimedOut, lenient_timeout};
 pub use listeners::Listeners;
 pub use mutex::Mutex;
-pub use records::{IDENTITY_RECORD, LEASE_PREFIX, Record, RecordBackend, RecordStore};
+pub use records::{IDENTITY_RECORD, LEASE_PREFIX, Record, RecordBackend, RecordStore, USED_RECORD};
 pub use request_error::RequestError;
 pub use safe_name::{MAX_SAFE_NAME_BYTES, safe_name};
 pub use store_adapter::{

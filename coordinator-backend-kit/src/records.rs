@@ -7,4 +7,4 @@ mod store;
 mod table;
 
 pub use backend::RecordBackend;
-pub use store::{IDENTITY_RECORD, LEASE_PREFIX, Record, RecordStore};
+pub use store::{IDENTITY_RECORD, LEASE_PREFIX, Record, RecordStore, USED_RECORD};

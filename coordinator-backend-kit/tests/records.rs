@@ -21,6 +21,7 @@ struct Data {
     backup: BTreeMap<String, Record>,
     revision: u64,
     began: Option<Instant>,
+    clock_hangs_once: bool,
 }
 
 #[derive(Clone, Default)]
@@ -70,6 +71,10 @@ impl RecordStore for Map {
     }
 
     async fn now(&self) -> Result<SystemTime, BoxError> {
+        let hangs = std::mem::take(&mut self.data.lock().clock_hangs_once);
+        if hangs {
+            std::future::pending::<()>().await;
+        }
         let began = *self.data.lock().began.get_or_insert_with(Instant::now);
         Ok(UNIX_EPOCH + SECOND * 1_700_000_000 + began.elapsed())
     }
@@ -92,6 +97,9 @@ impl Faults for Map {
         sleep(Duration::from_millis(1)).await;
         let mut data = self.data.lock();
         data.records = data.backup.clone();
+        for record in data.records.values_mut() {
+            record.revision = Record::random_revision();
+        }
         data.records
             .remove(&format!("{namespace}/{IDENTITY_RECORD}"));
         Fault::Done
@@ -168,4 +176,42 @@ async fn a_heartbeat_under_way_does_not_revive_a_member_whose_shards_have_moved(
     });
     assert!(matches!(swapped, Ok(Swapped::Stored(_))), "{swapped:?}");
     assert_eq!(beat.unwrap(), HeartbeatOutcome::Expired);
+}
+
+/// I5.
+#[tokio::test(start_paused = true)]
+async fn a_restored_store_is_not_trusted_as_an_empty_one() {
+    let map = Map::default();
+    map.connect("n", Duration::ZERO).await;
+    map.mark("n").await;
+    map.roll_back("n").await;
+    let locks = map.connect("n", Duration::ZERO).await.locks.unwrap();
+    let claim = Claim::new(
+        "k".into(),
+        "m".into(),
+        Instance::from_random(1),
+        ClaimId::new(1),
+        SECOND,
+    );
+    let error = locks.acquire(&claim).await.unwrap_err();
+    assert!(
+        matches!(error.kind(), ErrorKind::Quarantined { .. }),
+        "{error}"
+    );
+}
+
+/// T6.
+#[tokio::test(start_paused = true)]
+async fn a_call_that_hangs_holds_up_neither_other_keys_nor_the_retry() {
+    let map = Map::default();
+    let locks = map.connect("n", Duration::ZERO).await.locks.unwrap();
+    let read =
+        async |key: &str, limit| tokio::time::timeout(limit, locks.holder(&key.into())).await;
+    map.data.lock().clock_hangs_once = true;
+    let (hung, other) = tokio::join!(read("a", SECOND), read("b", SECOND / 2));
+    assert!(
+        hung.is_err() && matches!(other, Ok(Ok(None))),
+        "{hung:?} {other:?}"
+    );
+    assert!(matches!(read("a", SECOND).await, Ok(Ok(None))));
 }

@@ -104,7 +104,10 @@ async fn follow(
         after = last;
         feed.send(events).await.ok()?;
         if is_all {
-            waiter.notified().await;
+            // Somebody may have deleted the pipe.
+            tokio::time::timeout(RETRY_AFTER * 25, waiter.notified())
+                .await
+                .ok();
         }
     }
 }

@@ -14,8 +14,8 @@ use crate::database::Database;
 /// The settings of a SQLite backend. The [crate's page](crate) has an example.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SqliteConfig {
-    pub(crate) path: PathBuf,
-    pub(crate) max_ttl: Duration,
+    path: PathBuf,
+    max_ttl: Duration,
 }
 
 /// Why a SQLite backend cannot be used.
@@ -85,12 +85,17 @@ impl SqliteConfig {
         self
     }
 
+    /// The file, as it was named.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// Opens the file, or creates it. The backend has all five parts.
     pub async fn connect(self) -> Result<Backend, ConnectError> {
         let Self { path, max_ttl } = self;
         let path = real_path(&path).map_err(|source| ConnectError::BadPath { path, source })?;
         let records = RecordBackend::new(format!("sqlite:{}", path.display())).max_ttl(max_ttl);
-        let database = Database::open(path).map_err(StoreError::unavailable)?;
+        let database = Database::open(path, max_ttl).map_err(StoreError::unavailable)?;
         let is_trusted = database.run(|it| Ok(it.began_unused)).await?;
         let records = records.trust_empty_store(is_trusted);
         Ok(records.connect(database.clone()).await?.with_bus(database))

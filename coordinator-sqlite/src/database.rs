@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{io, iter, thread};
 
 use coordinator_backend_kit::{NotificationWaiter, StoreError, lenient_timeout};
@@ -11,11 +11,11 @@ use rusqlite::{Connection, ErrorCode};
 use tokio::sync::oneshot;
 
 use crate::notifier::{SharedWaiters, channel};
-use crate::run_folder::{RunFolder, file_id, last_user};
-use crate::transaction::{Transaction, set_up};
+use crate::run_folder::{Mark, RunFolder, file_id, has_other_users, last_user};
+use crate::transaction::{Transaction, clean, set_up};
 
 /// Shorter than the kit's limit, so that the error can name the cause.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_BATCH: usize = 1024;
 
 type Statements = Box<dyn FnOnce(&mut Transaction<'_>) -> rusqlite::Result<()> + Send>;
@@ -25,20 +25,22 @@ type Request = (Statements, oneshot::Sender<Result<(), StoreError>>);
 #[derive(Clone)]
 pub(crate) struct Database {
     path: Arc<Path>,
-    requests: mpsc::Sender<Request>,
+    requests: mpsc::SyncSender<Request>,
     waiters: SharedWaiters,
 }
 
 impl Database {
-    pub(crate) fn open(path: PathBuf) -> io::Result<Self> {
-        let (requests, queue) = mpsc::channel();
+    pub(crate) fn open(path: PathBuf, max_ttl: Duration) -> io::Result<Self> {
+        let (requests, queue) = mpsc::sync_channel(16 * MAX_BATCH);
         let (path, waiters) = (Arc::<Path>::from(path), SharedWaiters::default());
         let worker = Worker {
             path: path.clone(),
             waiters: waiters.clone(),
             folder: None,
             connection: None,
-            generation: None,
+            last: None,
+            max_ttl,
+            clean_at: Instant::now(),
         };
         let thread = thread::Builder::new().name("coordinator-sqlite".into());
         thread.spawn(move || worker.serve(&queue))?;
@@ -66,7 +68,8 @@ impl Database {
             }
             Ok(())
         });
-        drop(self.requests.send((statements, committed)));
+        let queued = self.requests.try_send((statements, committed));
+        queued.map_err(|_| StoreError::unavailable("too many requests wait for the file"))?;
         let Ok(Ok(commit)) = lenient_timeout(TIMEOUT, commit).await else {
             return Err(busy(&self.path));
         };
@@ -75,7 +78,7 @@ impl Database {
     }
 }
 
-pub(crate) fn busy(path: &Path) -> StoreError {
+fn busy(path: &Path) -> StoreError {
     StoreError::indeterminate(format!(
         "`{}` has been busy for {TIMEOUT:?}, last by process {}: if a process is \
          suspended, continue or end it",
@@ -90,15 +93,20 @@ struct Worker {
     folder: Option<RunFolder>,
     /// With the id of the file that it has opened.
     connection: Option<(Connection, Option<u64>)>,
-    /// The generation of this process's last transaction.
-    generation: Option<u64>,
+    /// The mark of this process's last transaction.
+    last: Option<Mark>,
+    max_ttl: Duration,
+    clean_at: Instant,
 }
 
 impl Worker {
     fn serve(mut self, queue: &mpsc::Receiver<Request>) {
         for first in queue {
             let folder = self.folder.take().and_then(RunFolder::lock);
-            let folder = folder.map_or_else(|| RunFolder::open(&self.path, &self.waiters), Ok);
+            let folder = folder.map_or_else(
+                || RunFolder::open(&self.path, self.max_ttl, &self.waiters),
+                Ok,
+            );
             let batch = iter::once(first).chain(queue.try_iter().take(MAX_BATCH));
             let (statements, callers): (Vec<_>, Vec<_>) = batch.unzip();
             let outcome = folder.map_err(BoxError::from).and_then(|folder| {
@@ -126,13 +134,18 @@ impl Worker {
                 connection
             }
         };
+        if Instant::now() >= self.clean_at && !clean(&connection) {
+            self.clean_at = Instant::now() + Duration::from_secs(20);
+        }
         let mut it = Transaction::begin(&mut connection)?;
+        // The mark may have been restored together with the file.
+        let revision = self.last.map_or(revision, |ours| revision.max(ours.1));
         let is_replaced = it.is_replaced((generation, revision));
         // The folder was deleted, too, and a new process has taken itself for the first.
         let is_overlooked =
-            it.began_unused && self.generation.is_some_and(|ours| ours != it.generation);
+            it.began_unused && self.last.is_some_and(|ours| ours.0 != it.generation);
         if is_replaced || is_overlooked {
-            let is_used = self.generation.is_some() || folder.has_other_users()?;
+            let is_used = self.last.is_some() || has_other_users(&folder.users)?;
             if is_used {
                 let path = self.path.display();
                 tracing::warn!(%path, "the file was replaced: nothing is granted for max_ttl");
@@ -149,7 +162,7 @@ impl Worker {
         let mark = (it.generation, it.revision);
         it.commit()?;
         folder.set_mark(mark)?;
-        if self.generation.replace(mark.0) != Some(mark.0) {
+        if self.last.replace(mark).is_none_or(|last| last.0 != mark.0) {
             self.waiters.lock().notify_all();
         }
         self.connection = Some((connection, id));
@@ -164,7 +177,9 @@ impl Worker {
         let is_full = error.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::StorageFull);
         if is_full || code == Some(ErrorCode::DiskFull) {
             StoreError::indeterminate(format!("{text}: make room on its disk"))
-        } else if self.generation.is_some() || code == Some(ErrorCode::DatabaseBusy) {
+        } else if code == Some(ErrorCode::DatabaseBusy) {
+            StoreError::unavailable(format!("{text}: another program must end its transaction"))
+        } else if self.last.is_some() {
             // A running fleet waits for the file to be mended.
             StoreError::indeterminate(text)
         } else if matches!(

@@ -4,11 +4,9 @@ mod bus;
 mod config;
 mod database;
 mod notifier;
-mod probe;
 mod records;
 mod run_folder;
 mod transaction;
 
 pub use config::{ConnectError, SqliteConfig};
-#[doc(hidden)]
-pub use probe::{Contents, Probe};
+pub use rusqlite::version as sqlite_version;

@@ -33,7 +33,9 @@ impl Notifier {
     pub(crate) fn start(folder: PathBuf, waiters: SharedWaiters) -> io::Result<Self> {
         let random = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ());
         let path = folder.join(format!("{}-{random:x}", std::process::id()));
-        nix::unistd::mkfifo(&path, nix::sys::stat::Mode::from_bits_truncate(0o666))?;
+        nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRUSR)?;
+        // Whatever the umask, other users of the file must be able to wake this one.
+        std::fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o622))?;
         // With both directions open, neither call waits for the other end.
         let writer = std::fs::File::options()
             .read(true)

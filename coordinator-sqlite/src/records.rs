@@ -71,15 +71,11 @@ impl RecordStore for Database {
     }
 
     fn guarantees(&self) -> Guarantees {
-        guarantees()
+        let remedy = "use Postgres";
+        Guarantees::unknown()
+            .given(Guarantee::SurvivesCrash, "each write is flushed to disk")
+            .given(Guarantee::NeverEvicts, "no lease is removed to make room")
+            .missing(Guarantee::SurvivesFailover, "there is one file", remedy)
+            .missing(Guarantee::SeesDeadHolders, "leases end by ttl", remedy)
     }
-}
-
-pub(crate) fn guarantees() -> Guarantees {
-    let remedy = "use Postgres";
-    Guarantees::unknown()
-        .given(Guarantee::SurvivesCrash, "each write is flushed to disk")
-        .given(Guarantee::NeverEvicts, "no lease is removed to make room")
-        .missing(Guarantee::SurvivesFailover, "there is one file", remedy)
-        .missing(Guarantee::SeesDeadHolders, "leases end by ttl", remedy)
 }

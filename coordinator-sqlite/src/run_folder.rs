@@ -4,6 +4,7 @@
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read as _, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use crate::notifier::{Notifier, SharedWaiters};
 
@@ -16,13 +17,17 @@ pub(crate) struct RunFolder {
     lock: File,
     lock_path: PathBuf,
     /// Each process shares a lock on this file.
-    users: File,
+    pub(crate) users: File,
     pub(crate) notifier: Notifier,
 }
 
 impl RunFolder {
     /// Opens the folder, and leaves it locked.
-    pub(crate) fn open(database: &Path, waiters: &SharedWaiters) -> io::Result<Self> {
+    pub(crate) fn open(
+        database: &Path,
+        max_ttl: Duration,
+        waiters: &SharedWaiters,
+    ) -> io::Result<Self> {
         let folder = folder_of(database);
         fs::create_dir(&folder).or_else(|error| folder.is_dir().then_some(()).ok_or(error))?;
         let mut options = File::options();
@@ -33,7 +38,13 @@ impl RunFolder {
             options.open(folder.join("users"))?,
         );
         lock.lock()?;
-        users.lock_shared()?;
+        // The file has it, too, but may be lost while leases of this length are held (I4).
+        let (path, ours) = (folder.join("max_ttl"), format!("{max_ttl:?}"));
+        match (fs::read_to_string(&path), has_other_users(&users)?) {
+            (Ok(theirs), _) if theirs == ours => {}
+            (Ok(theirs), true) => Err(io::Error::other(format!("others use {theirs} as max_ttl")))?,
+            _ => fs::write(path, ours)?,
+        }
         Ok(Self {
             lock,
             lock_path,
@@ -52,13 +63,6 @@ impl RunFolder {
         self.lock.unlock()
     }
 
-    pub(crate) fn has_other_users(&self) -> io::Result<bool> {
-        self.users.unlock()?;
-        let is_alone = self.users.try_lock().is_ok() && self.users.unlock().is_ok();
-        self.users.lock_shared()?;
-        Ok(!is_alone)
-    }
-
     pub(crate) fn mark(&self) -> io::Result<Mark> {
         read_mark(&self.lock)
     }
@@ -71,7 +75,14 @@ impl RunFolder {
     }
 }
 
-pub(crate) fn read_mark(mut lock: &File) -> io::Result<Mark> {
+/// Afterwards this process counts as a user.
+pub(crate) fn has_other_users(users: &File) -> io::Result<bool> {
+    users.unlock()?;
+    let is_alone = users.try_lock().is_ok() && users.unlock().is_ok();
+    users.lock_shared().map(|()| !is_alone)
+}
+
+fn read_mark(mut lock: &File) -> io::Result<Mark> {
     let mut text = [0; 64];
     lock.rewind()?;
     let length = lock.read(&mut text)?;
@@ -80,7 +91,7 @@ pub(crate) fn read_mark(mut lock: &File) -> io::Result<Mark> {
     Ok(numbers.next().zip(numbers.next()).unwrap_or_default())
 }
 
-pub(crate) fn folder_of(database: &Path) -> PathBuf {
+fn folder_of(database: &Path) -> PathBuf {
     let mut name = database.to_owned();
     name.as_mut_os_string().push("-run");
     name

@@ -1,9 +1,9 @@
 //! The tables, and one transaction on them.
 
 use std::collections::BTreeSet;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
-use coordinator_backend_kit::{IDENTITY_RECORD, LEASE_PREFIX};
+use coordinator_backend_kit::{IDENTITY_RECORD, LEASE_PREFIX, USED_RECORD};
 use coordinator_core::BoxError;
 use rusqlite::{CachedStatement, Connection};
 
@@ -22,7 +22,7 @@ const MINUTE: u64 = 60_000_000;
 const LEASE_RETENTION: u64 = 8 * 24 * 60 * MINUTE;
 
 /// Whether the file has no tables yet. Fails unless it is empty or ours.
-pub(crate) fn is_empty(connection: &Connection) -> Result<bool, BoxError> {
+fn is_empty(connection: &Connection) -> Result<bool, BoxError> {
     let sql = "SELECT *, (SELECT count(*) FROM sqlite_schema) \
                FROM pragma_application_id, pragma_user_version";
     match connection.query_row(sql, (), |row| <(i64, i64, i64)>::try_from(row))? {
@@ -35,6 +35,8 @@ pub(crate) fn is_empty(connection: &Connection) -> Result<bool, BoxError> {
 
 /// Checks that the file is ours, and creates the tables if it is empty.
 pub(crate) fn set_up(connection: &Connection) -> Result<(), BoxError> {
+    // Only other programs make SQLite wait.
+    connection.busy_timeout(Duration::from_secs(1))?;
     if is_empty(connection)? {
         connection.execute_batch(&format!(
             "BEGIN; PRAGMA application_id = {APPLICATION_ID}; {SCHEMA} COMMIT"
@@ -45,6 +47,28 @@ pub(crate) fn set_up(connection: &Connection) -> Result<(), BoxError> {
         "PRAGMA journal_mode = PERSIST; PRAGMA journal_size_limit = 4194304;
          PRAGMA synchronous = FULL",
     )?)
+}
+
+/// Deletes some old rows, and returns whether there may be more. It needs room for its journal, so
+/// on a full disk it takes fewer at a time.
+pub(crate) fn clean(connection: &Connection) -> bool {
+    let leases = "DELETE FROM record WHERE name GLOB ? || '*' AND revision < ?";
+    let messages = "DELETE FROM message WHERE revision IN \
+                    (SELECT revision FROM message WHERE revision < ? LIMIT ?)";
+    let ago = |span| now().saturating_sub(span);
+    for limit in [4096, 256, 16, 1] {
+        match connection.execute(messages, (ago(MINUTE), limit)) {
+            Ok(count) if count == limit => return true,
+            Err(error) if error.sqlite_error_code() == Some(rusqlite::ErrorCode::DiskFull) => {}
+            Ok(_) | Err(_) => break,
+        }
+    }
+    drop(connection.execute(leases, (LEASE_PREFIX, ago(LEASE_RETENTION))));
+    false
+}
+
+fn now() -> u64 {
+    u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_micros()).unwrap_or(0)
 }
 
 pub(crate) struct Transaction<'a> {
@@ -87,11 +111,8 @@ impl<'a> Transaction<'a> {
 
     /// Numbers a write to a record or topic.
     pub(crate) fn next_revision(&mut self, name: &str) -> u64 {
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
         self.changed.insert(channel(name));
-        self.revision = (self.revision + 1).max(now.as_micros().try_into().unwrap_or(0));
+        self.revision = (self.revision + 1).max(now());
         self.revision
     }
 
@@ -100,7 +121,8 @@ impl<'a> Transaction<'a> {
         self.revision = self.revision.max(lost);
         (self.generation, self.began_unused) = (self.next_revision(IDENTITY_RECORD), is_unused);
         let sql = &self.sql;
-        sql.execute("DELETE FROM record WHERE name = ?", [IDENTITY_RECORD])?;
+        let names = (IDENTITY_RECORD, is_unused.then_some(USED_RECORD));
+        sql.execute("DELETE FROM record WHERE name IN (?, ?)", names)?;
         // A swap that was prepared before the loss must fail.
         sql.execute("UPDATE record SET revision = ?", [self.revision])?;
         sql.execute_batch("DELETE FROM message")
@@ -111,15 +133,6 @@ impl<'a> Transaction<'a> {
             let sql = "UPDATE state SET generation = ?, revision = ?, began_unused = ?";
             let state = (self.generation, self.revision, self.began_unused);
             self.prepare(sql)?.execute(state)?;
-        }
-        // The first write of each minute cleans up.
-        if self.revision / MINUTE != self.stored_revision / MINUTE {
-            let ago = |span| self.revision.saturating_sub(span);
-            let sql = "DELETE FROM message WHERE revision < ?";
-            self.sql.execute(sql, [ago(MINUTE)])?;
-            let sql = "DELETE FROM record WHERE name GLOB ? || '*' AND revision < ?";
-            self.sql
-                .execute(sql, (LEASE_PREFIX, ago(LEASE_RETENTION)))?;
         }
         self.sql.commit()
     }

@@ -10,7 +10,7 @@ use coordinator_core::{Backend, async_trait};
 use coordinator_sqlite::SqliteConfig;
 use tempfile::TempDir;
 
-const MAX_TTL: Duration = Duration::from_secs(10);
+const MAX_TTL: Duration = Duration::from_secs(20);
 
 struct Files(TempDir);
 

@@ -137,16 +137,16 @@ async fn old_messages_and_leases_are_deleted_and_nothing_else() {
     let sql = Connection::open(folder.path().join("db")).unwrap();
     sql.execute_batch(
         "INSERT INTO record VALUES ('lease.old', 1, x''), ('checkpoint.old', 1, x'');
-         INSERT INTO message VALUES (1, 'old', x'');
-         UPDATE state SET revision = (revision / 60000000 + 1) * 60000000 - 1",
+         INSERT INTO message VALUES (1, 'old', x'');",
     )
     .unwrap();
     let frame = Frame::new(Topic::new("new"), "m".into(), claim(1).instance, "".into());
     backend.bus.unwrap().publish(&[frame]).await.unwrap();
+    open(folder.path()).await;
     let all =
         "SELECT group_concat(name) FROM (SELECT name FROM record UNION SELECT topic FROM message)";
     let all: String = sql.query_row(all, (), |row| row.get(0)).unwrap();
-    assert_eq!(all, "checkpoint.old,identity,lease.k,new");
+    assert_eq!(all, "checkpoint.old,identity,lease.k,new,used");
 }
 
 #[tokio::test]
@@ -170,7 +170,7 @@ async fn a_wrong_url_or_file_is_refused_with_what_to_do() {
         ("~/no/db", "folder that exists"),
         ("~/100%", "`%25`"),
         ("~/db?mode=rwc", "only parameter"),
-        ("~/db?max_ttl_seconds=0", "allowed are"),
+        ("~/new?max_ttl_seconds=0", "allowed are"),
         ("//~/d%62?max_ttl_seconds=5", "use 30s"),
         ("~/text", "name another file"),
         ("~/newer", "upgrade"),
@@ -250,4 +250,56 @@ async fn a_full_disk_loses_nothing() {
 
     fs::remove_file(disk.join("filler")).unwrap();
     assert_eq!(store.save(&large).await.unwrap(), Save::Saved);
+
+    // Messages have filled the disk, and have grown old.
+    let sql = Connection::open(disk.join("db")).unwrap();
+    sql.execute_batch("PRAGMA journal_mode = PERSIST").unwrap();
+    let insert = "INSERT INTO message VALUES (NULL, 't', zeroblob(500))";
+    while sql.execute(insert, ()).is_ok() {}
+    let backend = open(disk).await;
+    let frames = [Frame::new(
+        Topic::new("t"),
+        "m".into(),
+        claim(1).instance,
+        vec![0; 100_000].into(),
+    )];
+    for _ in 0..100 {
+        acquire(&backend, 2).await.unwrap();
+    }
+    backend.bus.unwrap().publish(&frames).await.unwrap();
+}
+
+/// I4.
+#[tokio::test]
+async fn max_ttl_outlasts_the_file_while_anybody_runs() {
+    let folder = TempDir::new().unwrap();
+    let _running = open(folder.path()).await;
+    shell(folder.path(), "rm db");
+    let config = SqliteConfig::new(folder.path().join("db")).max_ttl(Duration::from_secs(1));
+    let error = config.connect().await.unwrap_err().to_string();
+    assert!(error.contains("use 30s"), "{error}");
+}
+
+#[tokio::test]
+async fn a_running_process_notices_a_restore_of_the_whole_folder() {
+    let folder = TempDir::new().unwrap();
+    let backend = open(folder.path()).await;
+    shell(folder.path(), "cp db old; cp db-run/lock mark");
+    take(&backend).await;
+    shell(folder.path(), "cp old db; cp mark db-run/lock");
+    assert!(matches!(
+        acquire(&backend, 2).await,
+        Err(LockError::Quarantined { .. })
+    ));
+}
+
+#[tokio::test]
+async fn other_users_can_wake_a_process_and_other_programs_are_named() {
+    let folder = TempDir::new().unwrap();
+    let backend = open(folder.path()).await;
+    shell(folder.path(), "find db-run -type p -perm -622 | grep -q .");
+    let sql = Connection::open(folder.path().join("db")).unwrap();
+    sql.execute_batch("BEGIN IMMEDIATE").unwrap();
+    let error = acquire(&backend, 1).await.unwrap_err().to_string();
+    assert!(error.contains("another program"), "{error}");
 }

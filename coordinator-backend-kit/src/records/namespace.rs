@@ -7,7 +7,7 @@ use coordinator_core::rules::{BadRecord, RequestContext};
 use coordinator_core::{Bytes, Guarantees, MemoryId, Moment, StoreId};
 use serde_json::{Value, json};
 
-use super::store::{IDENTITY_RECORD, Record, RecordStore};
+use super::store::{IDENTITY_RECORD, Record, RecordStore, USED_RECORD};
 use crate::lenient_timeout::lenient_timeout;
 use crate::mutex::Mutex;
 use crate::store_adapter::StoreInfo;
@@ -16,6 +16,8 @@ use crate::store_error::StoreError;
 /// The format of the records. It changes only if older versions must not touch them.
 const FORMAT: u64 = 1;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a reading of the clock keeps the next one from beginning.
+const READING_PATIENCE: Duration = Duration::from_millis(100);
 
 pub(super) struct Namespace {
     pub(super) store: Box<dyn RecordStore>,
@@ -25,7 +27,8 @@ pub(super) struct Namespace {
     pub(super) known: Mutex<Identity>,
     /// How many readings of identity and clock have begun, and the last one that has ended.
     readings: AtomicU64,
-    last_reading: tokio::sync::Mutex<(u64, (Identity, Moment))>,
+    last_reading: Mutex<(u64, (Identity, Moment))>,
+    reader: tokio::sync::Mutex<()>,
 }
 
 /// Identifies the data of a namespace since it last began anew.
@@ -50,19 +53,34 @@ impl Namespace {
             max_ttl,
             known: Mutex::default(),
             readings: AtomicU64::new(0),
-            last_reading: tokio::sync::Mutex::default(),
+            last_reading: Mutex::default(),
+            reader: tokio::sync::Mutex::default(),
         }
     }
 
     /// Reads the identity and the clock. Callers share a reading that began after their calls.
     pub(super) async fn identity_and_time(&self) -> Result<(Identity, Moment), StoreError> {
         let begun_before = self.readings.load(Ordering::SeqCst);
-        let mut last = self.last_reading.lock().await;
-        if last.0 <= begun_before {
-            let number = self.readings.fetch_add(1, Ordering::SeqCst) + 1;
-            *last = (number, tokio::try_join!(self.identity(false), self.now())?);
+        let turn = self.reader.lock().await;
+        let (number, last) = *self.last_reading.lock();
+        if number > begun_before {
+            return Ok(last);
         }
-        Ok(last.1)
+        let number = self.readings.fetch_add(1, Ordering::SeqCst) + 1;
+        let mut reading = std::pin::pin!(async {
+            let reading = tokio::try_join!(self.identity(false), self.now())?;
+            let mut last = self.last_reading.lock();
+            if number > last.0 {
+                *last = (number, reading);
+            }
+            Ok(reading)
+        });
+        if let Ok(reading) = tokio::time::timeout(READING_PATIENCE, &mut reading).await {
+            return reading;
+        }
+        // One call on a dead connection must not hold up all other requests.
+        drop(turn);
+        reading.await
     }
 
     /// Reads the identity, and creates one if there is none.
@@ -70,13 +88,18 @@ impl Namespace {
         loop {
             if let Some(record) = self.load(IDENTITY_RECORD).await? {
                 let identity = self.decode(&record.value)?;
+                let is_new = *self.known.lock() != identity;
+                if is_new && self.load(USED_RECORD).await?.is_none() {
+                    self.swap(USED_RECORD, None, "true".into()).await?;
+                }
                 *self.known.lock() = identity;
                 return Ok(identity);
             }
+            let is_trusted = trust_empty && self.load(USED_RECORD).await?.is_none();
             let value = json!({
                 "format": FORMAT,
                 "began": micros(self.now().await?.as_duration()),
-                "trusted": trust_empty,
+                "trusted": is_trusted,
                 "max_ttl": micros(self.max_ttl),
             });
             self.swap(IDENTITY_RECORD, None, value.to_string().into())

@@ -210,6 +210,8 @@ impl MemberRequests for Tables {
     async fn heartbeat(&self, heartbeat: &Heartbeat) -> Answer<HeartbeatOutcome> {
         let request = heartbeat.clone();
         self.on_group(&heartbeat.group, move |members, at| {
+            // Each heartbeat writes the old tombstones, too, so they do not wait for a join.
+            members.sweep(at.context);
             members.heartbeat(&request, &at.identity.memory(), at.context.now)
         })
         .await

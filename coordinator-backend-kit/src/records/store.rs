@@ -10,6 +10,10 @@ use crate::store_error::StoreError;
 /// clients connect: then nothing is granted until all forgotten leases have ended.
 pub const IDENTITY_RECORD: &str = "identity";
 
+/// The name of the record that says that a namespace has been used. While it exists, a missing
+/// identity is a loss, also under `trust_empty_store`.
+pub const USED_RECORD: &str = "used";
+
 /// The names of leases begin with this. There is one for each key that was ever locked. The store
 /// may delete those that were not written for eight days, and no other records.
 pub const LEASE_PREFIX: &str = "lease.";
@@ -25,7 +29,7 @@ pub struct Record {
 
 impl Record {
     /// A revision for a store that has none of its own. Unlike a counter, it does not repeat after
-    /// a restore. It fits a signed 64-bit column.
+    /// a deletion. It fits a signed 64-bit column.
     pub fn random_revision() -> u64 {
         std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ()) >> 1
     }
@@ -43,8 +47,8 @@ impl Record {
 /// 2. `load` sees every swap that has returned, in any process: it reads no cache and no replica.
 /// 3. `now` reads one clock for all processes, to a millisecond or better.
 /// 4. A swap that has returned is not lost. If the store may have lost one, by a restore or a
-///    fail-over, [`IDENTITY_RECORD`] is deleted before the next request. A swap that was prepared
-///    before the loss should then fail, so do not use its revisions again.
+///    fail-over, then before the next request [`IDENTITY_RECORD`] is deleted, and all other records
+///    get new revisions. Otherwise a swap that was prepared before the loss could still succeed.
 ///
 /// # Errors
 /// Return the client's errors as they are. They count as `Indeterminate` from `swap`, and as

@@ -17,6 +17,9 @@ use crate::mutex::Mutex;
 use crate::safe_name::{KEPT_BYTES, safe_name};
 use crate::store_error::StoreError;
 
+/// How long a request goes on after its callers have given up, so that the next one sees its effect.
+const ABANDONED_GRACE: Duration = Duration::from_millis(500);
+
 /// A kind of record.
 pub(super) trait Kind: Codec + Default + Clone + PartialEq + Send + 'static {
     /// The start of its names.
@@ -166,10 +169,22 @@ struct Writer<R> {
 
 impl<R: Kind> Writer<R> {
     async fn run(mut self) {
-        while let Some(mut batch) = self.next_batch() {
-            let outcome = in_time(self.commit(&mut batch)).await;
-            for request in batch {
-                drop(request.done.send(outcome.clone()));
+        while let Some(batch) = self.next_batch() {
+            let (mut decisions, mut callers): (Vec<_>, Vec<_>) =
+                batch.into_iter().map(|it| (it.decide, it.done)).unzip();
+            // If all have given up, their retries must not wait behind a call that hangs (T6).
+            let abandoned = async {
+                for caller in &mut callers {
+                    caller.closed().await;
+                }
+                sleep(ABANDONED_GRACE).await;
+            };
+            let outcome = tokio::select! {
+                        outcome = in_time(self.commit(&mut decisions)) => outcome,
+                        () = abandoned => continue,
+            };
+            for caller in callers {
+                drop(caller.send(outcome.clone()));
             }
         }
     }
@@ -185,14 +200,14 @@ impl<R: Kind> Writer<R> {
         self.is_listed.then_some(batch)
     }
 
-    async fn commit(&self, batch: &mut [Request<R>]) -> Result<(), StoreError> {
+    async fn commit(&self, batch: &mut [Decide<R>]) -> Result<(), StoreError> {
         let namespace = &self.table.namespace;
         let mut races = 0_u32;
         loop {
             let (mut record, attempt) = self.load().await?;
             let before = record.clone();
-            for request in &mut *batch {
-                (request.decide)(&mut record, attempt);
+            for decide in &mut *batch {
+                decide(&mut record, attempt);
             }
             if record == before {
                 return Ok(());

@@ -5,25 +5,28 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use coordinator_core::trust::MIN_TTL;
-use coordinator_core::{Claim, ClaimId, ErrorKind, Group, Instance};
-use coordinator_node::sqlite::{Contents, Probe, SqliteConfig};
+use coordinator_core::{Backend, Claim, ClaimId, ErrorKind, FencingToken, Group, Instance};
+use coordinator_node::sqlite::{SqliteConfig, sqlite_version};
 
 use super::common::{self, Member, NO_START};
 use super::report::Report;
 
 pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Result<()> {
-    let probe = Probe::new(SqliteConfig::from_url(url)?);
-    let (path, folder) = (
-        probe.path.display(),
-        probe.path.parent().unwrap_or(Path::new("/")),
-    );
+    let config = SqliteConfig::from_url(url)?;
+    let file = config
+        .path()
+        .canonicalize()
+        .or_else(|_| std::path::absolute(config.path()))?;
+    let mut run = file.clone();
+    run.as_mut_os_string().push("-run");
+    let (path, folder) = (file.display(), file.parent().unwrap_or(Path::new("/")));
     ensure!(
         folder.is_dir(),
         "there is no folder `{}`: create it, or name another file",
         folder.display()
     );
     ensure!(
-        probe.path.is_file() || !probe.path.exists(),
+        file.is_file() || !file.exists(),
         "`{path}` is not a file: name one, as in sqlite:fleet.db"
     );
     report.reached = true;
@@ -31,43 +34,62 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
         "version",
         format!(
             "SQLite {}, for the processes of this machine",
-            probe.version
+            sqlite_version()
         ),
     );
     #[cfg(unix)]
     {
-        rights(report, &probe, folder);
+        rights(report, &file, &run, folder);
         disk(report, folder)?;
     }
-    let started = Instant::now();
-    let contents = match probe.read().await {
-        Ok(contents) => contents,
-        Err(error) => {
-            report.problem("file", error.to_string()).means(NO_START);
-            return Ok(());
-        }
-    };
-    if probe.path.exists() {
-        report.ok(
-            "file",
-            format!("`{path}`, read in {:.0?}", started.elapsed()),
-        );
-    } else {
+    let pipes = run.read_dir().into_iter().flatten().flatten();
+    let processes = pipes.filter_map(|pipe| reader_of(&pipe.path()));
+    let names: Vec<_> = processes.map(|id| format!("pid {id}")).collect();
+    if cfg!(unix) {
+        common::processes(report, &names);
+    }
+    // If it is in use, the next heartbeat would create it anyway.
+    if !file.exists() && names.is_empty() {
         report
             .note("file", format!("`{path}` does not exist"))
             .means("The next process that starts creates it.");
+        return Ok(());
     }
-    common::guarantees(report, &probe.guarantees);
-    fleet(report, contents, group).await
+    let started = Instant::now();
+    match config.connect().await {
+        Ok(backend) => {
+            report.ok(
+                "file",
+                format!("`{path}`, read in {:.0?}", started.elapsed()),
+            );
+            fleet(report, backend, group).await
+        }
+        Err(error) => {
+            report.problem("file", error.to_string()).means(NO_START);
+            Ok(())
+        }
+    }
 }
 
-async fn fleet(
-    report: &mut Report,
-    Contents { processes, copy }: Contents,
-    group: &Group,
-) -> Result<()> {
-    if let Some(locks) = copy.locks {
-        // Only a claim reveals a quarantine. This one never reaches the file.
+/// The process that reads a pipe. The pipe of a dead process cannot be opened for writing.
+fn reader_of(pipe: &Path) -> Option<u32> {
+    let process = pipe
+        .file_name()?
+        .to_str()?
+        .split_once('-')?
+        .0
+        .parse()
+        .ok()?;
+    let mut options = std::fs::File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::custom_flags(&mut options, nix::libc::O_NONBLOCK);
+    options.write(true).open(pipe).is_ok().then_some(process)
+}
+
+async fn fleet(report: &mut Report, backend: Backend, group: &Group) -> Result<()> {
+    if let Some(locks) = backend.locks {
+        common::guarantees(report, &locks.guarantees());
+        // A renewal without trust reveals a quarantine, and writes nothing.
         let claim = Claim::new(
             "doctor".into(),
             "doctor".into(),
@@ -76,7 +98,7 @@ async fn fleet(
             MIN_TTL,
         );
         let rest = match locks
-            .acquire(&claim)
+            .renew(&claim.untrusted(), FencingToken::new(1))
             .await
             .map_err(|error| (error.kind(), error))
         {
@@ -86,11 +108,7 @@ async fn fleet(
         };
         common::quarantine(report, rest);
     }
-    if cfg!(unix) {
-        let names: Vec<_> = processes.iter().map(|id| format!("pid {id}")).collect();
-        common::processes(report, &names);
-    }
-    if let Some(members) = copy.members {
+    if let Some(members) = backend.members {
         common::members(
             report,
             group,
@@ -101,18 +119,12 @@ async fn fleet(
 }
 
 #[cfg(unix)]
-fn rights(report: &mut Report, probe: &Probe, folder: &Path) {
+fn rights(report: &mut Report, file: &Path, run: &Path, folder: &Path) {
     use nix::unistd::{AccessFlags, access};
 
-    let (run, mut journal) = (&probe.run_folder, probe.path.clone());
+    let mut journal = file.to_owned();
     journal.as_mut_os_string().push("-journal");
-    let needed = [
-        &probe.path,
-        &journal,
-        run,
-        &run.join("lock"),
-        &run.join("users"),
-    ];
+    let needed = [file, &journal, run, &run.join("lock"), &run.join("users")];
     let mut denied: Vec<_> = needed.into_iter()
         // A missing file is created, which needs the folder.
         .map(|path| if path.exists() { path } else { folder })

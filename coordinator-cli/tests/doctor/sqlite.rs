@@ -25,14 +25,14 @@ fn migrate_creates_the_file_and_the_doctor_does_not() {
         .has("ok", "file", "fleet.db")
         .has("ok", "quarantine", "none")
         .has("ok", "processes", "none");
-    doctor(&format!("{url}?max_ttl=5s"), 1).has("problem", "file", "use 30s");
+    doctor(&format!("{url}?max_ttl_seconds=5"), 1).has("problem", "file", "use 30s");
     assert!(bytes() == before);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_that_is_deleted_under_its_users_is_quarantined() {
     let (folder, url) = store();
-    let url = url + "?max_ttl=1h";
+    let url = url + "?max_ttl_seconds=3600";
     let _node = seen_member(&url).await;
     doctor(&url, 0).has(
         "ok",

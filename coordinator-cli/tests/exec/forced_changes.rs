@@ -36,7 +36,7 @@ fn on_sqlite() {
     let Some(python) = python() else { return };
     let lab = Lab::new();
     // A file has no server to restart. It is locked until all leases are lost, and then deleted.
-    force_changes(&lab, "sqlite:fleet.db?max_ttl=1s", |outage| {
+    force_changes(&lab, "sqlite:fleet.db?max_ttl_seconds=1", |outage| {
         let mut command = lab.program(&python);
         command.arg("-uc").arg(
             "import sqlite3; file = sqlite3.connect('fleet.db', 60); file.execute('begin exclusive'); print('locked'); input()",

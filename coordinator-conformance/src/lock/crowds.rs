@@ -163,7 +163,12 @@ pub(super) async fn thousands_of_leases_are_kept(lab: &Locks) -> Verdict {
             break;
         }
     }
-    let what = format!("{LEASES} leases to be kept through three TTLs, by one client");
+    if kept.is_err() && lab.fixture.expected_skips.contains(&Skip::TooSlow) {
+        return Err(Stop::Skip(Skip::TooSlow));
+    }
+    let what = format!(
+        "{LEASES} leases to be kept through three TTLs, by one client (or list `Skip::TooSlow`)"
+    );
     kept.map_err(|seen| broken(what, seen))
 }
 

@@ -289,8 +289,8 @@ impl GroupRecord {
     }
 
     /// Keeps the group bounded: members that have been due for an hour get a tombstone, and old
-    /// tombstones are deleted.
-    fn sweep(&mut self, context: RequestContext) {
+    /// tombstones are deleted. A join does this, at most once a minute.
+    pub fn sweep(&mut self, context: RequestContext) {
         let now = context.now;
         if now.since(self.last_sweep) < SWEEP_INTERVAL {
             return;

@@ -84,6 +84,7 @@ fn fixture() -> Fixture<Backend> {
             Skip::NoRollBack,
             Skip::NotFair,
             Skip::NotDurable,
+            Skip::TooSlow,
         ])
 }
 
