@@ -261,10 +261,10 @@ async fn shares_follow_the_weights() {
 /// G4: a process that starts during an outage has had no heartbeat yet, and waits all the same.
 #[tokio::test(start_paused = true)]
 async fn a_member_that_started_during_an_outage_gives_the_others_time_to_return() {
-    use crate::support::shards::{Log, serve, until};
+    use crate::fleet::{Log, serve, until};
 
     let (store, log) = (MemoryStore::new(), Log::default());
-    let config = ShardConfig::fixed("orders", SHARDS);
+    let config = ShardConfig::new("orders", SHARDS);
     let old = node(&store, "old").await;
     serve(&old, &log, config.clone(), Duration::ZERO);
     until(|| log.held_by("old").len() == usize::from(SHARDS)).await;
