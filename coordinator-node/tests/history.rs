@@ -104,8 +104,10 @@ async fn a_crash_is_the_cause_of_the_next_term_and_of_the_moves() {
     }
     store.link("a").crash();
     pass(60.0).await;
-    let causes =
-        async |kind| Vec::from_iter(history(&store, kind).await.into_iter().map(|it| it.cause));
+    let causes = async |kind| {
+        let entries = history(&store, kind).await.into_iter();
+        entries.map(|it| it.cause).collect::<Vec<_>>()
+    };
     assert_eq!(
         causes("election").await,
         ["it was free", "a is gone, and recorded no end"]
