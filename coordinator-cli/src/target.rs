@@ -56,7 +56,7 @@ impl Target {
 
 fn bad_url(url: &str) -> anyhow::Error {
     let url = without_passwords(url);
-    anyhow!("`{url}` names none: write `sqlite:FILE`, `postgres://…` or `redis://…`")
+    anyhow!("`{url}` is not the URL of a store: write `sqlite:FILE`, `postgres://…` or `redis://…`")
         .context(Failure::NoStore)
 }
 

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use coordinator_memory::MemoryStore;
-use coordinator_node::{Node, Schedule};
+use coordinator_node::{Node, Schedule, ScheduleState};
 use jiff::Timestamp;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -171,6 +171,24 @@ async fn an_edited_schedule_does_not_catch_up_times_that_were_never_due() {
     fleet.start("b", minutely).await;
     fleet.until(210.0).await;
     assert_eq!(fleet.minutes(), [3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_observer_reads_the_last_run_and_the_next() {
+    let fleet = Fleet::at(MIDNIGHT);
+    let (backend, group) = (fleet.store.connect("observer"), "g".into());
+    let read = async || ScheduleState::read(&backend, &group, "job").await.unwrap();
+    assert_eq!(read().await, None);
+    fleet.start("a", minutely).await;
+    fleet.until(70.0).await;
+    assert_eq!(read().await.unwrap().last.unwrap().ended, None);
+    fleet.until(90.0).await;
+    let state = read().await.unwrap();
+    assert_eq!(state.next, "2025-01-01T00:02Z".parse().ok());
+    assert_eq!(
+        state.last.unwrap().error.unwrap(),
+        "a failure ends no schedule"
+    );
 }
 
 /// Berlin changes its clocks at 01:00 UTC: from 2 to 3 in March, and from 3 to 2 in October.

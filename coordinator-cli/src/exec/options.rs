@@ -138,7 +138,8 @@ impl Options {
         if self.quiet {
             "warn,coordinator_node::clock=off"
         } else {
-            "warn,coordinator_node::clock=off,coordinator::=info,coordinator_node::schedule=info"
+            "warn,coordinator_node::clock=off,coordinator::=info,coordinator_node::schedule=info,\
+             coordinator_node::handover=info"
         }
     }
 }

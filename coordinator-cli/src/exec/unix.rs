@@ -110,6 +110,8 @@ async fn join(target: &Target, options: &Options) -> anyhow::Result<Node> {
         .member(member)
         // Without the arguments, which may hold secrets.
         .metadata("program", options.program[0].to_string_lossy())
+        .keep_history()
+        .drain_on_request()
         .ttl(options.ttl)
         .drain_timeout(jobs::drain_timeout(options));
     let mut start = pin!(builder.start());

@@ -1,6 +1,8 @@
 //! The state of a schedule, as it is stored and as observers see it.
 
-use coordinator_core::{FencingToken, Keyspace, MemberId, Position};
+use coordinator_core::{
+    Backend, CheckpointError, FencingToken, Group, Keyspace, MemberId, Position,
+};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -63,6 +65,29 @@ pub struct LastRun {
 }
 
 impl ScheduleState {
+    /// Reads a schedule without joining its group. `None` if the backend has no such schedule.
+    ///
+    /// ```
+    /// use coordinator_node::{Backend, BoxError, ScheduleState};
+    ///
+    /// async fn backup_error(backend: &Backend) -> Result<Option<String>, BoxError> {
+    ///     let state = ScheduleState::read(backend, &"billing".into(), "backup").await?;
+    ///     Ok(state.and_then(|state| state.last?.error))
+    /// }
+    /// ```
+    pub async fn read(
+        backend: &Backend,
+        group: &Group,
+        name: &str,
+    ) -> Result<Option<Self>, CheckpointError> {
+        let Some(store) = &backend.checkpoints else {
+            return Ok(None);
+        };
+        let keyspace = format!("{PREFIX}{name}").into();
+        let mut stored = store.list(group, &keyspace).await?.into_values();
+        Ok(stored.find_map(|stored| Self::from_checkpoint(&keyspace, &stored.position?)))
+    }
+
     /// Reads the state from a checkpoint. `None` if that is not the checkpoint of a schedule.
     pub fn from_checkpoint(keyspace: &Keyspace, position: &Position) -> Option<Self> {
         let name = keyspace.as_str().strip_prefix(PREFIX)?.to_owned();
