@@ -41,6 +41,7 @@ Exit codes, besides the program's own:
 #[derive(clap::Args)]
 #[command(
     after_help = EXAMPLES,
+    next_help_heading = "Settings",
     override_usage = "coordinator exec <JOB> [OPTIONS] -- <PROGRAM>...",
     group = ArgGroup::new("job").required(true),
 )]
@@ -118,6 +119,7 @@ pub(crate) struct Options {
 
     /// The program and its arguments
     #[arg(required = true, trailing_var_arg = true, value_hint = ValueHint::CommandWithArguments)]
+    #[arg(help_heading = None)]
     pub(super) program: Vec<OsString>,
 }
 

@@ -75,9 +75,6 @@ pub(crate) async fn run(target: &Target, options: &Options) -> anyhow::Result<Ex
     let terminated = program::code_of(Signal::SIGTERM);
     match (outcome?, received) {
         (code, Some(signal)) if code.is_none_or(|code| code == terminated) => Ok(end_by(signal)),
-        (None, _) if options.lock.is_some() => {
-            Err(anyhow::anyhow!("this member was drained").context(Failure::NotAcquired))
-        }
         (code, _) => Ok(code.unwrap_or(0).into()),
     }
 }
@@ -95,7 +92,8 @@ async fn join(target: &Target, options: &Options) -> anyhow::Result<Node> {
     let mut backend = connect(target).await?;
     if options.lock.is_some() {
         // The store remembers each member for an hour, and locks are taken in loops.
-        backend.members = None;
+        // Without members, a node would send heartbeats to all others over the bus.
+        (backend.members, backend.bus) = (None, None);
     }
     let member = match &options.member {
         Some(member) => member.clone(),

@@ -74,6 +74,46 @@ fn programs_are_restarted_with_their_new_shards() {
 }
 
 #[test]
+fn the_first_start_has_all_shards_of_a_large_grant() {
+    Lab::new().expect("exec --shards a --count 2048 true", 0, "2048 of 2048");
+}
+
+#[test]
+fn operators_move_the_lead_and_read_of_it() {
+    let lab = Lab::new();
+    let mut first = lab.exec("--elect job --member first", LEAD);
+    token(&mut first);
+    let mut second = lab.exec("--elect job --member second", LEAD);
+    second.after("stands by");
+    lab.expect("resign job", 0, "");
+    token(&mut second);
+    lab.expect("transfer job first", 0, "first");
+    token(&mut first);
+    lab.expect("drain first", 0, "left");
+    assert_eq!(first.end().code(), Some(3));
+    token(&mut second);
+    lab.expect("history job", 0, "first");
+}
+
+#[tokio::test]
+async fn a_lock_leaves_a_history_but_no_record_of_a_member() {
+    let lab = Lab::new();
+    lab.expect(
+        "exec --backend sqlite:a.db --lock job --member brief true",
+        0,
+        "",
+    );
+    lab.expect("history --backend sqlite:a.db", 0, "brief");
+    let url = format!("sqlite:{}/a.db", lab.0.path().display());
+    let store = coordinator_node::connect(&url)
+        .await
+        .unwrap()
+        .members
+        .unwrap();
+    assert_eq!(store.snapshot(&"default".into()).await.unwrap().members, []);
+}
+
+#[test]
 fn a_program_that_acks_follows_a_new_cut_without_a_restart() {
     let script = r#"
         follow() {

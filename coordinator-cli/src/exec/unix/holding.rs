@@ -9,7 +9,7 @@ use futures_util::FutureExt as _;
 use jiff::Timestamp;
 use tokio::sync::mpsc::{self, UnboundedReceiver};
 
-/// Shards arrive one by one. The program is started for all that come within this time.
+/// Shards arrive one by one. The program is started when none has come for this long.
 const GATHER: Duration = Duration::from_millis(20);
 
 pub(super) type Variables = BTreeMap<&'static str, String>;
@@ -94,7 +94,9 @@ impl Holding {
     pub(super) async fn until_any(&mut self) {
         loop {
             tokio::time::sleep(GATHER).await;
-            self.refresh();
+            if self.refresh() {
+                continue;
+            }
             self.grants
                 .retain(|grant| grant.revoked_in.is_none() && grant.lease.token().is_ok());
             if !self.grants.is_empty() {
