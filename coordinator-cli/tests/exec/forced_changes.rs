@@ -106,19 +106,21 @@ fn force_changes(lab: &Lab, url: &str, mut restart: impl FnMut(&mut dyn FnMut())
     let mut fleets = Vec::new();
     for (name, path, flag, script) in programs {
         let Some(path) = path else { continue };
-        let mut command = lab.command(&format!("exec --elect {name} --ttl 1s -- sh -c"));
+        let mut command = lab.command(&format!("exec --group {name} --elect job --ttl 1s -- sh -c"));
         command.args([WRAPPER, "sh", &path, flag, script]);
         command
             .env("COORDINATOR_URL", url)
             .env("COORDINATOR_LOG", "off");
         fleets.push(Fleet::start(name, command));
     }
-    std::thread::scope(|scope| {
-        for fleet in &mut fleets {
-            scope.spawn(move || (0..changes).for_each(|_| fleet.suffer_signals()));
-        }
-    });
+    // The kinds take turns. Else the records of hundreds of ended members would pile up in the
+    // SQLite file, whose heartbeats then get too slow for this ttl.
     for _ in 0..changes {
+        std::thread::scope(|scope| {
+            for fleet in &mut fleets {
+                scope.spawn(|| fleet.suffer_signals());
+            }
+        });
         restart(&mut || fleets.iter_mut().for_each(Fleet::await_silence));
         fleets.iter_mut().for_each(Fleet::await_change);
     }
