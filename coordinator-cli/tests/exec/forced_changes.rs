@@ -106,7 +106,9 @@ fn force_changes(lab: &Lab, url: &str, mut restart: impl FnMut(&mut dyn FnMut())
     let mut fleets = Vec::new();
     for (name, path, flag, script) in programs {
         let Some(path) = path else { continue };
-        let mut command = lab.command(&format!("exec --group {name} --elect job --ttl 1s -- sh -c"));
+        let mut command = lab.command(&format!(
+            "exec --group {name} --elect job --ttl 1s -- sh -c"
+        ));
         command.args([WRAPPER, "sh", &path, flag, script]);
         command
             .env("COORDINATOR_URL", url)

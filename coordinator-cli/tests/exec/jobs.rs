@@ -85,9 +85,9 @@ fn operators_move_the_lead_and_read_of_it() {
     token(&mut first);
     let mut second = lab.exec("--elect job --member second", LEAD);
     second.after("stands by");
-    lab.expect("resign job", 0, "");
+    lab.expect("transfer job second", 0, "second");
     token(&mut second);
-    lab.expect("transfer job first", 0, "first");
+    lab.expect("resign job", 0, "first");
     token(&mut first);
     lab.expect("drain first", 0, "left");
     assert_eq!(first.end().code(), Some(3));

@@ -52,13 +52,16 @@ async fn elect(node: &Node, options: &Options, name: &str) -> Outcome {
             term.term().token
         );
         let mut holding = Holding::of(term.view(), Subject::Whole);
-        if let Some(code) = final_code(node, supervise(node, options, &mut holding).await?) {
+        let end = supervise(node, options, &mut holding).await?;
+        if let Some(code) = final_code(node, end) {
             return Ok(Some(code));
         }
         // A lease that is not released expires.
         term.resign().await.ok();
-        // Another member gets its chance first.
-        timeout(options.ttl / 10, node.draining()).await.ok();
+        if let End::Lost = end {
+            // Another member gets its chance first.
+            timeout(options.ttl / 10, node.draining()).await.ok();
+        }
     }
 }
 
