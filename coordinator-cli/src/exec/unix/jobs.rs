@@ -124,11 +124,11 @@ async fn shards(node: &Node, options: &Options, name: &str) -> Outcome {
         match options.count {
             Some(count) => {
                 node.run_shards(config.shards(count), move |shard| pass_on(shard.into()))
-                    .await?
+                    .await?;
             }
             None => {
                 node.run_dense(config, move |part| pass_on(part.into()))
-                    .await?
+                    .await?;
             }
         }
         anyhow::Ok(())
