@@ -25,5 +25,6 @@ fn tests() -> Result<(), Error> {
     let mut command = cargo(["xtask", "test"]);
     command.env("COORDINATOR_TEST_REDIS_CLIENTS", "redis,fred");
     command.env("COORDINATOR_TEST_FULL_QUEUE", "1");
+    command.env("COORDINATOR_TEST_CHANGES", "50");
     process::run(&mut command)
 }

@@ -27,6 +27,7 @@ impl Server for Postgres {
     fn needed_by(&self) -> &'static [&'static str] {
         &[
             "coordinator-postgres",
+            "coordinator-cli",
             "coordinator-tests",
             "coordinator-examples",
         ]

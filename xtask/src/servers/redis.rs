@@ -23,6 +23,7 @@ impl Server for Redis {
     fn needed_by(&self) -> &'static [&'static str] {
         &[
             "coordinator-redis",
+            "coordinator-cli",
             "coordinator-tests",
             "coordinator-examples",
         ]
