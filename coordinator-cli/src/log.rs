@@ -1,8 +1,14 @@
 //! Messages on the standard error, one line each.
 
+use std::ffi::OsString;
 use std::fmt::{self, Write as _};
 use std::io::{Write as _, stderr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{Sender, SyncSender, channel, sync_channel};
+use std::time::Duration;
 
+use coordinator_core::without_passwords;
 use tracing::field::Field;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
@@ -14,13 +20,31 @@ pub(crate) fn start(default: &str) {
     let filter = EnvFilter::try_from_env("COORDINATOR_LOG").unwrap_or_else(|_| default.into());
     tracing_subscriber::registry()
         .with(filter)
-        .with(Lines)
+        .with(Lines::start())
         .init();
 }
 
-/// Writes a message. Control characters are escaped, because it may hold names that others chose.
+/// Writes a message.
 pub(crate) fn say(text: &str) {
-    let mut line = String::from("coordinator: ");
+    let line = format!("coordinator: {}\n", escaped(&without_secrets(text)));
+    stderr().write_all(line.as_bytes()).ok();
+}
+
+/// Hides the passwords of all arguments that a text quotes: a URL may stand in the place of a name.
+pub(crate) fn without_secrets(text: &str) -> String {
+    let arguments = std::env::args_os().flat_map(OsString::into_string);
+    let urls = arguments.filter(|it| it.contains("://") || it.contains("password="));
+    urls.fold(text.to_owned(), |text, url| {
+        // Only up to the host, because the rest may have been read as the number of a shard.
+        let login = url.rfind('@').map_or(&*url, |end| &url[..=end]);
+        text.replace(&url, &without_passwords(&url))
+            .replace(login, &without_passwords(login))
+    })
+}
+
+/// Escapes control characters, because a text may hold names that others chose.
+pub(crate) fn escaped(text: &str) -> String {
+    let mut line = String::new();
     for letter in text.chars() {
         if letter.is_control() {
             line.extend(letter.escape_default());
@@ -28,11 +52,43 @@ pub(crate) fn say(text: &str) {
             line.push(letter);
         }
     }
-    line.push('\n');
-    stderr().write_all(line.as_bytes()).ok();
+    line
 }
 
-struct Lines;
+/// Writes in a thread, so that a pipe that nobody reads stops neither renewals nor signals.
+struct Lines {
+    queue: SyncSender<(String, Sender<()>)>,
+    unwritten: Arc<AtomicUsize>,
+}
+
+impl Lines {
+    fn start() -> Self {
+        let (queue, lines) = sync_channel(256);
+        let unwritten = Arc::new(AtomicUsize::new(0));
+        let this = Self {
+            queue,
+            unwritten: unwritten.clone(),
+        };
+        std::thread::spawn(move || {
+            for (text, _written) in lines {
+                say(&text);
+                unwritten.fetch_sub(1, Ordering::SeqCst);
+            }
+        });
+        this
+    }
+
+    /// Waits for a moment, so that the line comes before the program's next output, or the exit.
+    fn write(&self, text: String) {
+        let is_stuck = self.unwritten.fetch_add(1, Ordering::SeqCst) > 0;
+        let (written, wait) = channel();
+        if self.queue.try_send((text, written)).is_err() {
+            self.unwritten.fetch_sub(1, Ordering::SeqCst);
+        } else if !is_stuck {
+            wait.recv_timeout(Duration::from_millis(250)).ok();
+        }
+    }
+}
 
 impl<S: Subscriber> Layer<S> for Lines {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
@@ -46,6 +102,6 @@ impl<S: Subscriber> Layer<S> for Lines {
         if !fields.is_empty() {
             write!(text, " ({})", fields.join(", ")).ok();
         }
-        say(&text);
+        self.write(text);
     }
 }

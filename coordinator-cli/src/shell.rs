@@ -54,7 +54,7 @@ pub(crate) fn parse<P: clap::Parser>() -> P {
         use ContextKind::{InvalidArg, InvalidSubcommand, InvalidValue, Suggested};
         for kind in [InvalidArg, InvalidSubcommand, InvalidValue] {
             if let Some(ContextValue::String(text)) = error.get(kind)
-                && let hidden = without_passwords(text)
+                && let hidden = crate::log::escaped(&without_passwords(text))
                 && hidden != *text
             {
                 error.insert(kind, ContextValue::String(hidden));

@@ -8,6 +8,7 @@ use std::sync::Once;
 use anyhow::{Context as _, anyhow};
 use coordinator_core::{Backend, without_passwords};
 use coordinator_node::ConnectError;
+use coordinator_node::sqlite::SqliteConfig;
 use tracing::info;
 
 use crate::failure::Failure;
@@ -47,6 +48,13 @@ impl Target {
 
     /// Connects without joining the group.
     pub(crate) async fn connect(&self) -> anyhow::Result<Backend> {
+        let named = self.backend.as_deref().map(SqliteConfig::from_url);
+        if let Some(Ok(config)) = named
+            && !config.path().exists()
+        {
+            // A mistyped name would look like an idle fleet.
+            info!("`{}` does not exist: creating it", config.path().display());
+        }
         match coordinator_node::connect(&self.url()?).await {
             Err(ConnectError::BadUrl { url }) => Err(bad_url(&url)),
             connected => connected.context(Failure::NoStore),

@@ -39,7 +39,7 @@ impl Fleet {
                 sleep(Duration::from_secs(20)).await;
                 Err("a failure ends no schedule".into())
             });
-            link.run(runs).await.transpose().unwrap();
+            link.run(Box::pin(runs)).await.transpose().unwrap();
         });
         node
     }
@@ -221,5 +221,35 @@ async fn a_wrong_schedule_is_rejected_with_advice() {
     ] {
         let error = schedule.run(async |_| Ok(())).await.unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_shuts_down_while_it_records_a_due_time_leaves_it_to_the_next() {
+    let fleet = Fleet::at(MIDNIGHT);
+    let first = fleet.start("a", minutely).await;
+    // A load and a save follow the due time, and each takes two delays.
+    fleet.store.link("a").delay(Duration::from_millis(200));
+    fleet.until(60.6).await;
+    first.shutdown().await.unwrap();
+    assert!(fleet.minutes().is_empty());
+    fleet.start("b", minutely).await;
+    fleet.until(90.0).await;
+    assert_eq!(fleet.minutes(), [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn day_and_weekday_are_combined_as_in_a_crontab() {
+    // 1 January 2025 is a Wednesday.
+    for (cron, runs) in [
+        ("1 0 */2 * 1", 0),
+        ("1 0 */2 * 3", 1),
+        ("1 0 1 * 1", 1),
+        ("1 0 * * 3", 1),
+    ] {
+        let fleet = Fleet::at(MIDNIGHT);
+        fleet.start("a", |node| node.schedule("job", cron)).await;
+        fleet.until(90.0).await;
+        assert_eq!(fleet.minutes().len(), runs, "{cron}");
     }
 }

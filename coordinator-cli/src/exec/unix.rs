@@ -36,6 +36,7 @@ pub(crate) fn run_as_helper() -> Option<anyhow::Result<ExitCode>> {
 
 pub(crate) async fn run(target: &Target, options: &Options) -> anyhow::Result<ExitCode> {
     launcher::check(&options.program[0])?;
+    tempfile::tempdir().context("cannot create a temporary folder: set TMPDIR")?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut next_signal = async || {

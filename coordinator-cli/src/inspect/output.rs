@@ -89,6 +89,7 @@ pub(super) fn print(text: &str) -> Result<()> {
 }
 
 pub(super) fn note(text: &str) {
+    let text = &crate::log::without_secrets(text);
     crate::log::say(&readable(text));
 }
 

@@ -90,3 +90,22 @@ fn a_closed_pipe_is_no_failure() {
         assert!(status.unwrap().success(), "{words}");
     }
 }
+
+#[test]
+fn a_url_in_the_place_of_a_name_shows_no_password() {
+    let lab = Lab::new();
+    for command in [
+        "shards",
+        "schedules",
+        "history",
+        "locks",
+        "why",
+        "resign",
+        "drain",
+        "checkpoint list",
+    ] {
+        let words = format!("{command} redis://:hunter2@cache/0");
+        let output = lab.command(&words).output().unwrap();
+        assert!(!format!("{output:?}").contains("hunter2"), "{output:?}");
+    }
+}

@@ -79,9 +79,11 @@ fn the_program_dies_with_the_watchdog_even_if_the_supervisor_dies_too() {
     // The watchdog is the other child of the supervisor.
     let kill_watchdog =
         "kill -9 $(grep -sl \"^PPid:.$PPID$\" /proc/[0-9]*/status | cut -d/ -f3 | grep -vx $$)";
-    let mut process = lab.exec("--lock a", &format!("{kill_watchdog}; {STUBBORN}"));
-    process.after("the watchdog has died");
-    assert_eq!(process.end().code(), Some(1));
+    for job in ["--lock a", "--every *_*_*_*_*_* --name a"] {
+        let mut process = lab.exec(job, &format!("{kill_watchdog}; {STUBBORN}"));
+        process.after("the watchdog has died");
+        assert_eq!(process.end().code(), Some(1));
+    }
     let script = format!("kill -STOP $PPID; {kill_watchdog} $PPID; exec sleep 100");
     assert_eq!(lab.exec("--lock b", &script).end().signal(), Some(9));
 }
@@ -113,4 +115,37 @@ fn the_program_reads_the_terminal_and_then_the_caller_does() {
         .unwrap();
     assert_eq!(process.after("inner="), "one");
     assert_eq!(process.after("outer="), "two");
+}
+
+#[test]
+fn a_full_pipe_for_messages_does_not_stop_the_supervisor() {
+    let lab = Lab::new();
+    let (_unread, mut full) = std::io::pipe().unwrap();
+    let set = |pipe: &std::io::PipeWriter, flags| {
+        nix::fcntl::fcntl(pipe, nix::fcntl::F_SETFL(flags)).unwrap()
+    };
+    set(&full, nix::fcntl::OFlag::O_NONBLOCK);
+    while full.write(b"x").is_ok() {}
+    set(&full, nix::fcntl::OFlag::empty());
+    let mut command = lab.command("exec --elect job echo ran");
+    command.stderr(full).stdout(std::process::Stdio::piped());
+    let mut process = crate::lab::Running(command.spawn().unwrap());
+    let lines = crate::lab::lines_of(process.0.stdout.take().unwrap());
+    assert_eq!(lines.recv_timeout(crate::lab::PATIENCE).unwrap(), "ran");
+}
+
+#[test]
+fn a_drained_member_ends_without_a_failure() {
+    let lab = Lab::new();
+    let mut process = lab.exec("--elect job --member a", "echo ready; exec sleep 100");
+    process.after("ready");
+    lab.expect("drain a", 0, "");
+    assert_eq!(process.end().code(), Some(0));
+}
+
+#[test]
+fn the_code_of_a_signal_that_was_not_sent_passes_through() {
+    let lab = Lab::new();
+    let mut process = lab.exec("--dense job --on-change hup", "exit 129");
+    assert_eq!(process.end().code(), Some(129));
 }

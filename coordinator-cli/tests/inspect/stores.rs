@@ -79,7 +79,7 @@ async fn tour(fleet: Fleet) {
     ] {
         fleet.says(line, 0, part).await;
     }
-    let causes = ["it was free", "a handed over to b", "b resigned"];
+    let causes = ["it was free", "a stepped down for b", "b resigned"];
     fleet
         .until("history scheduler", |all| {
             let grants = all.iter().filter(|it| it["from"].is_null());

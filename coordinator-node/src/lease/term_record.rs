@@ -35,7 +35,7 @@ impl TermRecord {
     pub(super) fn drain(&mut self, context: &Context, next: Option<&MemberId>) {
         self.drain_cause
             .get_or_insert_with(|| match (next, &context.drain_requested) {
-                (Some(next), _) => format!("handed over to {next}"),
+                (Some(next), _) => format!("stepped down for {next}"),
                 (None, Some(request)) if request.is_cancelled() => "was drained".to_owned(),
                 (None, _) if context.draining.is_cancelled() => "shut down".to_owned(),
                 (None, _) => "resigned".to_owned(),

@@ -19,6 +19,10 @@ impl Calendar {
     pub(super) fn new(expression: &str, zone_name: &str) -> Result<Self, BoxError> {
         // As in Vixie cron, `30 2,14 * * *` names fixed times, which summer time must not drop.
         let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard);
+        // There, too, day and weekday must both match if one of them begins with `*`.
+        let fields: Vec<_> = expression.split_whitespace().take(6).collect();
+        let both = matches!(fields[..], [.., day, _, weekday] if day.starts_with('*') || weekday.starts_with('*'));
+        let parser = parser.dom_and_dow(both);
         let cron = parser.build().parse(expression).map_err(|error| {
             format!(
                 "`{expression}` is no schedule: write minute, hour, day, month and weekday, as in \

@@ -75,12 +75,18 @@ impl Scheduler {
             let Some(first) = leadership.until_drain(wait).await else {
                 return Ok(());
             };
+            let before = (record.after, record.next, record.last.clone());
             let Some(mut run) = self.advance(&mut record, first?, &leadership) else {
                 continue;
             };
             self.history.lock().not_begun = Some(run.clone());
             checkpoint.save(&record).await?;
             leadership.token()?;
+            if futures_util::FutureExt::now_or_never(leadership.draining()).is_some() {
+                // The work would be asked to finish before it began, so the next leader gets it.
+                (record.after, record.next, record.last) = before;
+                return checkpoint.save(&record).await;
+            }
             let (due, lease) = (run.due, leadership.view());
             *self.history.lock() = History {
                 begun: Some(due),
@@ -101,7 +107,7 @@ impl Scheduler {
         let stored = stored.map(|position| serde_json::from_str::<Record>(position.as_str()));
         let stored = stored.transpose().map_err(|error| {
             format!(
-                "the checkpoint `{}` holds no schedule: reset it ({error})",
+                "the checkpoint `{}` holds no schedule: choose another name ({error})",
                 self.keyspace
             )
         })?;

@@ -2,21 +2,24 @@
 
 use std::cell::Cell;
 use std::future::ready;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use coordinator_node::{AcquireError, Lock, LockGuard, Node, ShardConfig};
 use futures_util::FutureExt as _;
+use nix::sys::signal::Signal;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::info;
 
 use super::holding::{Grant, Holding, Subject};
+use super::program::code_of;
 use super::supervise::{End, supervise};
 use crate::exec::options::Options;
 use crate::failure::Failure;
 
-/// The exit code of the program. `None` if the node shut down while none ran.
+/// The exit code of the program. `None` if the node shut down, and no program had a code of its own.
 type Outcome = anyhow::Result<Option<u8>>;
 
 /// The node's drain timeout: longer than the program's, so that the supervisor acts first.
@@ -53,8 +56,8 @@ async fn elect(node: &Node, options: &Options, name: &str) -> Outcome {
         );
         let mut holding = Holding::of(term.view(), Subject::Whole);
         let end = supervise(node, options, &mut holding).await?;
-        if let Some(code) = final_code(node, end) {
-            return Ok(Some(code));
+        if let ControlFlow::Break(code) = final_code(node, end) {
+            return Ok(code);
         }
         // A lease that is not released expires.
         term.resign().await.ok();
@@ -91,7 +94,7 @@ async fn lock(node: &Node, options: &Options, name: &str) -> Outcome {
     {
         End::Exited(code) | End::Drained(code) => Ok(Some(code)),
         End::Lost => {
-            let reason = anyhow!("the program did not finish under the lock `{name}`");
+            let reason = anyhow!("the program may not have finished under the lock `{name}`");
             Err(reason.context(Failure::Lost))
         }
     }
@@ -142,10 +145,12 @@ async fn shards(node: &Node, options: &Options, name: &str) -> Outcome {
                 () = node.draining() => return anyhow::Ok(None),
                 () = holding.until_any() => {}
             }
-            if let Some(code) = final_code(node, supervise(node, options, &mut holding).await?) {
+            if let ControlFlow::Break(code) =
+                final_code(node, supervise(node, options, &mut holding).await?)
+            {
                 drop(holding);
                 node.shutdown().await.ok();
-                return Ok(Some(code));
+                return Ok(code);
             }
         }
     };
@@ -158,34 +163,47 @@ async fn every(node: &Node, options: &Options, name: &str, cron: &str) -> Outcom
         node.id(),
         options.time_zone
     );
-    let last_code = Cell::new(None);
+    let outcome = Cell::new(Ok(None));
     node.schedule(name, cron)
         .time_zone(&options.time_zone)
         .skip_after(options.skip_after.unwrap_or(Duration::MAX))
         .run(async |run| {
             let mut holding = Holding::of(run.lease, Subject::Due(run.due));
-            let (End::Exited(code) | End::Drained(code)) =
-                supervise(node, options, &mut holding).await?
-            else {
-                return Err("the lease was lost".into());
+            let code = match supervise(node, options, &mut holding).await {
+                Ok(End::Exited(code) | End::Drained(code)) => code,
+                Ok(End::Lost) => return Err("the lease was lost".into()),
+                Err(error) => {
+                    // A member that cannot run programs must not use up all due times.
+                    let (node, text) = (node.clone(), format!("{error:#}"));
+                    outcome.set(Err(error));
+                    tokio::spawn(async move { node.shutdown().await });
+                    return Err(text.into());
+                }
             };
-            last_code.set(is_shutting_down(node).then_some(code));
+            if is_shutting_down(node) {
+                outcome.set(Ok(unless_terminated(code)));
+            }
             match code {
                 0 => Ok(()),
                 code => Err(format!("exit code {code}").into()),
             }
         })
         .await?;
-    Ok(last_code.get())
+    outcome.into_inner()
 }
 
-/// The code with which `exec` ends. `None` if the program is to be started again.
-fn final_code(node: &Node, end: End) -> Option<u8> {
+/// The code with which `exec` ends, unless the program is to be started again.
+fn final_code(node: &Node, end: End) -> ControlFlow<Option<u8>> {
     match end {
-        End::Exited(code) => Some(code),
-        End::Drained(code) => is_shutting_down(node).then_some(code),
-        End::Lost => None,
+        End::Exited(code) => ControlFlow::Break(Some(code)),
+        End::Drained(code) if is_shutting_down(node) => ControlFlow::Break(unless_terminated(code)),
+        End::Drained(_) | End::Lost => ControlFlow::Continue(()),
     }
+}
+
+/// To die of our own SIGTERM is no failure. After one, a service manager would undo a `drain`.
+fn unless_terminated(code: u8) -> Option<u8> {
+    (code != code_of(Signal::SIGTERM)).then_some(code)
 }
 
 fn is_shutting_down(node: &Node) -> bool {

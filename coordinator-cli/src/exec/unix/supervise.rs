@@ -54,13 +54,14 @@ pub(super) async fn supervise(
         program,
         asked: None,
         kill_at: None,
+        signalled: None,
     };
     run.log_share();
     loop {
         let code = run.program.check()?;
         if !run.program.allow_until(deadline(run.holding, options)?) {
             drop(run);
-            warn!("the lease was not renewed in time: the program was killed");
+            warn!("the lease was not renewed in time: the program was killed if it still ran");
             return Ok(End::Lost);
         }
         // The program may be a shell that dies at once, while its children use their time to finish.
@@ -104,6 +105,8 @@ struct Run<'a> {
     asked: Option<Reason>,
     /// The end of the time that the program has to finish, or to ack.
     kill_at: Option<Instant>,
+    /// The signal by which the program was told of a change.
+    signalled: Option<Signal>,
 }
 
 impl Run<'_> {
@@ -145,6 +148,7 @@ impl Run<'_> {
                 .allow_until(deadline(self.holding, self.options)?)
         {
             self.program.notify(&self.holding.variables(), signal)?;
+            self.signalled = Some(signal);
             self.log_share();
         }
         if self.holding.awaits_ack()
@@ -172,7 +176,7 @@ impl Run<'_> {
             Some(Reason::Expiry) => End::Lost,
             Some(Reason::Drain) => End::Drained(code),
             // The signal may have come before the program had set its handler.
-            None if self.change_signal().map(code_of) == Some(code) => End::Drained(code),
+            None if self.signalled.map(code_of) == Some(code) => End::Drained(code),
             None => End::Exited(code),
         }
     }

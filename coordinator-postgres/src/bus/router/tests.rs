@@ -78,7 +78,7 @@ fn what_follows_a_reference_waits_for_it() {
         .subscribers
         .lock()
         .fetched(&requests[1], Some(Bytes::from_static(b"late")));
-    assert_eq!(sequences(&feed), []);
+    assert!(sequences(&feed).is_empty());
     router
         .subscribers
         .lock()
