@@ -1,6 +1,8 @@
 //! The tables, and one transaction on them.
 
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
 use std::time::{Duration, UNIX_EPOCH};
 
 use coordinator_backend_kit::{IDENTITY_RECORD, LEASE_PREFIX, USED_RECORD};
@@ -18,6 +20,7 @@ const SCHEMA: &str = "
     CREATE TABLE record (name TEXT PRIMARY KEY, revision INTEGER, value BLOB) STRICT;
     CREATE TABLE message (revision INTEGER PRIMARY KEY, topic TEXT, frame BLOB) STRICT;
     INSERT INTO state VALUES (0, 0, 0);";
+const JOURNAL_RESERVE: u64 = 256 * 1024;
 const MINUTE: u64 = 60_000_000;
 const LEASE_RETENTION: u64 = 8 * 24 * 60 * MINUTE;
 
@@ -37,21 +40,30 @@ fn is_empty(connection: &Connection) -> Result<bool, BoxError> {
 pub(crate) fn set_up(connection: &Connection) -> Result<(), BoxError> {
     // Only other programs make SQLite wait.
     connection.busy_timeout(Duration::from_secs(1))?;
-    if is_empty(connection)? {
-        connection.execute_batch(&format!(
-            "BEGIN; PRAGMA application_id = {APPLICATION_ID}; {SCHEMA} COMMIT"
-        ))?;
-    }
-    // The journal keeps its space, so renewals go on for a while on a full disk.
-    Ok(connection.execute_batch(
+    let is_empty = is_empty(connection)?;
+    connection.execute_batch(
         "PRAGMA journal_mode = PERSIST; PRAGMA journal_size_limit = 4194304;
          PRAGMA synchronous = FULL",
-    )?)
+    )?;
+    if is_empty {
+        let sql = format!("BEGIN; PRAGMA application_id = {APPLICATION_ID}; {SCHEMA} COMMIT");
+        connection.execute_batch(&sql)?;
+    }
+    Ok(())
+}
+
+/// The journal keeps its space, so with this reserve renewals and cleaning go on when the disk is full.
+fn reserve_journal(connection: &Connection) -> Option<u64> {
+    let path = format!("{}-journal", connection.path()?);
+    let mut journal = File::options().append(true).open(path).ok()?;
+    let missing = JOURNAL_RESERVE.checked_sub(journal.metadata().ok()?.len())?;
+    io::copy(&mut io::Read::take(io::repeat(0), missing), &mut journal).ok()
 }
 
 /// Deletes some old rows, and returns whether there may be more. It needs room for its journal, so
 /// on a full disk it takes fewer at a time.
 pub(crate) fn clean(connection: &Connection) -> bool {
+    reserve_journal(connection);
     let leases = "DELETE FROM record WHERE name GLOB ? || '*' AND revision < ?";
     let messages = "DELETE FROM message WHERE revision IN \
                     (SELECT revision FROM message WHERE revision < ? LIMIT ?)";
