@@ -124,7 +124,12 @@ fn a_program_that_acks_follows_a_new_cut_without_a_restart() {
         trap follow HUP; follow; echo pid=$$
         while :; do sleep 1 & wait $!; done"#;
     let lab = Lab::new();
-    let mut first = lab.exec("--dense feeds --on-change HUP", script);
+    let mut command = lab.program("nohup");
+    command
+        .arg(crate::lab::BINARY)
+        .args("exec --dense feeds --on-change HUP -- sh -c".split(' '))
+        .arg(script);
+    let mut first = Process::start(command);
     let pid = first.after("pid=");
     let mut second = lab.exec("--dense feeds", script);
     let mut indexes = [first.after(&format!("{pid} of 2:")), second.after(" of 2:")];

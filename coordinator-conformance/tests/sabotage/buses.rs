@@ -31,7 +31,7 @@ crate::saboteurs! {
     ];
     /// Takes upper case for lower case.
     topics_fold_case = TopicsFold => [odd_topics_arrive];
-    /// Takes a channel of the store for a topic of its own.
+    /// Listens on a channel of the store, but publishes on the topic of that name.
     channels_are_topics = ChannelsAreTopics => [a_channel_carries_payloads_as_they_are];
     /// Sends a batch from its end.
     batches_are_reversed = Reverses => [
@@ -224,7 +224,6 @@ impl Saboteur {
     fn bend_topic(&self, topic: &Topic) -> Topic {
         match self.flaw {
             Flaw::TopicsFold if !topic.is_channel() => Topic::named(topic.name().to_lowercase()),
-            Flaw::ChannelsAreTopics => Topic::named(topic.name()),
             _ => topic.clone(),
         }
     }
@@ -233,6 +232,7 @@ impl Saboteur {
         let mut frame = frame.clone();
         frame.topic = self.bend_topic(&frame.topic);
         match self.flaw {
+            Flaw::ChannelsAreTopics => frame.topic = Topic::named(frame.topic.name()),
             Flaw::LosesAge => frame.age = Duration::ZERO,
             Flaw::CutsPayloads => frame.payload.truncate(65_536),
             Flaw::IgnoresLimit => {

@@ -26,8 +26,10 @@ pub(crate) fn assert_rejected_by<P: ?Sized + 'static>(
         Skip::Durable,
         Skip::NotDurable,
         Skip::NoHandOver,
-        Skip::TooSlow,
     ]);
+    // This skip would excuse a store that cannot keep thousands of leases.
+    let is_slow = meant.contains(&"thousands_of_leases_are_kept");
+    let fixture = fixture.expect_skips((!is_slow).then_some(Skip::TooSlow));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)

@@ -52,7 +52,8 @@ async fn l5_a_take_over_waits_for_the_transaction_in_flight_and_refuses_the_next
         .execute(&mut *tx)
         .await?;
 
-    let lock = b.lock("l");
+    // The grant may be held up for all of a's trust window, and must have trust left after that.
+    let lock = b.lock(LockConfig::new("l").ttl(ms(10_000)));
     let mut next = Box::pin(lock.acquire());
     let sessions = Sessions::of(&place).await?;
     tokio::select! {

@@ -49,6 +49,8 @@ pub(super) fn main(mut arguments: ArgsOs) -> anyhow::Result<ExitCode> {
         raise(Signal::SIGSTOP)?;
     }
     ensure!(has_supervisor(), "the supervisor has ended");
+    // Under `nohup` the signal is ignored, and a shell could not trap it. A handler ends with `exec`.
+    signal_hook::flag::register(Signal::SIGHUP as i32, std::sync::Arc::default())?;
     let error = Command::new(&program).args(arguments).exec();
     let reason = anyhow!("`{}` or its interpreter: {error}", program.display());
     Err(reason.context(Failure::NotExecutable))
