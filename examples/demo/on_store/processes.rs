@@ -163,8 +163,8 @@ impl Fleet for Processes {
             }
             Fault::Crash => {
                 if let Some(mut process) = self.running.remove(name) {
-                    process.kill();
                     self.recorder.killed(process.id);
+                    process.kill();
                 }
             }
             Fault::Pause => {
@@ -222,8 +222,8 @@ impl Drop for Processes {
     fn drop(&mut self) {
         let running = std::mem::take(&mut self.running).into_values();
         for mut process in running.chain(self.leaving.drain(..)) {
-            process.kill();
             self.recorder.killed(process.id);
+            process.kill();
         }
         for reader in self.readers.drain(..) {
             // A reader that panicked has told so.

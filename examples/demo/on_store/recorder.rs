@@ -53,6 +53,7 @@ struct Source {
 enum State {
     Running,
     Frozen { at: Duration },
+    Dying { since: Duration },
     Ended,
 }
 
@@ -68,7 +69,7 @@ impl Source {
     /// nothing to say of others.
     fn holds_up(&self, now: Duration) -> Option<Duration> {
         match self.state {
-            State::Running => self.seen,
+            State::Running | State::Dying { .. } => self.seen,
             State::Frozen { at } if now < at + GRACE => self.seen,
             State::Frozen { .. } | State::Ended => None,
         }
@@ -127,17 +128,25 @@ impl Recorder {
         source.seen = Some(at);
     }
 
-    /// A process is dead.
+    /// A process is about to be killed. The store may see its death before its parent does.
     pub(super) fn killed(&self, id: SourceId) {
         let (mut heard, at) = (self.heard(), machine_time());
-        heard.sources[id.0].may_end = true;
-        heard.arrives(at, id, Event::Killed);
+        let source = &mut heard.sources[id.0];
+        source.may_end = true;
+        if source.state != State::Ended {
+            source.state = State::Dying { since: at };
+        }
     }
 
     /// A process can say nothing any more, and all it has said has been heard.
     pub(super) fn ended(&self, id: SourceId) {
         let (mut heard, at) = (self.heard(), machine_time());
-        heard.sources[id.0].state = State::Ended;
+        let source = &mut heard.sources[id.0];
+        if let State::Dying { since } = std::mem::replace(&mut source.state, State::Ended) {
+            // It has lived at least until its last line.
+            let died = since.max(source.seen.unwrap_or_default());
+            heard.arrives(died, id, Event::Killed);
+        }
         heard.arrives(at, id, Event::Ended);
         self.take_in(&mut heard);
     }
@@ -355,6 +364,26 @@ mod tests {
         let mut record = world.record();
         assert_eq!(record.witness.violations(), [""; 0]);
         assert_eq!(record.witness.letters().len(), 1);
+    }
+
+    #[test]
+    fn a_killed_process_counts_until_its_last_line_however_late_its_end_is_seen() {
+        for (last_line, overlaps) in [(1, 0), (3, 1)] {
+            let (world, recorder, a, b) = two();
+            say(&recorder, a, &[(1, begins(1, u64::MAX / 2_000_000))]);
+            recorder.killed(a);
+            let now = u64::try_from(machine_time().as_millis()).unwrap();
+            say(
+                &recorder,
+                b,
+                &[(now + 2, begins(2, now + 100)), (now + 9, What::Tick)],
+            );
+            say(&recorder, a, &[(now + last_line, What::Tick)]);
+            // The end is seen only after the successor has begun.
+            std::thread::sleep(Duration::from_millis(5));
+            recorder.ended(a);
+            assert_eq!(world.record().witness.figures().overlaps, overlaps);
+        }
     }
 
     fn claimed(place: usize) -> What {
