@@ -22,6 +22,7 @@ use tracing::{info, warn};
 
 use super::options::Options;
 use crate::failure::Failure;
+use crate::store_kind::StoreKind;
 use crate::target::Target;
 
 /// Does the work of the watchdog or the launcher, if this process was started under such a name.
@@ -133,8 +134,7 @@ async fn join(target: &Target, options: &Options) -> anyhow::Result<Node> {
 /// with the watchdog. Over a path that is declared not direct, every rival waits for the ttl.
 async fn connect(target: &Target) -> anyhow::Result<Backend> {
     let url = target.url()?;
-    let scheme = url.split(':').next().unwrap_or_default();
-    if !matches!(scheme, "postgres" | "postgresql") && !scheme.contains('=') {
+    if !matches!(StoreKind::of(&url), Ok(StoreKind::Postgres)) {
         return target.connect().await;
     }
     let config = PostgresConfig::from_url(&url).context(Failure::NoStore)?;

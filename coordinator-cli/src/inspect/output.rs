@@ -11,6 +11,8 @@ use jiff::tz::TimeZone;
 use ratatui::text::Span;
 use serde::Serialize;
 
+use crate::log::escaped;
+
 #[derive(Clone, Copy, clap::Args)]
 pub(crate) struct Output {
     /// Print JSON
@@ -95,18 +97,6 @@ pub(super) fn note(text: &str) {
 
 pub(super) fn has_colours() -> bool {
     stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
-}
-
-fn escaped(text: &str) -> String {
-    let mut safe = String::new();
-    for letter in text.chars() {
-        if letter.is_control() {
-            safe.extend(letter.escape_default());
-        } else {
-            safe.push(letter);
-        }
-    }
-    safe
 }
 
 /// Escapes control characters, and cuts the random names of members to eight digits.
