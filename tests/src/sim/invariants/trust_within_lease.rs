@@ -18,6 +18,9 @@ use crate::sim::seen::Seen;
 pub struct TrustWithinLease {
     leases: BTreeMap<(Key, u64), Duration>,
     members: BTreeMap<MemberId, Duration>,
+    /// The ends that the store had promised when it lost its memory. It may know earlier ones since,
+    /// but its quarantine outlasts these (I6).
+    forgotten: BTreeMap<MemberId, Duration>,
 }
 
 impl TrustWithinLease {
@@ -27,7 +30,7 @@ impl TrustWithinLease {
             Sort::Shard { .. } | Sort::Part { .. } => {
                 let process = hold.process;
                 let name = scene.seats[process.seat].names.get(&process.life)?;
-                self.members.get(name).copied()
+                self.members.get(name).max(self.forgotten.get(name)).copied()
             }
             Sort::Vote => Some(Duration::MAX),
         }
@@ -67,12 +70,20 @@ impl Invariant for TrustWithinLease {
                 Ok(())
             }
             Seen::Store(Event::Joined { id, .. }) => {
+                self.forgotten.remove(id);
                 self.members
                     .insert(id.clone(), scene.wall() + scene.terms.ttl);
                 Ok(())
             }
             Seen::Store(Event::Beat { id, ttl, .. }) => {
                 self.members.insert(id.clone(), scene.wall() + *ttl);
+                Ok(())
+            }
+            Seen::Store(Event::MemoryLost { .. }) => {
+                for (id, ends) in &self.members {
+                    let promised = self.forgotten.entry(id.clone()).or_default();
+                    *promised = (*promised).max(*ends);
+                }
                 Ok(())
             }
             Seen::Begins(_) | Seen::Look => self.check(scene),
@@ -83,7 +94,7 @@ impl Invariant for TrustWithinLease {
 
 #[cfg(test)]
 mod tests {
-    use super::super::kit::{Stage, beat, granted, joined, lost, renewed};
+    use super::super::kit::{Stage, beat, granted, joined, lost, memory_lost, renewed};
     use super::*;
 
     #[test]
@@ -109,5 +120,23 @@ mod tests {
         stage.at(18).ok(Seen::Look);
         stage.ok(Seen::WallSet(2_000));
         stage.bad(Seen::Look);
+    }
+
+    #[test]
+    fn a_stale_heartbeat_after_a_fail_over_takes_no_promise_back() {
+        let mut stage = Stage::new(TrustWithinLease::default());
+        stage.ok(joined(0, 1));
+        let hold = stage.owner(0, 1);
+        stage.ok(Seen::Begins(hold));
+        stage.at(5).ok(beat(0, 1));
+        stage.ok(memory_lost());
+        // The replica knows the join alone.
+        let mut stale = beat(0, 1);
+        if let Seen::Store(Event::Beat { ttl, .. }) = &mut stale {
+            *ttl = Duration::from_secs(5);
+        }
+        stage.ok(stale);
+        stage.at(14).ok(Seen::Look);
+        stage.at(15).bad(Seen::Look);
     }
 }
