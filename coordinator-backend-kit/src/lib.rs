@@ -5,6 +5,7 @@ mod bus_checks;
 mod lenient_timeout;
 mod listeners;
 mod mutex;
+#[cfg(feature = "records")]
 mod records;
 mod request_error;
 mod safe_name;
@@ -20,6 +21,7 @@ pub use coordinator_core::rules::Refusal;
 pub use lenient_timeout::{TimedOut, lenient_timeout};
 pub use listeners::Listeners;
 pub use mutex::Mutex;
+#[cfg(feature = "records")]
 pub use records::{IDENTITY_RECORD, LEASE_PREFIX, Record, RecordBackend, RecordStore, USED_RECORD};
 pub use request_error::RequestError;
 pub use safe_name::{MAX_SAFE_NAME_BYTES, safe_name};

@@ -3,6 +3,7 @@
 //! A record, a request and the store's time go in; the changed record and an answer come out. A
 //! store runs each call as one atomic step: under a lock, in a transaction, or by compare-and-swap.
 //! A record that does not exist is the `Default`. Requests must have passed their `check`.
+//! With the feature `codec`, the trait `Codec` turns records into bytes and back.
 //!
 //! | record | one for each | decides the requests of |
 //! |---|---|---|
@@ -13,7 +14,7 @@
 //!
 //! ```
 //! use std::time::Duration;
-//! use coordinator_core::rules::{Codec, LeaseRecord, RequestContext};
+//! use coordinator_core::rules::{LeaseRecord, RequestContext};
 //! use coordinator_core::{Acquisition, Claim, ClaimId, Instance, Moment};
 //!
 //! let ttl = Duration::from_secs(10);
@@ -23,22 +24,23 @@
 //!
 //! let mut record = LeaseRecord::default();
 //! assert!(matches!(record.acquire(&claim, context)?, Acquisition::Granted(_)));
-//!
-//! let record = LeaseRecord::from_bytes(&record.to_bytes())?;
 //! assert!(record.holder(now).is_some() && record.holder(now + ttl).is_none());
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
 mod assignment_record;
 mod checkpoint_record;
+#[cfg(feature = "codec")]
 mod codec;
 mod context;
 mod group_record;
 mod lease_record;
 mod member_record;
+mod unknown;
 
 pub use assignment_record::AssignmentRecord;
 pub use checkpoint_record::CheckpointRecord;
+#[cfg(feature = "codec")]
 pub use codec::{BadRecord, Codec};
 pub use context::{NUMBER_RETENTION, Refusal, RequestContext};
 pub use group_record::GroupRecord;

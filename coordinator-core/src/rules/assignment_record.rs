@@ -2,9 +2,11 @@
 
 use bytes::Bytes;
 
-use super::codec::{BadRecord, Codec, Unknown, decode, encode, object};
+#[cfg(feature = "codec")]
+use super::codec::{BadRecord, Codec, decode, encode, object};
 use super::context::{Refusal, RequestContext};
 use super::group_record::GroupRecord;
+use super::unknown::Unknown;
 use crate::assignment::{PlannerFence, StoredDocument, Swap, Swapped};
 use crate::numbers::{Epoch, FencingToken};
 
@@ -23,9 +25,11 @@ struct Header {
     unknown: Unknown,
 }
 
+#[cfg(feature = "codec")]
 object! { Header { epoch, planner; ..unknown } }
 
 /// The document is binary, so it follows the line of JSON.
+#[cfg(feature = "codec")]
 impl Codec for AssignmentRecord {
     fn to_bytes(&self) -> Bytes {
         [&*encode(&self.header), b"\n", &self.document]

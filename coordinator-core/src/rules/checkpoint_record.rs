@@ -1,6 +1,8 @@
 //! The position of one shard, fenced by the highest token that has claimed it.
 
-use super::codec::{Unknown, json_codec, object};
+#[cfg(feature = "codec")]
+use super::codec::{json_codec, object};
+use super::unknown::Unknown;
 use crate::checkpoint::{Checkpoint, Load, Position, Save, StoredCheckpoint};
 use crate::numbers::FencingToken;
 
@@ -15,7 +17,9 @@ pub struct CheckpointRecord {
     unknown: Unknown,
 }
 
+#[cfg(feature = "codec")]
 object! { CheckpointRecord { fence, number, position; ..unknown } }
+#[cfg(feature = "codec")]
 json_codec!(CheckpointRecord);
 
 impl CheckpointRecord {

@@ -7,8 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
+use super::unknown::Verbatim;
 use crate::checkpoint::Position;
 use crate::member::{EndReason, KeyspaceReport, Profile, Report};
 use crate::names::{Keyspace, MemberId};
@@ -19,6 +20,15 @@ use crate::time::Moment;
 ///
 /// A store that keeps these bytes needs no change when Coordinator adds a field. A record that is
 /// decoded, changed and encoded again keeps the fields that a newer version wrote.
+///
+/// It needs the feature `codec`.
+///
+/// ```
+/// use coordinator_core::rules::{Codec, LeaseRecord};
+///
+/// let record = LeaseRecord::default();
+/// assert_eq!(LeaseRecord::from_bytes(&record.to_bytes()), Ok(record));
+/// ```
 pub trait Codec: Sized {
     /// Encodes the value. Equal values give equal bytes.
     fn to_bytes(&self) -> Bytes;
@@ -31,9 +41,6 @@ pub trait Codec: Sized {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the record is damaged, or another program wrote it")]
 pub struct BadRecord;
-
-/// The fields of an object that this version does not know.
-pub(super) type Unknown = Map<String, Value>;
 
 /// A value in a record. A field that is left out reads as `null`.
 pub(super) trait Field: Sized {
@@ -72,7 +79,7 @@ macro_rules! object {
                 let serde_json::Value::Object(mut object) = value else { return None };
                 Some(Self {
                     $($field: Field::read(object.remove(stringify!($field)).unwrap_or_default())?,)*
-                    $($unknown: object,)?
+                    $($unknown: object.into_iter().collect(),)?
                 })
             }
         }
@@ -100,28 +107,6 @@ object! { Profile { metadata, zone, weight, keyspaces, format } }
 object! { KeyspaceReport { seen, draining } }
 json_codec!(Profile);
 json_codec!(Report);
-
-/// A value without room for unknown fields. It is written as it was read, until it is replaced.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Verbatim<T> {
-    value: T,
-    stored: Option<Value>,
-}
-
-impl<T: PartialEq + Clone> Verbatim<T> {
-    pub(super) fn get(&self) -> &T {
-        &self.value
-    }
-
-    /// Returns whether the value has changed.
-    pub(super) fn set(&mut self, value: &T) -> bool {
-        let differs = self.value != *value;
-        if differs {
-            (self.value, self.stored) = (value.clone(), None);
-        }
-        differs
-    }
-}
 
 impl<T: Field> Field for Verbatim<T> {
     fn write(&self) -> Value {

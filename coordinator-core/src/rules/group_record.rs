@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::codec::{Unknown, json_codec, object};
+#[cfg(feature = "codec")]
+use super::codec::{json_codec, object};
 use super::context::{NUMBER_RETENTION, Refusal, RequestContext, millis};
 use super::member_record::{MemberRecord, Tombstone};
+use super::unknown::Unknown;
 use crate::document::MemberLife;
 use crate::member::{
     EndReason, Eviction, Heartbeat, HeartbeatOutcome, Join, Joined, Leave, MAX_MEMBERS, Member,
@@ -32,7 +34,9 @@ pub struct GroupRecord {
     unknown: Unknown,
 }
 
+#[cfg(feature = "codec")]
 object! { GroupRecord { members_version, reports_version, members, retired, last_sweep; ..unknown } }
+#[cfg(feature = "codec")]
 json_codec!(GroupRecord);
 
 impl GroupRecord {

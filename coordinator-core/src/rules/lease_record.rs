@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use super::codec::{Unknown, json_codec, object};
+#[cfg(feature = "codec")]
+use super::codec::{json_codec, object};
 use super::context::{NUMBER_RETENTION, Refusal, RequestContext, millis};
+use super::unknown::Unknown;
 use crate::lock::{Acquisition, Claim, Holder, Release, Renewal};
 use crate::names::MemberId;
 use crate::numbers::{ClaimId, FencingToken, Instance, NUMBER_LIMIT};
@@ -40,8 +42,11 @@ struct Grant {
     unknown: Unknown,
 }
 
+#[cfg(feature = "codec")]
 object! { LeaseRecord { token, grant, released, reserved, inherited; ..unknown } }
+#[cfg(feature = "codec")]
 object! { Grant { owner, instance, id, expires; ..unknown } }
+#[cfg(feature = "codec")]
 json_codec!(LeaseRecord);
 
 impl LeaseRecord {

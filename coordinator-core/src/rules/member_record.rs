@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::codec::{Unknown, Verbatim, object};
+#[cfg(feature = "codec")]
+use super::codec::object;
+use super::unknown::{Unknown, Verbatim};
 use crate::member::{EndReason, Heartbeat, Member, MemberState, Profile, Report};
 use crate::names::MemberId;
 use crate::numbers::{Incarnation, Instance};
@@ -34,9 +36,11 @@ pub(super) struct Tombstone {
     pub(super) unknown: Unknown,
 }
 
+#[cfg(feature = "codec")]
 object! {
     MemberRecord { instance, fixed, ttl, beat, expires, evicted, tombstone, profile, report; ..unknown }
 }
+#[cfg(feature = "codec")]
 object! { Tombstone { ended_at, recorded_at, reason, flaps; ..unknown } }
 
 impl MemberRecord {

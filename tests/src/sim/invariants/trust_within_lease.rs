@@ -19,7 +19,7 @@ pub struct TrustWithinLease {
     leases: BTreeMap<(Key, u64), Duration>,
     members: BTreeMap<MemberId, Duration>,
     /// The ends that the store had promised when it lost its memory. It may know earlier ones since,
-    /// but its quarantine outlasts these (I6).
+    /// but its quarantine outlasts these (I2).
     forgotten: BTreeMap<MemberId, Duration>,
 }
 
