@@ -42,7 +42,7 @@ fn everything() -> Result<(), Error> {
     // Cargo locks the directory of a profile while it builds. With the tests built, they start at once.
     steps.step("build of the tests", test::build);
     let beside = start_beside_tests();
-    steps.step("tests", || process::run(&mut cargo(["xtask", "test"])));
+    steps.step("tests", test::run_as_command);
     steps.step("examples", || examples::run(&[]));
     // It is under way beside the tests, and cargo waits for its end.
     steps.step("optimised build", optimised_build);

@@ -19,12 +19,32 @@ const THREADS_NAME: &str = "RUST_TEST_THREADS";
 /// So many are shown that were skipped for one reason, or only the first: a suite that a variable leaves out has hundreds.
 const MANY: usize = 50;
 
+/// The line from which the failures are repeated, since a long log hides them.
+const FAILURES: &str = "tests that failed:";
+/// So many lines of each panic are repeated.
+const PANIC_LINES: usize = 6;
+
 /// What every run compiles.
 const ALL: [&str; 3] = ["test", "--all-features", "--no-fail-fast"];
 
 /// Compiles every test, and runs none.
 pub(crate) fn build() -> Result<(), Error> {
     process::run(process::cargo(ALL).args(["--workspace", "--no-run"]))
+}
+
+/// Runs `cargo xtask test` as the README has it. The error names the tests that failed.
+pub(crate) fn run_as_command() -> Result<(), Error> {
+    let mut command = process::cargo(["xtask", "test"]);
+    process::announce(&command);
+    let mut failures = Vec::new();
+    let status = process::read_lines(&mut command, |line| {
+        println!("{line}");
+        if line == FAILURES || !failures.is_empty() {
+            failures.push(line.to_owned());
+        }
+    })?;
+    process::succeeded(&command, status)
+        .map_err(|error| Error::Unexpected(format!("{error}\n{}", failures.join("\n"))))
 }
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
@@ -90,6 +110,8 @@ struct Tally {
     ignored: u64,
     skipped: Vec<String>,
     in_output_of_passed: bool,
+    failures: Vec<String>,
+    panic_lines_left: usize,
 }
 
 impl Tally {
@@ -110,7 +132,22 @@ impl Tally {
         {
             self.skipped.push(check.to_owned());
         }
+        if !self.in_output_of_passed {
+            self.note_failure(&line);
+        }
         !self.in_output_of_passed
+    }
+
+    fn note_failure(&mut self, line: &str) {
+        if line.contains(" panicked at ") {
+            self.panic_lines_left = PANIC_LINES;
+        } else if line.is_empty() {
+            self.panic_lines_left = 0;
+        }
+        if self.panic_lines_left > 0 || line.ends_with("... FAILED") {
+            self.panic_lines_left = self.panic_lines_left.saturating_sub(1);
+            self.failures.push(format!("  {line:.400}"));
+        }
     }
 
     fn show(&self) {
@@ -119,6 +156,9 @@ impl Tally {
             for check in folded(&self.skipped) {
                 println!("  {check}");
             }
+        }
+        if self.failed > 0 {
+            println!("{FAILURES}\n{}", self.failures.join("\n"));
         }
         let skipped = self.ignored + self.skipped.len() as u64;
         let passed = self.passed - (self.skipped.len() as u64).min(self.passed);
@@ -216,6 +256,29 @@ mod tests {
             ["lock 9: the backend does not claim wake-ups"]
         );
         assert_eq!(shown.len(), 4);
+    }
+
+    #[test]
+    fn failures_are_kept_with_their_panics_and_expected_panics_are_not() {
+        let (tally, _) = tally(&[
+            "test b ... FAILED",
+            "successes:",
+            "thread 'a' panicked at a.rs:1:1:",
+            "failures:",
+            "chatter",
+            "thread 'b' panicked at b.rs:2:1:",
+            "two lead",
+            "",
+            "failures:",
+        ]);
+        assert_eq!(
+            tally.failures,
+            [
+                "  test b ... FAILED",
+                "  thread 'b' panicked at b.rs:2:1:",
+                "  two lead"
+            ]
+        );
     }
 
     #[test]
