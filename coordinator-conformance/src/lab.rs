@@ -30,6 +30,27 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// How long at least a store is away that loses its memory.
 const AWAY: Duration = Duration::from_millis(10);
 
+/// Ends the name of a namespace whose records must outlast thousands of requests.
+const UNHURRIED: &str = "_u";
+pub(crate) const UNHURRIED_TTL: Duration = Duration::from_mins(10);
+
+/// The `max_ttl` with which to open a namespace: `usual`, as in [`Fixture::max_ttl`], but ten
+/// minutes where a check fills a group. Without it, a slow store or a busy machine loses the first
+/// members before the last have joined, and the check ends with [`Skip::TooSlow`].
+///
+/// ```
+/// # use std::time::Duration;
+/// # let namespace = "any";
+/// let max_ttl = coordinator_conformance::max_ttl_for(namespace, Duration::from_secs(30));
+/// ```
+pub fn max_ttl_for(namespace: &str, usual: Duration) -> Duration {
+    if namespace.ends_with(UNHURRIED) {
+        UNHURRIED_TTL
+    } else {
+        usual
+    }
+}
+
 /// One check's place of work.
 pub(crate) struct Lab<P: ?Sized> {
     pub(crate) fixture: Fixture<P>,
@@ -94,6 +115,11 @@ impl<P: ?Sized + 'static> Lab<P> {
     /// A connection in another namespace.
     pub(crate) async fn connect_elsewhere(&self) -> Result<Arc<P>, Stop> {
         self.dial(&format!("{}_b", self.namespace)).await
+    }
+
+    /// A connection in a namespace for which [`max_ttl_for`] gives a long TTL.
+    pub(crate) async fn connect_unhurried(&self) -> Result<Arc<P>, Stop> {
+        self.dial(&format!("{}{UNHURRIED}", self.namespace)).await
     }
 
     async fn dial(&self, namespace: &str) -> Result<Arc<P>, Stop> {

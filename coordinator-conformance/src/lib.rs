@@ -143,6 +143,7 @@ pub use check::Check;
 #[doc(hidden)]
 pub use coordinator_core as core;
 pub use fixture::{Fault, Faults, Fixture, Planning};
+pub use lab::max_ttl_for;
 pub use report::{Failure, Outcome, Report};
 pub use second_process::inherited_address;
 pub use skip::Skip;

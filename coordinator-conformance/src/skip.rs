@@ -34,9 +34,9 @@ pub enum Skip {
     /// The store lives in the memory of one process, or in its virtual time. If this is expected,
     /// no second process is started.
     NoSecondProcess,
-    /// A group could not be filled within the longest TTL, thousands of leases could not be kept, or
-    /// no waiter's turn could be taken in
-    /// time. The checks of how long a TTL lasts are never skipped.
+    /// A group could not be filled within the longest TTL (see [`max_ttl_for`](crate::max_ttl_for)),
+    /// thousands of leases could not be kept, or no waiter's turn could be taken in time. The checks
+    /// of how long a TTL lasts are never skipped.
     TooSlow,
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use coordinator_conformance::{Fault, Faults, Fixture, Skip, inherited_address};
+use coordinator_conformance::{Fault, Faults, Fixture, Skip, inherited_address, max_ttl_for};
 use coordinator_core::{Backend, async_trait};
 use coordinator_sqlite::SqliteConfig;
 use tempfile::TempDir;
@@ -52,7 +52,8 @@ fn files() -> Fixture<Backend> {
     let address = inherited_address().unwrap_or_else(|| files.of("").display().to_string());
     let folder = PathBuf::from(&address);
     let connect = async move |namespace: &str| {
-        let config = SqliteConfig::new(folder.join(namespace)).max_ttl(MAX_TTL);
+        let config =
+            SqliteConfig::new(folder.join(namespace)).max_ttl(max_ttl_for(namespace, MAX_TTL));
         config.connect().await.unwrap()
     };
     Fixture::from(connect)
@@ -60,6 +61,7 @@ fn files() -> Fixture<Backend> {
         .expect_skips([Skip::NoCut, Skip::NotFair, Skip::NotDurable])
         .faults(files)
         .max_ttl(MAX_TTL)
+        .patience(Duration::from_secs(30))
 }
 
 coordinator_conformance::backend!(sqlite, files());

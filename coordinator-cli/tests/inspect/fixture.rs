@@ -101,7 +101,13 @@ impl Fleet {
 
     /// Waits until the JSON of a command is as wanted.
     pub(crate) async fn until(&self, line: &str, wanted: impl Fn(&[Value]) -> bool) {
-        let read = async || self.says(&format!("{line} --json"), 0, "").await;
+        let read = async || {
+            let output = in_time(self.command(line).arg("--json").output())
+                .await
+                .unwrap();
+            assert!(output.status.success(), "{line}: {output:?}");
+            String::from_utf8(output.stdout).unwrap()
+        };
         eventually(read, |text| {
             wanted(&serde_json::from_str::<Vec<_>>(text).unwrap())
         })

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::client::{Fleet, Members};
 use crate::join::join_all;
-use crate::lab::{Look, told_within};
+use crate::lab::{Look, UNHURRIED_TTL, told_within};
 use crate::probe::odd_names;
 use crate::report::{Stop, Verdict, broken, require, require_eq};
 use crate::skip::Skip;
@@ -165,7 +165,17 @@ const WAVE: usize = 128;
 const LAST_PLACES: usize = 8;
 
 pub(super) async fn a_full_group_takes_nobody_more(lab: &Members) -> Verdict {
-    let (fleet, ttl) = (&lab.fleet().await?, lab.settings().max_ttl);
+    let fleet = &Fleet {
+        lab,
+        store: lab.connect_unhurried().await?,
+        group: "fleet".into(),
+    };
+    // A fixture need not use `max_ttl_for`.
+    let trial = Join::new("trial".into(), "ann".into(), lab.instance(), UNHURRIED_TTL);
+    let accepted = lab
+        .within("`join` with a long ttl", fleet.store.join(&trial))
+        .await?;
+    let ttl = accepted.map_or(lab.settings().max_ttl, |_| UNHURRIED_TTL);
     let begun = Instant::now();
     let in_time = || match told_within(begun, ttl) {
         Look::Told => Ok(()),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use coordinator_backend_kit::{Mutex, RecordBackend};
 use coordinator_conformance::proxy::Proxy;
-use coordinator_conformance::{Fault, Faults, Fixture, Skip, inherited_address};
+use coordinator_conformance::{Fault, Faults, Fixture, Skip, inherited_address, max_ttl_for};
 use coordinator_core::{Backend, async_trait};
 use coordinator_nats_example::{NatsBus, NatsStore};
 use coordinator_node::{Node, ShardConfig};
@@ -18,7 +18,8 @@ const MAX_TTL: Duration = Duration::from_secs(30);
 
 async fn connect(url: &str, namespace: &str) -> Backend {
     let store = NatsStore::connect(url, namespace).await.unwrap();
-    let settings = RecordBackend::new(format!("nats:{namespace}")).max_ttl(MAX_TTL);
+    let settings =
+        RecordBackend::new(format!("nats:{namespace}")).max_ttl(max_ttl_for(namespace, MAX_TTL));
     let backend = settings
         .trust_empty_store(true)
         .connect(store)
@@ -79,6 +80,7 @@ fn fixture() -> Fixture<Backend> {
         .address(move |_| url.clone())
         .faults(faults)
         .max_ttl(MAX_TTL)
+        .patience(Duration::from_secs(30))
         .expect_skips([
             Skip::NoRestart,
             Skip::NoRollBack,

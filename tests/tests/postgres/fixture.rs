@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use coordinator_conformance::{Fault, Faults, Fixture, Skip, inherited_address};
+use coordinator_conformance::{Fault, Faults, Fixture, Skip, inherited_address, max_ttl_for};
 use coordinator_core::{Backend, async_trait};
 use coordinator_postgres::{PostgresBackend, PostgresConfig, Spill, migration_sql, role_sql};
 use coordinator_tests::servers::{Schema, fresh_schema, shared};
@@ -132,7 +132,11 @@ fn store_for(who: Who, change: fn(PostgresConfig) -> PostgresConfig) -> Fixture<
     let (faults, known) = (schemas.clone(), schemas.clone());
     let connect = async move |namespace: &str| {
         let (url, schema) = schemas.of(namespace)?;
-        let config = change(PostgresConfig::new(url).schema(schema).max_ttl(MAX_TTL));
+        let config = change(
+            PostgresConfig::new(url)
+                .schema(schema)
+                .max_ttl(max_ttl_for(namespace, MAX_TTL)),
+        );
         let config = who.config(&schemas, namespace, config).await;
         let backend = PostgresBackend::connect(config).await;
         let backend = backend.expect("a server that runs takes connections");

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use coordinator_conformance::{Fault, Faults, Fixture, Skip, inherited_address};
+use coordinator_conformance::{Fault, Faults, Fixture, Skip, inherited_address, max_ttl_for};
 use coordinator_core::{Backend, async_trait};
 use coordinator_redis::{ClientKind, RedisBackend, RedisConfig};
 use coordinator_servers::{Error, Talk};
@@ -83,7 +83,11 @@ pub(crate) fn store(change: Change) -> Fixture<Backend> {
         let address = inherited_address().or_else(|| spaces.address(namespace))?;
         let (name, url) = address.split_once(' ')?;
         let config = RedisConfig::new(url).namespace(name);
-        let config = change(config.max_ttl(MAX_TTL).trust_empty_store(true));
+        let config = change(
+            config
+                .max_ttl(max_ttl_for(namespace, MAX_TTL))
+                .trust_empty_store(true),
+        );
         let backend = RedisBackend::connect(config).await;
         let backend = backend.expect("a server that runs takes connections");
         Some(Arc::new(Backend::from(backend)))

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_conformance::{Fixture, Skip, inherited_address};
+use coordinator_conformance::{Fixture, Skip, inherited_address, max_ttl_for};
 use coordinator_core::Backend;
 use coordinator_redis::{ClientKind, RedisBackend, RedisConfig};
 use coordinator_tests::servers::redis::wanted_clients;
@@ -31,7 +31,11 @@ pub(crate) fn store(
         let config = RedisConfig::new(url.clone()?)
             .client(client)
             .namespace(namespace);
-        let config = change(config.max_ttl(MAX_TTL).trust_empty_store(true));
+        let config = change(
+            config
+                .max_ttl(max_ttl_for(namespace, MAX_TTL))
+                .trust_empty_store(true),
+        );
         let backend = RedisBackend::connect(config).await;
         let backend = backend.expect("servers that run take connections");
         Some(Arc::new(Backend::from(backend)))
