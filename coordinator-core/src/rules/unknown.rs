@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 type Value = serde_json::Value;
 /// Without the codec no record is decoded, so nothing is unknown.
 #[cfg(not(feature = "codec"))]
-type Value = std::convert::Infallible;
+type Value = Box<std::convert::Infallible>;
 
 /// The fields of an object that this version does not know.
 pub(super) type Unknown = BTreeMap<String, Value>;
