@@ -174,6 +174,20 @@ async fn an_edited_schedule_does_not_catch_up_times_that_were_never_due() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_edited_schedule_catches_up_a_time_that_was_missed() {
+    let fleet = Fleet::at(MIDNIGHT);
+    let first = fleet.start("a", minutely).await;
+    fleet.until(100.0).await;
+    first.shutdown().await.unwrap();
+    fleet.until(150.0).await;
+    fleet
+        .start("b", |node| node.schedule("job", "@daily"))
+        .await;
+    fleet.until(300.0).await;
+    assert_eq!(fleet.minutes(), [1, 2]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_observer_reads_the_last_run_and_the_next() {
     let fleet = Fleet::at(MIDNIGHT);
     let (backend, group) = (fleet.store.connect("observer"), "g".into());

@@ -129,13 +129,16 @@ impl Scheduler {
         });
         let after = history.begun.map_or(after, |begun| begun.max(after));
         if after.duration_since(now) > SignedDuration::from_mins(1) {
-            warn!(name = %self.keyspace, %after, "the schedule has got to a time in the future: check the clocks");
+            warn!(name = %self.keyspace, %after, "the schedule has got to a time in the future: check the clocks, and rename it if it must run before then");
         }
+        // A missed run is caught up even if the expression was edited since.
+        let next = stored.as_ref().and_then(|stored| stored.next);
+        let missed = next.filter(|next| after < *next && *next <= now);
         Ok(Record {
             cron: cron.clone(),
             time_zone: time_zone.clone(),
             after,
-            next: self.calendar.next_after(after),
+            next: missed.or_else(|| self.calendar.next_after(after)),
             last: stored.and_then(|stored| stored.last),
         })
     }
