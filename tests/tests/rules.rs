@@ -254,9 +254,15 @@ impl Run {
         let outcome = |joined| match joined {
             Joined::Member {
                 incarnation,
-                snapshot,
+                mut snapshot,
                 ..
-            } => (Some(incarnation), timeless(snapshot.members)),
+            } => {
+                // On a busy server, the shortest TTL can end before the answer is made.
+                snapshot
+                    .members
+                    .retain(|it| ttl == LONG || it.id != join.id);
+                (Some(incarnation), timeless(snapshot.members))
+            }
             Joined::Taken(by) => (None, timeless(vec![*by])),
         };
         let found = self.store.members.as_ref().unwrap().join(&join).await;

@@ -62,11 +62,18 @@ pub(super) async fn random_calls_match_the_model(lab: &Locks) -> Verdict {
 
 impl Run<'_> {
     async fn step(&mut self) -> Verdict {
-        self.expire();
+        if self.lab.settings().virtual_time {
+            self.expire();
+        } else {
+            self.renew_old_grants().await?;
+        }
         match self.random.below(12) {
             0..4 => self.claim_anew().await,
             4 => self.claim_again().await,
-            5..7 => self.renew().await,
+            5..7 => match self.random.pick(&self.grants).cloned() {
+                Some(grant) => self.renew(grant).await,
+                None => Ok(()),
+            },
             7..9 => self.release().await,
             9..11 => self.look().await,
             _ => {
@@ -83,12 +90,21 @@ impl Run<'_> {
     /// Ends what has expired: only virtual time passes here, and exactly.
     fn expire(&mut self) {
         let now = Instant::now();
-        if !self.lab.settings().virtual_time {
-            return;
-        }
         for lease in self.leases.values_mut() {
             lease.held.take_if(|grant| grant.until <= now);
         }
+    }
+
+    /// In real time no lease may expire, however slowly the store answers.
+    async fn renew_old_grants(&mut self) -> Verdict {
+        for key in self.keys.clone() {
+            if let Some(grant) = self.lease(&key).held.clone()
+                && grant.until < Instant::now() + grant.claim.ttl / 2
+            {
+                self.renew(grant).await?;
+            }
+        }
+        Ok(())
     }
 
     fn ttl(&mut self) -> Duration {
@@ -193,10 +209,7 @@ impl Run<'_> {
         }
     }
 
-    async fn renew(&mut self) -> Verdict {
-        let Some(grant) = self.random.pick(&self.grants).cloned() else {
-            return Ok(());
-        };
+    async fn renew(&mut self, grant: Grant) -> Verdict {
         let asked = Instant::now();
         let answer = self.clients[grant.client]
             .renew(&grant.claim, grant.token)
