@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use coordinator_backend_kit::{NotificationWaiter, RequestError as _, check_batch, check_topic};
 use coordinator_core::{
-    BusError, Capabilities, ClusterBus, Feed, FeedEvent, Frame, Start, Topic, async_trait,
+    BusError, Capabilities, ClusterBus, Feed, FeedEvent, Frame, Gap, GapCause, Start, Topic,
+    async_trait,
 };
 use tokio::sync::mpsc;
 
@@ -33,7 +34,7 @@ impl ClusterBus for Database {
             for frame in frames {
                 let topic = frame.topic.name();
                 let row = (it.next_revision(topic), topic, &*frame.to_bytes());
-                it.prepare("INSERT INTO message VALUES (?, ?, ?)")?
+                it.prepare("INSERT INTO message VALUES (?, unixepoch(), ?, ?)")?
                     .execute(row)?;
             }
             Ok(())
@@ -121,6 +122,12 @@ fn read(
     let sql = "SELECT revision, topic, frame FROM message WHERE revision > ? ORDER BY revision";
     let mut select = transaction.prepare(sql)?;
     let (mut rows, mut events, mut bytes) = (select.query([after])?, Vec::new(), 0);
+    // The node finds a hole only at the publisher's next message, and there may be none.
+    if after < transaction.generation {
+        events.push(FeedEvent::Gap(Gap::new(GapCause::LogReset)));
+    } else if after < transaction.deleted {
+        events.push(FeedEvent::Gap(Gap::new(GapCause::Retention)));
+    }
     while let Some(row) = rows.next()? {
         let frame = row.get_ref(2)?.as_blob()?;
         if topics.contains(row.get_ref(1)?.as_str()?) {

@@ -134,6 +134,8 @@ impl Worker {
                 connection
             }
         };
+        // SQLite trusts its cached pages by a count of commits, which a restored copy can reach again.
+        connection.release_memory()?;
         if Instant::now() >= self.clean_at && !clean(&connection) {
             self.clean_at = Instant::now() + Duration::from_secs(20);
         }

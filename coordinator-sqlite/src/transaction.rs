@@ -16,13 +16,14 @@ use crate::run_folder::Mark;
 const APPLICATION_ID: i64 = 0x436f_7264;
 const SCHEMA: &str = "
     PRAGMA user_version = 1;
-    CREATE TABLE state (generation INTEGER, revision INTEGER, began_unused INTEGER) STRICT;
+    CREATE TABLE state (generation INTEGER, revision INTEGER, began_unused INTEGER, deleted INTEGER) STRICT;
     CREATE TABLE record (name TEXT PRIMARY KEY, revision INTEGER, value BLOB) STRICT;
-    CREATE TABLE message (revision INTEGER PRIMARY KEY, topic TEXT, frame BLOB) STRICT;
-    INSERT INTO state VALUES (0, 0, 0);";
+    CREATE TABLE message (revision INTEGER PRIMARY KEY, written INTEGER, topic TEXT, frame BLOB) STRICT;
+    CREATE TRIGGER deleted AFTER DELETE ON message
+        BEGIN UPDATE state SET deleted = max(deleted, old.revision); END;
+    INSERT INTO state VALUES (0, 0, 0, 0);";
 const JOURNAL_RESERVE: u64 = 256 * 1024;
-const MINUTE: u64 = 60_000_000;
-const LEASE_RETENTION: u64 = 8 * 24 * 60 * MINUTE;
+const LEASE_RETENTION_MICROS: u64 = 8 * 24 * 3600 * 1_000_000;
 
 /// Whether the file has no tables yet. Fails unless it is empty or ours.
 fn is_empty(connection: &Connection) -> Result<bool, BoxError> {
@@ -65,17 +66,18 @@ fn reserve_journal(connection: &Connection) -> Option<u64> {
 pub(crate) fn clean(connection: &Connection) -> bool {
     reserve_journal(connection);
     let leases = "DELETE FROM record WHERE name GLOB ? || '*' AND revision < ?";
-    let messages = "DELETE FROM message WHERE revision IN \
-                    (SELECT revision FROM message WHERE revision < ? LIMIT ?)";
-    let ago = |span| now().saturating_sub(span);
+    // Not by revisions: they stay ahead for as long as the clock once was, and the disk would fill.
+    let messages = "DELETE FROM message WHERE abs(unixepoch() - written) > 60 \
+                    AND revision IN (SELECT revision FROM message ORDER BY revision LIMIT ?)";
     for limit in [4096, 256, 16, 1] {
-        match connection.execute(messages, (ago(MINUTE), limit)) {
+        match connection.execute(messages, [limit]) {
             Ok(count) if count == limit => return true,
             Err(error) if error.sqlite_error_code() == Some(rusqlite::ErrorCode::DiskFull) => {}
             Ok(_) | Err(_) => break,
         }
     }
-    drop(connection.execute(leases, (LEASE_PREFIX, ago(LEASE_RETENTION))));
+    let oldest = now().saturating_sub(LEASE_RETENTION_MICROS);
+    drop(connection.execute(leases, (LEASE_PREFIX, oldest)));
     false
 }
 
@@ -92,6 +94,8 @@ pub(crate) struct Transaction<'a> {
     /// Numbers all writes. It is at least the clock in microseconds, so it tells a row's age, too.
     pub(crate) revision: u64,
     stored_revision: u64,
+    /// The highest revision of a deleted message.
+    pub(crate) deleted: u64,
     /// The channels whose waiters must be woken.
     pub(crate) changed: BTreeSet<u64>,
 }
@@ -99,7 +103,7 @@ pub(crate) struct Transaction<'a> {
 impl<'a> Transaction<'a> {
     pub(crate) fn begin(connection: &'a mut Connection) -> rusqlite::Result<Self> {
         let sql = connection.transaction()?;
-        let (generation, revision, began_unused) = sql
+        let (generation, revision, began_unused, deleted) = sql
             .prepare_cached("SELECT * FROM state")?
             .query_row((), |row| row.try_into())?;
         Ok(Self {
@@ -108,6 +112,7 @@ impl<'a> Transaction<'a> {
             began_unused,
             revision,
             stored_revision: revision,
+            deleted,
             changed: BTreeSet::new(),
         })
     }
@@ -133,8 +138,12 @@ impl<'a> Transaction<'a> {
         self.revision = self.revision.max(lost);
         (self.generation, self.began_unused) = (self.next_revision(IDENTITY_RECORD), is_unused);
         let sql = &self.sql;
-        let names = (IDENTITY_RECORD, is_unused.then_some(USED_RECORD));
+        let names = (IDENTITY_RECORD, USED_RECORD);
         sql.execute("DELETE FROM record WHERE name IN (?, ?)", names)?;
+        if !is_unused {
+            // A process that is just connecting may have found the former file unused.
+            sql.execute("INSERT INTO record VALUES (?, 0, x'')", [USED_RECORD])?;
+        }
         // A swap that was prepared before the loss must fail.
         sql.execute("UPDATE record SET revision = ?", [self.revision])?;
         sql.execute_batch("DELETE FROM message")

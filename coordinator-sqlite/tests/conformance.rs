@@ -46,9 +46,7 @@ impl Faults for Files {
 }
 
 fn files() -> Fixture<Backend> {
-    // In memory if possible: beside a build, one flush to disk can outlast the TTLs of these checks.
-    let folder = TempDir::new_in("/dev/shm").or_else(|_| TempDir::new());
-    let files = Files(folder.unwrap());
+    let files = Files(TempDir::new_in(coordinator_servers::memory_dir()).unwrap());
     let address = inherited_address().unwrap_or_else(|| files.of("").display().to_string());
     let folder = PathBuf::from(&address);
     let connect = async move |namespace: &str| {

@@ -13,12 +13,16 @@ use std::process::Command;
 use std::time::Duration;
 
 use coordinator_core::{
-    Acquisition, Backend, Checkpoint, Claim, ClaimId, FencingToken, Frame, Instance, Load,
-    LockError, Position, Renewal, Save, ShardId, Topic,
+    Acquisition, Backend, Checkpoint, Claim, ClaimId, FeedEvent, FencingToken, Frame, GapCause,
+    Instance, Load, LockError, Position, Renewal, Save, ShardId, Start, Topic,
 };
 use coordinator_sqlite::SqliteConfig;
 use rusqlite::Connection;
 use tempfile::TempDir;
+
+fn new_folder() -> TempDir {
+    TempDir::new_in(coordinator_servers::memory_dir()).unwrap()
+}
 
 async fn open(folder: &Path) -> Backend {
     SqliteConfig::new(folder.join("db"))
@@ -62,7 +66,7 @@ async fn a_replaced_file_grants_nothing_to_a_newcomer_and_its_holder_goes_on() {
         "mv old db",
         "cp other db",
     ] {
-        let folder = TempDir::new().unwrap();
+        let folder = new_folder();
         let holder = open(folder.path()).await;
         shell(folder.path(), "cp db old");
         let token = take(&holder).await;
@@ -79,9 +83,73 @@ async fn a_replaced_file_grants_nothing_to_a_newcomer_and_its_holder_goes_on() {
     }
 }
 
+/// With one of these counts, the restored file gets as many commits as the holder has last seen.
+#[tokio::test]
+async fn no_page_from_before_a_restore_is_used() {
+    for renewals in 0..5 {
+        let folder = new_folder();
+        let holder = open(folder.path()).await;
+        shell(folder.path(), "cp db old");
+        let (token, locks) = (take(&holder).await, holder.locks.unwrap());
+        for _ in 0..renewals {
+            locks.renew(&claim(1), token).await.unwrap();
+        }
+        shell(folder.path(), "cp old db");
+        let _newcomer = open(folder.path()).await;
+        let generation = || -> u64 {
+            let sql = Connection::open(folder.path().join("db")).unwrap();
+            sql.query_row("SELECT generation FROM state", (), |row| row.get(0))
+                .unwrap()
+        };
+        let of_newcomer = generation();
+        locks.renew(&claim(1), token).await.unwrap();
+        assert_eq!(generation(), of_newcomer, "after {renewals} renewals");
+    }
+}
+
+#[tokio::test]
+async fn a_feed_tells_of_messages_that_were_gone_before_it_read_them() {
+    for cause in [GapCause::Retention, GapCause::LogReset] {
+        let folder = new_folder();
+        let bus = open(folder.path()).await.bus.unwrap();
+        let mut feed = bus.subscribe(&[Topic::new("t")], Start::Now).await.unwrap();
+        // More than a feed reads ahead.
+        let frame = Frame::new(
+            Topic::new("t"),
+            "m".into(),
+            claim(1).instance,
+            vec![0; 300_000].into(),
+        );
+        bus.publish(&vec![frame; 4]).await.unwrap();
+        let lock = File::open(folder.path().join("db-run/lock")).unwrap();
+        lock.lock().unwrap();
+        if cause == GapCause::Retention {
+            let sql = Connection::open(folder.path().join("db")).unwrap();
+            sql.execute_batch("UPDATE message SET written = written - 90")
+                .unwrap();
+        } else {
+            shell(folder.path(), "rm db");
+        }
+        lock.unlock().unwrap();
+        // A process cleans when it starts.
+        open(folder.path()).await;
+        let gap = async {
+            loop {
+                if let FeedEvent::Gap(gap) = feed.next().await.unwrap() {
+                    break gap.cause;
+                }
+            }
+        };
+        assert_eq!(
+            tokio::time::timeout(Duration::from_secs(30), gap).await,
+            Ok(cause)
+        );
+    }
+}
+
 #[tokio::test]
 async fn a_holder_that_was_overlooked_begins_the_quarantine() {
-    let folder = TempDir::new().unwrap();
+    let folder = new_folder();
     let holder = open(folder.path()).await;
     let token = take(&holder).await;
     shell(folder.path(), "rm -r db*");
@@ -97,7 +165,7 @@ async fn a_holder_that_was_overlooked_begins_the_quarantine() {
 /// I5.
 #[tokio::test]
 async fn processes_that_start_together_on_a_new_file_or_a_copy_need_not_wait() {
-    let folder = TempDir::new().unwrap();
+    let folder = new_folder();
     let (one, other) = tokio::join!(open(folder.path()), open(folder.path()));
     shell(
         folder.path(),
@@ -115,7 +183,7 @@ async fn processes_that_start_together_on_a_new_file_or_a_copy_need_not_wait() {
 
 #[tokio::test]
 async fn a_file_that_stays_locked_is_an_error_that_names_the_process() {
-    let folder = TempDir::new().unwrap();
+    let folder = new_folder();
     let backend = open(folder.path()).await;
     let lock = File::open(folder.path().join("db-run/lock")).unwrap();
     lock.lock().unwrap();
@@ -131,13 +199,13 @@ async fn a_file_that_stays_locked_is_an_error_that_names_the_process() {
 /// K3.
 #[tokio::test]
 async fn old_messages_and_leases_are_deleted_and_nothing_else() {
-    let folder = TempDir::new().unwrap();
+    let folder = new_folder();
     let backend = open(folder.path()).await;
     take(&backend).await;
     let sql = Connection::open(folder.path().join("db")).unwrap();
     sql.execute_batch(
         "INSERT INTO record VALUES ('lease.old', 1, x''), ('checkpoint.old', 1, x'');
-         INSERT INTO message VALUES (1, 'old', x'');",
+         INSERT INTO message VALUES (1, 0, 'old', x''), (1 << 62, 1 << 40, 'of a wrong clock', x'');",
     )
     .unwrap();
     let frame = Frame::new(Topic::new("new"), "m".into(), claim(1).instance, "".into());
@@ -151,7 +219,7 @@ async fn old_messages_and_leases_are_deleted_and_nothing_else() {
 
 #[tokio::test]
 async fn a_wrong_url_or_file_is_refused_with_what_to_do() {
-    let folder = TempDir::new().unwrap();
+    let folder = new_folder();
     open(folder.path()).await;
     shell(folder.path(), "cp db newer; echo some notes > text");
     for (name, sql) in [
@@ -195,7 +263,7 @@ async fn a_wrong_url_or_file_is_refused_with_what_to_do() {
 async fn a_full_disk_loses_nothing() {
     const NAME: &str = "a_full_disk_loses_nothing";
     let Some(disk) = std::env::var_os("SMALL_DISK") else {
-        let folder = TempDir::new().unwrap();
+        let folder = new_folder();
         let with_disk = |program: &Path| {
             let script = r#"mount -t tmpfs -o size=1m disk "$SMALL_DISK" && exec "$0" "$1""#;
             let mut command = Command::new("unshare");
@@ -254,7 +322,7 @@ async fn a_full_disk_loses_nothing() {
     // Messages have filled the disk, and have grown old.
     let sql = Connection::open(disk.join("db")).unwrap();
     sql.execute_batch("PRAGMA journal_mode = PERSIST").unwrap();
-    let insert = "INSERT INTO message VALUES (NULL, 't', zeroblob(500))";
+    let insert = "INSERT INTO message VALUES (NULL, 0, 't', zeroblob(500))";
     while sql.execute(insert, ()).is_ok() {}
     let backend = open(disk).await;
     let frames = [Frame::new(
@@ -272,7 +340,7 @@ async fn a_full_disk_loses_nothing() {
 /// I4.
 #[tokio::test]
 async fn max_ttl_outlasts_the_file_while_anybody_runs() {
-    let folder = TempDir::new().unwrap();
+    let folder = new_folder();
     let _running = open(folder.path()).await;
     shell(folder.path(), "rm db");
     let config = SqliteConfig::new(folder.path().join("db")).max_ttl(Duration::from_secs(1));
@@ -282,7 +350,7 @@ async fn max_ttl_outlasts_the_file_while_anybody_runs() {
 
 #[tokio::test]
 async fn a_running_process_notices_a_restore_of_the_whole_folder() {
-    let folder = TempDir::new().unwrap();
+    let folder = new_folder();
     let backend = open(folder.path()).await;
     shell(folder.path(), "cp db old; cp db-run/lock mark");
     take(&backend).await;
@@ -295,7 +363,7 @@ async fn a_running_process_notices_a_restore_of_the_whole_folder() {
 
 #[tokio::test]
 async fn other_users_can_wake_a_process_and_other_programs_are_named() {
-    let folder = TempDir::new().unwrap();
+    let folder = new_folder();
     let backend = open(folder.path()).await;
     shell(folder.path(), "find db-run -type p -perm -622 | grep -q .");
     let sql = Connection::open(folder.path().join("db")).unwrap();

@@ -110,6 +110,7 @@ async fn join(target: &Target, options: &Options) -> anyhow::Result<Node> {
         .member(member)
         // Without the arguments, which may hold secrets.
         .metadata("program", options.program[0].to_string_lossy())
+        .metadata("version", concat!("exec ", env!("CARGO_PKG_VERSION")))
         .keep_history()
         .drain_on_request()
         .ttl(options.ttl)

@@ -33,7 +33,8 @@ impl Arguments {
         let (state, updates) = monitor::start(operator).await?;
         tokio::select! {
             never = updates => match never {},
-            () = coordinator_node::signal::terminate() => Ok(()),
+            // Only the terminal needs restoring. A handler would wait behind a write to a full pipe.
+            () = coordinator_node::signal::terminate(), if !self.json => Ok(()),
             ended = self.print(state.clone()), if self.json => ended,
             ended = self.draw(state), if !self.json => ended,
         }

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use crate::fixture::{doctor, run, says, seen_member};
 
 fn store() -> (TempDir, String) {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = tempfile::tempdir_in(coordinator_servers::memory_dir()).unwrap();
     let url = format!("sqlite:{}/fleet.db", folder.path().display());
     (folder, url)
 }

@@ -120,7 +120,7 @@ fn force_changes(lab: &Lab, url: &str, mut restart: impl FnMut(&mut dyn FnMut())
     for _ in 0..changes {
         std::thread::scope(|scope| {
             for fleet in &mut fleets {
-                scope.spawn(|| fleet.suffer_signals());
+                scope.spawn(|| fleet.suffer_signals(url));
             }
         });
         restart(&mut || fleets.iter_mut().for_each(Fleet::await_silence));
@@ -177,7 +177,7 @@ impl Fleet {
         fleet
     }
 
-    fn suffer_signals(&mut self) {
+    fn suffer_signals(&mut self, url: &str) {
         while self.read(Duration::ZERO) {}
         kill(Pid::from_raw(self.last.program), SIGKILL).ok();
         self.await_change();
@@ -187,8 +187,13 @@ impl Fleet {
 
         let stopped = self.take_leader();
         stopped.signal(SIGSTOP);
-        // A process that is stopped within a transaction of SQLite blocks its rivals.
-        let changed = self.changes_within(Duration::from_secs(4));
+        let changed = if url.starts_with("sqlite:") {
+            // A process that is stopped within a transaction blocks its rivals.
+            self.changes_within(Duration::from_secs(4))
+        } else {
+            self.await_change();
+            true
+        };
         stopped.signal(SIGCONT);
         self.supervisors.push(stopped);
         if !changed {

@@ -16,7 +16,7 @@ pub(crate) struct Lab(pub(crate) TempDir);
 
 impl Lab {
     pub(crate) fn new() -> Self {
-        Self(TempDir::new().unwrap())
+        Self(TempDir::new_in(coordinator_servers::memory_dir()).unwrap())
     }
 
     pub(crate) fn program(&self, program: &str) -> Command {

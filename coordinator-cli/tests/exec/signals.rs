@@ -95,7 +95,7 @@ fn the_program_reads_the_terminal_and_then_the_caller_does() {
     };
     let lab = Lab::new();
     let mut command = lab.program(&python);
-    let script = r#""$0" exec --lock job -- sh -c 'read a; echo inner=$a'; read b; echo outer=$b"#;
+    let script = r#"trap '' TTIN; "$0" exec --lock job -- sh -c 'read a; echo inner=$a'; read b; echo outer=$b"#;
     command.args([
         "-c",
         "import pty, sys; pty.spawn(sys.argv[1:])",
@@ -141,6 +141,15 @@ fn a_drained_member_ends_without_a_failure() {
     process.after("ready");
     lab.expect("drain a", 0, "");
     assert_eq!(process.end().code(), Some(0));
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn the_code_of_a_real_time_signal_passes_through() {
+    assert_eq!(
+        Lab::new().exec("--lock job", "kill -35 $$").end().code(),
+        Some(128 + 35)
+    );
 }
 
 #[test]

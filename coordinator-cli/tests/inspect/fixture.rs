@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 pub(crate) const GROUP: &str = "Shop/%*}";
 /// Would clear a terminal, add an element to a page, and end a label or a line of the history.
 pub(crate) const ODD_NAME: &str = "<img src=x>\"\x1b[2J\u{9b}\t\n%09";
+const BINARY: &str = env!("CARGO_BIN_EXE_coordinator");
 const DEADLINE: Duration = Duration::from_secs(90);
 
 pub(crate) struct Fleet {
@@ -24,7 +25,7 @@ pub(crate) struct Fleet {
 
 impl Fleet {
     pub(crate) fn new() -> Self {
-        let home = TempDir::new().unwrap();
+        let home = TempDir::new_in(coordinator_servers::memory_dir()).unwrap();
         let url = format!("sqlite:{}/fleet.db", home.path().display());
         Self { url, home }
     }
@@ -72,7 +73,20 @@ impl Fleet {
     }
 
     pub(crate) fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_coordinator"));
+        self.prepare(Command::new(BINARY), line)
+    }
+
+    /// Without the terminal of the test run, whose size it would take for that of its own.
+    pub(crate) fn detached(&self, line: &str) -> Command {
+        let Some(setsid) = coordinator_servers::find_program("setsid", &[]) else {
+            return self.command(line);
+        };
+        let mut command = Command::new(setsid);
+        command.arg(BINARY);
+        self.prepare(command, line)
+    }
+
+    fn prepare(&self, mut command: Command, line: &str) -> Command {
         command
             .args(line.split(' '))
             .env_clear()

@@ -36,7 +36,7 @@ async fn watch_draws_until_q_and_restores_the_terminal() {
     let terminal = openpty(&size, None).unwrap();
     let copy = |side: &OwnedFd| std::fs::File::from(side.try_clone().unwrap());
     let mut watch = fleet
-        .command("watch")
+        .detached("watch")
         .stdin(copy(&terminal.slave))
         .stdout(copy(&terminal.slave))
         .spawn()

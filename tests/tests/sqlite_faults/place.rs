@@ -70,10 +70,7 @@ impl Outage {
 
 impl Place {
     pub(crate) fn in_new_folder() -> Self {
-        // In memory if possible: beside a build, one flush to disk can outlast the TTLs of these tests.
-        let folder = TempDir::new_in("/dev/shm")
-            .or_else(|_| TempDir::new())
-            .unwrap();
+        let folder = TempDir::new_in(coordinator_servers::memory_dir()).unwrap();
         let url = format!("sqlite:{}/db", folder.path().display());
         Self::new(url, "max_ttl_seconds", "30".into(), Some(Box::new(folder)))
     }

@@ -16,6 +16,16 @@ use crate::failure::Failure;
 
 pub(super) const NAME: &str = "lease-launcher";
 
+/// `nohup` and `$(…)` pass signals on as ignored. Then a shell could not trap those of `--on-change`,
+/// and the supervisor would not learn that the program wants the terminal.
+const NEVER_IGNORED: [Signal; 5] = [
+    Signal::SIGHUP,
+    Signal::SIGUSR1,
+    Signal::SIGUSR2,
+    Signal::SIGTTIN,
+    Signal::SIGTTOU,
+];
+
 /// This executable under another name, in a process group of its own.
 pub(super) fn helper(name: &str) -> io::Result<Command> {
     let mut command = if cfg!(target_os = "linux") {
@@ -49,8 +59,10 @@ pub(super) fn main(mut arguments: ArgsOs) -> anyhow::Result<ExitCode> {
         raise(Signal::SIGSTOP)?;
     }
     ensure!(has_supervisor(), "the supervisor has ended");
-    // Under `nohup` the signal is ignored, and a shell could not trap it. A handler ends with `exec`.
-    signal_hook::flag::register(Signal::SIGHUP as i32, std::sync::Arc::default())?;
+    // A handler ends with `exec`, which leaves the default action.
+    for signal in NEVER_IGNORED {
+        signal_hook::flag::register(signal as i32, std::sync::Arc::default())?;
+    }
     let error = Command::new(&program).args(arguments).exec();
     let reason = anyhow!("`{}` or its interpreter: {error}", program.display());
     Err(reason.context(Failure::NotExecutable))

@@ -10,8 +10,9 @@ use anyhow::{Context as _, bail};
 use coordinator_node::MemberId;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill, killpg};
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::Pid;
+use rustix::process::{WaitOptions, wait};
 use tempfile::TempDir;
 use tokio::signal::unix::{self, SignalKind};
 use tracing::warn;
@@ -90,13 +91,18 @@ impl Program {
     /// Handles the news of all child processes. Returns the exit code once the program has ended.
     pub(super) fn check(&mut self) -> anyhow::Result<Option<u8>> {
         loop {
-            match waitpid(None, Some(WaitPidFlag::WNOHANG | WaitPidFlag::WUNTRACED)) {
-                Ok(WaitStatus::StillAlive) | Err(Errno::ECHILD) => break,
-                Ok(status) if status.pid() == Some(self.group.0) => self.note(status),
-                Ok(status) => self.watchdog.note(status),
-                // `nix` cannot name a real-time signal that has ended a child.
-                Err(Errno::EINVAL) if kill(self.group.0, None).is_ok() => {}
+            let (pid, raw) = match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
+                Ok(Some((pid, raw))) => (Pid::from_raw(pid.as_raw_pid()), raw),
+                Ok(None) | Err(rustix::io::Errno::CHILD) => break,
                 Err(error) => return Err(error).context("cannot learn how the program ended"),
+            };
+            // `nix` cannot name a real-time signal that has ended a child.
+            let as_code = WaitStatus::Exited(pid, 128 + raw.terminating_signal().unwrap_or(0));
+            let status = WaitStatus::from_raw(pid, raw.as_raw()).unwrap_or(as_code);
+            if pid == self.group.0 {
+                self.note(status);
+            } else {
+                self.watchdog.note(status);
             }
         }
         if self.watchdog.has_failed() {
