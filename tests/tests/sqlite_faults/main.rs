@@ -15,6 +15,7 @@ mod common;
 #[path = "../kit/mod.rs"]
 mod kit;
 mod place;
+mod turn;
 
 use coordinator_node::{Incoming, Node, Topic};
 use kit::{LONG, Member, Place, Tested, got, ms, rise};
@@ -22,6 +23,7 @@ use kit::{LONG, Member, Place, Tested, got, ms, rise};
 /// A publisher is nearly always in a transaction, so most kills leave one to be rolled back.
 #[tokio::test]
 async fn kills_in_the_middle_of_writes_damage_nothing() -> Tested {
+    turn::take(turn::ALL_SLOTS);
     let place = Place::in_new_folder();
     let mut leader = Member::start("a", &place.url(), LONG, &["lead x", "subscribe t"])?;
     leader.until("subscribed").await?;

@@ -70,6 +70,7 @@ impl Outage {
 
 impl Place {
     pub(crate) fn in_new_folder() -> Self {
+        crate::turn::take(1);
         let folder = TempDir::new_in(coordinator_servers::memory_dir()).unwrap();
         let url = format!("sqlite:{}/db", folder.path().display());
         Self::new(url, "max_ttl_seconds", "30".into(), Some(Box::new(folder)))

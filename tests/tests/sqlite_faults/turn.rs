@@ -1,0 +1,36 @@
+//! Lets few scenarios run at a time.
+//!
+//! A process that waits for the processor while it holds the file stalls its whole fleet. With a dozen
+//! fleets on two cores, that outlasts the TTLs of the scenarios.
+
+use std::cell::OnceCell;
+use std::sync::{Condvar, Mutex};
+
+pub(crate) const ALL_SLOTS: usize = 2;
+
+static FREE: Mutex<usize> = Mutex::new(ALL_SLOTS);
+static FREED: Condvar = Condvar::new();
+
+thread_local! {
+    static HELD: OnceCell<Slots> = const { OnceCell::new() };
+}
+
+/// Waits for so many slots, unless this test has some. It keeps them until its thread ends.
+pub(crate) fn take(count: usize) {
+    HELD.with(|held| {
+        held.get_or_init(|| {
+            let free = FREED.wait_while(FREE.lock().unwrap(), |free| *free < count);
+            *free.unwrap() -= count;
+            Slots(count)
+        });
+    });
+}
+
+struct Slots(usize);
+
+impl Drop for Slots {
+    fn drop(&mut self) {
+        *FREE.lock().unwrap() += self.0;
+        FREED.notify_all();
+    }
+}
