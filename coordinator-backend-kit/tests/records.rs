@@ -8,9 +8,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use coordinator_backend_kit::{IDENTITY_RECORD, Mutex, Record, RecordBackend, RecordStore};
 use coordinator_conformance::{Fault, Faults, Fixture, Skip};
 use coordinator_core::{
-    Acquisition, Backend, BoxError, Bytes, Claim, ClaimId, ErrorKind, FencingToken, Heartbeat,
-    HeartbeatOutcome, Instance, Join, Joined, Swap, Swapped, async_trait,
+    Acquisition, Backend, BoxError, Bytes, Claim, ClaimId, Epoch, ErrorKind, FencingToken,
+    Heartbeat, HeartbeatOutcome, Instance, Join, Joined, KeyspaceReport, Swap, Swapped,
+    async_trait,
 };
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -30,6 +32,8 @@ struct Map {
     namespace: String,
     /// How long a swap is on its way.
     delay: Duration,
+    /// If present, the store serves one call at a time, in a millisecond.
+    queue: Option<Arc<tokio::sync::Mutex<()>>>,
 }
 
 impl Map {
@@ -38,15 +42,24 @@ impl Map {
             data: self.data.clone(),
             namespace: namespace.into(),
             delay,
+            queue: self.queue.clone(),
         };
         let settings = RecordBackend::new(namespace).trust_empty_store(true);
         settings.connect(store).await.unwrap()
+    }
+
+    async fn wait_in_queue(&self) {
+        if let Some(queue) = &self.queue {
+            let _turn = queue.lock().await;
+            sleep(Duration::from_millis(1)).await;
+        }
     }
 }
 
 #[async_trait]
 impl RecordStore for Map {
     async fn load(&self, name: &str) -> Result<Option<Record>, BoxError> {
+        self.wait_in_queue().await;
         let name = format!("{}/{name}", self.namespace);
         Ok(self.data.lock().records.get(&name).cloned())
     }
@@ -60,6 +73,7 @@ impl RecordStore for Map {
         assert!(name.len() <= 255, "{name}");
         tokio::task::yield_now().await;
         sleep(self.delay).await;
+        self.wait_in_queue().await;
         let (name, mut data) = (format!("{}/{name}", self.namespace), self.data.lock());
         if data.records.get(&name).map(|it| it.revision) != expected {
             return Ok(false);
@@ -214,4 +228,56 @@ async fn a_call_that_hangs_holds_up_neither_other_keys_nor_the_retry() {
         "{hung:?} {other:?}"
     );
     assert!(matches!(read("a", SECOND).await, Ok(Ok(None))));
+}
+
+/// As nodes do after each plan: all report something new, and answer each hint with a heartbeat.
+#[tokio::test(start_paused = true)]
+async fn the_heartbeats_of_a_large_group_do_not_starve_each_other() {
+    let map = Map {
+        queue: Some(Arc::default()),
+        ..Map::default()
+    };
+    let (began, ttl, mut members) = (Instant::now(), SECOND * 10, Vec::new());
+    for number in 0..50 {
+        let store = map.connect("n", Duration::ZERO).await.members.unwrap();
+        let join = Join::new(
+            "g".into(),
+            number.to_string().into(),
+            Instance::from_random(number),
+            ttl,
+        );
+        let Ok(Joined::Member { incarnation, .. }) = store.join(&join).await else {
+            panic!("the name is free");
+        };
+        members.push(async move {
+            let mut spans = Vec::new();
+            for count in (1..).take_while(|_| began.elapsed() < ttl * 2) {
+                let mut beat = Heartbeat::new("g".into(), join.id.clone(), incarnation, count, ttl);
+                let seen = Epoch::new(began.elapsed().as_secs() / 5);
+                beat.report.insert(
+                    "k".into(),
+                    KeyspaceReport {
+                        seen,
+                        draining: [].into(),
+                    },
+                );
+                let sent = Instant::now();
+                let is_alive = matches!(
+                    store.heartbeat(&beat).await,
+                    Ok(HeartbeatOutcome::Alive { .. })
+                );
+                spans.push(if is_alive { sent.elapsed() } else { ttl });
+                let known = store.snapshot(&join.group).await.unwrap().versions;
+                tokio::time::timeout(ttl / 3, store.changed(&join.group, known))
+                    .await
+                    .ok();
+            }
+            spans
+        });
+    }
+    let mut spans = JoinSet::from_iter(members).join_all().await.concat();
+    spans.sort();
+    // The pauses are random, so single heartbeats say little.
+    let median = spans[spans.len() / 2];
+    assert!(median < SECOND / 2, "{median:?}");
 }

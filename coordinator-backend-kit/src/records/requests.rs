@@ -1,7 +1,9 @@
 //! The requests of the four traits, each as a rule of `coordinator-core` on its record.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use coordinator_core::rules::{
     AssignmentRecord, BadRecord, CheckpointRecord, Codec, GroupRecord, LeaseRecord, Refusal,
@@ -15,9 +17,13 @@ use coordinator_core::{
 
 use super::namespace::{Identity, Namespace};
 use super::store::LEASE_PREFIX;
-use super::table::{Attempt, Kind, Table};
+use super::table::{Attempt, Kind, Table, sleep_up_to};
 use crate::store_adapter::{AssignmentRequests, CheckpointRequests, LeaseRequests, MemberRequests};
 use crate::store_error::StoreError;
+
+/// Up to so many members hear of a change at once.
+const SMALL_GROUP: u64 = 8;
+const MAX_HINT_DELAY: Duration = Duration::from_secs(4);
 
 type Answer<T> = Result<T, StoreError>;
 
@@ -108,8 +114,14 @@ impl Tables {
         });
         let (answer, has_changed) = decided.await?;
         if has_changed {
+            // After a lost race it adds nothing, because the winner's write has woken all.
+            let step = Cell::new(1);
             // If this fails, members learn of the change by their next heartbeat.
-            drop(self.changes.apply(&key, |change, _| change.0 += 1).await);
+            drop(
+                self.changes
+                    .apply(&key, move |change, _| change.0 += step.take())
+                    .await,
+            );
         }
         Ok(answer)
     }
@@ -242,7 +254,13 @@ impl MemberRequests for Tables {
         let key = [group.as_str()];
         loop {
             let revision = self.changes.apply(&key, |_, at| at.revision).await?;
-            if self.on_group(group, |it, _| it.versions()).await? != known {
+            let snapshot = self.snapshot(group).await?;
+            if snapshot.versions != known {
+                // All answer this hint with a heartbeat, and n swaps at once take n² attempts.
+                let members = snapshot.live().count() as u64;
+                if members > SMALL_GROUP {
+                    sleep_up_to(Duration::from_millis(members.pow(2)).min(MAX_HINT_DELAY)).await;
+                }
                 return Ok(());
             }
             self.changes.watch(&key, revision, None).await?;

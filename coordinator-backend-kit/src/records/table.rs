@@ -10,7 +10,7 @@ use coordinator_core::Moment;
 use coordinator_core::rules::{Codec, RequestContext};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::namespace::{Identity, Namespace, damaged, in_time};
 use crate::mutex::Mutex;
@@ -148,6 +148,12 @@ impl<R: Kind> Table<R> {
     }
 }
 
+/// Sleeps for a random time.
+pub(super) async fn sleep_up_to(limit: Duration) {
+    let random = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ());
+    sleep(limit * u32::from(random.to_le_bytes()[0]) / 256).await;
+}
+
 /// Reads a record, and the key in its header.
 fn decode<R: Kind>(value: &[u8], identity: Identity) -> Option<(Value, R)> {
     let mut lines = value.splitn(2, |byte| *byte == b'\n');
@@ -204,6 +210,7 @@ impl<R: Kind> Writer<R> {
         let namespace = &self.table.namespace;
         let mut races = 0_u32;
         loop {
+            let began = Instant::now();
             let (mut record, attempt) = self.load().await?;
             let before = record.clone();
             for decide in &mut *batch {
@@ -224,8 +231,9 @@ impl<R: Kind> Writer<R> {
             // Each lost race is another's success. Random pauses let all have one soon.
             races += 1;
             if races > 1 {
-                let random = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ());
-                sleep(Duration::from_millis(random % (1 << races.min(7)))).await;
+                // The more rivals queue at the store, the longer an attempt takes.
+                let by_load = (began.elapsed() * races.min(8)).min(Duration::from_secs(1));
+                sleep_up_to(by_load.max(Duration::from_millis(1 << races.min(7)))).await;
             }
         }
     }
