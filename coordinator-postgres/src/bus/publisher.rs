@@ -14,8 +14,10 @@ use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::Frame;
-use tokio::sync::{Mutex as AsyncMutex, Semaphore, SemaphorePermit, oneshot};
-use tokio::time::{Instant, sleep_until, timeout};
+use futures_util::future::BoxFuture;
+use tokio::runtime::Handle;
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, Semaphore, SemaphorePermit, oneshot};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
@@ -79,7 +81,7 @@ pub(super) struct Publisher {
     dialling: AsyncMutex<Option<Dial>>,
     waiting: Mutex<Vec<Job>>,
     /// Held during a round trip, so that batches keep their order (U2).
-    packer: AsyncMutex<Packer>,
+    packer: Arc<AsyncMutex<Packer>>,
     room: Semaphore,
     uses_counter: bool,
     throttle: NotifyThrottle,
@@ -93,7 +95,7 @@ impl Publisher {
             connection: Mutex::default(),
             dialling: AsyncMutex::default(),
             waiting: Mutex::default(),
-            packer: AsyncMutex::new(Packer::new(Charset::Ascii)),
+            packer: Arc::new(AsyncMutex::new(Packer::new(Charset::Ascii))),
             room: Semaphore::new(MAX_WAITING_BYTES),
             uses_counter,
             throttle: NotifyThrottle::default(),
@@ -150,11 +152,11 @@ impl Publisher {
         let answer = tokio::select! {
             biased;
             answer = &mut answer => answer,
-            mut packer = self.packer.lock() => {
+            packer = self.packer.clone().lock_owned() => {
                 if let Ok(answer) = answer.try_recv() {
                     Ok(answer)
                 } else {
-                    self.flush(&mut packer).await;
+                    self.flush(packer).await;
                     answer.await
                 }
             }
@@ -163,24 +165,26 @@ impl Publisher {
     }
 
     /// Sends everything that waits, in one round trip.
-    async fn flush(self: &Arc<Self>, packer: &mut Packer) {
+    async fn flush(self: &Arc<Self>, mut packer: OwnedMutexGuard<Packer>) {
         let connection = self.connection().await;
         let jobs = std::mem::take(&mut *self.waiting.lock());
-        let answer = match connection {
-            Ok(connection) => {
-                packer.set_charset(connection.charset());
-                let (mut batch, answers) = pack_jobs(packer, jobs);
-                batch.notify_topics =
-                    self.topics_to_notify(std::mem::take(&mut batch.notify_topics));
-                let in_flight = InFlight(Some(connection));
-                let answer = self.transmit(&in_flight, &batch).await;
-                in_flight.completed();
-                answer_all(answers, &answer);
-                return;
-            }
-            Err(error) => Err(error),
+        let connection = match connection {
+            Ok(connection) => connection,
+            Err(error) => return answer_all(jobs.into_iter().map(|job| job.answer), &Err(error)),
         };
-        answer_all(jobs.into_iter().map(|job| job.answer), &answer);
+        packer.set_charset(connection.charset());
+        let (mut batch, answers) = pack_jobs(&mut packer, jobs);
+        batch.notify_topics = self.topics_to_notify(std::mem::take(&mut batch.notify_topics));
+        let uses_counter = self.uses_counter;
+        let in_flight = InFlight {
+            connection: connection.clone(),
+            started: Instant::now(),
+            round_trip: Some(Box::pin(async move {
+                answer_all(answers, &transmit(&connection, &batch, uses_counter).await);
+                drop(packer);
+            })),
+        };
+        in_flight.complete().await;
     }
 
     /// Returns the topics to notify now. The others are deferred, and a task notifies them later.
@@ -207,22 +211,6 @@ impl Publisher {
             // Readers also poll.
             tracing::debug!(%error, "stored, but subscribers were not notified");
         }
-    }
-
-    async fn transmit(&self, in_flight: &InFlight, batch: &PublishBatch) -> Result<(), StoreError> {
-        let InFlight(Some(connection)) = in_flight else {
-            return Ok(());
-        };
-        let bytes: usize = batch.rows.iter().map(|row| row.payload.0.len()).sum();
-        let large = u64::try_from(bytes / MIN_BYTES_PER_SECOND).unwrap_or(u64::MAX);
-        let limit = SEND_TIMEOUT + Duration::from_secs(large);
-        let sent = timeout(limit, connection.send(batch, self.uses_counter)).await;
-        sent.unwrap_or_else(|_| {
-            connection.close();
-            Err(StoreError::indeterminate(format!(
-                "no answer within {limit:?}"
-            )))
-        })
     }
 
     /// Returns the open connection, or opens one.
@@ -265,21 +253,60 @@ impl Publisher {
     }
 }
 
-/// A round trip. If dropped before it has completed, it closes the session, because whatever hangs
-/// there would block the next one.
-struct InFlight(Option<Arc<Connection>>);
+async fn transmit(
+    connection: &Connection,
+    batch: &PublishBatch,
+    uses_counter: bool,
+) -> Result<(), StoreError> {
+    let bytes: usize = batch.rows.iter().map(|row| row.payload.0.len()).sum();
+    let large = u64::try_from(bytes / MIN_BYTES_PER_SECOND).unwrap_or(u64::MAX);
+    let limit = SEND_TIMEOUT + Duration::from_secs(large);
+    let sent = timeout(limit, connection.send(batch, uses_counter)).await;
+    sent.unwrap_or_else(|_| {
+        connection.close();
+        Err(StoreError::indeterminate(format!(
+            "no answer within {limit:?}"
+        )))
+    })
+}
+
+/// A round trip that outlasts a caller who gives up.
+///
+/// A session that hangs would block the next round trip, and must be closed. But the caller may
+/// have spent most of its time waiting for the dial. If that closed the session, each new one could
+/// meet the same fate. So the round trip gets as much time as a new session would cost.
+struct InFlight {
+    connection: Arc<Connection>,
+    started: Instant,
+    /// `None` once it has completed.
+    round_trip: Option<BoxFuture<'static, ()>>,
+}
 
 impl InFlight {
-    fn completed(mut self) {
-        self.0 = None;
+    async fn complete(mut self) {
+        if let Some(round_trip) = &mut self.round_trip {
+            round_trip.await;
+        }
+        self.round_trip = None;
     }
 }
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        if let Some(connection) = &self.0 {
-            connection.close();
-        }
+        let Some(mut round_trip) = self.round_trip.take() else {
+            return;
+        };
+        let connection = self.connection.clone();
+        let Ok(runtime) = Handle::try_current() else {
+            return connection.close();
+        };
+        let deadline = self.started + connection.dial_time();
+        runtime.spawn(async move {
+            // By reference: the round trip keeps the next one out until the session is closed.
+            if timeout_at(deadline, &mut round_trip).await.is_err() {
+                connection.close();
+            }
+        });
     }
 }
 

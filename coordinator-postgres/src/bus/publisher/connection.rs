@@ -1,9 +1,10 @@
 //! One connection of the publishing session.
 
 use std::pin::pin;
+use std::time::Duration;
 
 use futures_util::future::{Either, select};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_postgres::Statement;
 use tokio_postgres::types::ToSql;
 use uuid::Uuid;
@@ -48,6 +49,8 @@ const SETUP: &str = "select pg_catalog.current_setting('server_encoding'), \
 #[derive(Debug)]
 pub(super) struct Connection {
     session: Session,
+    /// How long it took to open and prepare the session.
+    dial_time: Duration,
     channel: String,
     charset: Charset,
     notify: Statement,
@@ -60,6 +63,7 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) async fn dial(connections: &Connections) -> Result<Self, StoreError> {
+        let started = Instant::now();
         let session = connections
             .target
             .dial(
@@ -69,13 +73,17 @@ impl Connection {
             .await
             .map_err(StoreError::unavailable)?;
         let limit = connections.config.connect_timeout;
-        let prepared = timeout(limit, Self::prepare(session, connections)).await;
+        let prepared = timeout(limit, Self::prepare(session, connections, started)).await;
         let silent =
             |_| StoreError::unavailable(format!("a new session gave no answer within {limit:?}"));
         prepared.map_err(silent)?.map_err(StoreError::unavailable)
     }
 
-    async fn prepare(session: Session, connections: &Connections) -> Result<Self, ConnectError> {
+    async fn prepare(
+        session: Session,
+        connections: &Connections,
+        started: Instant,
+    ) -> Result<Self, ConnectError> {
         server_info::handshake(&session, &connections.target).await?;
         let failed = |error| ConnectError::failed("prepare the bus's session", error);
         let client = session.client();
@@ -91,6 +99,7 @@ impl Connection {
             insert_one: prepare(INSERT_ONE).await.map_err(failed)?,
             number: prepare(NUMBER).await.map_err(failed)?,
             store_payload: prepare(STORE_PAYLOAD).await.map_err(failed)?,
+            dial_time: started.elapsed(),
             session,
         })
     }
@@ -99,11 +108,17 @@ impl Connection {
         self.charset
     }
 
+    pub(super) fn dial_time(&self) -> Duration {
+        self.dial_time
+    }
+
     pub(super) fn is_ended(&self) -> bool {
         self.session.is_ended()
     }
 
     pub(super) fn close(&self) {
+        // The driver notices the closed socket only later, and the next sender asks at once.
+        self.session.abandon("it answers no more");
         self.session.close();
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use coordinator_core::{FeedEvent, Start};
 use coordinator_postgres::Cursors;
 use coordinator_tests::servers::{Direction, Mode};
+use futures_util::FutureExt as _;
 use tokio::time::timeout;
 
 use super::kit::{Kit, MODES, Publisher, subscribe};
@@ -169,6 +170,31 @@ async fn a_publish_that_was_given_up_is_not_sent_later() {
     proxy.set(Direction::Both, Mode::Pass);
     let after = ann.publish("news", "after").await;
     assert_eq!(feed.frame().await, after);
+}
+
+/// On a slow network, a caller may give up shortly after its message has left. If that closed the
+/// session, callers that wait for the new one would do the same, for ever.
+#[tokio::test]
+async fn a_publish_that_is_given_up_in_flight_costs_no_session() {
+    let Some(kit) = Kit::new(|config| config) else {
+        return;
+    };
+    let (proxy, far) = kit.behind_proxy().await;
+    let mut ann = Publisher::new(far);
+    let client = kit.client().await;
+    let publishing = "select array_agg(pid) from pg_stat_activity \
+        where application_name = $1 and query like '%pg_notify($1, $2)'";
+    let sessions = async || -> Vec<i32> {
+        let row = client.query_one(publishing, &[&kit.schema.name()]).await;
+        row.unwrap().get(0)
+    };
+    proxy.set(Direction::Both, Mode::Delay(Duration::from_millis(100)));
+    ann.publish("news", "opens the session").await;
+    let before = sessions().await;
+    let batch = [ann.frame("news", "given up")];
+    assert!(ann.bus.publish(&batch).now_or_never().is_none());
+    ann.publish("news", "after").await;
+    assert_eq!(sessions().await, before);
 }
 
 /// An old address may lead the pool to a demoted server after all other sessions have left it.
