@@ -20,7 +20,7 @@ pub use self::config::ElectionConfig;
 pub use self::leadership::{Leadership, WorkResult};
 pub use self::observer::{Observer, Term};
 use crate::errors::{AcquireError, RunError};
-use crate::lease::{Campaign, CampaignConfig, Ended, LeaseHandle};
+use crate::lease::{Campaign, CampaignConfig, Ended, LeaseHandle, start_work};
 use crate::node_inner::NodeInner;
 use crate::vote::{LiveLocks, Quorum, VoteConfig, Votes};
 
@@ -109,6 +109,9 @@ impl Election {
     /// no lease. If this future is dropped, the work is dropped without a drain, and the lease is
     /// released in the background.
     ///
+    /// Work that ignores its [`Leadership`] leads all the same. Work that resigns or drops it while
+    /// it runs goes on without the lease.
+    ///
     /// # Errors
     /// The work's own error, work that was cut short by the node's shutdown, or the reason why
     /// campaigning is not possible here.
@@ -132,10 +135,12 @@ impl Election {
                 Err(AcquireError::ShuttingDown { .. }) => return Ok(()),
                 Err(error) => return Err(error.into()),
             };
-            let (lease, handle) = (leadership.state().clone(), leadership.handle());
+            let (lease, handle) = (leadership.state().clone(), leadership.held().handle());
+            let (work, kept) = start_work(leadership, Leadership::held, &mut work);
             let ended = lease
-                .run_until_lost(&self.node.context.stopping, work(leadership))
+                .run_until_lost(&self.node.context.stopping, work)
                 .await;
+            drop(kept);
             // `tick` returns `false` for a drain and for a loss, and the work may see a loss before
             // this code does.
             let lost = lease

@@ -12,6 +12,6 @@ mod term_record;
 pub(crate) use driver::{Campaign, CampaignConfig};
 pub use guard::LeaseView;
 pub(crate) use guard::impl_lease_guard;
-pub(crate) use held::{HeldLease, LeaseHandle};
-pub(crate) use options::{check_spans, trust};
+pub(crate) use held::{HeldLease, LeaseHandle, start_work};
+pub(crate) use options::{check_spans, lease_timing};
 pub(crate) use state::{Ended, LeaseState, LeaseStateParts};

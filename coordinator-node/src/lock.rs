@@ -10,7 +10,8 @@ use tokio::sync::Notify;
 
 use crate::errors::{AcquireError, ReleaseError, RunError};
 use crate::lease::{
-    Campaign, CampaignConfig, Ended, HeldLease, LeaseState, check_spans, impl_lease_guard, trust,
+    Campaign, CampaignConfig, Ended, HeldLease, LeaseState, check_spans, impl_lease_guard,
+    lease_timing, start_work,
 };
 use crate::node_inner::NodeInner;
 
@@ -156,6 +157,9 @@ impl Lock {
     /// and the lock is released in the background. Long computations and blocking calls belong into
     /// `spawn_blocking`: a blocked runtime renews no lock.
     ///
+    /// Work that ignores its guard holds the lock all the same. Work that releases or drops its
+    /// guard while it runs goes on without the lock.
+    ///
     /// # Errors
     /// The work's own error, the loss of the lock, or the reason why the lock cannot be acquired
     /// here.
@@ -178,9 +182,11 @@ impl Lock {
     {
         let guard = self.acquire().await?;
         let (lease, mut handle) = (guard.state().clone(), guard.held.handle());
+        let (work, kept) = start_work(guard, |guard| &guard.held, work);
         let ended = lease
-            .run_until_lost(&self.node.context.stopping, work(guard))
+            .run_until_lost(&self.node.context.stopping, work)
             .await;
+        drop(kept);
         if let Ended::Work(_) = ended {
             // The next holder may begin when this returns. If the work has passed the guard on, its
             // new owner is asked to finish; it keeps the lock for at most its drain timeout.
@@ -204,8 +210,8 @@ impl Lock {
             source,
         };
         self.check().map_err(rejected)?;
-        let trust =
-            trust(self.config.ttl, self.config.margin, context.trust.ttl()).map_err(rejected)?;
+        let trust = lease_timing(self.config.ttl, self.config.margin, context.trust.ttl())
+            .map_err(rejected)?;
         let locks = context.backend.locks.clone();
         let locks = locks.ok_or_else(|| AcquireError::MissingPart {
             name: self.name(),

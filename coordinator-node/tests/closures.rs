@@ -1,13 +1,17 @@
 //! The forms in which people write their work compile, and run.
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use coordinator_memory::MemoryStore;
-use coordinator_node::{BusError, Incoming, Node, ShardConfig, Topic};
+use coordinator_node::{BusError, Incoming, Node, RunError, ShardConfig, Topic, WorkResult};
+use tokio::sync::Notify;
+use tokio::time::timeout;
 
 use crate::fleet::until;
-use crate::support::{node, within};
+use crate::support::{node, pass, within};
 
 #[tokio::test(start_paused = true)]
 async fn work_on_shards_owns_what_it_captures() {
@@ -77,4 +81,74 @@ async fn topics_live_long_enough_in_try_join() {
         let next = within(1.0, heard.next()).await;
         assert!(matches!(next, Some(Incoming::Message(message)) if message.payload == "hello"));
     }
+}
+
+/// Runs `first`, whose work ends when it is notified, and then `second`. Returns whether `second`
+/// had to wait for that work.
+async fn excludes<A, B>(first: impl FnOnce(Arc<Notify>) -> A, second: B) -> bool
+where
+    A: Future<Output = Result<(), RunError>>,
+    B: Future,
+{
+    let end = Arc::new(Notify::new());
+    let (ended, waited) = tokio::join!(first(end.clone()), async {
+        pass(1.0).await;
+        let mut second = pin!(second);
+        let waited = timeout(Duration::from_secs(100), &mut second)
+            .await
+            .is_err();
+        end.notify_one();
+        if waited {
+            within(1.0, second).await;
+        }
+        waited
+    });
+    ended.unwrap();
+    waited
+}
+
+async fn until_notified(end: Arc<Notify>) -> WorkResult {
+    end.notified().await;
+    Ok(())
+}
+
+/// W5
+#[tokio::test(start_paused = true)]
+async fn work_that_ignores_its_guard_holds_the_lease() {
+    let store = MemoryStore::new();
+    let (a, b) = (node(&store, "a").await, node(&store, "b").await);
+    let (lock, next) = (a.lock("l"), b.lock("l"));
+    let plain = |end| lock.run(|_| until_notified(end));
+    assert!(excludes(plain, next.acquire()).await);
+    let closure = |end| lock.run(async |_| until_notified(end).await);
+    assert!(excludes(closure, next.acquire()).await);
+    let (election, next) = (a.election("e"), b.election("e"));
+    let plain = |end: Arc<Notify>| election.run(move |_| until_notified(end.clone()));
+    assert!(excludes(plain, next.campaign()).await);
+}
+
+/// W5
+#[tokio::test(start_paused = true)]
+async fn work_that_drops_its_guard_on_the_way_releases_the_lock() {
+    let store = MemoryStore::new();
+    let (a, b) = (node(&store, "a").await, node(&store, "b").await);
+    let early = |end| {
+        a.lock("l").run(async |held| {
+            drop(held);
+            until_notified(end).await
+        })
+    };
+    assert!(!excludes(early, b.lock("l").acquire()).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_that_ignores_its_guard_is_dropped_when_the_lock_is_lost() {
+    let store = MemoryStore::new();
+    let a = node(&store, "a").await;
+    let run = a.lock("l").run(|_| async {
+        store.link("a").lose_replies(true);
+        std::future::pending::<WorkResult>().await
+    });
+    let error = within(60.0, run).await.unwrap_err();
+    assert!(matches!(error, RunError::Lost(_)), "{error}");
 }

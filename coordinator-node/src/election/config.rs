@@ -3,7 +3,7 @@ use std::time::Duration;
 use coordinator_core::BoxError;
 use coordinator_core::trust::LeaseTiming;
 
-use crate::lease::{check_spans, trust};
+use crate::lease::{check_spans, lease_timing};
 use crate::vote::{Quorum, VOTE_WINDOW};
 
 /// The configuration of an election. A bare name is a configuration: `node.election("scheduler")`.
@@ -114,7 +114,7 @@ impl ElectionConfig {
         if let Some(quorum) = &self.by_vote {
             quorum.check()?;
         }
-        trust(self.ttl, self.margin, self.default_ttl(default_ttl))
+        lease_timing(self.ttl, self.margin, self.default_ttl(default_ttl))
     }
 
     /// The ttl of an election that sets none.

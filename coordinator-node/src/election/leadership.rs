@@ -5,7 +5,7 @@ use coordinator_core::BoxError;
 
 use super::Term;
 use crate::errors::ReleaseError;
-use crate::lease::{HeldLease, LeaseHandle, LeaseState, impl_lease_guard};
+use crate::lease::{HeldLease, LeaseState, impl_lease_guard};
 use crate::node_inner::NodeInner;
 
 /// The result of work. The error type is fixed, so that `?` accepts any error, and a plain `Ok(())`
@@ -45,8 +45,8 @@ impl Leadership {
         self.held.state()
     }
 
-    pub(crate) fn handle(&self) -> LeaseHandle {
-        self.held.handle()
+    pub(crate) fn held(&self) -> &HeldLease {
+        &self.held
     }
 
     /// The term as all members see it: the leader and its token. Also available after the loss.

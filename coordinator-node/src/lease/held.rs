@@ -27,7 +27,7 @@ pub(crate) struct HeldLease {
     pub(super) drain: mpsc::Sender<DrainRequest>,
     /// Dropped with the guard, also in a panic: this tells the driver that the work has stopped
     /// (W5).
-    pub(super) work_stopped: Option<DropGuard>,
+    pub(super) work_stopped: Option<Arc<DropGuard>>,
     pub(super) ttl: Duration,
     /// Keeps the backend, and with it the connections that prove to the store that this process is
     /// alive. Work that outlives the async runtime still trusts its lease, so the proof must last
@@ -68,6 +68,21 @@ impl HeldLease {
             ends_within,
         })
     }
+}
+
+/// Makes the future of the work, by calling `work` with the guard.
+///
+/// A closure such as `|_| async { … }` drops the guard before its future has begun, and that must
+/// not release the lease (W5). In that case the second value holds the lease in place of the guard:
+/// drop it after the future.
+pub(crate) fn start_work<G, Fut>(
+    guard: G,
+    held: impl FnOnce(&G) -> &HeldLease,
+    work: impl FnOnce(G) -> Fut,
+) -> (Fut, Option<DropGuard>) {
+    let work_stopped = held(&guard).work_stopped.clone();
+    let future = work(guard);
+    (future, work_stopped.and_then(Arc::into_inner))
 }
 
 impl std::fmt::Debug for HeldLease {

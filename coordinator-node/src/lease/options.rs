@@ -5,8 +5,8 @@ use std::time::Duration;
 use coordinator_core::BoxError;
 use coordinator_core::trust::LeaseTiming;
 
-/// The trust window that follows from a configuration.
-pub(crate) fn trust(
+/// The TTL and the margin that follow from a configuration.
+pub(crate) fn lease_timing(
     ttl: Option<Duration>,
     margin: Option<Duration>,
     default_ttl: Duration,
