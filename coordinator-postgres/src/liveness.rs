@@ -119,7 +119,10 @@ async fn maintain_proof(connections: Arc<Connections>, report_mutex: Arc<tokio::
         control.mark_unchanged();
         listener.mark_unchanged();
         let pause = match update_proof(&connections, &report_mutex).await {
-            Ok(()) => Duration::MAX,
+            Ok(()) => {
+                backoff.reset();
+                Duration::MAX
+            }
             Err(error) => {
                 debug!(%error, "the store does not know yet that this process lives");
                 backoff.next(&mut rand::rng())
