@@ -318,7 +318,7 @@ impl<R: MemberRequests, S: StoreInfo> MembershipStore for StoreAdapter<R, S> {
     async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, MembershipError> {
         let check = heartbeat.check(self.store.max_ttl());
         let beat = checked(check, self.requests.heartbeat(heartbeat)).await;
-        beat.map_err(|error| error.into_membership_error("beat among", &heartbeat.group))
+        beat.map_err(|error| error.into_membership_error("send a heartbeat to", &heartbeat.group))
     }
 
     async fn leave(

@@ -281,8 +281,9 @@ pub trait LockBackend: Send + Sync + 'static {
     /// `async fn alarm(&self, claim: &Claim, token: FencingToken) -> Result<(), LockError>`
     ///
     /// Waits until this grant may be lost, or about to be. A hint: the caller then renews the lease
-    /// at once, which shows whether it still holds it. Cancel safe. The default never returns, and
-    /// the holder notices a loss by its next renewal.
+    /// at once, which shows whether it still holds it. With [`LockCapabilities::pauses`], the work
+    /// also pauses until that renewal succeeds. Cancel safe. The default never returns, and the
+    /// holder notices a loss by its next renewal.
     async fn alarm(&self, claim: &Claim, token: FencingToken) -> Result<(), LockError> {
         let _ = (claim, token);
         pending().await

@@ -130,8 +130,8 @@ pub struct Heartbeat {
     pub id: MemberId,
     /// The incarnation that is alive.
     pub incarnation: Incarnation,
-    /// Rises with each heartbeat. A heartbeat that is numbered lower than one that the store has
-    /// seen changes nothing.
+    /// Rises with each heartbeat. A heartbeat changes nothing unless its number is higher than all
+    /// that the store has seen.
     pub beat: u64,
     /// How long the member is live from now on, by the store's clock.
     pub ttl: Duration,
@@ -344,7 +344,8 @@ pub enum EndReason {
 ///    evicted and due `max_ttl` later, because a missing record does not prove an end (G7). The
 ///    heartbeat of an incarnation that is both evicted and due is `Evicted`.
 /// 7. The versions grow as [`Versions`] says, and for no other reason. An answer has a snapshot if,
-///    and only if, the caller does not know the newest versions.
+///    and only if, the caller does not know the newest version of the members or, if it wants
+///    reports, of those.
 /// 8. Tombstones are kept for [`TOMBSTONE_RETENTION`] at least. The store measures how long ago
 ///    they ended by its own clock. Of those that no document names, only the newest [`MAX_MEMBERS`]
 ///    need be kept. A tombstone may lose its report.
@@ -377,7 +378,7 @@ pub trait MembershipStore: Send + Sync + 'static {
     /// Begins a new incarnation of a member.
     async fn join(&self, join: &Join) -> Result<Joined, MembershipError>;
 
-    /// `async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<Beat, MembershipError>`
+    /// `async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, MembershipError>`
     ///
     /// Keeps the member live for a full TTL from now.
     async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, MembershipError>;

@@ -1,8 +1,9 @@
-//! The arithmetic of trust windows (rules T1 to T6).
+//! When a holder must stop: `ttl − margin` after it sent its request. That span is its trust window.
 //!
 //! A lease ends on two clocks. On the store's clock it ends a ttl after the grant. The holder stops
 //! to trust it earlier by a margin, and counts from before it sent the request. So trust ends
-//! first, however long the request and the reply took.
+//! first, however long the request and the reply took. The machines compute the end of the window
+//! here, and every guard compares it with the clock at each use.
 
 use std::time::Duration;
 

@@ -11,7 +11,7 @@ use crate::checkpoints::Checkpoints;
 use crate::config::PostgresConfig;
 use crate::connections::Connections;
 use crate::error::ConnectError;
-use crate::leases::Leases;
+use crate::leases::LeaseStore;
 use crate::liveness::Liveness;
 use crate::members::Members;
 
@@ -37,7 +37,7 @@ pub struct PostgresBackend {
     /// `None` behind a pooler, where nobody can listen.
     bus: Option<Arc<PostgresBus>>,
     liveness: Arc<Liveness>,
-    leases: Arc<StoreAdapter<Leases, Connections>>,
+    leases: Arc<StoreAdapter<LeaseStore, Connections>>,
 }
 
 impl PostgresBackend {
@@ -55,7 +55,7 @@ impl PostgresBackend {
             None => None,
         };
         let liveness = Liveness::start(&connections);
-        let leases = Leases::new(connections.clone(), liveness.clone());
+        let leases = LeaseStore::new(connections.clone(), liveness.clone());
         Ok(Self {
             leases: Arc::new(StoreAdapter::new(leases, connections.clone())),
             liveness,

@@ -211,8 +211,8 @@ impl Connections {
         (are_direct && identity.session == listener_identity.session).then_some(sessions)
     }
 
-    /// Whether our sessions can prove that this process lives. If not, another connection object may have such a proof, which must not cover
-    /// the leases that are granted over this one (P13).
+    /// Whether our sessions can prove that this process lives. If not, our grants end only by their
+    /// TTL, even if another backend of the same instance has a proof and loses it (P13).
     pub(crate) async fn can_prove_liveness(&self) -> Result<bool, StoreError> {
         // The session that will carry the request: there may be none at the moment.
         let session = self.control().session().await?;
@@ -343,8 +343,8 @@ impl SessionFactory {
             let pooled = server_info::refuse_pooler(&session, &server_info, &self.target).is_err();
             schema::prepare(session.client(), &self.schema, &self.config, pooled).await?;
         }
-        // The store must hear of a lost proof before anything else is asked for in this session
-        // (P14).
+        // The old proof of liveness is withdrawn first. Otherwise the store could find its lock free,
+        // take this process for dead, and give away leases that this session renews (P14).
         let withdrawn = self.reports.withdraw(&session).await;
         withdrawn.map_err(|error| ConnectError::NotNow {
             host: self.target.hosts_for_display(),

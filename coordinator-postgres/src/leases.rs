@@ -43,7 +43,7 @@ const RESTORE: &str = "select renewed::text from {schema}.row_renew($1, $2, $3, 
 
 /// How long a lease is reserved for the waiter that was notified, with a small margin.
 const TURN_TIMEOUT: Duration = Duration::from_millis(1_050);
-/// How often waiters and observers check the lease at least, because notifications may be lost.
+/// How often waiters check the lease at least, because notifications may be lost.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The same where nobody can listen.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,7 +54,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 ///
 /// Every guard keeps this alive, and with it the sessions that prove that this process lives (P16).
 #[derive(Debug)]
-pub(crate) struct Leases {
+pub(crate) struct LeaseStore {
     connections: Arc<Connections>,
     liveness: Arc<Liveness>,
     acquisitions: RequestBatcher,
@@ -63,12 +63,12 @@ pub(crate) struct Leases {
     waits: RequestBatcher,
     cancelled_waits: RequestBatcher,
     writers: BlockingWriters,
-    /// For each holder, the number of session losses at its last answer. A missing entry means
-    /// zero.
+    /// For each holder, [`Liveness::session_losses`] at the time when its last successful request
+    /// was sent. A missing entry means zero.
     losses_seen: Mutex<BTreeMap<(Instance, ClaimId), u64>>,
 }
 
-impl Leases {
+impl LeaseStore {
     pub(crate) fn new(connections: Arc<Connections>, liveness: Arc<Liveness>) -> Self {
         let batches = |operation| RequestBatcher::start(&connections, operation);
         let cancelled_waits = batches(Operation::Leave);
@@ -112,6 +112,8 @@ impl Leases {
             let answer = self.acquisitions.request(self.request_for(claim)).await?;
             match answer.verdict.as_str() {
                 "granted" => return Ok(Acquisition::Granted(answer.token())),
+                // Granted, but the fence may not be raised yet: a transaction of an older grant held
+                // it, or this claim was sent twice.
                 "announced" => {
                     let token = answer.token();
                     if self.raise_fence(claim, token).await? {
@@ -119,12 +121,14 @@ impl Leases {
                     }
                     // The lease expired while it waited for the fence. Claim it again.
                 }
+                // "kept": released, and reserved for a successor.
                 "held" | "kept" => return Ok(Acquisition::HeldBy(answer.holder())),
                 "was_released" => {
                     return Err(StoreError::rejected(Refusal::ClaimReleased));
                 }
                 "quarantined" => return Err(StoreError::quarantined(answer.quarantine)),
                 "numbers" => return Err(StoreError::rejected(Refusal::NumbersExhausted)),
+                // Another key has the same id.
                 "taken" => return Err(self.id_collision(&claim.key).await?),
                 other => return Err(StoreError::unreadable(other)),
             }
@@ -252,7 +256,7 @@ impl Leases {
     }
 }
 
-impl LeaseRequests for Leases {
+impl LeaseRequests for LeaseStore {
     type Error = StoreError;
 
     async fn acquire(&self, claim: &Claim) -> Result<Acquisition, StoreError> {

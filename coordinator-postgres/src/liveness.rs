@@ -22,7 +22,8 @@ use crate::liveness_reports::LivenessProof;
 use crate::session::Session;
 use crate::store_error::StoreError;
 
-const ENTER_RING: &str = "select {schema}.process_enters($1)";
+/// Tells the process before ours in the ring to watch us.
+const NOTIFY_WATCHER: &str = "select {schema}.process_enters($1)";
 /// How long a joining member waits at most until its process is reported.
 const JOIN_REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -180,7 +181,7 @@ async fn update_proof(
             // This fails only with the session, and then a new proof follows.
             drop(
                 proof.sessions[0]
-                    .query(&connections.sql(ENTER_RING), &entered)
+                    .query(&connections.sql(NOTIFY_WATCHER), &entered)
                     .await,
             );
             // The watch task starts over with the new lock.

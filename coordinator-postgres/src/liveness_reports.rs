@@ -1,7 +1,7 @@
-//! What this process tells the store of its life, and what the store may believe (P12 to P18).
+//! Tells the store which advisory lock proves that this process is alive, or that none does.
 //!
-//! Each new control session begins with [`LivenessReports::withdraw`], so connections have this, while the tasks of
-//! `liveness` keep it up to date.
+//! `Connections` owns this state, because each new control session must first withdraw the old
+//! proof ([`LivenessReports::withdraw`]). The tasks of `liveness` keep it up to date (P12 to P18).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,6 +1,7 @@
 -- The members of one group (docs/protocols.md, section 5). An incarnation of a member has the id `incarnation:id`.
 --
--- GROUP: hash {members, reports, swept}: the two versions, and the time of the last sweep. RECORDS: hash incarnation
+-- GROUP: hash {members, reports: the two versions; swept: the time of the last sweep; noted: the sum of the versions
+-- when CHANGES was last brought up to date; since: the sum from which CHANGES is complete}. RECORDS: hash incarnation
 -- id -> "instance fixed evicted beat ttl ended reason flaps". EXPIRY: sorted set of the incarnations that have not
 -- ended, by the end of their TTL. TOMBSTONES: sorted set of the tombstones, by the time when the end was found. NAMES:
 -- hash id -> "last number number …", the numbers of its incarnations; the last one outlives their records (K1).

@@ -1,5 +1,9 @@
--- Renews an incarnation, and stores what its newest heartbeat reports. Returns the group's news only if there is some.
--- Heartbeats also work in quarantine.
+-- Renews an incarnation, and stores what its newest heartbeat reports. Returns the group's changes if the caller's
+-- versions are old. Heartbeats also work in quarantine. `args` and `now` come from preamble.lua, `memory` from
+-- identity.lua.
+--
+-- known_*: the versions that the member has seen; they decide whether changes are returned. since_*: the versions in
+-- the cache of its process; they decide which.
 local group_channel, id, incarnation, beat, ttl = args[1], args[2], args[3], args[4], args[5]
 local known_members, known_reports, wants_reports, profile, report = args[6], args[7], args[8], args[9], args[10]
 local since_memory, since_members, since_reports = args[11], args[12], args[13]

@@ -21,7 +21,8 @@ if record and record.is_live then
   end
   return { 'member', memory, newest, news(known_memory, known_members, known_reports, incarnation_id) }
 end
--- K1 under A-SKEW: a forgotten incarnation of a static name may have had a higher number.
+-- Incarnations must rise (K1). The store may have forgotten a higher one of this static name, and its clock may be
+-- behind. So without a floor, the join waits for the end of the quarantine.
 if quarantine > 0 and fixed == '1' and floor == '' then
   return { 'quarantined', quarantine }
 end

@@ -19,11 +19,15 @@ use crate::reply::{Value, or_empty, part, quarantined, verdict};
 use crate::script::{Script, script};
 use crate::store_error::StoreError;
 
-static LOAD: Script = script!(plain, [], "assignment_load");
-static EPOCH: Script = script!(plain, [], "assignment_epoch");
-static LIST: Script = script!(plain, [], "assignment_list");
-static LEAD: Script = script!(plain, [], "assignment_lead");
-static SWAP: Script = script!(new, ["fields", "member_common"], "assignment_swap");
+static LOAD: Script = script!(without_identity_check, [], "assignment_load");
+static EPOCH: Script = script!(without_identity_check, [], "assignment_epoch");
+static LIST: Script = script!(without_identity_check, [], "assignment_list");
+static LEAD: Script = script!(without_identity_check, [], "assignment_lead");
+static SWAP: Script = script!(
+    with_identity_check,
+    ["fields", "member_common"],
+    "assignment_swap"
+);
 
 /// Key of the hash that holds a keyspace's document.
 pub(crate) fn assignment_key(tag: &Tag, keyspace: &str) -> Bytes {

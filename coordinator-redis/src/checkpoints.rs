@@ -17,10 +17,26 @@ use crate::scan::scan;
 use crate::script::{Script, script};
 use crate::store_error::StoreError;
 
-static LOAD: Script = script!(plain, ["checkpoint_common"], "checkpoint_load");
-static SAVE: Script = script!(plain, ["checkpoint_common"], "checkpoint_save");
-static LIST: Script = script!(plain, ["checkpoint_common"], "checkpoint_list");
-static REPLACE: Script = script!(plain, ["checkpoint_common"], "checkpoint_replace");
+static LOAD: Script = script!(
+    without_identity_check,
+    ["checkpoint_common"],
+    "checkpoint_load"
+);
+static SAVE: Script = script!(
+    without_identity_check,
+    ["checkpoint_common"],
+    "checkpoint_save"
+);
+static LIST: Script = script!(
+    without_identity_check,
+    ["checkpoint_common"],
+    "checkpoint_list"
+);
+static REPLACE: Script = script!(
+    without_identity_check,
+    ["checkpoint_common"],
+    "checkpoint_replace"
+);
 
 /// Key of the hash that holds a keyspace's checkpoints.
 pub(crate) fn checkpoints_key(tag: &Tag, keyspace: &str) -> Bytes {

@@ -19,7 +19,11 @@ use crate::reply::{Value, part, verdict};
 use crate::script::{Script, script};
 use crate::store_error::StoreError;
 
-static WRITE: Script = script!(plain, ["fields", "checkpoint_common"], "fence_write");
+static WRITE: Script = script!(
+    without_identity_check,
+    ["fields", "checkpoint_common"],
+    "fence_write"
+);
 
 /// The most arguments that one command may have: Lua cannot pass more at once.
 const MAX_COMMAND: usize = 7_000;

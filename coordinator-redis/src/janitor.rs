@@ -29,11 +29,19 @@ const MAX_INTERVAL: Duration = Duration::from_hours(30 * 24);
 /// How many leases one call returns.
 const BATCH: usize = 100;
 
-static TAGS_DUE: Script = script!(plain, [], "tags_due");
-static TAG_SWEEP: Script = script!(new, [], "tag_sweep");
-static CANDIDATES: Script = script!(plain, [], "lock_candidates");
-static MEMBER_SWEEP: Script = script!(new, ["fields", "member_common"], "member_sweep");
-static ASSIGNMENT_SWEEP: Script = script!(new, ["fields", "member_common"], "assignment_sweep");
+static TAGS_DUE: Script = script!(without_identity_check, [], "tags_due");
+static TAG_SWEEP: Script = script!(with_identity_check, [], "tag_sweep");
+static CANDIDATES: Script = script!(without_identity_check, [], "lock_candidates");
+static MEMBER_SWEEP: Script = script!(
+    with_identity_check,
+    ["fields", "member_common"],
+    "member_sweep"
+);
+static ASSIGNMENT_SWEEP: Script = script!(
+    with_identity_check,
+    ["fields", "member_common"],
+    "assignment_sweep"
+);
 
 /// Cleans until the backend is dropped.
 pub(crate) async fn run(connections: Weak<Connections>) {

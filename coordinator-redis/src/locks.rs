@@ -23,14 +23,22 @@ use crate::script::{Script, script};
 use crate::store_error::StoreError;
 use wait_queue::WaiterGuard;
 
-static ACQUIRE: Script = script!(new, ["lock_acquire_fast", "lock_common"], "lock_acquire");
-static RELEASE: Script = script!(plain, ["lock_release_fast", "lock_common"], "lock_release");
-static HOLDER: Script = script!(plain, ["lock_common"], "lock_holder");
-static LIST: Script = script!(plain, [], "lock_list");
-static WAIT: Script = script!(new, ["lock_common"], "lock_wait");
-static LEAVE: Script = script!(plain, ["lock_common"], "lock_leave");
-static SWEEP: Script = script!(new, ["lock_common"], "lock_sweep");
-static RENEW: Script = script!(new, [], "lock_renew");
+static ACQUIRE: Script = script!(
+    with_identity_check,
+    ["lock_acquire_fast", "lock_common"],
+    "lock_acquire"
+);
+static RELEASE: Script = script!(
+    without_identity_check,
+    ["lock_release_fast", "lock_common"],
+    "lock_release"
+);
+static HOLDER: Script = script!(without_identity_check, ["lock_common"], "lock_holder");
+static LIST: Script = script!(without_identity_check, [], "lock_list");
+static WAIT: Script = script!(with_identity_check, ["lock_common"], "lock_wait");
+static LEAVE: Script = script!(without_identity_check, ["lock_common"], "lock_leave");
+static SWEEP: Script = script!(with_identity_check, ["lock_common"], "lock_sweep");
+static RENEW: Script = script!(with_identity_check, [], "lock_renew");
 
 /// How often to poll, because notifications are only hints.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);

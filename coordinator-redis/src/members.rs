@@ -18,12 +18,36 @@ use crate::reply::{Value, hex, microseconds, or_empty, part, quarantined, verdic
 use crate::script::{Script, script};
 use crate::store_error::StoreError;
 
-static JOIN: Script = script!(new, ["fields", "member_common"], "member_join");
-static HEARTBEAT: Script = script!(new, ["fields", "member_common"], "member_heartbeat");
-static LEAVE: Script = script!(plain, ["fields", "member_common"], "member_leave");
-static EVICT: Script = script!(new, ["fields", "member_common"], "member_evict");
-static SNAPSHOT: Script = script!(plain, ["fields", "member_common"], "member_snapshot");
-static VERSIONS: Script = script!(plain, ["fields", "member_common"], "member_versions");
+static JOIN: Script = script!(
+    with_identity_check,
+    ["fields", "member_common"],
+    "member_join"
+);
+static HEARTBEAT: Script = script!(
+    with_identity_check,
+    ["fields", "member_common"],
+    "member_heartbeat"
+);
+static LEAVE: Script = script!(
+    without_identity_check,
+    ["fields", "member_common"],
+    "member_leave"
+);
+static EVICT: Script = script!(
+    with_identity_check,
+    ["fields", "member_common"],
+    "member_evict"
+);
+static SNAPSHOT: Script = script!(
+    without_identity_check,
+    ["fields", "member_common"],
+    "member_snapshot"
+);
+static VERSIONS: Script = script!(
+    without_identity_check,
+    ["fields", "member_common"],
+    "member_versions"
+);
 
 /// The keys of a group's members, in the order in which the scripts name them. The key `lives`
 /// holds the records of incarnations, and `graves` the tombstones.

@@ -18,9 +18,9 @@ use crate::server_info::{self, ServerInfo};
 use crate::store_error::{StoreError, unusable};
 use crate::{connections, pubsub_mode};
 
-static OPEN: Script = script!(plain, ["dry_run", "identity"], "open");
+static OPEN: Script = script!(without_identity_check, ["dry_run", "identity"], "open");
 static SNAPSHOT: Script = script!(
-    plain,
+    without_identity_check,
     ["dry_run", "fields", "member_common"],
     "member_snapshot"
 );

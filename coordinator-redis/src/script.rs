@@ -21,7 +21,7 @@ const PREAMBLE: &str = include_str!("../lua/preamble.lua");
 const IDENTITY: &str = include_str!("../lua/identity.lua");
 
 /// A script of files in `lua/`: those in brackets, then the one that names it. `$new` is the
-/// constructor: [`Script::new`] or [`Script::plain`].
+/// constructor: [`Script::with_identity_check`] or [`Script::without_identity_check`].
 macro_rules! script {
     ($new:ident, [$($before:literal),*], $name:literal) => {
         $crate::script::Script::$new($name, concat!($(script!(@file $before),)* script!(@file $name)))
@@ -44,12 +44,12 @@ pub(crate) struct Script {
 impl Script {
     /// A script that grants something or draws conclusions, and so checks the store's memory
     /// identity first.
-    pub(crate) const fn new(name: &'static str, body: &'static str) -> Self {
+    pub(crate) const fn with_identity_check(name: &'static str, body: &'static str) -> Self {
         Self::of(name, body, true)
     }
 
     /// A script that is correct even if the store has lost its memory.
-    pub(crate) const fn plain(name: &'static str, body: &'static str) -> Self {
+    pub(crate) const fn without_identity_check(name: &'static str, body: &'static str) -> Self {
         Self::of(name, body, false)
     }
 

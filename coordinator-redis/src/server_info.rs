@@ -15,7 +15,7 @@ use crate::reply::{Value, part};
 use crate::script::{Script, script};
 use crate::store_error::{StoreError, unusable};
 
-static OPEN: Script = script!(new, [], "open");
+static OPEN: Script = script!(with_identity_check, [], "open");
 
 /// The store's answer.
 #[derive(Debug)]

@@ -204,8 +204,9 @@ impl Driver {
         }
     }
 
-    /// Biased: answers come before deadlines, because a renewal may extend our trust. Deadlines come
-    /// before all else, because they must be kept however many requests arrive.
+    /// Biased: answers come before deadlines, so that a renewal that arrived in time counts. A late
+    /// one extends nothing, because the machine checks the clock first. Deadlines come before the
+    /// requests of users, because they must be kept however many of those arrive.
     async fn wake(&mut self, withdrawn: bool, stopped: bool, draining: bool) -> Woken {
         let deadline = self.machine.deadline();
         tokio::select! {

@@ -15,7 +15,7 @@ create table {schema}.identity (
     memory text not null,
     since timestamptz not null,
     max_ttl bigint not null,
-    -- How all processes hold leases: `advisory` or `row`. Neither kind sees the renewals of the other.
+    -- How programs of version 1 hold leases. For later ones, `row` means that all wait for the TTL of a dead holder.
     leases text not null check (leases in ('advisory', 'row'))
 );
 

@@ -9,6 +9,8 @@ $$;
 
 -- Notifies all processes, after the transaction has committed, that something about `what` has changed.
 --
+-- Sends a NOTIFY. `bell` is its kind: 'l' lease, 'm' members, 'a' assignment, 'd' durable log.
+--
 -- A commit with a notification fails if the server's notification queue is full, and its transaction with it.
 -- Notifications are only hints, and everybody who waits for one also polls. So none is sent while the queue
 -- is nearly full.

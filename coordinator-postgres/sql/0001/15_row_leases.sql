@@ -1,4 +1,5 @@
--- Leases by row, for poolers that move statements between sessions. Only the server's clock ends them.
+-- The table of leases. Since version 2 of the schema every lease is a row here, and the death of its holder
+-- can end it, too: see 0002/20_leases.sql. Only programs of version 1 call `row_acquire` and `row_release`.
 
 -- Separate from the fence row, which a fenced transaction may hold, so that a renewal waits for nobody.
 -- Renewals change no indexed column.

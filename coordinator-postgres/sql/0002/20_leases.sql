@@ -137,6 +137,7 @@ declare
     granted uuid[];
     fenced uuid[];
 begin
+    -- The identity of the store's memory, and the rest of its quarantine.
     select * into store from {schema}.terms();
     -- Leases that others evidently hold are not locked: their holders would find them busy.
     locked := array(

@@ -34,9 +34,9 @@ const MAX_RETENTION: Duration = Duration::from_hours(50 * 365 * 24);
 /// The highest number of entries that the server can parse. A higher one means the same.
 const MAX_ENTRIES: u64 = i64::MAX.unsigned_abs();
 
-static APPEND: Script = script!(plain, ["log_common"], "log_append");
-static LOOK: Script = script!(plain, ["log_common"], "log_look");
-static READ: Script = script!(plain, ["log_common"], "log_read");
+static APPEND: Script = script!(without_identity_check, ["log_common"], "log_append");
+static LOOK: Script = script!(without_identity_check, ["log_common"], "log_look");
+static READ: Script = script!(without_identity_check, ["log_common"], "log_read");
 
 /// The logs of all topics.
 #[derive(Debug)]

@@ -118,7 +118,8 @@ pub enum Action {
         /// When to stop waiting for the answer.
         deadline: Moment,
     },
-    /// Wait for a hint, and answer by `Turn`. Replaces an earlier wait.
+    /// Wait for a hint, and answer by `Turn`. A wait that is under way continues, and keeps its
+    /// place in the queue.
     WaitTurn,
     /// Send a renewal, and answer by `Renewed`, `Gone` or `Failed`. Answer by `Failed` at the
     /// deadline. Before [`Action::Elected`] the lease is not trusted, and the store must be told so
