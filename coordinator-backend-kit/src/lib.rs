@@ -2,6 +2,7 @@
 
 mod broker_feed;
 mod bus_checks;
+mod dial;
 mod lenient_timeout;
 mod listeners;
 mod mutex;
@@ -18,6 +19,7 @@ mod waiters;
 pub use broker_feed::ConnectionState;
 pub use bus_checks::{check_batch, check_topic};
 pub use coordinator_core::rules::Refusal;
+pub use dial::{Dial, DialOnce};
 pub use lenient_timeout::{TimedOut, lenient_timeout};
 pub use listeners::Listeners;
 pub use mutex::Mutex;

@@ -14,12 +14,11 @@ mod subscribe_barrier;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{RequestError as _, check_batch, check_topic};
+use coordinator_backend_kit::{DialOnce, RequestError as _, check_batch, check_topic};
 use coordinator_core::{
     BusError, Capabilities, ClusterBus, Feed, FeedEvent, Frame, FrameKind, Start, Topic,
     async_trait,
 };
-use tokio::sync::OnceCell;
 
 use crate::connections::Connections;
 use crate::names::Names;
@@ -48,7 +47,7 @@ pub(crate) struct RedisBus {
     routers: Arc<FeedRouters>,
     log: Arc<Log>,
     /// Opened by the first subscriber.
-    pubsub: OnceCell<PubSubConnection>,
+    pubsub: DialOnce<PubSubConnection, StoreError>,
     channels: Channels,
 }
 
@@ -91,7 +90,7 @@ impl RedisBus {
             connections,
             routers,
             log,
-            pubsub: OnceCell::new(),
+            pubsub: DialOnce::default(),
             channels: Channels::default(),
         }
     }
@@ -119,12 +118,12 @@ impl RedisBus {
             let mode = self.connections.pubsub_mode.subscribe();
             PubSubConnection::open(
                 self.connections.client.clone(),
-                &self.connections.names,
+                self.connections.names.clone(),
                 mode,
                 self.routers.clone(),
             )
         };
-        self.pubsub.get_or_try_init(open).await
+        self.pubsub.get(open).await
     }
 
     async fn listen(

@@ -7,10 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{Mutex, StoreInfo};
+use coordinator_backend_kit::{DialOnce, Mutex, StoreInfo};
 use coordinator_core::{Guarantees, KnownMembers, StoreId};
 use futures_util::future::BoxFuture;
-use tokio::sync::OnceCell;
 use tokio::sync::watch::Sender;
 
 use crate::client::{self, AclHintClient, Client, ClientFactory, Listener, PubSubMode};
@@ -54,7 +53,7 @@ pub(crate) struct Connections {
     pub(crate) client: Arc<dyn Client>,
     /// A second client for large requests, so that a renewal does not wait behind one. Opened on
     /// first use.
-    bulk_client: OnceCell<Arc<dyn Client>>,
+    bulk_client: DialOnce<Arc<dyn Client>, ConnectError>,
     open_client: ClientOpener,
     acl_hint: Arc<str>,
     pub(crate) notifier: Notifier,
@@ -132,7 +131,7 @@ impl Connections {
             database,
             store_name: info.store,
             client,
-            bulk_client: OnceCell::new(),
+            bulk_client: DialOnce::default(),
             open_client,
             acl_hint,
             notifier,
@@ -225,12 +224,11 @@ impl Connections {
         if bytes <= SMALL {
             return Ok(&self.client);
         }
-        let open = async || {
-            let client: Arc<dyn Client> = (self.open_client)().await?;
-            let advised = AclHintClient::new(client, self.acl_hint.clone());
-            Ok::<Arc<dyn Client>, ConnectError>(Arc::new(advised))
+        let open = || {
+            let (client, hint) = ((self.open_client)(), self.acl_hint.clone());
+            async { Ok(Arc::new(AclHintClient::new(client.await?, hint)) as Arc<dyn Client>) }
         };
-        let opened = self.bulk_client.get_or_try_init(open).await;
+        let opened = self.bulk_client.get(open).await;
         opened.map_err(StoreError::unavailable)
     }
 

@@ -12,13 +12,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_backend_kit::Mutex;
+use coordinator_backend_kit::{Dial, Mutex};
 use coordinator_core::Frame;
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, Semaphore, SemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
-use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
 use super::packet::{Charset, Packer, Reference};
@@ -69,16 +68,12 @@ struct PublishBatch {
     notify_topics: BTreeSet<Uuid>,
 }
 
-type Dial = AbortOnDropHandle<Result<Connection, StoreError>>;
-
 /// Sends frames and rows over one session.
 #[derive(Debug)]
 pub(super) struct Publisher {
     connections: Arc<Connections>,
     connection: Mutex<Option<Arc<Connection>>>,
-    /// The dial that is under way. It takes a dozen round trips, so it outlasts a caller that gives
-    /// up: otherwise callers with short time limits, such as voters, would never get a session.
-    dialling: AsyncMutex<Option<Dial>>,
+    dialling: AsyncMutex<Dial<Connection, StoreError>>,
     waiting: Mutex<Vec<Job>>,
     /// Held during a round trip, so that batches keep their order (U2).
     packer: Arc<AsyncMutex<Packer>>,
@@ -222,26 +217,16 @@ impl Publisher {
         if let Some(connection) = self.current_connection() {
             return Ok(connection);
         }
-        loop {
-            let is_ours = dialling.is_none();
-            let dialled = dialling.get_or_insert_with(|| self.dial()).await;
-            *dialling = None;
-            match dialled.map_err(StoreError::unavailable).flatten() {
-                Ok(connection) if is_ours || !connection.is_ended() => {
-                    return Ok(self.connection.lock().insert(Arc::new(connection)).clone());
-                }
-                Err(error) if is_ours => return Err(error),
-                // The failure of an earlier caller's dial says nothing about the present.
-                Ok(_) | Err(_) => {}
-            }
+        let dial = || {
+            let connections = self.connections.clone();
+            async move { Connection::dial(&connections).await }
+        };
+        let mut connection = dialling.run(dial).await?;
+        if connection.is_ended() {
+            // An earlier caller's dial may have ended long ago.
+            connection = dialling.run(dial).await?;
         }
-    }
-
-    fn dial(&self) -> Dial {
-        let connections = self.connections.clone();
-        AbortOnDropHandle::new(tokio::spawn(
-            async move { Connection::dial(&connections).await },
-        ))
+        Ok(self.connection.lock().insert(Arc::new(connection)).clone())
     }
 
     fn current_connection(&self) -> Option<Arc<Connection>> {

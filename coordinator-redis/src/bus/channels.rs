@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{RequestError as _, SharedSubscribers};
+use coordinator_backend_kit::{DialOnce, RequestError as _, SharedSubscribers};
 use coordinator_core::{BusError, Feed, Frame, FrameKind, Topic};
-use tokio::sync::OnceCell;
 
 use super::live_feed::LiveFeed;
 use super::pubsub_connection::{MessageHandler, PubSubConnection};
@@ -17,7 +16,7 @@ use crate::store_error::StoreError;
 /// sharded channels.
 #[derive(Debug, Default)]
 pub(super) struct Channels {
-    pubsub: OnceCell<PubSubConnection>,
+    pubsub: DialOnce<PubSubConnection, StoreError>,
     queues: Arc<Queues>,
 }
 
@@ -50,9 +49,9 @@ impl Channels {
     ) -> Result<Box<dyn Feed>, StoreError> {
         let open = || {
             let (client, mode) = (connections.client.clone(), PubSubMode::Plain.fixed());
-            PubSubConnection::open(client, &connections.names, mode, self.queues.clone())
+            PubSubConnection::open(client, connections.names.clone(), mode, self.queues.clone())
         };
-        let pubsub = self.pubsub.get_or_try_init(open).await?;
+        let pubsub = self.pubsub.get(open).await?;
         let channels = topics.iter().map(name_of).collect();
         let feed = LiveFeed::open(connections, pubsub, self.queues.0.clone(), channels);
         Ok(Box::new(feed.await?))

@@ -78,12 +78,12 @@ impl PubSubConnection {
     /// Opens the connection.
     pub(super) async fn open(
         client: Arc<dyn Client>,
-        names: &Names,
+        names: Names,
         mode: PubSubModeReceiver,
         handler: Arc<dyn MessageHandler>,
     ) -> Result<Self, StoreError> {
         let listener = client.clone().listen(mode.clone()).await?;
-        let barrier = Arc::new(SubscribeBarrier::new(names, client.is_cluster()));
+        let barrier = Arc::new(SubscribeBarrier::new(&names, client.is_cluster()));
         if let Some(own) = barrier.shared_channel() {
             listener.subscribe(own.clone()).await?;
         }

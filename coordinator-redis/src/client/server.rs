@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use coordinator_backend_kit::Mutex;
+use coordinator_backend_kit::{Dial, Mutex};
 use tokio::time::Instant;
 
 use super::library::{CallConnection, Connector};
@@ -27,7 +27,7 @@ pub(super) struct ServerClient<C: Connector> {
     /// When the last attempt to connect failed.
     failed_at: Mutex<Option<Instant>>,
     /// Held while connecting, so that there is one attempt at a time.
-    connect_lock: tokio::sync::Mutex<()>,
+    dialling: tokio::sync::Mutex<Dial<C::Connection, ConnectError>>,
     /// Held while a script's text is sent. Otherwise, a thousand requests that begin at once would
     /// each send the whole text, and the server would parse each.
     load_lock: tokio::sync::Mutex<()>,
@@ -40,7 +40,7 @@ impl<C: Connector> ServerClient<C> {
             kind,
             shared: Mutex::default(),
             failed_at: Mutex::default(),
-            connect_lock: tokio::sync::Mutex::default(),
+            dialling: tokio::sync::Mutex::default(),
             load_lock: tokio::sync::Mutex::default(),
         }
     }
@@ -61,11 +61,13 @@ impl<C: Connector> ServerClient<C> {
         if let Some(ready) = self.ready()? {
             return Ok(ready);
         }
-        let _alone = self.connect_lock.lock().await;
+        let mut dialling = self.dialling.lock().await;
         if let Some(ready) = self.ready()? {
             return Ok(ready);
         }
-        self.connect().await.map_err(StoreError::unavailable)
+        self.connect(&mut dialling)
+            .await
+            .map_err(StoreError::unavailable)
     }
 
     /// The shared connection, if it works. Fails if it is too early for another attempt to connect.
@@ -81,9 +83,15 @@ impl<C: Connector> ServerClient<C> {
         Ok(shared.clone())
     }
 
-    /// The caller holds `connect_lock`.
-    async fn connect(&self) -> Result<Arc<C::Connection>, ConnectError> {
-        let connected = self.connector.connect(self.kind).await.map(Arc::new);
+    async fn connect(
+        &self,
+        dialling: &mut Dial<C::Connection, ConnectError>,
+    ) -> Result<Arc<C::Connection>, ConnectError> {
+        let connect = || {
+            let (connector, kind) = (self.connector.clone(), self.kind);
+            async move { connector.connect(kind).await }
+        };
+        let connected = dialling.run(connect).await.map(Arc::new);
         match &connected {
             Ok(connection) => *self.shared.lock() = Some(connection.clone()),
             Err(_) => *self.failed_at.lock() = Some(Instant::now()),
@@ -99,11 +107,11 @@ impl<C: Connector> Client for ServerClient<C> {
     }
 
     async fn ensure_connected(&self) -> Result<(), ConnectError> {
-        let _alone = self.connect_lock.lock().await;
+        let mut dialling = self.dialling.lock().await;
         if matches!(self.ready(), Ok(Some(_))) {
             return Ok(());
         }
-        self.connect().await.map(drop)
+        self.connect(&mut dialling).await.map(drop)
     }
 
     async fn eval(

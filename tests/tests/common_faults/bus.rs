@@ -185,7 +185,7 @@ async fn callers_with_no_time_for_a_new_connection_get_one() -> Tested {
     Ok(())
 }
 
-async fn until_it_succeeds<T, E, F>(patience: Duration, call: impl Fn() -> F)
+pub(crate) async fn until_it_succeeds<T, E, F>(patience: Duration, call: impl Fn() -> F)
 where
     F: Future<Output = Result<T, E>>,
 {

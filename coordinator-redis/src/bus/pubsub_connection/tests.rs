@@ -19,7 +19,7 @@ async fn open() -> (Arc<PubSubConnection>, FakeConnection, Arc<Router>) {
     let handler = router.clone();
     let opened = tokio::spawn(async move {
         let mode = PubSubMode::Plain.fixed();
-        PubSubConnection::open(client, &names, mode, handler)
+        PubSubConnection::open(client, names, mode, handler)
             .await
             .unwrap()
     });

@@ -1,10 +1,14 @@
 //! Leaders whose connections are ended.
 
+use coordinator_core::Key;
 use coordinator_tests::servers::process::now;
+use coordinator_tests::servers::{Direction, Mode, Proxy};
+use tokio::time::timeout;
 
 use super::{AT_ONCE, TTL};
+use crate::common::bus::until_it_succeeds;
 use crate::common::elections::cut_off::Pair;
-use crate::kit::{Place, Store as _, Tested, ms, one_at_a_time, reigns};
+use crate::kit::{LONG, Place, Store as _, Tested, ms, one_at_a_time, reigns};
 
 /// E6: an administrator ends the leader's connections, or the network resets them. A lease is no
 /// connection: the leader is connected again before its trust has ended, and leads on.
@@ -37,6 +41,23 @@ async fn e6_a_leader_whose_connections_are_ended_leads_on() -> Tested {
         );
         assert!(took < AT_ONCE, "{took:?}");
         one_at_a_time(&reigns(&mut pair.members, "x").await, 2);
+    }
+    Ok(())
+}
+
+/// The listening connection stays, so nothing but the callers makes the client connect again. Each
+/// has time for its request, and not for the round trips of a new connection.
+#[tokio::test]
+async fn callers_with_little_time_replace_a_connection_that_ended_alone() -> Tested {
+    for (server, place) in Place::each_alone().await? {
+        let proxy = Proxy::before(place.server()).await?;
+        let backend = coordinator_node::connect(&place.through(&proxy)).await?;
+        let (locks, key) = (backend.locks.expect("it has locks"), Key::new("k"));
+        locks.holder(&key).await?;
+        proxy.set(Direction::Both, Mode::Delay(ms(100)));
+        server.ask(&["CLIENT", "KILL", "TYPE", "normal"]).await?;
+        let asked = until_it_succeeds(ms(350), || locks.holder(&key));
+        assert!(timeout(LONG, asked).await.is_ok(), "{place}");
     }
     Ok(())
 }

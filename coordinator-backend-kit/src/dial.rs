@@ -1,0 +1,131 @@
+//! An attempt to connect that outlasts its caller.
+
+use std::panic::resume_unwind;
+
+use tokio::sync::{Mutex, OnceCell};
+use tokio::task::JoinHandle;
+
+/// Runs attempts to connect in a task, so that they go on when a caller gives up.
+///
+/// Connecting takes more round trips than a request. If each caller began anew, those that have
+/// time for the request alone, such as renewals and votes, would never get a connection.
+///
+/// Keep it in an async mutex, so that there is one attempt at a time. Dropping it ends the attempt.
+#[derive(Debug)]
+pub struct Dial<T, E> {
+    attempt: Option<JoinHandle<Result<T, E>>>,
+}
+
+impl<T: Send + 'static, E: Send + 'static> Dial<T, E> {
+    /// Returns the connection of the attempt that an earlier caller has left. If there is none, or it
+    /// has failed, starts an attempt with `connect`. Cancel safe.
+    pub async fn run<F>(&mut self, connect: impl Fn() -> F) -> Result<T, E>
+    where
+        F: Future<Output = Result<T, E>> + Send + 'static,
+    {
+        // The failure of an earlier caller's attempt says nothing about the present.
+        if let Some(Ok(connection)) = self.finish().await {
+            return Ok(connection);
+        }
+        self.attempt = Some(tokio::spawn(connect()));
+        match self.finish().await {
+            Some(outcome) => outcome,
+            // The runtime shuts down, and runs no more tasks.
+            None => Box::pin(connect()).await,
+        }
+    }
+
+    async fn finish(&mut self) -> Option<Result<T, E>> {
+        let joined = self.attempt.as_mut()?.await;
+        self.attempt = None;
+        match joined {
+            Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+            joined => joined.ok(),
+        }
+    }
+}
+
+impl<T, E> Default for Dial<T, E> {
+    fn default() -> Self {
+        Self { attempt: None }
+    }
+}
+
+impl<T, E> Drop for Dial<T, E> {
+    fn drop(&mut self) {
+        if let Some(attempt) = &self.attempt {
+            attempt.abort();
+        }
+    }
+}
+
+/// A connection that is opened on first use, by a [`Dial`], and then kept.
+#[derive(Debug)]
+pub struct DialOnce<T, E> {
+    connection: OnceCell<T>,
+    dial: Mutex<Dial<T, E>>,
+}
+
+impl<T: Send + 'static, E: Send + 'static> DialOnce<T, E> {
+    /// Returns the connection, and opens it with `connect` if there is none yet. Cancel safe.
+    pub async fn get<F>(&self, connect: impl Fn() -> F) -> Result<&T, E>
+    where
+        F: Future<Output = Result<T, E>> + Send + 'static,
+    {
+        let dial = || async { self.dial.lock().await.run(connect).await };
+        self.connection.get_or_try_init(dial).await
+    }
+}
+
+impl<T, E> Default for DialOnce<T, E> {
+    fn default() -> Self {
+        Self {
+            connection: OnceCell::new(),
+            dial: Mutex::default(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::{sleep, timeout};
+
+    use super::*;
+
+    const PATIENCE: Duration = Duration::from_secs(2);
+
+    async fn slowly(outcome: Result<u8, u8>) -> Result<u8, u8> {
+        sleep(Duration::from_secs(3)).await;
+        outcome
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_next_caller_gets_the_connection_that_the_first_did_not_wait_for() {
+        let mut dial = Dial::default();
+        assert!(timeout(PATIENCE, dial.run(|| slowly(Ok(1)))).await.is_err());
+        let next = timeout(PATIENCE, dial.run(|| slowly(Ok(2)))).await;
+        assert_eq!(next, Ok(Ok(1)));
+        assert_eq!(dial.run(|| slowly(Ok(3))).await, Ok(3));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_on_first_use_outlasts_its_caller_and_is_kept() {
+        let once = DialOnce::default();
+        assert!(timeout(PATIENCE, once.get(|| slowly(Ok(1)))).await.is_err());
+        assert_eq!(once.get(|| slowly(Ok(2))).await, Ok(&1));
+        assert_eq!(once.get(|| slowly(Ok(3))).await, Ok(&1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_caller_gets_only_the_error_of_its_own_attempt() {
+        let mut dial = Dial::default();
+        assert!(
+            timeout(PATIENCE, dial.run(|| slowly(Err(1))))
+                .await
+                .is_err()
+        );
+        assert_eq!(dial.run(|| slowly(Err(2))).await, Err(2));
+    }
+}
