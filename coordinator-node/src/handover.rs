@@ -221,7 +221,10 @@ impl Handovers {
                 }
             }
             ElectionMessage::HandOver { key, to } => {
-                if let Some(term) = state.terms.get(&key) {
+                // The request is repeated until it is seen to be met, so the successor gets it, too.
+                if let Some(term) = state.terms.get(&key)
+                    && to != self.context.member_id
+                {
                     info!(%key, member = %to, "asked to hand over");
                     term.handle.drain(Some(to));
                 }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use crate::support::{Watch, lead, node, pass, sees_leader, within};
+use crate::support::{Watch, builder, lead, node, pass, sees_leader, within};
 use coordinator_memory::MemoryStore;
-use coordinator_node::{AcquireError, Backend, ElectionConfig, Node, TransferError};
+use coordinator_node::{AcquireError, Backend, ElectionConfig, Key, Node, TransferError};
+use futures_util::FutureExt as _;
 
 /// Runs the election on this node for ever, in the background.
 fn run(node: &Node, config: impl Into<ElectionConfig>) {
@@ -156,4 +157,23 @@ async fn nobody_steps_down_for_a_priority_that_cannot_reach_the_store() {
     store.link("b").heal();
     pass(60.0).await;
     sees_leader(&a.election("e"), |term| term.leader == *b.id()).await;
+}
+
+/// The request is repeated until its sender has seen the new leader.
+#[tokio::test(start_paused = true)]
+async fn a_late_request_to_hand_over_does_not_end_the_term_of_the_successor() {
+    let store = MemoryStore::new();
+    let b = node(&store, "b").await;
+    let term = b.election("e").campaign().await.unwrap();
+    let operator = builder(&store, "operator").operator().await.unwrap();
+    let key = Key::scoped(operator.group(), "election", "e");
+    let asks_for = async |successor: &str| {
+        pass(1.0).await;
+        let asked = operator.ask_to_hand_over(key.clone(), successor.into());
+        asked.await.unwrap();
+        pass(1.0).await;
+        term.draining().now_or_never().is_some()
+    };
+    assert!(!asks_for("b").await);
+    assert!(asks_for("c").await);
 }
