@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::{Acquisition, Claim, FencingToken, Key, LockBackend, Renewal};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -23,6 +23,8 @@ const PROCESSES: usize = 5;
 const TURN: Duration = Duration::from_secs(1);
 /// So many leases that a backend shows it if it renews them one after the other.
 const LEASES: usize = 3_000;
+/// So many are acquired at once. The check is about keeping them: a store may refuse a larger burst.
+const ACQUIRED_AT_ONCE: usize = 250;
 /// Their TTL, and the one for a machine that is too slow for the first.
 const TTLS: [Duration; 2] = [Duration::from_millis(1_200), Duration::from_secs(10)];
 
@@ -36,19 +38,28 @@ pub(super) async fn becomes_known(waiter: &Client<'_>, key: &Key) -> Verdict {
     Ok(())
 }
 
+pub(super) async fn waiters_are_served_in_order(lab: &Locks) -> Verdict {
+    served_in_order(lab, 3, 3, SOON + lab.patience()).await
+}
+
 pub(super) async fn many_waiters_are_served_in_order(lab: &Locks) -> Verdict {
+    served_in_order(lab, WAITERS, PROCESSES, lab.long()).await
+}
+
+/// Each waiter begins when the store knows of the one before it, and waits at most for `limit`.
+async fn served_in_order(lab: &Locks, count: usize, clients: usize, limit: Duration) -> Verdict {
     let (ann, key) = (lab.client("ann").await?, &Key::new("k"));
     let capabilities = ann.backend.capabilities();
     if !(capabilities.fair && capabilities.wakes) {
         return Err(Stop::Skip(Skip::NotFair));
     }
     let mut processes = Vec::new();
-    for number in 0..PROCESSES {
+    for number in 0..clients {
         processes.push(lab.client(&format!("w-{number}")).await?);
     }
     let (claim, token) = ann.take(key, lab.long()).await?;
     let (begun, served) = (&watch::Sender::new(0), &RefCell::new(Vec::new()));
-    let waiters = processes.iter().cycle().take(WAITERS).enumerate();
+    let waiters = processes.iter().cycle().take(count).enumerate();
     let waiting = waiters.map(|(number, waiter)| async move {
         reaches(begun, number).await;
         let claim = waiter.claim(key, lab.long());
@@ -57,19 +68,19 @@ pub(super) async fn many_waiters_are_served_in_order(lab: &Locks) -> Verdict {
             begun.send_replace(number + 1);
             known
         };
-        let (taken, known) = tokio::join!(take_turn(waiter, &claim, lab.long()), known);
+        let (taken, known) = tokio::join!(take_turn(waiter, &claim, limit), known);
         known?;
         served.borrow_mut().push(number);
         waiter.let_go(&claim, taken?.0).await
     });
     let release = async {
-        reaches(begun, WAITERS).await;
+        reaches(begun, count).await;
         ann.let_go(&claim, token).await
     };
     let (released, waited) = tokio::join!(release, join_all(waiting));
     released?;
     waited.into_iter().collect::<Verdict>()?;
-    let in_order: Vec<_> = (0..WAITERS).collect();
+    let in_order: Vec<_> = (0..count).collect();
     require_eq("the order of service", &served.take(), &in_order)
 }
 
@@ -149,10 +160,14 @@ pub(super) async fn thousands_of_leases_are_kept(lab: &Locks) -> Verdict {
     let mut kept = Ok(());
     for (round, ttl) in TTLS.into_iter().enumerate() {
         let ttl = ttl.min(lab.settings().max_ttl);
-        let mut leases = JoinSet::new();
+        let (mut leases, burst) = (JoinSet::new(), Arc::new(Semaphore::new(ACQUIRED_AT_ONCE)));
         for number in 0..LEASES {
             let key = Key::new(format!("{round}-{number}"));
-            leases.spawn(keep(ann.backend.clone(), ann.claim(&key, ttl)));
+            leases.spawn(keep(
+                ann.backend.clone(),
+                ann.claim(&key, ttl),
+                burst.clone(),
+            ));
         }
         kept = Ok(());
         while let Some(lease) = leases.join_next().await {
@@ -174,13 +189,19 @@ pub(super) async fn thousands_of_leases_are_kept(lab: &Locks) -> Verdict {
 
 /// Takes a free lease, and renews it as a node does: every third of the TTL, each request with a
 /// deadline, and again until the TTL is over.
-async fn keep(backend: Arc<dyn LockBackend>, claim: Claim) -> Result<(), String> {
+async fn keep(
+    backend: Arc<dyn LockBackend>,
+    claim: Claim,
+    burst: Arc<Semaphore>,
+) -> Result<(), String> {
     let (ttl, key) = (claim.ttl, &claim.key);
+    let permit = burst.acquire().await;
     let mut renewed = Instant::now();
     let token = match backend.acquire(&claim).await {
         Ok(Acquisition::Granted(token)) => token,
         other => return Err(format!("{other:?} for {key}, which was free")),
     };
+    drop(permit);
     let began = Instant::now();
     while began.elapsed() < ttl * 3 {
         sleep_until(renewed + ttl / 3).await;

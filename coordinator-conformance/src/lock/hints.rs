@@ -1,6 +1,5 @@
 //! What is told, and what is only hinted at.
 
-use std::cell::RefCell;
 use std::time::Duration;
 
 use coordinator_core::{Acquisition, Key};
@@ -120,38 +119,6 @@ pub(super) async fn take_turn(
         // A hint for no reason is allowed; do not spin on it.
         sleep(Duration::from_millis(1)).await;
     }
-}
-
-pub(super) async fn waiters_are_served_in_order(lab: &Locks) -> Verdict {
-    let (ann, key) = (lab.client("ann").await?, Key::new("k"));
-    let capabilities = ann.backend.capabilities();
-    if !(capabilities.fair && capabilities.wakes) {
-        return Err(Stop::Skip(Skip::NotFair));
-    }
-    let waiters = [
-        lab.client("w-0").await?,
-        lab.client("w-1").await?,
-        lab.client("w-2").await?,
-    ];
-    let (claim, token) = ann.take(&key, lab.long()).await?;
-    let served = RefCell::new(Vec::new());
-    let (served_to, key) = (&served, &key);
-    let waiting = (0_u32..).zip(&waiters).map(|(number, waiter)| async move {
-        sleep(BEGUN * number).await;
-        let claim = waiter.claim(key, lab.long());
-        let limit = SOON + BEGUN + lab.patience();
-        let (token, _) = take_turn(waiter, &claim, limit).await?;
-        served_to.borrow_mut().push(number);
-        waiter.let_go(&claim, token).await
-    });
-    let release = async {
-        sleep(BEGUN * 4).await;
-        ann.let_go(&claim, token).await
-    };
-    let (released, waited) = tokio::join!(release, join_all(waiting));
-    released?;
-    waited.into_iter().collect::<Verdict>()?;
-    require_eq("the order of service", &served.take(), &vec![0, 1, 2])
 }
 
 /// A machine may be so slow that a turn is over before it is taken: then it is tried again.

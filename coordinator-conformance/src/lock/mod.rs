@@ -82,7 +82,7 @@ macro_rules! __lock_checks {
                 "`free_in` is within the TTL.";
             hints::a_waiter_is_woken_by_a_release ["lock 9", "E3", "L3"]
                 "`wait_turn` returns soon after a release.";
-            hints::waiters_are_served_in_order ["lock 9", "L3"]
+            crowds::waiters_are_served_in_order ["lock 9", "L3"]
                 "Waiters get the lease in the order in which they began to wait.";
             hints::a_turn_is_for_one_claim ["lock 9", "L3"]
                 "While it is one waiter's turn, another task of the same process does not get the lease.";

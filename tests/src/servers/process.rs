@@ -6,11 +6,14 @@
 use std::collections::VecDeque;
 use std::fmt::Display;
 use std::io::{self, BufRead, BufReader, Write};
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
 use coordinator_servers::{Cleaner, detach};
+use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::mpsc;
@@ -64,6 +67,7 @@ pub fn report_at(at: Duration, text: impl Display) -> io::Result<()> {
 pub struct Program {
     child: Child,
     cleaner: Option<Cleaner>,
+    output: Option<Arc<Mutex<Output>>>,
     lines: mpsc::UnboundedReceiver<Event>,
     passed_over: VecDeque<Event>,
     ended: Option<ExitStatus>,
@@ -81,17 +85,17 @@ impl Program {
         let mut child = command.spawn()?;
         let cleaner = Cleaner::of_process(child.id()).map_err(io::Error::other);
         let (sender, lines) = mpsc::unbounded_channel();
-        if let Some(output) = child.stdout.take() {
-            thread::spawn(move || read(output, &sender));
-        }
+        let output = child.stdout.take().map(|pipe| Output::read(pipe, sender));
         let mut program = Self {
             child,
             cleaner: None,
+            output: None,
             lines,
             passed_over: VecDeque::new(),
             ended: None,
         };
         program.cleaner = Some(cleaner?);
+        program.output = output.transpose()?;
         Ok(program)
     }
 
@@ -141,6 +145,14 @@ impl Program {
         let gone = || io::Error::from(io::ErrorKind::BrokenPipe);
         let input = self.child.stdin.as_mut().ok_or_else(gone)?;
         input.write_all(format!("{line}\n").as_bytes())
+    }
+
+    /// Makes all that it has printed so far ready for [`Program::next`]. The thread that reads may be
+    /// late, and then one program's effect would be seen before another's cause.
+    pub fn catch_up(&self) {
+        if let Some(output) = &self.output {
+            Output::forward(output);
+        }
     }
 
     /// The next event, in order; none when it has closed its output. Cancel safe.
@@ -232,11 +244,58 @@ impl Drop for Program {
     }
 }
 
-fn read(output: ChildStdout, events: &mpsc::UnboundedSender<Event>) {
-    for line in BufReader::new(output).lines().map_while(Result::ok) {
-        if events.send(event(line)).is_err() {
-            return;
+/// The output of a program, which turns into events.
+#[derive(Debug)]
+struct Output {
+    pipe: BufReader<ChildStdout>,
+    unfinished_line: Vec<u8>,
+    /// `None` once the pipe is closed.
+    events: Option<mpsc::UnboundedSender<Event>>,
+}
+
+impl Output {
+    /// Starts the thread that reads.
+    fn read(
+        pipe: ChildStdout,
+        events: mpsc::UnboundedSender<Event>,
+    ) -> io::Result<Arc<Mutex<Self>>> {
+        rustix::io::ioctl_fionbio(&pipe, true)?;
+        let readable: OwnedFd = pipe.as_fd().try_clone_to_owned()?;
+        let output = Arc::new(Mutex::new(Self {
+            pipe: BufReader::new(pipe),
+            unfinished_line: Vec::new(),
+            events: Some(events),
+        }));
+        let shared = output.clone();
+        thread::spawn(move || {
+            while Self::forward(&shared) {
+                // After an interruption, the next read finds nothing, and the wait begins again.
+                poll(&mut [PollFd::new(&readable, PollFlags::IN)], None).unwrap_or_default();
+            }
+        });
+        Ok(output)
+    }
+
+    /// Forwards the lines that are in the pipe. Returns whether more may come.
+    fn forward(output: &Mutex<Self>) -> bool {
+        let output = &mut *output.lock().unwrap_or_else(PoisonError::into_inner);
+        while let Some(events) = &output.events {
+            match output.pipe.read_until(b'\n', &mut output.unfinished_line) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return true,
+                Ok(1..) => {
+                    let line = String::from_utf8_lossy(&output.unfinished_line);
+                    if events
+                        .send(event(line.trim_end_matches('\n').to_owned()))
+                        .is_err()
+                    {
+                        output.events = None;
+                    }
+                    output.unfinished_line.clear();
+                }
+                Ok(0) | Err(_) => output.events = None,
+            }
         }
+        false
     }
 }
 

@@ -88,6 +88,7 @@ impl Member {
 
     /// All it has said so far.
     pub(crate) async fn said(&mut self) -> &[Event] {
+        self.program.catch_up();
         while let Ok(Some(event)) = timeout(Duration::ZERO, self.program.next()).await {
             self.said.push(event);
         }

@@ -4,7 +4,7 @@ use coordinator_tests::servers::{Direction, Mode, Proxy};
 
 use super::{SERVE, TTL};
 use crate::kit::{
-    Member, Place, SHARDS, Store as _, Tested, all_served, ms, one_owner_each, owned, reigns,
+    Member, Place, SHARDS, Store as _, Tested, all_served, one_owner_each, owned, reigns,
 };
 
 /// H4: each member in turn is killed, the planner among them: the others own all within the bound, and
@@ -61,7 +61,6 @@ async fn h5_an_isolated_owner_stops_in_time_and_comes_back_with_nothing() -> Tes
         while owned(&mut members[0]).await < SHARDS / 2 {
             members[0].until("elected k/").await?;
         }
-        members[1].listen(ms(100)).await;
         one_owner_each(&mut members).await;
         // Granted anew, each under a number of its own: none goes on where it was.
         for shard in 0..SHARDS {

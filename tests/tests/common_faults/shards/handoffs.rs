@@ -25,7 +25,6 @@ async fn h8_the_drain_ends_before_the_next_owner_starts_also_when_it_overruns() 
                     "it did not wait"
                 );
             }
-            members[0].listen(ms(100)).await;
             assert_eq!(owned(&mut members[0]).await, SHARDS / 2);
             one_owner_each(&mut members).await;
         }
