@@ -106,11 +106,12 @@ impl Election {
     /// | panics | the panic unwinds through `run`, and the lease is released on the way |
     ///
     /// Long computations and blocking calls belong into `spawn_blocking`: a blocked runtime renews
-    /// no lease. If this future is dropped, the work is dropped without a drain, and the lease is
+    /// no lease. Such a job cannot be dropped, so move the guard into it, and check `token()` between
+    /// its steps. If this future is dropped, the work is dropped without a drain, and the lease is
     /// released in the background.
     ///
     /// Work that ignores its [`Leadership`] leads all the same. Work that resigns or drops it while
-    /// it runs goes on without the lease.
+    /// it runs goes on without the lease, and a shutdown does not wait for it.
     ///
     /// # Errors
     /// The work's own error, work that was cut short by the node's shutdown, or the reason why
@@ -157,7 +158,11 @@ impl Election {
                     });
                 }
                 Ended::Work(Ok(())) if !asked_to_finish => return Ok(()),
-                Ended::Lost(lost) if shutting_down && lost.cause == LostCause::Overran => {
+                // `Released`: the work went on after it had resigned, until the node stopped.
+                Ended::Lost(lost)
+                    if shutting_down
+                        && matches!(lost.cause, LostCause::Overran | LostCause::Released) =>
+                {
                     return Err(lost.into());
                 }
                 Ended::Work(Ok(())) | Ended::Lost(_) => {}
@@ -223,7 +228,8 @@ impl Election {
         }
     }
 
-    /// Observes who leads, without taking part.
+    /// Observes who leads, without taking part. Keep the observer: a new one knows no leader until it
+    /// has read the store.
     pub fn observe(&self) -> Observer {
         // `campaign` reports the error of a wrong setting or a missing part; here, nobody is seen
         // to lead.

@@ -155,7 +155,8 @@ impl Lock {
     /// Waits for the lock, runs the work with its guard, and releases the lock. The work is dropped
     /// the moment the lock is lost. If this future is dropped, the work is dropped without a drain,
     /// and the lock is released in the background. Long computations and blocking calls belong into
-    /// `spawn_blocking`: a blocked runtime renews no lock.
+    /// `spawn_blocking`: a blocked runtime renews no lock. Such a job cannot be dropped, so move the
+    /// guard into it, and check `token()` between its steps.
     ///
     /// Work that ignores its guard holds the lock all the same. Work that releases or drops its
     /// guard while it runs goes on without the lock.

@@ -18,8 +18,9 @@ use crate::node_inner::NodeInner;
 /// One member of a group. It gives access to elections, locks, members, shards and a bus, over one
 /// backend or a mix of several.
 ///
-/// Cheap to clone. When the last handle and the last guard are dropped, the node shuts down in the
-/// background; [`Node::shutdown`] does the same, and waits for the end.
+/// Cheap to clone. When the last clone is dropped, and the last election, lock, schedule, sharding and
+/// guard, the node shuts down in the background; [`Node::shutdown`] does the same, and waits for the
+/// end. A bus, subscription, router, observer or [`Members`] does not keep the node running.
 ///
 /// # Runtime
 /// Everything runs as tokio tasks of the runtime in which the node was started.
@@ -84,7 +85,8 @@ impl Node {
         self.inner.bus()
     }
 
-    /// The live members of the group, this one included.
+    /// The live members of the group, this one included. Keep the handle: it remembers which changes
+    /// it has reported.
     pub fn members(&self) -> Members {
         Members::new(&self.inner.membership)
     }

@@ -41,7 +41,11 @@ impl Node {
     /// is granted anew. Work that fails or panics is started again, see [`ShardConfig::on_error`];
     /// its error is logged as a warning, and shown in [`Health::failing`](crate::Health::failing).
     /// Long computations and blocking calls belong into `spawn_blocking`: on a blocked runtime
-    /// leases expire, and the work is restarted forever.
+    /// leases expire, and the work is restarted forever. Such a job cannot be dropped, so move the guard
+    /// into it, and check `token()` between its steps.
+    ///
+    /// If work fails after it has passed its guard on, the guard is asked to finish, and the restart
+    /// waits until it is dropped. The views of that guard then report the loss.
     ///
     /// Returns when the node shuts down and all work has ended. If this future is dropped, the work
     /// is dropped without a drain; the node then no longer serves the keyspace, and hands its
@@ -101,7 +105,7 @@ impl Node {
     }
 
     /// Returns a router, which tells the member that owns a key of a keyspace, whether this node
-    /// serves it or not.
+    /// serves it or not. Keep the router: a new one knows no owner until it has read the store.
     pub fn router(&self, keyspace: impl Into<Keyspace>) -> Router {
         Router::new(&self.inner.context, keyspace.into())
     }

@@ -6,7 +6,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use coordinator_memory::MemoryStore;
-use coordinator_node::{BusError, Incoming, Node, RunError, ShardConfig, Topic, WorkResult};
+use coordinator_node::{
+    BusError, Incoming, LostCause, Node, OwnedShard, RunError, ShardConfig, Topic, WorkResult,
+};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -151,4 +153,44 @@ async fn work_that_ignores_its_guard_is_dropped_when_the_lock_is_lost() {
     });
     let error = within(60.0, run).await.unwrap_err();
     assert!(matches!(error, RunError::Lost(_)), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_that_a_shutdown_drops_after_it_has_resigned_is_no_success() {
+    let a = node(&MemoryStore::new(), "a").await;
+    let run = a.election("e").run(async |term| {
+        term.resign().await?;
+        std::future::pending().await
+    });
+    let (ended, _) = tokio::join!(run, async {
+        pass(1.0).await;
+        a.shutdown().await
+    });
+    assert!(matches!(ended, Err(RunError::Lost(_))), "{ended:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shard_that_fails_after_it_has_passed_its_guard_on_is_reported_and_restarted() {
+    let a = node(&MemoryStore::new(), "a").await;
+    let (attempts, mut begun) = tokio::sync::mpsc::unbounded_channel();
+    let work = async move |shard: OwnedShard| {
+        let helper = Arc::new(Notify::new());
+        attempts.send((shard.view(), helper.clone())).unwrap();
+        tokio::spawn(async move {
+            shard.draining().await;
+            helper.notified().await;
+            drop(shard);
+        });
+        Err("broken".into())
+    };
+    tokio::spawn(a.sharding(ShardConfig::new("orders", 1)).run(work));
+    let (first, helper) = within(10.0, begun.recv()).await.unwrap();
+    pass(60.0).await;
+    assert_eq!(a.health().failing.len(), 1);
+    assert!(begun.is_empty(), "the guard of the first attempt lives");
+    assert!(first.token().is_ok());
+    helper.notify_one();
+    let (second, _) = within(10.0, begun.recv()).await.unwrap();
+    assert!(second.token().is_ok());
+    assert_eq!(within(0.1, first.lost()).await.cause, LostCause::Released);
 }

@@ -198,6 +198,7 @@ impl MemberRequests for Members {
             encoding::encode_report(&beat.report),
         ];
         args.extend(known_args(since.as_ref()));
+        // Not `self.run`, which names keys that may be missing: see `live_keys`.
         let keys = live_keys(&tag);
         let answer = self.connections.run(&HEARTBEAT, &tag, &keys, args).await?;
         match verdict(&answer)? {

@@ -64,7 +64,8 @@ macro_rules! impl_lease_guard {
             }
 
             /// Returns `true` at once, then once every `period`; `false` means that the work should
-            /// finish. Counts as progress. Missed ticks are not made up for. Cancel safe.
+            /// finish. Counts as progress. Missed ticks are not made up for. A guard has one timer,
+            /// so use `tokio::time::interval` for a second period. Cancel safe.
             #[must_use = "`false` says: finish"]
             pub async fn tick(&self, period: std::time::Duration) -> bool {
                 self.state().tick(period).await
@@ -93,8 +94,7 @@ macro_rules! impl_lease_guard {
 pub(crate) use impl_lease_guard;
 
 /// A read-only view of a lease for helper tasks, with the same methods as the guard. It does not
-/// keep the lease alive: the term ends when the guard is dropped, and then every view reports the
-/// loss.
+/// keep the lease alive, and reports the loss when the lease has ended.
 ///
 /// # Example
 /// ```

@@ -25,8 +25,8 @@ pub(crate) struct HeldLease {
     pub(super) state: Arc<LeaseState>,
     pub(super) finished: watch::Receiver<Option<Outcome>>,
     pub(super) drain: mpsc::Sender<DrainRequest>,
-    /// Dropped with the guard, also in a panic: this tells the driver that the work has stopped
-    /// (W5).
+    /// Dropped with the guard, also in a panic, unless [`start_work`] keeps it: this tells the driver
+    /// that the work has stopped (W5).
     pub(super) work_stopped: Option<Arc<DropGuard>>,
     pub(super) ttl: Duration,
     /// Keeps the backend, and with it the connections that prove to the store that this process is

@@ -21,6 +21,8 @@ use crate::clock::WatchedClock;
 /// timer fires and no task runs (T5). The first cause of a loss counts (W6).
 pub(crate) struct LeaseState {
     lease: Lease,
+    /// The state whose trust counts in place of `until`, see [`Self::child`].
+    parent: Option<Arc<Self>>,
     clock: Arc<WatchedClock>,
     stall_limit: Option<Duration>,
     /// The end of trust, in nanoseconds since the clock's origin.
@@ -53,15 +55,37 @@ pub(crate) struct LeaseStateParts {
 pub(crate) enum Ended<T> {
     /// The work returned while the lease was held, or after it had released the lease itself.
     Work(Result<T, BoxError>),
-    /// The lease was lost, and the work was dropped.
+    /// The lease was lost, or the node stopped after its release. The work was dropped, or its result
+    /// does not count.
     Lost(Lost),
 }
 
 impl LeaseState {
     pub(crate) fn new(parts: LeaseStateParts) -> Arc<Self> {
-        let now = parts.clock.now();
+        Arc::new(Self::of(parts))
+    }
+
+    /// A state that is drained and lost with this one, and can also end by itself. It is for one
+    /// attempt of a shard's work: it knows neither pauses nor a stall limit, as shards do not.
+    pub(crate) fn child(self: &Arc<Self>) -> Arc<Self> {
         Arc::new(Self {
+            parent: Some(self.clone()),
+            lost: self.lost.child_token(),
+            draining: self.draining.child_token(),
+            ..Self::of(LeaseStateParts {
+                lease: self.lease.clone(),
+                clock: self.clock.clone(),
+                stall_limit: None,
+                until: Moment::since_origin(Duration::ZERO),
+            })
+        })
+    }
+
+    fn of(parts: LeaseStateParts) -> Self {
+        let now = parts.clock.now();
+        Self {
             lease: parts.lease,
+            parent: None,
             clock: parts.clock,
             stall_limit: parts.stall_limit,
             until: AtomicU64::new(nanos(parts.until)),
@@ -73,7 +97,7 @@ impl LeaseState {
             progress: AtomicU64::new(nanos(now)),
             waiting: AtomicU32::new(0),
             next_tick: Mutex::new(None),
-        })
+        }
     }
 
     // For the driver.
@@ -202,7 +226,7 @@ impl LeaseState {
             let work = pin!(work);
             tokio::select! {
                 biased;
-                lost = self.lost_by_others(stopping) => Ended::Lost(lost),
+                lost = self.lost_unless_released(stopping) => Ended::Lost(lost),
                 result = self.unless_paused(work) => Ended::Work(result),
             }
         };
@@ -228,7 +252,7 @@ impl LeaseState {
 
     /// Ends when the lease is lost other than by its own holder's release. Work that has resigned
     /// may go on until the node stops.
-    async fn lost_by_others(&self, stopping: &CancellationToken) -> Lost {
+    async fn lost_unless_released(&self, stopping: &CancellationToken) -> Lost {
         let lost = self.lost().await;
         if lost.cause == LostCause::Released {
             stopping.cancelled().await;
@@ -309,6 +333,9 @@ impl LeaseState {
     fn trusted_until(&self) -> Result<Moment, Lost> {
         if let Some(cause) = self.cause.get() {
             return Err(self.lost_by(*cause));
+        }
+        if let Some(parent) = &self.parent {
+            return parent.trusted_until();
         }
         let until = Moment::since_origin(Duration::from_nanos(self.until.load(Ordering::Acquire)));
         let now = self.clock.now();

@@ -58,9 +58,9 @@ impl OwnedShard {
     /// Saves the position that the work has reached: the text of `position`, at most 64 KiB.
     /// Refused if another member owns the shard by now. A save never overtakes a later one.
     ///
-    /// Retries while the store does not answer and the shard is held. If this future is dropped,
-    /// the save goes on in the background, and its outcome is not reported; the shard is not acked
-    /// before the save has ended.
+    /// Retries while the store does not answer and the shard is held. If this future is dropped
+    /// after its first poll, the save goes on in the background, and its outcome is not reported; the
+    /// shard is not acked before the save has ended.
     ///
     /// # Errors
     /// [`SaveError::Lost`]: stop the work.

@@ -41,6 +41,7 @@ use crate::lease::{LeaseState, impl_lease_guard};
 #[derive(Debug)]
 pub struct OwnedShard {
     pub(super) lease: Arc<ShardLease>,
+    state: Arc<LeaseState>,
     _alive: DropGuard,
 }
 
@@ -73,13 +74,14 @@ pub struct OwnedShard {
 #[derive(Debug)]
 pub struct DenseShard {
     lease: Arc<ShardLease>,
+    state: Arc<LeaseState>,
     _alive: DropGuard,
 }
 
 /// A guard that can be made for a run.
 pub(super) trait Guard: Send + 'static {
-    /// Returns the guard, and a token that is cancelled when the guard is dropped.
-    fn of(lease: Arc<ShardLease>) -> (Self, CancellationToken)
+    /// Returns a guard that shows `state`, and a token that is cancelled when the guard is dropped.
+    fn of(lease: Arc<ShardLease>, state: Arc<LeaseState>) -> (Self, CancellationToken)
     where
         Self: Sized;
 }
@@ -87,11 +89,12 @@ pub(super) trait Guard: Send + 'static {
 macro_rules! guard {
     ($guard:ident) => {
         impl Guard for $guard {
-            fn of(lease: Arc<ShardLease>) -> (Self, CancellationToken) {
+            fn of(lease: Arc<ShardLease>, state: Arc<LeaseState>) -> (Self, CancellationToken) {
                 let dropped = CancellationToken::new();
                 let alive = dropped.clone().drop_guard();
                 let guard = Self {
                     lease,
+                    state,
                     _alive: alive,
                 };
                 (guard, dropped)
@@ -100,7 +103,7 @@ macro_rules! guard {
 
         impl $guard {
             fn state(&self) -> &Arc<LeaseState> {
-                &self.lease.state
+                &self.state
             }
         }
 

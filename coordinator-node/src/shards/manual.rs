@@ -72,7 +72,8 @@ impl Shards {
         loop {
             let arrived = self.queue.arrived.notified();
             if let Some(lease) = self.queue.lock().pop_front() {
-                return Some(OwnedShard::of(lease).0);
+                let state = lease.state.clone();
+                return Some(OwnedShard::of(lease, state).0);
             }
             tokio::select! {
                 biased;

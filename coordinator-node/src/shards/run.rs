@@ -94,7 +94,7 @@ where
         drop(tasks.spawn(async move { runner.run_with_restarts(lease).await }));
     }
 
-    /// The guard tells the work.
+    /// The work learns of the revocation through its guard.
     fn withdraw(&self, _: GrantId) {}
 }
 
@@ -110,7 +110,14 @@ where
         let new_backoff = || Backoff::new(self.config.restart_after, self.config.restart_at_most);
         let (mut backoff, mut failures, mut recovered_at) = (new_backoff(), 0_u32, context.now());
         let mut random = context.fork_random();
-        while let Err(source) = self.run_once(&lease).await {
+        loop {
+            let attempt = lease.state.child();
+            let (guard, dropped) = G::of(lease.clone(), attempt.clone());
+            let Err(source) = self.run_once(&lease, guard).await else {
+                return;
+            };
+            // The work may have passed its guard or its views on to other tasks.
+            attempt.drain();
             let (keyspace, shard) = (lease.served.keyspace.as_str(), lease.shard);
             let error = with_causes(&*source);
             if lease.state.lease().is_err() {
@@ -134,6 +141,11 @@ where
                 error,
             };
             lease.ticket.report(failure, recovered_at);
+            // Two attempts must not overlap: they have the same token, so no fence separates them.
+            if lease.state.run(dropped.cancelled()).await.is_err() {
+                return;
+            }
+            attempt.lose(LostCause::Released);
             let pause = tokio::time::sleep(pause);
             if lease.state.until_drain(pause).await.is_none() {
                 return;
@@ -142,14 +154,12 @@ where
         }
     }
 
-    /// Runs the work once, and drops it the moment the shard is lost. Then waits for a guard that
-    /// outlives the work, so that no two runs of the work overlap on one shard.
-    async fn run_once(&self, lease: &Arc<ShardLease>) -> Result<(), BoxError> {
-        let (guard, dropped) = G::of(lease.clone());
+    /// Runs the work once, and drops it the moment the shard is lost.
+    async fn run_once(&self, lease: &ShardLease, guard: G) -> Result<(), BoxError> {
         // The closure is called inside the future, so that a panic of the call itself is caught,
         // too.
         let work = AssertUnwindSafe(async { (self.work)(guard).await }).catch_unwind();
-        let outcome = match lease.state.run(work).await {
+        match lease.state.run(work).await {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(panic)) => Err(format!("panicked: {}", panic_message(&*panic)).into()),
             Err(lost) => {
@@ -157,12 +167,8 @@ where
                 {
                     self.record_failure(lost.into());
                 }
-                return Ok(());
+                Ok(())
             }
-        };
-        match lease.state.run(dropped.cancelled()).await {
-            Ok(()) => outcome,
-            Err(_) => Ok(()),
         }
     }
 

@@ -129,6 +129,10 @@ pub(crate) const EXCEPTIONS: &[(&str, &str)] = &[
         "a grant that nobody awaits runs out after a ttl, within the bound on any leader's absence; tests of every poll of a dropped campaign show the rule",
     ),
     (
+        "W5",
+        "the simulation's work acts through its guard, so it always captures it; tests of closures that ignore their guard show the rule",
+    ),
+    (
         "W6",
         "a lease that is brought back runs out after a ttl, within the same bound; a test of renewals under way shows the rule",
     ),
