@@ -1,7 +1,6 @@
 //! The assignment documents: one per keyspace, replaced by a compare-and-swap script.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use coordinator_backend_kit::{AssignmentRequests, Refusal};
@@ -10,12 +9,12 @@ use coordinator_core::{
     Swapped,
 };
 
-use crate::connections::Connections;
 use crate::members::{incarnation_id, member_keys};
 use crate::names::Tag;
 use crate::netstring::Netstrings;
 use crate::notifier::NotificationTopic;
 use crate::reply::{Value, or_empty, part, quarantined, verdict};
+use crate::requests::Requests;
 use crate::script::{Script, script};
 use crate::store_error::StoreError;
 
@@ -34,18 +33,8 @@ pub(crate) fn assignment_key(tag: &Tag, keyspace: &str) -> Bytes {
     tag.key("assignment", keyspace)
 }
 
-/// The assignment documents of a namespace.
-#[derive(Debug, Clone)]
-pub(crate) struct Assignments {
-    connections: Arc<Connections>,
-}
-
-impl Assignments {
-    pub(crate) fn new(connections: Arc<Connections>) -> Self {
-        Self { connections }
-    }
-
-    async fn run(
+impl Requests {
+    async fn run_on_assignment(
         &self,
         script: &'static Script,
         group: &Group,
@@ -61,7 +50,7 @@ impl Assignments {
     }
 }
 
-impl AssignmentRequests for Assignments {
+impl AssignmentRequests for Requests {
     type Error = StoreError;
 
     async fn load(
@@ -69,7 +58,9 @@ impl AssignmentRequests for Assignments {
         group: &Group,
         keyspace: &Keyspace,
     ) -> Result<Option<StoredDocument>, StoreError> {
-        let answer = self.run(&LOAD, group, keyspace, Vec::new()).await?;
+        let answer = self
+            .run_on_assignment(&LOAD, group, keyspace, Vec::new())
+            .await?;
         stored(answer.list()?)
     }
 
@@ -83,7 +74,7 @@ impl AssignmentRequests for Assignments {
             token.to_string().into(),
             keyspace.as_str().to_owned().into(),
         ];
-        let answer = self.run(&LEAD, group, keyspace, args).await?;
+        let answer = self.run_on_assignment(&LEAD, group, keyspace, args).await?;
         match verdict(&answer)? {
             ("led", parts) => Ok(PlannerFence::Led(stored(parts)?)),
             ("fenced", parts) => Ok(PlannerFence::Fenced {
@@ -138,7 +129,9 @@ impl AssignmentRequests for Assignments {
         let topic =
             NotificationTopic::assignment(&self.connections.names.tag(group.as_str()), keyspace);
         let mut waiter = self.connections.notifier.listen(topic).await?;
-        let answer = self.run(&EPOCH, group, keyspace, Vec::new()).await?;
+        let answer = self
+            .run_on_assignment(&EPOCH, group, keyspace, Vec::new())
+            .await?;
         if answer.maybe_number()?.map(Epoch::new) == known {
             waiter.notified().await;
         }

@@ -6,16 +6,13 @@ use coordinator_backend_kit::StoreAdapter;
 use coordinator_core::{Backend, StoreId};
 use futures_util::future::BoxFuture;
 
-use crate::assignments::Assignments;
 use crate::bus::RedisBus;
-use crate::checkpoints::Checkpoints;
 use crate::client;
 use crate::config::RedisConfig;
 use crate::connections::Connections;
 use crate::error::ConnectError;
 use crate::janitor;
-use crate::locks::Locks;
-use crate::members::Members;
+use crate::requests::Requests;
 use crate::server_monitor;
 
 /// A connection to one namespace of one Redis server.
@@ -125,23 +122,10 @@ impl RedisBackend {
 impl From<RedisBackend> for Backend {
     fn from(backend: RedisBackend) -> Self {
         let connections = backend.connections;
-        let locks = Locks::new(connections.clone());
-        let members = Members::new(connections.clone());
-        let assignments = Assignments::new(connections.clone());
-        let checkpoints = Checkpoints::new(connections.clone());
-        Self {
-            locks: Some(Arc::new(StoreAdapter::new(locks, connections.clone()))),
-            members: Some(Arc::new(StoreAdapter::new(members, connections.clone()))),
-            assignments: Some(Arc::new(StoreAdapter::new(
-                assignments,
-                connections.clone(),
-            ))),
-            checkpoints: Some(Arc::new(StoreAdapter::new(
-                checkpoints,
-                connections.clone(),
-            ))),
-            bus: Some(Arc::new(RedisBus::new(connections))),
-            ..Self::default()
-        }
+        let requests = Requests {
+            connections: connections.clone(),
+        };
+        let store = StoreAdapter::new(requests, connections.clone());
+        Self::from_store(store).with_bus(RedisBus::new(connections))
     }
 }

@@ -2,7 +2,6 @@
 //! shard.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use coordinator_backend_kit::CheckpointRequests;
@@ -10,9 +9,9 @@ use coordinator_core::{
     Checkpoint, FencingToken, Group, Keyspace, Load, Position, Save, ShardId, StoredCheckpoint,
 };
 
-use crate::connections::Connections;
 use crate::names::Tag;
 use crate::reply::{Value, part, verdict};
+use crate::requests::Requests;
 use crate::scan::scan;
 use crate::script::{Script, script};
 use crate::store_error::StoreError;
@@ -43,18 +42,8 @@ pub(crate) fn checkpoints_key(tag: &Tag, keyspace: &str) -> Bytes {
     tag.key("checkpoints", keyspace)
 }
 
-/// The checkpoints of a namespace.
-#[derive(Debug, Clone)]
-pub(crate) struct Checkpoints {
-    connections: Arc<Connections>,
-}
-
-impl Checkpoints {
-    pub(crate) fn new(connections: Arc<Connections>) -> Self {
-        Self { connections }
-    }
-
-    async fn run(
+impl Requests {
+    async fn run_on_checkpoints(
         &self,
         script: &'static Script,
         group: &Group,
@@ -67,7 +56,7 @@ impl Checkpoints {
     }
 }
 
-impl CheckpointRequests for Checkpoints {
+impl CheckpointRequests for Requests {
     type Error = StoreError;
 
     async fn load(
@@ -78,7 +67,9 @@ impl CheckpointRequests for Checkpoints {
         token: FencingToken,
     ) -> Result<Load, StoreError> {
         let args = vec![shard.to_string().into(), token.to_string().into()];
-        let answer = self.run(&LOAD, group, keyspace, args).await?;
+        let answer = self
+            .run_on_checkpoints(&LOAD, group, keyspace, args)
+            .await?;
         match verdict(&answer)? {
             ("loaded", parts) => {
                 let position = parts.first().map(Value::text).transpose()?;
@@ -99,7 +90,9 @@ impl CheckpointRequests for Checkpoints {
             checkpoint.position.as_str().to_owned().into(),
         ];
         let (group, keyspace) = (&checkpoint.group, &checkpoint.keyspace);
-        let answer = self.run(&SAVE, group, keyspace, args).await?;
+        let answer = self
+            .run_on_checkpoints(&SAVE, group, keyspace, args)
+            .await?;
         match verdict(&answer)? {
             ("saved", _) => Ok(Save::Saved),
             ("superseded", _) => Ok(Save::Superseded),
@@ -141,7 +134,9 @@ impl CheckpointRequests for Checkpoints {
     ) -> Result<Option<bool>, StoreError> {
         let mut args = vec![shard.to_string().into(), new.fence.to_string().into()];
         args.extend(new.position.iter().map(|it| Bytes::from(it.to_string())));
-        let answer = self.run(&REPLACE, group, keyspace, args).await?;
+        let answer = self
+            .run_on_checkpoints(&REPLACE, group, keyspace, args)
+            .await?;
         Ok(Some(answer.number()? == 1))
     }
 }

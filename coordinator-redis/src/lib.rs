@@ -23,6 +23,7 @@ mod notifier;
 mod probe;
 mod pubsub_mode;
 mod reply;
+mod requests;
 mod scan;
 mod script;
 mod server_info;

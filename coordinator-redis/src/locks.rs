@@ -4,7 +4,6 @@
 mod wait_queue;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +17,7 @@ use crate::connections::Connections;
 use crate::names::Tag;
 use crate::notifier::NotificationTopic;
 use crate::reply::{Value, hex, microseconds, or_empty, part, quarantined, verdict};
+use crate::requests::Requests;
 use crate::scan::scan;
 use crate::script::{Script, script};
 use crate::store_error::StoreError;
@@ -42,12 +42,6 @@ static RENEW: Script = script!(with_identity_check, [], "lock_renew");
 
 /// How often to poll, because notifications are only hints.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The leases of a namespace.
-#[derive(Debug, Clone)]
-pub(crate) struct Locks {
-    connections: Arc<Connections>,
-}
 
 /// The keys of a lease, in the order in which the scripts name them.
 struct LeaseKeys {
@@ -95,12 +89,8 @@ pub(crate) fn group_of(key: &Key) -> String {
     group.replace("%2F", "/").replace("%25", "%")
 }
 
-impl Locks {
-    pub(crate) fn new(connections: Arc<Connections>) -> Self {
-        Self { connections }
-    }
-
-    async fn run(
+impl Requests {
+    async fn run_on_lease(
         &self,
         script: &'static Script,
         lease_keys: &LeaseKeys,
@@ -112,7 +102,7 @@ impl Locks {
     }
 }
 
-impl LeaseRequests for Locks {
+impl LeaseRequests for Requests {
     type Error = StoreError;
 
     async fn acquire(&self, claim: &Claim) -> Result<Acquisition, StoreError> {
@@ -120,7 +110,7 @@ impl LeaseRequests for Locks {
         let lease_keys = LeaseKeys::of(&self.connections, &claim.key);
         let mut args = grant_args(claim, &lease_keys.tag);
         args.push(or_empty(claim.floor).into());
-        let answer = self.run(&ACQUIRE, &lease_keys, args).await?;
+        let answer = self.run_on_lease(&ACQUIRE, &lease_keys, args).await?;
         match verdict(&answer)? {
             ("granted", parts) => Ok(Acquisition::Granted(part(parts, 0)?.token()?)),
             ("held" | "kept", parts) => Ok(Acquisition::HeldBy(holder(parts)?)),
@@ -162,7 +152,7 @@ impl LeaseRequests for Locks {
             token.to_string().into(),
             next.map_or("", MemberId::as_str).to_owned().into(),
         ];
-        let answer = self.run(&RELEASE, &lease_keys, args).await?;
+        let answer = self.run_on_lease(&RELEASE, &lease_keys, args).await?;
         match verdict(&answer)? {
             ("released", _) => Ok(Release::Released),
             ("not_held", _) => Ok(Release::NotHeld),
@@ -173,7 +163,7 @@ impl LeaseRequests for Locks {
     /// The holder of the lease. A waiter for whom a free lease is reserved is not its holder.
     async fn holder(&self, key: &Key) -> Result<Option<Holder>, StoreError> {
         let answer = self
-            .run(&HOLDER, &LeaseKeys::of(&self.connections, key), Vec::new())
+            .run_on_lease(&HOLDER, &LeaseKeys::of(&self.connections, key), Vec::new())
             .await?;
         match verdict(&answer)? {
             ("held", parts) => holder(parts).map(Some),

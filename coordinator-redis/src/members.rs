@@ -2,8 +2,6 @@
 
 pub(crate) mod encoding;
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use coordinator_backend_kit::{MemberRequests, Refusal};
 use coordinator_core::{
@@ -11,10 +9,10 @@ use coordinator_core::{
     MemberId, MemoryId, Profile, Snapshot, Version, Versions,
 };
 
-use crate::connections::Connections;
 use crate::names::Tag;
 use crate::notifier::NotificationTopic;
 use crate::reply::{Value, hex, microseconds, or_empty, part, quarantined, verdict};
+use crate::requests::Requests;
 use crate::script::{Script, script};
 use crate::store_error::StoreError;
 
@@ -70,22 +68,12 @@ pub(crate) fn incarnation_id((id, incarnation): &(MemberId, Incarnation)) -> Str
     format!("{incarnation}:{id}")
 }
 
-/// The members of a namespace.
-#[derive(Debug, Clone)]
-pub(crate) struct Members {
-    connections: Arc<Connections>,
-}
-
-impl Members {
-    pub(crate) fn new(connections: Arc<Connections>) -> Self {
-        Self { connections }
-    }
-
+impl Requests {
     fn tag(&self, group: &Group) -> Tag {
         self.connections.names.tag(group.as_str())
     }
 
-    async fn run(
+    async fn run_on_members(
         &self,
         script: &'static Script,
         group: &Group,
@@ -113,7 +101,9 @@ impl Members {
         {
             return Ok(snapshot);
         }
-        let all = self.run(&SNAPSHOT, group, known_args(None).into()).await?;
+        let all = self
+            .run_on_members(&SNAPSHOT, group, known_args(None).into())
+            .await?;
         let all = self
             .connections
             .known_members
@@ -135,7 +125,7 @@ impl Members {
     }
 
     async fn versions(&self, group: &Group) -> Result<Versions, StoreError> {
-        let answer = self.run(&VERSIONS, group, Vec::new()).await?;
+        let answer = self.run_on_members(&VERSIONS, group, Vec::new()).await?;
         let parts = answer.list()?;
         Ok(Versions {
             members: Version::new(part(parts, 0)?.number()?),
@@ -144,7 +134,7 @@ impl Members {
     }
 }
 
-impl MemberRequests for Members {
+impl MemberRequests for Requests {
     type Error = StoreError;
 
     async fn join(&self, join: &Join) -> Result<Joined, StoreError> {
@@ -159,7 +149,7 @@ impl MemberRequests for Members {
             encoding::encode_profile(&join.profile),
         ];
         args.extend(known_args(since.as_ref()));
-        let answer = self.run(&JOIN, &join.group, args).await?;
+        let answer = self.run_on_members(&JOIN, &join.group, args).await?;
         match verdict(&answer)? {
             ("member", parts) => Ok(Joined::Member {
                 memory: MemoryId::from(part(parts, 0)?.text()?),
@@ -224,7 +214,7 @@ impl MemberRequests for Members {
         incarnation: Incarnation,
     ) -> Result<Leave, StoreError> {
         let args = self.incarnation_args(group, id, incarnation);
-        let answer = self.run(&LEAVE, group, args).await?;
+        let answer = self.run_on_members(&LEAVE, group, args).await?;
         match verdict(&answer)? {
             ("left", _) => Ok(Leave::Left),
             ("not_live", _) => Ok(Leave::NotLive),
@@ -240,7 +230,7 @@ impl MemberRequests for Members {
     ) -> Result<Eviction, StoreError> {
         let mut args = self.incarnation_args(group, id, incarnation);
         args.push(encoding::encode_profile(&Profile::new()));
-        let answer = self.run(&EVICT, group, args).await?;
+        let answer = self.run_on_members(&EVICT, group, args).await?;
         match verdict(&answer)? {
             ("marked", _) => Ok(Eviction::Marked),
             ("entered", _) => Ok(Eviction::Entered),
@@ -252,7 +242,7 @@ impl MemberRequests for Members {
     async fn snapshot(&self, group: &Group) -> Result<Snapshot, StoreError> {
         let since = self.connections.known_members.since(group);
         let args = known_args(since.as_ref()).into();
-        let news = self.run(&SNAPSHOT, group, args).await?;
+        let news = self.run_on_members(&SNAPSHOT, group, args).await?;
         self.learn(group, since, &news).await
     }
 
