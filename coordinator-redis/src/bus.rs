@@ -211,11 +211,7 @@ struct CombinedFeed {
 
 impl CombinedFeed {
     fn pop(&mut self) -> Option<FeedEvent> {
-        let mut stored = std::iter::from_fn(|| self.log.pop());
-        // Both feeds report the connection's state, so only one of the reports is passed on.
-        let event =
-            stored.find(|event| !matches!(event, FeedEvent::Connected | FeedEvent::Disconnected));
-        event.or_else(|| self.live.queue.pop())
+        self.log.pop().or_else(|| self.live.queue.pop())
     }
 }
 

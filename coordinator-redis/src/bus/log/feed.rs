@@ -174,11 +174,10 @@ impl LogFeed {
 
     /// The next event, if there is one.
     pub(in crate::bus) fn pop(&mut self) -> Option<FeedEvent> {
-        let event = self.ready.pop_front();
-        event.or_else(|| self.inbox.event()).or_else(|| {
+        if self.ready.is_empty() {
             self.take_notices();
-            self.ready.pop_front()
-        })
+        }
+        self.ready.pop_front()
     }
 
     /// Waits until there may be an event. Cancel safe: a read under way goes on.

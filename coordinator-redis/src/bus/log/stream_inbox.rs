@@ -6,8 +6,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use coordinator_backend_kit::{Listeners, Mutex};
-use coordinator_core::FeedEvent;
-use coordinator_core::relay::SubscriberBuffer;
 use tokio::sync::Notify;
 
 use super::Entry;
@@ -40,7 +38,7 @@ impl EntryNotice {
     }
 }
 
-/// The notices and events for one feed.
+/// The notices for one feed.
 #[derive(Debug, Default)]
 pub(super) struct StreamInbox {
     channels: BTreeSet<Bytes>,
@@ -54,7 +52,6 @@ struct InboxState {
     bytes: usize,
     /// Notices were dropped, so the logs must be read.
     has_missed: bool,
-    events: SubscriberBuffer,
 }
 
 impl StreamInbox {
@@ -79,19 +76,6 @@ impl StreamInbox {
         self.changed.notify_one();
     }
 
-    fn set_connected(&self, connected: bool) {
-        let mut state = self.state.lock();
-        state.events.set_connected(connected);
-        state.has_missed = true;
-        drop(state);
-        self.changed.notify_one();
-    }
-
-    /// The next change of the connection's state.
-    pub(super) fn event(&self) -> Option<FeedEvent> {
-        self.state.lock().events.pop()
-    }
-
     /// The next notice, and the channel that it came on.
     pub(super) fn next_notice(&self) -> Option<(Bytes, EntryNotice)> {
         let mut state = self.state.lock();
@@ -106,8 +90,8 @@ impl StreamInbox {
         std::mem::take(&mut self.state.lock().has_missed)
     }
 
-    /// Waits for a notice or event. Cancel safe: what arrived since the last wait ends the next one
-    /// at once.
+    /// Waits until a notice arrives or is missed. Cancel safe: what arrived since the last wait
+    /// ends the next one at once.
     pub(super) async fn notified(&self) {
         self.changed.notified().await;
     }
@@ -151,10 +135,11 @@ impl MessageHandler for LogRouter {
         }
     }
 
-    fn set_connected(&self, connected: bool) {
+    /// Notices may have been missed. The live feed reports the change to the subscriber.
+    fn set_connected(&self, _: bool) {
         for (channel, inbox) in self.inboxes.lock().all() {
             if inbox.channels.first() == Some(channel) {
-                inbox.set_connected(connected);
+                inbox.push(channel, None);
             }
         }
     }
