@@ -41,7 +41,6 @@ impl NotificationKind {
     }
 
     /// The payload of a notification of this kind.
-    #[allow(dead_code, reason = "SQL functions send most notifications themselves")]
     pub(crate) fn payload(self, subject: &str) -> String {
         format!("{}{subject}", self.byte())
     }
@@ -124,13 +123,10 @@ impl Notifier {
 
     /// Handles a notification on another channel.
     pub(crate) fn received_on_channel(&self, channel: &str, payload: &str) {
-        let bus = self.bus.lock();
-        if let Some(handler) = bus.handler.as_ref().filter(|_| bus.is_connected) {
-            handler(ListenerEvent::ChannelMessage {
-                channel: channel.to_owned(),
-                payload: Bytes::copy_from_slice(payload.as_bytes()),
-            });
-        }
+        self.deliver(ListenerEvent::ChannelMessage {
+            channel: channel.to_owned(),
+            payload: Bytes::copy_from_slice(payload.as_bytes()),
+        });
     }
 
     /// Handles a notification on the schema's channel.
@@ -144,7 +140,9 @@ impl Notifier {
                 let topic = (kind, chars.as_str().to_owned());
                 self.waiters.lock().notify(&topic, None);
             }
-            None => self.deliver_packet(payload),
+            None => self.deliver(ListenerEvent::Packet(Bytes::copy_from_slice(
+                payload.as_bytes(),
+            ))),
         }
     }
 
@@ -158,14 +156,12 @@ impl Notifier {
         self.set_connected(false, ListenerEvent::Disconnected);
     }
 
-    /// Drops packets that arrive before the bus was told of the session: its feeds are not live
+    /// Drops messages that arrive before the bus was told of the session: its feeds are not live
     /// yet.
-    fn deliver_packet(&self, payload: &str) {
+    fn deliver(&self, message: ListenerEvent) {
         let bus = self.bus.lock();
         if let Some(handler) = bus.handler.as_ref().filter(|_| bus.is_connected) {
-            handler(ListenerEvent::Packet(Bytes::copy_from_slice(
-                payload.as_bytes(),
-            )));
+            handler(message);
         }
     }
 

@@ -88,12 +88,7 @@ impl Session {
         let task = tokio::spawn(async move {
             let reason = drive(connection, on_notification).await;
             trace!(reason, "session ended");
-            let reason = reason.into();
-            task_end_sender.send_if_modified(|ended| {
-                let first = ended.is_none();
-                ended.get_or_insert(SessionEnded { reason });
-                first
-            });
+            record_end(&task_end_sender, &reason);
         });
         Self {
             client,
@@ -165,12 +160,7 @@ impl Session {
     /// Treats the session as ended: this process gets no more notifications from it. The socket
     /// stays open, so whatever the session holds on the server stays until this is dropped.
     pub(crate) fn abandon(&self, reason: &str) {
-        let reason = reason.into();
-        self.end_sender.send_if_modified(|ended| {
-            let first = ended.is_none();
-            ended.get_or_insert(SessionEnded { reason });
-            first
-        });
+        record_end(&self.end_sender, reason);
     }
 
     /// Closes the socket at once, without a `Terminate` message: the server sees the end of the
@@ -209,6 +199,16 @@ impl fmt::Debug for Session {
             .field("ended", &*self.ended.borrow())
             .finish_non_exhaustive()
     }
+}
+
+/// Records why a session ended, unless an earlier reason is recorded.
+fn record_end(end_sender: &watch::Sender<Option<SessionEnded>>, reason: &str) {
+    let reason = reason.into();
+    end_sender.send_if_modified(|ended| {
+        let first = ended.is_none();
+        ended.get_or_insert(SessionEnded { reason });
+        first
+    });
 }
 
 async fn drive<S, T>(
