@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rand::RngExt as _;
 use tokio::time::sleep;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::PostgresConfig;
 use crate::names::Schema;
@@ -23,22 +23,19 @@ const MAX_INTERVAL: Duration = Duration::from_hours(30 * 24);
 /// The cleanup task. Dropping this stops it.
 #[derive(Debug)]
 pub(crate) struct Janitor {
-    _stop: DropGuard,
+    _task: AbortOnDropHandle<()>,
 }
 
 impl Janitor {
     pub(crate) fn start(config: &PostgresConfig, schema: &Schema, pool: Arc<Pool>) -> Self {
-        let stop = CancellationToken::new();
-        let stopped = stop.clone();
         let task = CleanupTask {
             lock_key: schema.advisory_key("janitor", "rows"),
             interval: config.clean_every.clamp(MIN_INTERVAL, MAX_INTERVAL),
             statement: schema.sql("select gone, more from {schema}.sweep($1, $2)"),
             pool,
         };
-        tokio::spawn(async move { stopped.run_until_cancelled(task.run()).await });
         Self {
-            _stop: stop.drop_guard(),
+            _task: AbortOnDropHandle::new(tokio::spawn(task.run())),
         }
     }
 }
@@ -51,7 +48,7 @@ struct CleanupTask {
 }
 
 impl CleanupTask {
-    async fn run(&self) {
+    async fn run(self) {
         // A random part of the interval, so that some rounds take place even if no process lives
         // for a whole one.
         let first = self.interval.mul_f64(rand::rng().random::<f64>());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::{Cursors, PostgresConfig, Spill};
 use crate::janitor::sleep_with_jitter;
@@ -29,12 +29,11 @@ const BATCH_SIZE: i64 = 1_000;
 #[derive(Debug)]
 pub(super) struct BusJanitor {
     payload_stored: Arc<Notify>,
-    _stop: DropGuard,
+    _task: AbortOnDropHandle<()>,
 }
 
 impl BusJanitor {
     pub(super) fn start(config: &PostgresConfig, schema: &Schema, pool: Arc<Pool>) -> Self {
-        let stop = CancellationToken::new();
         let payload_stored = Arc::new(Notify::new());
         // Other processes may have left payloads behind.
         payload_stored.notify_one();
@@ -47,22 +46,9 @@ impl BusJanitor {
             uses_counter: config.cursors == Cursors::Counter,
             payload_stored: payload_stored.clone(),
         };
-        let (stopped, spill) = (stop.clone(), config.spill);
-        tokio::spawn(async move {
-            let cleaning = async {
-                match spill {
-                    Spill::Always => cleaner.clean_log().await,
-                    Spill::Overflow => {
-                        tokio::join!(cleaner.clean_spilled(), cleaner.clean_abandoned_log());
-                    }
-                    Spill::Never => cleaner.clean_abandoned_log().await,
-                }
-            };
-            stopped.run_until_cancelled(Box::pin(cleaning)).await
-        });
         Self {
             payload_stored,
-            _stop: stop.drop_guard(),
+            _task: AbortOnDropHandle::new(tokio::spawn(cleaner.run(config.spill))),
         }
     }
 
@@ -83,6 +69,16 @@ struct LogCleaner {
 }
 
 impl LogCleaner {
+    async fn run(self, spill: Spill) {
+        match spill {
+            Spill::Always => self.clean_log().await,
+            Spill::Overflow => {
+                tokio::join!(self.clean_spilled(), self.clean_abandoned_log());
+            }
+            Spill::Never => self.clean_abandoned_log().await,
+        }
+    }
+
     /// The first call is made at once, because it also records how long the rows are kept.
     async fn clean_log(&self) {
         let interval = (self.retention / 4).clamp(MIN_LOG_INTERVAL, MAX_LOG_INTERVAL);
