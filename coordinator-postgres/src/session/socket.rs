@@ -4,15 +4,13 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use socket2::{SockRef, Socket, TcpKeepalive};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 #[cfg(unix)]
 use tokio::net::UnixStream;
+use tokio_util::either::Either;
 
 /// The addresses of both ends, as seen from here (P7).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,15 +48,23 @@ impl std::fmt::Display for HostAddress {
     }
 }
 
+/// A TCP stream or a Unix stream.
+#[cfg(unix)]
+pub(crate) type SocketStream = Either<TcpStream, UnixStream>;
+/// Always `Left`: this system has no Unix sockets.
+#[cfg(not(unix))]
+pub(crate) type SocketStream = Either<TcpStream, TcpStream>;
+
 /// A connected socket.
 #[derive(Debug)]
-pub(crate) enum SocketStream {
-    Tcp(TcpStream),
-    #[cfg(unix)]
-    Unix(UnixStream),
+pub(crate) struct ConnectedSocket {
+    pub(crate) addresses: SocketAddrs,
+    /// A second handle of the stream's socket.
+    pub(crate) duplicate: Socket,
+    pub(crate) stream: SocketStream,
 }
 
-impl SocketStream {
+impl ConnectedSocket {
     /// Dials. A silent peer is noticed after about `silence`.
     pub(crate) async fn dial(address: &HostAddress, silence: Duration) -> io::Result<Self> {
         match address {
@@ -66,32 +72,26 @@ impl SocketStream {
                 let stream = TcpStream::connect((host.as_str(), *port)).await?;
                 stream.set_nodelay(true)?;
                 notice_silence(&stream, silence)?;
-                Ok(Self::Tcp(stream))
+                Ok(Self {
+                    addresses: SocketAddrs::Tcp {
+                        ours: stream.local_addr()?,
+                        theirs: stream.peer_addr()?,
+                    },
+                    duplicate: SockRef::from(&stream).try_clone()?,
+                    stream: Either::Left(stream),
+                })
             }
             #[cfg(unix)]
-            HostAddress::Unix(path) => Ok(Self::Unix(UnixStream::connect(path).await?)),
+            HostAddress::Unix(path) => {
+                let stream = UnixStream::connect(path).await?;
+                Ok(Self {
+                    addresses: SocketAddrs::Local,
+                    duplicate: SockRef::from(&stream).try_clone()?,
+                    stream: Either::Right(stream),
+                })
+            }
             #[cfg(not(unix))]
             HostAddress::Unix(_) => Err(io::Error::from(io::ErrorKind::Unsupported)),
-        }
-    }
-
-    /// Duplicates the socket's handle.
-    pub(crate) fn duplicate(&self) -> io::Result<Socket> {
-        match self {
-            Self::Tcp(stream) => SockRef::from(stream).try_clone(),
-            #[cfg(unix)]
-            Self::Unix(stream) => SockRef::from(stream).try_clone(),
-        }
-    }
-
-    pub(crate) fn addresses(&self) -> io::Result<SocketAddrs> {
-        match self {
-            Self::Tcp(stream) => Ok(SocketAddrs::Tcp {
-                ours: stream.local_addr()?,
-                theirs: stream.peer_addr()?,
-            }),
-            #[cfg(unix)]
-            Self::Unix(_) => Ok(SocketAddrs::Local),
         }
     }
 }
@@ -113,42 +113,4 @@ fn notice_silence(stream: &TcpStream, silence: Duration) -> io::Result<()> {
     #[cfg(not(target_os = "linux"))]
     let _ = silence;
     Ok(())
-}
-
-macro_rules! delegate {
-    ($self:ident, $stream:ident => $call:expr) => {
-        match $self.get_mut() {
-            SocketStream::Tcp($stream) => $call,
-            #[cfg(unix)]
-            SocketStream::Unix($stream) => $call,
-        }
-    };
-}
-
-impl AsyncRead for SocketStream {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        delegate!(self, stream => Pin::new(stream).poll_read(context, buffer))
-    }
-}
-
-impl AsyncWrite for SocketStream {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        delegate!(self, stream => Pin::new(stream).poll_write(context, bytes))
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        delegate!(self, stream => Pin::new(stream).poll_flush(context))
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        delegate!(self, stream => Pin::new(stream).poll_shutdown(context))
-    }
 }

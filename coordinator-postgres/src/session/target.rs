@@ -11,7 +11,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::{Config, NoTls};
 
 use super::backend_pid::{BackendPid, BackendPidSniffer};
-use super::socket::{HostAddress, SocketStream};
+use super::socket::{ConnectedSocket, HostAddress};
 use super::url::ConnectionParams;
 use super::{NotificationHandler, Session};
 use crate::error::{ConnectError, server_message};
@@ -208,11 +208,12 @@ impl Target {
             host: address.to_string(),
             source: Box::new(error),
         };
-        let stream = SocketStream::dial(address, self.connect_timeout)
-            .await
-            .map_err(unreachable)?;
-        let addresses = stream.addresses().map_err(unreachable)?;
-        let socket = stream.duplicate().map_err(unreachable)?;
+        let dialled = ConnectedSocket::dial(address, self.connect_timeout).await;
+        let ConnectedSocket {
+            stream,
+            addresses,
+            duplicate,
+        } = dialled.map_err(unreachable)?;
         let pid = BackendPid::default();
         let config = &config_for(config, address);
         let uses_tls = config.get_ssl_mode() != SslMode::Disable;
@@ -239,7 +240,7 @@ impl Target {
                 connection,
                 known_pid(),
                 addresses,
-                socket,
+                duplicate,
                 on_notification.clone(),
             ));
         }
@@ -250,7 +251,7 @@ impl Target {
             connection,
             known_pid(),
             addresses,
-            socket,
+            duplicate,
             on_notification.clone(),
         ))
     }
