@@ -24,16 +24,15 @@ pub(crate) async fn probe(session: &Session) -> Result<Settings, ConnectError> {
         current_setting('synchronous_commit'), current_setting('synchronous_standby_names'), \
         current_setting('transaction_isolation'), current_setting('neon.timeline_id', true) is not null";
     let failed = |error| ConnectError::failed("read the server's settings", error);
-    let rows = session.client().query_typed(settings, &[]).await;
-    let rows = rows.map_err(failed)?;
-    let text = |column| rows.first().map(|row| row.get(column)).unwrap_or_default();
+    let answer = session.client().query_typed_one(settings, &[]).await;
+    let row = answer.map_err(failed)?;
     Ok(Settings {
-        fsync: text(0),
-        full_page_writes: text(1),
-        synchronous_commit: text(2),
-        synchronous_standby_names: text(3),
-        isolation: text(4),
-        is_neon: rows.first().is_some_and(|row| row.get(5)),
+        fsync: row.get(0),
+        full_page_writes: row.get(1),
+        synchronous_commit: row.get(2),
+        synchronous_standby_names: row.get(3),
+        isolation: row.get(4),
+        is_neon: row.get(5),
     })
 }
 

@@ -281,12 +281,13 @@ impl MemberRequests for Members {
             (&life.1, Type::UUID),
             (&life.2, Type::INT8),
         ];
-        let rows = self.connections.call(LEAVE, &parameters).await?;
+        let row = self.connections.call_row(LEAVE, &parameters).await?;
         self.instances.lock().remove(&life);
-        let left = rows.first().map(|row| row.try_get(0)).transpose()?;
-        Ok(match left {
-            Some(true) => Leave::Left,
-            Some(false) | None => Leave::NotLive,
+        let has_left: bool = row.try_get(0)?;
+        Ok(if has_left {
+            Leave::Left
+        } else {
+            Leave::NotLive
         })
     }
 
@@ -303,9 +304,8 @@ impl MemberRequests for Members {
             (&id.as_str(), Type::TEXT),
             (&i64::from(incarnation), Type::INT8),
         ];
-        let rows = self.connections.call(EVICT, &parameters).await?;
-        let verdict: Option<&str> = rows.first().map(|row| row.try_get(0)).transpose()?;
-        match verdict.unwrap_or_default() {
+        let row = self.connections.call_row(EVICT, &parameters).await?;
+        match row.try_get(0)? {
             "marked" => Ok(Eviction::Marked),
             "entered" => Ok(Eviction::Entered),
             "ended" => Ok(Eviction::Ended),

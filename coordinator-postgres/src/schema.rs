@@ -228,23 +228,23 @@ pub(crate) async fn version(client: &Client, schema: &Schema) -> Result<i32, Con
         join pg_catalog.pg_namespace as space on space.oid = class.relnamespace \
         where space.nspname = $1 and class.relname = 'history')";
     let name = schema.as_str();
-    let there = client.query_typed(there, &[(&name, Type::TEXT)]).await;
-    let there = there.map_err(failed)?;
-    if !there.first().is_some_and(|row| row.get(0)) {
+    let there = client.query_typed_one(there, &[(&name, Type::TEXT)]).await;
+    let there: bool = there.map_err(failed)?.get(0);
+    if !there {
         return Ok(0);
     }
     let newest = schema.sql("select coalesce(max(version), 0) from {schema}.history");
-    let newest = client.query_typed(&newest, &[]).await;
+    let newest = client.query_typed_one(&newest, &[]).await;
     let newest = newest.map_err(|error| migration_error(schema, error))?;
-    Ok(newest.first().map_or(0, |row| row.get(0)))
+    Ok(newest.get(0))
 }
 
 async fn exists(client: &Client, schema: &Schema) -> Result<bool, ConnectError> {
     let there = "select exists (select from pg_catalog.pg_namespace where nspname = $1)";
     let name = schema.as_str();
-    let there = client.query_typed(there, &[(&name, Type::TEXT)]).await;
+    let there = client.query_typed_one(there, &[(&name, Type::TEXT)]).await;
     let there = there.map_err(|error| ConnectError::failed("look for the schema", error))?;
-    Ok(there.first().is_some_and(|row| row.get(0)))
+    Ok(there.get(0))
 }
 
 /// An object that exists already, or has other columns, was not created by us.

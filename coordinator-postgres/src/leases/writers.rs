@@ -99,17 +99,16 @@ async fn report_writers(connections: &Connections, key: &Key, fence: Uuid) -> Re
 
 async fn own_pid(session: &Session) -> Result<i32, BoxError> {
     let asked = "select pg_catalog.pg_backend_pid()";
-    let rows = session.client().query_typed(asked, &[]).await?;
-    let row = rows.first().ok_or("the server told no process")?;
+    let row = session.client().query_typed_one(asked, &[]).await?;
     Ok(row.try_get(0)?)
 }
 
 async fn log_writers(connections: &Connections, key: &Key, pid: i32) {
     let blocking = "select coalesce(pg_catalog.array_agg(writer), '{}') \
         from pg_catalog.unnest(pg_catalog.pg_blocking_pids($1)) as writer";
-    let asked = connections.call(blocking, &[(&pid, Type::INT4)]).await;
+    let asked = connections.call_row(blocking, &[(&pid, Type::INT4)]).await;
     let writers: Vec<i32> = match asked {
-        Ok(rows) => rows.first().map(|row| row.get(0)).unwrap_or_default(),
+        Ok(row) => row.get(0),
         Err(error) => {
             debug!(%error, "cannot find out which transaction blocks the grant");
             return;

@@ -284,10 +284,9 @@ fn lacks_entry(error: &ConnectError) -> bool {
 
 async fn is_standby(session: &Session) -> Result<bool, ConnectError> {
     let asked = "select pg_catalog.pg_is_in_recovery()";
-    let answer = session.client().query_typed(asked, &[]).await;
+    let answer = session.client().query_typed_one(asked, &[]).await;
     let failed = |error| ConnectError::failed("ask whether the server is a standby", error);
-    let rows = answer.map_err(failed)?;
-    Ok(rows.first().is_some_and(|row| row.get(0)))
+    Ok(answer.map_err(failed)?.get(0))
 }
 
 /// Unix sockets never use TLS, as in libpq.
