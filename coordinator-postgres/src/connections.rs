@@ -71,16 +71,7 @@ pub(crate) struct ServerFacts {
 impl Connections {
     /// Connects, migrates the schema, and keeps both sessions up from then on.
     pub(crate) async fn connect(config: PostgresConfig) -> Result<Arc<Self>, ConnectError> {
-        let mut config = config.read()?;
-        check(&config)?;
-        // Accepts `Duration::MAX` as "no limit", and keeps later arithmetic from overflowing.
-        config.connect_timeout = config.connect_timeout.min(Duration::from_hours(24));
-        let schema = Schema::new(&config.schema)?;
-        let target = Target::new(
-            &config.url,
-            &config.application_name,
-            config.connect_timeout,
-        )?;
+        let (config, schema, target) = resolve(config)?;
         let notifier = Arc::<Notifier>::default();
         let factory = SessionFactory {
             config: config.clone(),
@@ -92,7 +83,7 @@ impl Connections {
             wal_position: Arc::default(),
         };
         let first = factory.control_session(true).await?;
-        let store = store_id(&factory, &first)?;
+        let store = store_id(&factory)?;
         let control =
             ReconnectingSession::start("control", first, factory.dialler(Role::Control), None);
         let listener = factory.first_listener().await?;
@@ -276,7 +267,24 @@ pub(crate) fn timeouts_without_idle_limit(config: &PostgresConfig) -> Timeouts {
     }
 }
 
-pub(crate) fn check(config: &PostgresConfig) -> Result<(), ConnectError> {
+/// Reads and checks a configuration, and returns it with the schema and the server that it names.
+pub(crate) fn resolve(
+    config: PostgresConfig,
+) -> Result<(PostgresConfig, Schema, Target), ConnectError> {
+    let mut config = config.read()?;
+    check(&config)?;
+    // Accepts `Duration::MAX` as "no limit", and keeps later arithmetic from overflowing.
+    config.connect_timeout = config.connect_timeout.min(Duration::from_hours(24));
+    let schema = Schema::new(&config.schema)?;
+    let target = Target::new(
+        &config.url,
+        &config.application_name,
+        config.connect_timeout,
+    )?;
+    Ok((config, schema, target))
+}
+
+fn check(config: &PostgresConfig) -> Result<(), ConnectError> {
     let longest = Duration::from_hours(24);
     if config.max_ttl < Duration::from_secs(1) || config.max_ttl > longest {
         return Err(ConnectError::BadSetting {
@@ -288,7 +296,20 @@ pub(crate) fn check(config: &PostgresConfig) -> Result<(), ConnectError> {
     Ok(())
 }
 
-fn store_id(factory: &SessionFactory, _: &Session) -> Result<StoreId, ConnectError> {
+/// Dials with our own settings, whatever the defaults of role and database are. Poolers refuse
+/// them, and get a session with the defaults. Also returns whether the settings were refused.
+pub(crate) async fn dial_control(
+    target: &Target,
+    config: &PostgresConfig,
+) -> Result<(Session, bool), ConnectError> {
+    let dial = |timeouts| Box::pin(target.dial(timeouts, ignore_notifications()));
+    match dial(Some(timeouts_without_idle_limit(config))).await {
+        Err(ConnectError::Pooler { .. }) => Ok((dial(None).await?, true)),
+        dialled => Ok((dialled?, false)),
+    }
+}
+
+fn store_id(factory: &SessionFactory) -> Result<StoreId, ConnectError> {
     let facts = factory.facts.lock().clone();
     let memory = facts.control.map(|(_, identity)| identity.memory);
     let memory = memory.ok_or_else(|| ConnectError::Unreachable {
@@ -337,7 +358,7 @@ impl SessionFactory {
     }
 
     async fn control_session(&self, migrate: bool) -> Result<Session, ConnectError> {
-        let session = self.dial_control().await?;
+        let (session, _) = dial_control(&self.target, &self.config).await?;
         let server_info = server_info::handshake(&session, &self.target).await?;
         if migrate {
             let pooled = server_info::refuse_pooler(&session, &server_info, &self.target).is_err();
@@ -382,24 +403,6 @@ impl SessionFactory {
         let previous: [(&(dyn ToSql + Sync), Type); 2] =
             [(&previous.pid, Type::INT4), (&port, Type::INT4)];
         drop(session.query(terminate, &previous).await);
-    }
-
-    /// Dials with our own settings, whatever the defaults of role and database are. Poolers refuse
-    /// them, and get a session with the defaults.
-    async fn dial_control(&self) -> Result<Session, ConnectError> {
-        match self
-            .target
-            .dial(
-                Some(timeouts_without_idle_limit(&self.config)),
-                ignore_notifications(),
-            )
-            .await
-        {
-            Err(ConnectError::Pooler { .. }) => {
-                self.target.dial(None, ignore_notifications()).await
-            }
-            dialled => dialled,
-        }
     }
 
     async fn first_listener(&self) -> Result<Option<Session>, ConnectError> {

@@ -5,11 +5,11 @@ use std::time::Duration;
 use coordinator_core::Guarantees;
 
 use crate::config::PostgresConfig;
-use crate::connections::{check, timeouts_without_idle_limit};
+use crate::connections::{dial_control, resolve};
 use crate::error::ConnectError;
 use crate::liveness_reports::LivenessReports;
 use crate::names::Schema;
-use crate::session::{Session, Target, ignore_notifications};
+use crate::session::{Session, Target};
 use crate::{guarantees, schema, server_info};
 
 /// A session that is dialled like those of a backend, and prepares nothing. Not a stable API.
@@ -39,21 +39,8 @@ impl Probe {
 
     /// Logs in.
     pub async fn connect(config: PostgresConfig) -> Result<Self, ConnectError> {
-        let mut config = config.read()?;
-        check(&config)?;
-        config.connect_timeout = config.connect_timeout.min(Duration::from_hours(24));
-        let schema = Schema::new(&config.schema)?;
-        let target = Target::new(
-            &config.url,
-            &config.application_name,
-            config.connect_timeout,
-        )?;
-        let dial = |timeouts| Box::pin(target.dial(timeouts, ignore_notifications()));
-        let (session, options_refused) =
-            match dial(Some(timeouts_without_idle_limit(&config))).await {
-                Err(ConnectError::Pooler { .. }) => (dial(None).await?, true),
-                dialled => (dialled?, false),
-            };
+        let (config, schema, target) = resolve(config)?;
+        let (session, options_refused) = dial_control(&target, &config).await?;
         Ok(Self {
             config,
             schema,
