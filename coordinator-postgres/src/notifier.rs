@@ -175,12 +175,6 @@ impl Notifier {
     }
 }
 
-impl std::fmt::Debug for Notifier {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Notifier").finish_non_exhaustive()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;

@@ -40,7 +40,6 @@ const MAX_INLINE_BYTES: usize = 64 * 1024;
 const MAX_PAYLOAD_BYTES: usize = 32 * 1024 * 1024;
 
 /// The bus of one process.
-#[derive(Debug)]
 pub(crate) struct RedisBus {
     connections: Arc<Connections>,
     publisher: Publisher,
@@ -52,7 +51,6 @@ pub(crate) struct RedisBus {
 }
 
 /// The receivers of the shared connection: messages, and notices of stored ones.
-#[derive(Debug)]
 struct FeedRouters {
     live: Arc<Router>,
     log: Arc<LogRouter>,

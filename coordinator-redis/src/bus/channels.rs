@@ -14,7 +14,7 @@ use crate::store_error::StoreError;
 
 /// Receives raw channels. They have a connection of their own, because in a Cluster the bus may use
 /// sharded channels.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Channels {
     pubsub: DialOnce<PubSubConnection, StoreError>,
     queues: Arc<Queues>,

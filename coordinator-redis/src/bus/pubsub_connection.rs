@@ -8,7 +8,6 @@
 //! connections (U5).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +25,7 @@ use crate::store_error::StoreError;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Handles what arrives, in order. Must not block.
-pub(super) trait MessageHandler: fmt::Debug + Send + Sync {
+pub(super) trait MessageHandler: Send + Sync {
     /// Handles a message on a channel.
     fn message(&self, channel: &Bytes, payload: Bytes);
     /// The connection was re-established, or has ended.
@@ -190,14 +189,6 @@ impl PubSubConnection {
         lenient_timeout(ANSWER_TIMEOUT, work)
             .await
             .map_err(silent)?
-    }
-}
-
-impl fmt::Debug for PubSubConnection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PubSubConnection")
-            .field("barrier", &self.barrier)
-            .finish_non_exhaustive()
     }
 }
 

@@ -63,12 +63,6 @@ impl MessageHandler for Router {
     }
 }
 
-impl std::fmt::Debug for Router {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Router").finish_non_exhaustive()
-    }
-}
-
 /// Delivers the frames of a packet, up to the first one that cannot be read.
 fn read(
     subscribers: &mut Subscribers<Bytes>,

@@ -15,7 +15,6 @@ use crate::names::Names;
 pub(super) type OnReady = Box<dyn FnOnce() + Send>;
 
 /// The marker channels of this process, and the subscriptions that wait for markers.
-#[derive(Debug)]
 pub(super) struct SubscribeBarrier {
     markers: MarkerChannels,
     pending: Mutex<PendingRounds>,
@@ -29,7 +28,7 @@ enum MarkerChannels {
     PerTopic(String),
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct PendingRounds {
     last: u64,
     rounds: BTreeMap<u64, Round>,
@@ -41,14 +40,6 @@ struct Round {
     missing: BTreeSet<Bytes>,
     on_ready: OnReady,
     done: oneshot::Sender<()>,
-}
-
-impl std::fmt::Debug for Round {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Round")
-            .field("missing", &self.missing)
-            .finish_non_exhaustive()
-    }
 }
 
 impl SubscribeBarrier {

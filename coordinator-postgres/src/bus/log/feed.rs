@@ -339,11 +339,3 @@ impl Feed for LogFeed {
         }
     }
 }
-
-impl std::fmt::Debug for LogFeed {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("LogFeed")
-            .field("state", &self.state)
-            .finish_non_exhaustive()
-    }
-}
