@@ -10,7 +10,7 @@ use super::crowds::becomes_known;
 use crate::join::join_all;
 use crate::lab::SHORT;
 use crate::probe::poll_times;
-use crate::report::{Stop, Verdict, broken, require, require_eq};
+use crate::report::{Stop, Verdict, broken, require};
 use crate::skip::Skip;
 
 /// How long a wake-up may take.
