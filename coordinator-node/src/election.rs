@@ -111,7 +111,7 @@ impl Election {
     /// released in the background.
     ///
     /// Work that ignores its [`Leadership`] leads all the same. Work that resigns or drops it while
-    /// it runs goes on without the lease, and a shutdown does not wait for it.
+    /// it runs goes on without the lease, and a shutdown drops it without an error.
     ///
     /// # Errors
     /// The work's own error, work that was cut short by the node's shutdown, or the reason why
@@ -158,11 +158,7 @@ impl Election {
                     });
                 }
                 Ended::Work(Ok(())) if !asked_to_finish => return Ok(()),
-                // `Released`: the work went on after it had resigned, until the node stopped.
-                Ended::Lost(lost)
-                    if shutting_down
-                        && matches!(lost.cause, LostCause::Overran | LostCause::Released) =>
-                {
+                Ended::Lost(lost) if shutting_down && lost.cause == LostCause::Overran => {
                     return Err(lost.into());
                 }
                 Ended::Work(Ok(())) | Ended::Lost(_) => {}

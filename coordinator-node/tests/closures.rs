@@ -156,20 +156,6 @@ async fn work_that_ignores_its_guard_is_dropped_when_the_lock_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn work_that_a_shutdown_drops_after_it_has_resigned_is_no_success() {
-    let a = node(&MemoryStore::new(), "a").await;
-    let run = a.election("e").run(async |term| {
-        term.resign().await?;
-        std::future::pending().await
-    });
-    let (ended, _) = tokio::join!(run, async {
-        pass(1.0).await;
-        a.shutdown().await
-    });
-    assert!(matches!(ended, Err(RunError::Lost(_))), "{ended:?}");
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_shard_that_fails_after_it_has_passed_its_guard_on_is_reported_and_restarted() {
     let a = node(&MemoryStore::new(), "a").await;
     let (attempts, mut begun) = tokio::sync::mpsc::unbounded_channel();
