@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use coordinator_tests::servers::process::now;
 use coordinator_tests::servers::{Postgres, Stop};
+use rustix::process::{Pid, test_kill_process};
+use tokio::time::{interval, timeout};
 
 use super::TTL;
 use crate::kit::{
-    Member, Place, Reign, Sessions, Store as _, Tested, first_of, ms, one_at_a_time, reigns,
+    LONG, Member, Place, Reign, Sessions, Store as _, Tested, first_of, ms, one_at_a_time, reigns,
 };
 
 /// Longer than any of these servers is away.
@@ -83,11 +85,15 @@ async fn e7_a_restart_within_the_ttl_costs_a_pause_and_not_the_term() -> Tested 
     for how in ["fast", "immediate", "crash"] {
         // From here on its death would be seen, and its life must be.
         Sessions::of(&place).await?.proof("a").await?;
+        // The server ends sessions one after the other. A leader that is awake may withdraw its proof
+        // over the second, and then need not pause (P14).
+        members[0].suspend()?;
         match how {
             "fast" => server.stop(Stop::Fast).await?,
             "immediate" => server.stop(Stop::Immediate).await?,
             _ => server.crash().await?,
         }
+        members[0].resume()?;
         // The scenario's own span.
         members[0].listen(ms(3_000)).await;
         server.start_again().await?;
@@ -116,11 +122,14 @@ async fn i1_a_server_that_begins_anew_under_its_old_start_time_has_one_leader() 
             .client
             .query_one("select pg_backend_pid()", &[])
             .await?;
-        sessions.proof("a").await?;
-        let down = now();
+        let proof = sessions.proof("a").await?;
+        // As above: the leader shall find both of its sessions ended.
+        let down = members[0].suspend()?;
         server
             .kill_session(u32::try_from(victim.get::<_, i32>(0))?)
             .await?;
+        timeout(LONG, until_ended(&proof)).await?;
+        members[0].resume()?;
         members[0].until("paused x").await?;
         let leads = members[0].until("acts x").await?.at;
         println!(
@@ -130,6 +139,15 @@ async fn i1_a_server_that_begins_anew_under_its_old_start_time_has_one_leader() 
         members[0].listen(TTL).await;
     }
     leads_on_after_pauses(&mut members, 3).await
+}
+
+/// Waits until none of these processes of the server is left.
+async fn until_ended(pids: &[i32]) {
+    let exists = |pid: &i32| Pid::from_raw(*pid).is_some_and(|pid| test_kill_process(pid).is_ok());
+    let mut looks = interval(ms(1));
+    while pids.iter().any(exists) {
+        looks.tick().await;
+    }
 }
 
 /// Asserts that the first of them has led all the time, but for so many pauses; ends them all.
