@@ -2,9 +2,10 @@
 //! soak on them.
 
 pub mod effects;
+#[cfg(feature = "servers")]
 pub mod servers;
 pub mod sim;
-#[cfg(unix)]
+#[cfg(all(unix, feature = "servers"))]
 pub mod soak;
 
 pub mod models;

@@ -1,15 +1,17 @@
 //! `cargo xtask ci`: all that must pass before a change lands.
 //!
 //! Most tests wait, for leases that end. What only computes runs beside them, with the lowest priority.
+//! Only the simulation and the models are optimised: all else uses the build of the tests.
 
 use std::env;
+use std::process::{Command, Stdio};
 
 use crate::background::{self, Background};
 use crate::error::Error;
 use crate::process::{self, cargo};
 use crate::report::Steps;
 use crate::servers::{Servers, Store, install_extras};
-use crate::{docs, examples, packages, targets, test};
+use crate::{docs, examples, models, packages, sim, targets, test};
 
 /// The faults and hand-offs of the demo differ with its seed.
 const SEEDS: [&str; 2] = ["1", "2"];
@@ -44,10 +46,8 @@ fn everything() -> Result<(), Error> {
     let beside = start_beside_tests();
     steps.step("tests", test::run_as_command);
     steps.step("examples", || examples::run(&[]));
-    // It is under way beside the tests, and cargo waits for its end.
-    steps.step("optimised build", optimised_build);
     let soak = |store| {
-        let mut soak = process::optimised("soak");
+        let mut soak = process::built("debug", "soak");
         soak.args(ONE_MINUTE).arg(store);
         soak
     };
@@ -72,30 +72,14 @@ fn start_beside_tests() -> Result<Background, Error> {
 
 fn beside_tests() -> Result<(), Error> {
     let mut steps = Steps::default();
-    steps.step("optimised build", optimised_build);
-    steps.step("simulation", || {
-        process::run_told(process::optimised("sim").args(SIMULATION))
-    });
-    steps.step("models", || {
-        process::run_told(&mut process::optimised("models"))
-    });
+    steps.step("simulation", || sim::run(&SIMULATION));
+    steps.step("models", || models::run(&[]));
     steps.step("lints", lints);
     // In this order, because each replaces what the other has written.
     steps.step("public API", || docs::api(&[]));
     steps.step("docs", docs::build);
     steps.step("other platforms", other_platforms);
     steps.finish()
-}
-
-/// All at once: dependencies have other features for the demo, and each would be compiled twice.
-fn optimised_build() -> Result<(), Error> {
-    process::run(&mut cargo([
-        "build",
-        "--release",
-        "--bins",
-        "--example",
-        "demo",
-    ]))
 }
 
 fn lints() -> Result<(), Error> {
@@ -105,17 +89,16 @@ fn lints() -> Result<(), Error> {
     process::run(cargo(["clippy", "-p", "coordinator-node", "--no-default-features"]).args(deny))
 }
 
+/// The step "examples" has built it.
+fn demo_program() -> Command {
+    let mut demo = process::built("debug", "examples/demo");
+    demo.current_dir(process::root()).stdin(Stdio::null());
+    demo
+}
+
 fn demo() -> Result<(), Error> {
     for seed in SEEDS {
-        process::run(&mut cargo([
-            "run",
-            "--release",
-            "--example",
-            "demo",
-            "--",
-            "--seed",
-            seed,
-        ]))?;
+        process::run(demo_program().args(["--seed", seed]))?;
     }
     Ok(())
 }
@@ -126,7 +109,8 @@ fn demo_on(name: &str, store: Store) -> Result<(), Error> {
         println!("SKIPPED, for want of a server: the demo on {name}");
         return Ok(());
     };
-    let mut command = cargo(["run", "--release", "--example", "demo", "--", "--backend"]);
+    let mut command = demo_program();
+    command.arg("--backend");
     match servers.url(store) {
         // Not shown: there may be a password in it.
         Some(url) => process::run_as(&format!("the demo on {name}"), command.arg(url)),

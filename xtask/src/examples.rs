@@ -12,7 +12,7 @@ use crate::servers::{Servers, Store};
 /// How long an example may take. They run in virtual time, or for a few seconds.
 pub(crate) const LIMIT: Duration = Duration::from_mins(1);
 
-/// Runs in a step of its own, optimised: `cargo run --release --example demo`.
+/// Runs in steps of its own.
 const DEMO: &str = "demo";
 
 /// An example with such a word in its name needs that store.

@@ -61,28 +61,25 @@ pub(crate) fn run_as(shown: &str, command: &mut Command) -> Result<(), Error> {
     Err(Error::Failed { program, code })
 }
 
-/// Builds programs of our tests, optimised, and runs the one called `name`, which speaks for itself.
+/// Builds the programs of our tests, optimised, and runs the one called `name`, which speaks for itself.
 pub(crate) fn run_optimised(
     name: &str,
-    programs: &[&str],
+    features: &[&str],
     arguments: &[impl AsRef<OsStr>],
 ) -> Result<(), Error> {
-    let package = ["--package", "coordinator-tests"];
-    let mut build = cargo(["build", "--quiet", "--release"]);
-    build.args(package);
-    for program in programs {
-        build.args(["--bin", program]);
-    }
+    let mut build = cargo(["build", "--quiet", "--release", "--bins"]);
+    build.args(["--package", "coordinator-tests", "--no-default-features"]);
+    build.arg(format!("--features={}", features.join(",")));
     // Not announced: with `--quiet` its last line is all there is.
     let status = build.status().map_err(Error::io("start `cargo build`"))?;
     succeeded(&build, status)?;
-    run_told(optimised(name).args(arguments))
+    run_told(built("release", name).args(arguments))
 }
 
-/// A program of ours that was built, optimised.
-pub(crate) fn optimised(name: &str) -> Command {
+/// A program of ours, by its path in the directory of a profile.
+pub(crate) fn built(profile: &str, name: &str) -> Command {
     let file = format!("{name}{}", env::consts::EXE_SUFFIX);
-    Command::new(target_dir().join("release").join(file))
+    Command::new(target_dir().join(profile).join(file))
 }
 
 /// Runs a program that says by itself what was wrong, so that its last line stays the last.

@@ -13,6 +13,9 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     }
     let mut steps = Steps::default();
     steps.step("tests, with both clients of Redis", tests);
+    steps.step("the demo, optimised", || {
+        process::run(&mut cargo(["run", "--release", "--example", "demo"]))
+    });
     steps.step("each package by itself", packages::verify);
     steps.step("simulation", || sim::run(&["--minutes", "60"]));
     steps.step("mutants", || mutants::run(&[]));

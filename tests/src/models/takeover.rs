@@ -23,12 +23,10 @@ mod process;
 mod scope;
 mod store;
 
-pub use coordinator_postgres::Takeover as Policy;
-
 use super::explore::Model;
 pub use actions::{Action, Event, Which};
 use process::{Phase, Process};
-pub use scope::{Closes, Defect, Faults, TakeOver};
+pub use scope::{Closes, Defect, Faults, Policy, TakeOver};
 use store::{Statement, Store};
 
 /// A fencing token. Only the order of tokens counts.

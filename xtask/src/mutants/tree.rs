@@ -168,6 +168,7 @@ pub(crate) fn build(tree: &Path) -> Result<PathBuf, Error> {
         "--release",
         "-p",
         "coordinator-tests",
+        "--no-default-features",
         "--bin",
         "sim",
     ];

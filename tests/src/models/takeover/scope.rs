@@ -1,6 +1,13 @@
 //! The scope of the model: how many processes, which policy, which faults, which defect.
 
-use super::Policy;
+/// When the lease of a dead process is free: the backend's setting `takeover`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Policy {
+    /// As soon as the server has seen both sessions of the process end.
+    Evidence,
+    /// When its TTL has passed.
+    WaitOut,
+}
 use super::actions::Event;
 
 /// How often each fault may happen.
