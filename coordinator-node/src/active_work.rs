@@ -35,7 +35,7 @@ struct Entry {
     name: String,
     drain_timeout: Duration,
     /// The last failure, and until when it is shown.
-    failure: Option<Box<(FailingShard, Moment)>>,
+    failure: Option<Box<(FailingShard, Option<Moment>)>>,
 }
 
 impl ActiveWork {
@@ -73,7 +73,7 @@ impl ActiveWork {
             .lock()
             .values()
             .filter_map(|entry| entry.failure.as_deref())
-            .filter(|(_, until)| now < *until)
+            .filter(|(_, until)| until.is_none_or(|until| now < until))
             .map(|(failure, _)| failure.clone())
             .collect()
     }
@@ -108,8 +108,8 @@ pub(crate) struct WorkTicket {
 }
 
 impl WorkTicket {
-    /// Shows a failure of this work in the node's health.
-    pub(crate) fn report(&self, failure: FailingShard, until: Moment) {
+    /// Shows a failure of this work in the node's health. `None`: until the next report.
+    pub(crate) fn report(&self, failure: FailingShard, until: Option<Moment>) {
         if let Some(entry) = self.entries.lock().get_mut(&self.id) {
             entry.failure = Some(Box::new((failure, until)));
         }

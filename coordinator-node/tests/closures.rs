@@ -9,6 +9,7 @@ use coordinator_memory::MemoryStore;
 use coordinator_node::{
     BusError, Incoming, LostCause, Node, OwnedShard, RunError, ShardConfig, Topic, WorkResult,
 };
+use futures_util::FutureExt as _;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -143,6 +144,18 @@ async fn work_that_drops_its_guard_on_the_way_releases_the_lock() {
     assert!(!excludes(early, b.lock("l").acquire()).await);
 }
 
+/// Another thread may begin the release before the closure has returned.
+#[tokio::test(start_paused = true)]
+async fn a_release_that_has_begun_before_the_work_is_not_held_up() {
+    let a = node(&MemoryStore::new(), "a").await;
+    let run = a.lock("l").run(|held| {
+        let mut release = Box::pin(held.release());
+        assert!((&mut release).now_or_never().is_none());
+        async { Ok(release.await?) }
+    });
+    within(1.0, run).await.unwrap();
+}
+
 #[tokio::test(start_paused = true)]
 async fn work_that_ignores_its_guard_is_dropped_when_the_lock_is_lost() {
     let store = MemoryStore::new();
@@ -171,7 +184,7 @@ async fn a_shard_that_fails_after_it_has_passed_its_guard_on_is_reported_and_res
     };
     tokio::spawn(a.sharding(ShardConfig::new("orders", 1)).run(work));
     let (first, helper) = within(10.0, begun.recv()).await.unwrap();
-    pass(60.0).await;
+    pass(600.0).await;
     assert_eq!(a.health().failing.len(), 1);
     assert!(begun.is_empty(), "the guard of the first attempt lives");
     assert!(first.token().is_ok());

@@ -188,7 +188,7 @@ impl MemberRequests for Requests {
             encoding::encode_report(&beat.report),
         ];
         args.extend(known_args(since.as_ref()));
-        // Not `self.run`, which names keys that may be missing: see `live_keys`.
+        // Not `run_on_members`, which names keys that may be missing: see `live_keys`.
         let keys = live_keys(&tag);
         let answer = self.connections.run(&HEARTBEAT, &tag, &keys, args).await?;
         match verdict(&answer)? {

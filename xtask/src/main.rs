@@ -86,8 +86,9 @@ usage: cargo xtask <command> [arguments]
   ci                     all that must pass before a change lands: format, lints, docs, tests, models,
                          five minutes of the simulation, a minute of the soak, examples, the demo (also on
                          each store), the public API, packages, other platforms
-  release-check          what takes hours, before a release: the tests with both clients of Redis, an hour
-                         of the simulation, all mutants, half an hour of the soak on each store
+  release-check          what takes hours, before a release: the tests with both clients of Redis, the
+                         optimised demo, an hour of the simulation, all mutants, half an hour of the soak
+                         on each store
   help                   this text
 ";
 

@@ -459,7 +459,7 @@ impl Driver {
             state,
             finished: self.finished.subscribe(),
             drain: self.drain_sender.clone(),
-            work_stopped: Some(Arc::new(self.work_stopped.clone().drop_guard())),
+            work_stopped: Arc::new(self.work_stopped.clone().drop_guard()),
             ttl: self.config.trust.ttl(),
             _backend: self.requests.backend(),
         })));

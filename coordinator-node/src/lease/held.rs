@@ -27,7 +27,7 @@ pub(crate) struct HeldLease {
     pub(super) drain: mpsc::Sender<DrainRequest>,
     /// Dropped with the guard, also in a panic, unless [`start_work`] keeps it: this tells the driver
     /// that the work has stopped (W5).
-    pub(super) work_stopped: Option<Arc<DropGuard>>,
+    pub(super) work_stopped: Arc<DropGuard>,
     pub(super) ttl: Duration,
     /// Keeps the backend, and with it the connections that prove to the store that this process is
     /// alive. Work that outlives the async runtime still trusts its lease, so the proof must last
@@ -49,11 +49,11 @@ impl HeldLease {
     }
 
     /// Releases the lease, and waits until the store has confirmed it.
-    pub(crate) async fn release(mut self, context: &Context) -> Result<(), ReleaseError> {
+    pub(crate) async fn release(self, context: &Context) -> Result<(), ReleaseError> {
         let lost = self.state.loss();
         let mut handle = self.handle();
-        // Tells the driver that the work has stopped.
-        drop(self.work_stopped.take());
+        // Not by a drop: `start_work` may have a share of the signal.
+        self.work_stopped.token().cancel();
         let outcome = handle.finished().await;
         if let Some(lost) = lost {
             return Err(lost.into());
@@ -82,7 +82,7 @@ pub(crate) fn start_work<G, Fut>(
 ) -> (Fut, Option<DropGuard>) {
     let work_stopped = held(&guard).work_stopped.clone();
     let future = work(guard);
-    (future, work_stopped.and_then(Arc::into_inner))
+    (future, Arc::into_inner(work_stopped))
 }
 
 impl std::fmt::Debug for HeldLease {

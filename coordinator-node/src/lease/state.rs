@@ -369,6 +369,7 @@ impl std::fmt::Debug for LeaseState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("LeaseState")
             .field("lease", &self.lease)
+            .field("parent", &self.parent)
             .field("lost", &self.cause.get())
             .field("paused", &self.is_paused())
             .field("draining", &self.is_draining())

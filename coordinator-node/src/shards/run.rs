@@ -132,20 +132,21 @@ where
             if self.config.on_error == OnError::Stop {
                 return self.fail(&lease, source);
             }
-            let pause = backoff.next(&mut random);
-            recovered_at = context.now() + pause + RECOVERED_AFTER;
             let failure = FailingShard {
                 keyspace: keyspace.into(),
                 shard,
                 failures,
                 error,
             };
-            lease.ticket.report(failure, recovered_at);
+            lease.ticket.report(failure.clone(), None);
             // Two attempts must not overlap: they have the same token, so no fence separates them.
             if lease.state.run(dropped.cancelled()).await.is_err() {
                 return;
             }
             attempt.lose(LostCause::Released);
+            let pause = backoff.next(&mut random);
+            recovered_at = context.now() + pause + RECOVERED_AFTER;
+            lease.ticket.report(failure, Some(recovered_at));
             let pause = tokio::time::sleep(pause);
             if lease.state.until_drain(pause).await.is_none() {
                 return;

@@ -34,6 +34,9 @@ const MAX_WAITING_BYTES: usize = 16 * 1024 * 1024;
 /// earlier, and try again.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_BYTES_PER_SECOND: usize = 4 * 1024 * 1024;
+/// A round trip outlasts its caller at most until this time after its start, even if the dial took
+/// longer: the dial may have met an outage.
+const MAX_GRACE: Duration = Duration::from_secs(2);
 
 /// How a frame is sent: whole in a packet, split into fragments, or as a reference to a stored
 /// payload.
@@ -285,7 +288,7 @@ impl Drop for InFlight {
         let Ok(runtime) = Handle::try_current() else {
             return connection.close();
         };
-        let deadline = self.started + connection.dial_time();
+        let deadline = self.started + connection.dial_time().min(MAX_GRACE);
         runtime.spawn(async move {
             // By reference: the round trip keeps the next one out until the session is closed.
             if timeout_at(deadline, &mut round_trip).await.is_err() {

@@ -282,7 +282,7 @@ impl Output {
         while let Some(events) = &output.events {
             match output.pipe.read_until(b'\n', &mut output.unfinished_line) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return true,
-                Ok(1..) => {
+                Ok(_) if !output.unfinished_line.is_empty() => {
                     let line = String::from_utf8_lossy(&output.unfinished_line);
                     if events
                         .send(event(line.trim_end_matches('\n').to_owned()))
@@ -292,7 +292,7 @@ impl Output {
                     }
                     output.unfinished_line.clear();
                 }
-                Ok(0) | Err(_) => output.events = None,
+                Ok(_) | Err(_) => output.events = None,
             }
         }
         false

@@ -1,5 +1,7 @@
 //! The scope of the model: how many processes, which policy, which faults, which defect.
 
+use super::actions::Event;
+
 /// When the lease of a dead process is free: the backend's setting `takeover`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Policy {
@@ -8,7 +10,6 @@ pub enum Policy {
     /// When its TTL has passed.
     WaitOut,
 }
-use super::actions::Event;
 
 /// How often each fault may happen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
