@@ -1,6 +1,7 @@
 //! Looks for mutants: one simulation each, until something that must not happen has happened.
 
 use std::io::Read;
+use std::ops::Range;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -80,21 +81,55 @@ impl Verdict {
 /// Runs the simulation with no mutant alive, in all kinds of worlds.
 pub(crate) fn healthy(program: &Path, seeds: u64) -> Verdict {
     let cores = thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    verdict(simulation(program, seeds, cores).env_remove("COORDINATOR_MUTANT"))
+    verdict(simulation(program, 0..seeds, cores).env_remove("COORDINATOR_MUTANT"))
 }
 
-/// Runs the simulation with this mutant alive, in the worlds where it is sought.
+/// Runs the simulation with this mutant alive, in the worlds where it is sought. A run ends at its
+/// first violation, which may be a lesser symptom: then the hunt goes on with the next seed.
 pub(crate) fn hunt(program: &Path, number: usize, mutant: &Mutant, seeds: u64) -> Verdict {
-    let mut command = simulation(program, seeds, 1);
-    command.args(["--only", mutant.world]);
-    verdict(command.env("COORDINATOR_MUTANT", number.to_string()))
+    let (mut first, mut lesser) = (0, None);
+    loop {
+        let mut command = simulation(program, first..seeds, 1);
+        command.args(["--only", mutant.world]);
+        match verdict(command.env("COORDINATOR_MUTANT", number.to_string())) {
+            Verdict::Caught {
+                invariant,
+                seed,
+                tried,
+            } => {
+                let is_meant = mutant.caught_by.contains(&invariant.as_str());
+                let tried = first + tried;
+                let caught = Verdict::Caught {
+                    invariant,
+                    seed,
+                    tried,
+                };
+                if is_meant || seed + 1 >= seeds {
+                    return caught;
+                }
+                (first, lesser) = (seed + 1, Some(caught));
+            }
+            clean @ Verdict::Clean { .. } => return lesser.unwrap_or(clean),
+            mute @ Verdict::Mute(_) => return mute,
+        }
+    }
 }
 
-fn simulation(program: &Path, seeds: u64, jobs: usize) -> Command {
+fn simulation(program: &Path, seeds: Range<u64>, jobs: usize) -> Command {
     let mut command = Command::new(program);
     // The table of what was caught is compared from one run to the next: so the seeds are the same.
-    command.args(["--until-violation", "--quiet", "--first", "0"]);
-    command.args(["--seeds", &seeds.to_string(), "--jobs", &jobs.to_string()]);
+    command.args([
+        "--until-violation",
+        "--quiet",
+        "--first",
+        &seeds.start.to_string(),
+    ]);
+    command.args([
+        "--seeds",
+        &(seeds.end - seeds.start).to_string(),
+        "--jobs",
+        &jobs.to_string(),
+    ]);
     command.current_dir(process::root()).stdin(Stdio::null());
     command
 }
