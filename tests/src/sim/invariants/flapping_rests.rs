@@ -22,6 +22,8 @@ const LONGEST: Duration = Duration::from_mins(5);
 pub struct FlappingRests {
     /// The faults on each member, and when one last came or went.
     troubles: BTreeMap<usize, (u32, Duration)>,
+    /// When the store's clock was set back, and by how much.
+    set_back: Vec<(Duration, Duration)>,
 }
 
 /// For how long a life has been over that earned a penalty, and the penalty.
@@ -37,11 +39,6 @@ fn penalty(member: &Member) -> Option<(Duration, Duration)> {
     let factor = 2_u32.checked_pow(flaps).unwrap_or(u32::MAX);
     let penalty = member.ttl.saturating_mul(factor).min(LONGEST);
     (flaps > 0).then_some((ago, penalty))
-}
-
-/// Up to the planner's clock, which may run fast.
-fn penalty_runs(member: &Member) -> bool {
-    penalty(member).is_some_and(|(ago, penalty)| ago < penalty.mul_f64(0.99))
 }
 
 /// It may have run when the plan was made: looked, thought, and been on its way to the store.
@@ -87,6 +84,20 @@ fn receives(member: &Member, keyspace: &Keyspace) -> bool {
 }
 
 impl FlappingRests {
+    /// Whether the penalty runs by the planner's clock. That may run fast, and is not set back with
+    /// the store's, by which an expiry then seems more recent than it is.
+    fn penalty_runs(&self, scene: &Scene, member: &Member) -> bool {
+        let Some((mut ago, penalty)) = penalty(member) else {
+            return false;
+        };
+        for (at, span) in self.set_back.iter().rev() {
+            if scene.now <= *at + ago + *span {
+                ago += *span;
+            }
+        }
+        ago < penalty.mul_f64(0.99)
+    }
+
     /// Whether some other owner, who has no penalty, could have been given it: it has lived, served
     /// and been undisturbed for so long that no planner can have overlooked it (S9).
     fn has_another(&self, scene: &Scene, swap: &Swap, flapping: &BTreeSet<&MemberId>) -> bool {
@@ -126,12 +137,13 @@ impl FlappingRests {
         }
         // What this very swap has counted as ended, its planner could not know for expired.
         let known = |it: &&Member| !swap.ended.contains(&(it.id.clone(), it.incarnation));
-        let those = |which: fn(&Member) -> bool| -> BTreeSet<&MemberId> {
+        let those = |which: &dyn Fn(&Member) -> bool| -> BTreeSet<&MemberId> {
             let members = swap.members.members.iter();
             let such = members.filter(|member| which(member)).filter(known);
             such.map(|member| &member.id).collect()
         };
-        let (flapping, perhaps) = (those(penalty_runs), those(penalty_ran));
+        let flapping = those(&|member| self.penalty_runs(scene, member));
+        let perhaps = those(&penalty_ran);
         let rewarded = granted(swap).into_iter().find(|id| flapping.contains(id));
         let Some(id) = rewarded.filter(|_| self.has_another(scene, swap, &perhaps)) else {
             return Ok(());
@@ -150,6 +162,10 @@ impl Invariant for FlappingRests {
         match seen {
             Seen::Fault(_, Some(seat)) => self.troubled(scene, *seat, true),
             Seen::Mended(_, Some(seat)) => self.troubled(scene, *seat, false),
+            Seen::WallSet(millis @ ..0) => {
+                let span = Duration::from_millis(millis.unsigned_abs());
+                self.set_back.push((scene.now, span));
+            }
             Seen::Swapped(swap) => return self.swapped(scene, swap),
             _ => {}
         }
@@ -191,6 +207,15 @@ mod tests {
         let mut stage = Stage::new(FlappingRests::default());
         stage.at(60).bad(grant(5, &[1, 2]));
         stage.ok(grant(25, &[1, 2]));
+    }
+
+    #[test]
+    fn a_store_whose_clock_was_set_back_since_the_expiry_prolongs_no_penalty() {
+        let mut stage = Stage::new(FlappingRests::default());
+        stage.at(58).ok(Seen::WallSet(-2_000));
+        stage.at(60).ok(grant(19, &[1, 2]));
+        stage.bad(grant(17, &[1, 2]));
+        stage.at(90).bad(grant(19, &[1, 2]));
     }
 
     #[test]
