@@ -27,8 +27,9 @@ pub fn sentinel(primary: &Redis, quorum: u32, silent_ms: u32) -> Result<Redis, E
         .collect();
     server.first_start(&settings)?;
     // They look at servers and at each other every ten seconds, and tell of themselves every two.
-    // What has no such command (before 7.0) takes its time.
-    let hurry = ["info-period", "500", "publish-period", "200"];
+    // What has no such command (before 7.0) takes its time. Four periods of publishing must be well
+    // over the second in which a Sentinel sees its promotion done: after them the others undo it.
+    let hurry = ["info-period", "500", "publish-period", "750"];
     server
         .talk()?
         .try_ask(&[&["SENTINEL", "DEBUG"], &hurry[..]].concat())?;

@@ -16,6 +16,11 @@ pub struct Sentinels {
 }
 
 impl Sentinels {
+    /// The shortest silence after which Sentinels may hold a primary for gone. A promotion closes their
+    /// connections, and they connect only once a second: with less they take the new primary for gone
+    /// too, and promote the old one again.
+    pub const SHORTEST_SILENCE: Duration = Duration::from_millis(2_500);
+
     /// Starts so many, who hold the primary for gone when most of them have heard nothing of it for
     /// so long; and waits until they know each other and that one replica.
     pub async fn of(primary: &Redis, count: u32, silent: Duration) -> Result<Self, Error> {

@@ -9,9 +9,6 @@ use crate::kit::{
     Member, Place, Store as _, Tested, first_of, ms, one_at_a_time, reigns, wanted_clients,
 };
 
-/// How long a primary must be silent until Sentinels hold it for gone.
-const SILENT: u64 = 500;
-
 /// E20, E7: Sentinels promote the replica of a primary that is gone, and members that know the
 /// Sentinels alone follow; the old primary comes back as a replica, and nobody takes it for the primary.
 #[tokio::test]
@@ -21,7 +18,7 @@ async fn e20_members_follow_sentinels_to_the_promoted_replica() -> Tested {
             return Ok(());
         };
         let replica = Redis::replica_of(&primary, primary.port(), &[]).await?;
-        let sentinels = Sentinels::of(&primary, 3, ms(SILENT)).await?;
+        let sentinels = Sentinels::of(&primary, 3, Sentinels::SHORTEST_SILENCE).await?;
         let place = Place::on(client, &primary)
             .with("max_ttl_seconds", "2")
             .with("trust_empty_store", "true");
@@ -77,7 +74,7 @@ async fn e20_sentinels_promote_a_replica_that_lacks_the_last_writes() -> Tested 
             let place = Place::on(client, &primary)
                 .with("max_ttl_seconds", "2")
                 .with("trust_empty_store", "true");
-            let sentinels = Sentinels::of(&primary, 3, ms(SILENT)).await?;
+            let sentinels = Sentinels::of(&primary, 3, Sentinels::SHORTEST_SILENCE).await?;
             let url = place.at(&sentinels.url(&primary));
             let start = |name: &str| Member::start(name, &url, TTL, &[LEAD]);
             let mut members = vec![start("a")?];
@@ -129,7 +126,7 @@ async fn i8_members_leave_a_primary_that_sentinels_have_replaced_while_it_runs()
         let place = Place::on(client, &primary)
             .with("max_ttl_seconds", "2")
             .with("trust_empty_store", "true");
-        let sentinels = Sentinels::of(&primary, 3, ms(SILENT)).await?;
+        let sentinels = Sentinels::of(&primary, 3, Sentinels::SHORTEST_SILENCE).await?;
         let url = place.at(&sentinels.url(&primary));
         let mut members = vec![Member::start("a", &url, TTL, &[LEAD])?];
         members[0].until("elected x").await?;

@@ -1,7 +1,5 @@
 //! Several servers that know each other.
 
-use std::time::Duration;
-
 use coordinator_tests::servers::redis::{Cluster, Sentinels};
 use coordinator_tests::servers::{Direction, Mode, Proxy, Redis};
 
@@ -34,7 +32,7 @@ async fn sentinels_promote_the_replica_of_a_primary_that_is_gone() -> Tested {
         return Ok(());
     };
     let replica = Redis::replica_of(&primary, primary.port(), &[]).await?;
-    let sentinels = Sentinels::of(&primary, 3, Duration::from_millis(500)).await?;
+    let sentinels = Sentinels::of(&primary, 3, Sentinels::SHORTEST_SILENCE).await?;
     sentinels.until_primary(primary.port()).await?;
     primary.ask(&["SET", "a", "1"]).await?;
     replica
