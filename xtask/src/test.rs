@@ -21,8 +21,8 @@ const MANY: usize = 50;
 
 /// The line from which the failures are repeated, since a long log hides them.
 const FAILURES: &str = "tests that failed:";
-/// So many lines of each panic are repeated.
-const PANIC_LINES: usize = 6;
+/// So many lines of each panic or error are repeated.
+const CAUSE_LINES: usize = 6;
 
 /// What every run compiles.
 const ALL: [&str; 3] = ["test", "--all-features", "--no-fail-fast"];
@@ -111,7 +111,7 @@ struct Tally {
     skipped: Vec<String>,
     in_output_of_passed: bool,
     failures: Vec<String>,
-    panic_lines_left: usize,
+    cause_lines_left: usize,
 }
 
 impl Tally {
@@ -139,13 +139,14 @@ impl Tally {
     }
 
     fn note_failure(&mut self, line: &str) {
-        if line.contains(" panicked at ") {
-            self.panic_lines_left = PANIC_LINES;
+        // A test fails by a panic, or by the error that it returns.
+        if line.contains(" panicked at ") || line.starts_with("Error: ") {
+            self.cause_lines_left = CAUSE_LINES;
         } else if line.is_empty() {
-            self.panic_lines_left = 0;
+            self.cause_lines_left = 0;
         }
-        if self.panic_lines_left > 0 || line.ends_with("... FAILED") {
-            self.panic_lines_left = self.panic_lines_left.saturating_sub(1);
+        if self.cause_lines_left > 0 || line.ends_with("... FAILED") {
+            self.cause_lines_left = self.cause_lines_left.saturating_sub(1);
             self.failures.push(format!("  {line:.400}"));
         }
     }
@@ -259,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_are_kept_with_their_panics_and_expected_panics_are_not() {
+    fn failures_are_kept_with_their_causes_and_expected_panics_are_not() {
         let (tally, _) = tally(&[
             "test b ... FAILED",
             "successes:",
@@ -269,6 +270,8 @@ mod tests {
             "thread 'b' panicked at b.rs:2:1:",
             "two lead",
             "",
+            "Error: no answer",
+            "",
             "failures:",
         ]);
         assert_eq!(
@@ -276,7 +279,8 @@ mod tests {
             [
                 "  test b ... FAILED",
                 "  thread 'b' panicked at b.rs:2:1:",
-                "  two lead"
+                "  two lead",
+                "  Error: no answer"
             ]
         );
     }
