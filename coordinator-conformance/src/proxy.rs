@@ -297,7 +297,7 @@ impl Network {
 fn listen_on_free_port() -> io::Result<std::net::TcpListener> {
     let random = RandomState::new();
     (0..200)
-        .filter_map(|attempt| u16::try_from(15_000 + random.hash_one(attempt) % 17_000).ok())
+        .filter_map(|attempt| u16::try_from(10_000 + random.hash_one(attempt) % 5_000).ok())
         .find_map(|port| std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok())
         .ok_or_else(|| io::Error::other("found no free port on 127.0.0.1 for the proxy"))
 }

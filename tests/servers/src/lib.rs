@@ -29,7 +29,7 @@ pub use error::Error;
 pub use folder::Folder;
 pub use memory_dir::memory_dir;
 pub use os::detach;
-pub use port::{free_port, listen_on_free_port};
+pub use port::Port;
 pub use postgres::{Postgres, Stop};
 pub use probe::accepts;
 pub use programs::find as find_program;

@@ -1,36 +1,51 @@
 //! Ports for servers.
 
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 
 use crate::error::Error;
 use crate::random;
 
-/// Below what systems give to outgoing connections (from 32,768 on Linux, from 49,152 elsewhere): a
-/// server that is stopped for a while finds its port free again.
+/// Below what systems give to outgoing connections (from 32,768 on Linux, from 49,152 elsewhere), and
+/// above those of the conformance suite's proxy: a server that is stopped for a while finds its port
+/// free again.
 const FIRST: u16 = 15_000;
 const COUNT: u16 = 17_000;
 /// So many are tried.
 const TRIES: usize = 200;
 
-/// A port of 127.0.0.1 on which nothing listens.
+/// A TCP port of 127.0.0.1 that no other test gets while this value lives, also when nothing listens.
 ///
-/// Nothing reserves it: whoever starts a server there must be ready to be told that another was
-/// faster.
-pub fn free_port() -> Result<u16, Error> {
-    let listener = listen_on_free_port()?;
-    let address = listener.local_addr().map_err(Error::io("ask for a port"))?;
-    Ok(address.port())
+/// Programs other than ours do not know of the reservation, so the first start of a server must be
+/// ready to find the port taken.
+#[derive(Debug)]
+pub struct Port {
+    number: u16,
+    /// The UDP port of the same number is the reservation: all processes see it, and it ends with ours.
+    _reservation: UdpSocket,
 }
 
-/// Listens on such a port itself.
-///
-/// This is more than [`free_port`] and then to listen there: what was closed a moment ago may listen
-/// on, in a process that is just being started and has a copy of each socket until then.
-pub fn listen_on_free_port() -> Result<TcpListener, Error> {
-    let drawn = std::iter::repeat_with(draw).take(TRIES);
-    let listen = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok();
-    let found = drawn.into_iter().find_map(listen);
-    found.ok_or_else(|| Error::Missing(format!("of {TRIES} ports not one is free")))
+impl Port {
+    /// Reserves one on which nothing listens.
+    pub fn free() -> Result<Self, Error> {
+        let mut drawn = std::iter::repeat_with(draw).take(TRIES);
+        let found = drawn.find_map(Self::reserve);
+        found.ok_or_else(|| Error::Missing(format!("of {TRIES} ports not one is free")))
+    }
+
+    /// Reserves this one, unless it is reserved or something listens on it.
+    pub(crate) fn reserve(number: u16) -> Option<Self> {
+        let address = (Ipv4Addr::LOCALHOST, number);
+        let reservation = UdpSocket::bind(address).ok()?;
+        TcpListener::bind(address).ok().map(|_| Self {
+            number,
+            _reservation: reservation,
+        })
+    }
+
+    /// Its number.
+    pub fn number(&self) -> u16 {
+        self.number
+    }
 }
 
 fn draw() -> u16 {
@@ -47,7 +62,17 @@ mod tests {
         for _ in 0..1_000 {
             assert!((15_000..32_000).contains(&draw()));
         }
-        let listener = listen_on_free_port().unwrap();
-        assert!((15_000..32_000).contains(&listener.local_addr().unwrap().port()));
+    }
+
+    #[test]
+    fn a_port_on_which_nothing_listens_is_not_given_out_twice() {
+        let port = Port::free().unwrap();
+        assert!(Port::reserve(port.number()).is_none());
+    }
+
+    #[test]
+    fn a_port_on_which_something_listens_is_not_given_out() {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        assert!(Port::reserve(listener.local_addr().unwrap().port()).is_none());
     }
 }

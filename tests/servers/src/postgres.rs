@@ -13,7 +13,7 @@ use crate::binaries::Binaries;
 use crate::error::Error;
 use crate::folder::{self, Folder};
 use crate::os;
-use crate::port::free_port;
+use crate::port::Port;
 use crate::programs::{self, await_end, children, signal};
 use crate::template::Template;
 
@@ -55,6 +55,8 @@ pub struct Postgres {
     process: Option<Child>,
     frozen: bool,
     port: u16,
+    /// Keeps the port for it while it is stopped.
+    reserved: Option<Port>,
     binaries: Binaries,
     account: Option<Account>,
     password: String,
@@ -105,6 +107,7 @@ impl Postgres {
             process: None,
             frozen: false,
             port: 0,
+            reserved: None,
             binaries: binaries.clone(),
             account: account.cloned(),
             password: password.to_owned(),
@@ -304,7 +307,7 @@ impl Postgres {
         self.set(&[("unix_socket_directories", &folder)])?;
         self.set(settings)?;
         for _ in 1..PORTS {
-            self.port = free_port()?;
+            self.port = self.reserved.insert(Port::free()?).number();
             self.set(&[("port", &self.port.to_string())])?;
             match self.start_again() {
                 Err(Error::Failed { said, .. }) if port_was_taken(&said) => (),

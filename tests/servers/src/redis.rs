@@ -8,7 +8,7 @@ mod talk;
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -23,7 +23,7 @@ pub use talk::Talk;
 use crate::error::Error;
 use crate::folder::Folder;
 use crate::os;
-use crate::port::free_port;
+use crate::port::Port;
 use crate::programs::{await_end, children, signal};
 use crate::random;
 
@@ -71,6 +71,8 @@ pub struct Redis {
     port: u16,
     /// 0 without a certificate.
     tls_port: u16,
+    /// Keeps its ports for it while it is stopped.
+    reserved: Vec<Port>,
     program: RedisProgram,
     password: String,
     folder: Folder,
@@ -109,6 +111,7 @@ impl Redis {
             kind,
             port: 0,
             tls_port: 0,
+            reserved: Vec::new(),
             program: program.clone(),
             password,
             folder,
@@ -301,17 +304,24 @@ impl Redis {
     }
 
     fn choose_ports(&mut self, speaks_tls: bool) -> Result<(), Error> {
-        let choose = match self.kind {
-            Kind::Store | Kind::Sentinel => free_port,
-            Kind::Node => cluster::free_ports,
-        };
-        self.port = choose()?;
+        self.port = self.reserve_port()?;
         self.set(&[("port", &self.port.to_string())])?;
         if speaks_tls {
-            self.tls_port = choose()?;
+            self.tls_port = self.reserve_port()?;
             self.set(&[("tls-port", &self.tls_port.to_string())])?;
         }
         Ok(())
+    }
+
+    fn reserve_port(&mut self) -> Result<u16, Error> {
+        let (port, cluster_bus) = match self.kind {
+            Kind::Store | Kind::Sentinel => (Port::free()?, None),
+            Kind::Node => cluster::free_ports().map(|(port, bus)| (port, Some(bus)))?,
+        };
+        let number = port.number();
+        self.reserved.push(port);
+        self.reserved.extend(cluster_bus);
+        Ok(number)
     }
 
     fn spawn(&self) -> Result<Child, Error> {
@@ -385,11 +395,6 @@ impl Drop for Redis {
 
 fn port_was_taken(said: &str) -> bool {
     said.contains("Address already in use") || said.contains("Failed listening on port")
-}
-
-/// Whether nothing listens at a port of 127.0.0.1.
-fn is_free(port: u16) -> bool {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
 }
 
 /// Settings as lines of `redis.conf`. A value of several words is several arguments, and an empty one

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use coordinator_servers::{
-    Account, Error, Folder, PGBOUNCER_PLACES, accepts, detach, find_program, free_port,
+    Account, Error, Folder, PGBOUNCER_PLACES, Port, accepts, detach, find_program,
 };
 use tokio::task;
 use tokio::time::sleep;
@@ -38,7 +38,7 @@ pub enum Pooling {
 pub struct PgBouncer {
     process: Child,
     server: Server,
-    port: u16,
+    port: Port,
     folder: Folder,
 }
 
@@ -103,7 +103,7 @@ impl PgBouncer {
     ) -> Result<Self, Error> {
         let account = Account::for_servers()?;
         let account = account.as_ref();
-        let (folder, port) = (Folder::new(account)?, free_port()?);
+        let (folder, port) = (Folder::new(account)?, Port::free()?);
         let users = folder.write("users.txt", &server.users(), account)?;
         let place = |name: &str| folder.path().join(name).display().to_string();
         let files = lines(&[
@@ -111,7 +111,12 @@ impl PgBouncer {
             ("pidfile", &place("pgbouncer.pid")),
             ("logfile", &place("log")),
         ]);
-        let text = [&server.settings(port, pooling), files.as_str(), settings].concat();
+        let text = [
+            &server.settings(port.number(), pooling),
+            files.as_str(),
+            settings,
+        ]
+        .concat();
         let mut command = Command::new(program);
         command
             .arg("-q")
@@ -137,13 +142,13 @@ impl PgBouncer {
             database,
             ..
         } = &self.server;
-        let port = self.port;
+        let port = self.port.number();
         format!("postgres://{user}:{password}@127.0.0.1:{port}/{database}")
     }
 
     /// Where it listens.
     pub fn address(&self) -> SocketAddr {
-        (Ipv4Addr::LOCALHOST, self.port).into()
+        (Ipv4Addr::LOCALHOST, self.port.number()).into()
     }
 
     /// All that it has logged.

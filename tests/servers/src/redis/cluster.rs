@@ -2,9 +2,9 @@
 
 use std::ops::RangeInclusive;
 
-use super::{Kind, Redis, RedisProgram, Talk, is_free};
+use super::{Kind, Redis, RedisProgram, Talk};
 use crate::error::Error;
-use crate::port::free_port;
+use crate::port::Port;
 use crate::random;
 
 /// So many slots a cluster has.
@@ -132,12 +132,14 @@ fn meet(nodes: &[Redis]) -> Result<(), Error> {
     Ok(())
 }
 
-/// A port of 127.0.0.1 on which nothing listens, nor on the one where the node speaks to others.
-pub(super) fn free_ports() -> Result<u16, Error> {
+/// A port for clients, and the one where the node then speaks to other nodes.
+pub(super) fn free_ports() -> Result<(Port, Port), Error> {
     for _ in 0..TRIES {
-        let port = free_port()?;
-        if port < HIGHEST && is_free(port + APART) {
-            return Ok(port);
+        let port = Port::free()?;
+        if port.number() < HIGHEST
+            && let Some(bus) = Port::reserve(port.number() + APART)
+        {
+            return Ok((port, bus));
         }
     }
     let text = format!("no two ports {APART} apart are free, of {TRIES}");
