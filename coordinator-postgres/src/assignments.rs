@@ -9,13 +9,13 @@ use coordinator_core::{
     Swapped, scoped,
 };
 use tokio_postgres::Row;
-use tokio_postgres::types::{ToSql, Type};
 use uuid::Uuid;
 
 use crate::connections::Connections;
 use crate::members::{group_id, member_id};
 use crate::names::id_of;
 use crate::notifier::NotificationKind;
+use crate::query::{Param, column};
 use crate::store_error::{StoreError, unsigned};
 
 const LOAD: &str = "select epoch, document from {schema}.assignment \
@@ -43,7 +43,7 @@ impl Assignments {
     }
 
     async fn epoch(&self, id: &Uuid) -> Result<Option<Epoch>, StoreError> {
-        let rows = self.connections.call(EPOCH, &[(id, Type::UUID)]).await?;
+        let rows = self.connections.call(EPOCH, &[id]).await?;
         let epoch: Option<i64> = match rows.first() {
             Some(row) => row.try_get(0)?,
             None => None,
@@ -60,11 +60,8 @@ impl AssignmentRequests for Assignments {
         group: &Group,
         keyspace: &Keyspace,
     ) -> Result<Option<StoredDocument>, StoreError> {
-        let parameters: [(&(dyn ToSql + Sync), Type); 3] = [
-            (&keyspace_id(group, keyspace), Type::UUID),
-            (&group.as_str(), Type::TEXT),
-            (&keyspace.as_str(), Type::TEXT),
-        ];
+        let id = keyspace_id(group, keyspace);
+        let parameters: [&dyn Param; _] = [&id, &group.as_str(), &keyspace.as_str()];
         let rows = self.connections.call(LOAD, &parameters).await?;
         rows.first().map_or(Ok(None), |row| stored(row, 0))
     }
@@ -75,12 +72,12 @@ impl AssignmentRequests for Assignments {
         keyspace: &Keyspace,
         token: FencingToken,
     ) -> Result<PlannerFence, StoreError> {
-        let parameters: [(&(dyn ToSql + Sync), Type); 5] = [
-            (&keyspace_id(group, keyspace), Type::UUID),
-            (&group_id(group), Type::UUID),
-            (&group.as_str(), Type::TEXT),
-            (&keyspace.as_str(), Type::TEXT),
-            (&i64::from(token), Type::INT8),
+        let parameters: [&dyn Param; _] = [
+            &keyspace_id(group, keyspace),
+            &group_id(group),
+            &group.as_str(),
+            &keyspace.as_str(),
+            &i64::from(token),
         ];
         let row = self.connections.call_row(LEAD, &parameters).await?;
         Ok(match row.try_get::<_, Option<i64>>(0)? {
@@ -92,24 +89,23 @@ impl AssignmentRequests for Assignments {
     }
 
     async fn swap(&self, swap: &Swap) -> Result<Swapped, StoreError> {
-        let named = NamedLives::of(&swap.document);
-        let ended = swap.ended.iter();
-        let ended: Vec<Uuid> = ended.map(|(member, _)| member_id(member)).collect();
-        let lives = swap.ended.iter();
-        let lives: Vec<i64> = lives.map(|(_, life)| i64::from(*life)).collect();
-        let parameters: [(&(dyn ToSql + Sync), Type); 12] = [
-            (&keyspace_id(&swap.group, &swap.keyspace), Type::UUID),
-            (&group_id(&swap.group), Type::UUID),
-            (&swap.group.as_str(), Type::TEXT),
-            (&swap.keyspace.as_str(), Type::TEXT),
-            (&i64::from(swap.token), Type::INT8),
-            (&swap.expected.map(i64::from), Type::INT8),
-            (&swap.floor.map(i64::from), Type::INT8),
-            (&swap.document.as_ref(), Type::BYTEA),
-            (&named.members, Type::TEXT_ARRAY),
-            (&named.lives, Type::INT8_ARRAY),
-            (&ended, Type::UUID_ARRAY),
-            (&lives, Type::INT8_ARRAY),
+        // The tombstones of the lives that a document names must be kept (G7). A document in another
+        // format counts as naming nobody.
+        let named = Document::decode(Epoch::new(0), &swap.document).map(|read| read.members);
+        let named = named.unwrap_or_default();
+        let parameters: [&dyn Param; _] = [
+            &keyspace_id(&swap.group, &swap.keyspace),
+            &group_id(&swap.group),
+            &swap.group.as_str(),
+            &swap.keyspace.as_str(),
+            &i64::from(swap.token),
+            &swap.expected.map(i64::from),
+            &swap.floor.map(i64::from),
+            &&swap.document[..],
+            &column(&named, |(member, _)| member.as_str()),
+            &column(&named, |(_, life)| i64::from(*life)),
+            &column(&swap.ended, |(member, _)| member_id(member)),
+            &column(&swap.ended, |(_, life)| i64::from(*life)),
         ];
         let row = self.connections.call_row(SWAP, &parameters).await?;
         let swapped = swapped(&row, swap)?;
@@ -140,10 +136,8 @@ impl AssignmentRequests for Assignments {
     }
 
     async fn keyspaces(&self, group: &Group) -> Result<Option<BTreeSet<Keyspace>>, StoreError> {
-        let rows = self
-            .connections
-            .call(KEYSPACES, &[(&group_id(group), Type::UUID)])
-            .await?;
+        let id = group_id(group);
+        let rows = self.connections.call(KEYSPACES, &[&id]).await?;
         let names = rows
             .iter()
             .map(|row| row.try_get::<_, &str>(0).map(Keyspace::from));
@@ -151,31 +145,12 @@ impl AssignmentRequests for Assignments {
     }
 }
 
-/// The lives that a document names: their tombstones must be kept (G7). A document in another
-/// format counts as naming nobody.
-#[derive(Debug, Default)]
-struct NamedLives {
-    members: Vec<String>,
-    lives: Vec<i64>,
-}
-
-impl NamedLives {
-    fn of(document: &Bytes) -> Self {
-        let lives = Document::decode(Epoch::new(0), document).map(|read| read.members);
-        let lives = lives.unwrap_or_default();
-        Self {
-            members: lives.iter().map(|(id, _)| id.as_str().to_owned()).collect(),
-            lives: lives.iter().map(|(_, life)| i64::from(*life)).collect(),
-        }
-    }
-}
-
-/// Reads a document from two columns, starting at `column`.
-fn stored(row: &Row, column: usize) -> Result<Option<StoredDocument>, StoreError> {
-    let Some(epoch) = row.try_get::<_, Option<i64>>(column)? else {
+/// Reads a document from two columns, starting at `first`.
+fn stored(row: &Row, first: usize) -> Result<Option<StoredDocument>, StoreError> {
+    let Some(epoch) = row.try_get::<_, Option<i64>>(first)? else {
         return Ok(None);
     };
-    let document: &[u8] = row.try_get(column + 1)?;
+    let document: &[u8] = row.try_get(first + 1)?;
     Ok(Some(StoredDocument {
         epoch: Epoch::new(unsigned(epoch)),
         document: Bytes::copy_from_slice(document),

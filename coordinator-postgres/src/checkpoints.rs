@@ -8,10 +8,10 @@ use coordinator_backend_kit::CheckpointRequests;
 use coordinator_core::{
     Checkpoint, FencingToken, Group, Keyspace, Load, Position, Save, ShardId, StoredCheckpoint,
 };
-use tokio_postgres::types::{ToSql, Type};
 
 use crate::assignments::keyspace_id;
 use crate::connections::Connections;
+use crate::query::Param;
 use crate::row_lock_retry::RowLockRetry;
 use crate::store_error::{StoreError, unsigned};
 
@@ -52,13 +52,10 @@ impl CheckpointRequests for Checkpoints {
         shard: ShardId,
         token: FencingToken,
     ) -> Result<Load, StoreError> {
-        let parameters: [(&(dyn ToSql + Sync), Type); 5] = [
-            (&keyspace_id(group, keyspace), Type::UUID),
-            (&i32::from(shard.get()), Type::INT4),
-            (&group.as_str(), Type::TEXT),
-            (&keyspace.as_str(), Type::TEXT),
-            (&i64::from(token), Type::INT8),
-        ];
+        let id = keyspace_id(group, keyspace);
+        let (shard, token) = (i32::from(shard.get()), i64::from(token));
+        let parameters: [&dyn Param; _] =
+            [&id, &shard, &group.as_str(), &keyspace.as_str(), &token];
         let mut retry = RowLockRetry::default();
         loop {
             let row = self.connections.call_row(LOAD, &parameters).await?;
@@ -71,11 +68,7 @@ impl CheckpointRequests for Checkpoints {
                 return Ok(Load::Loaded(saved.map(Position::new)));
             }
             if retry.is_first() {
-                let announced = [
-                    (parameters[0].0, Type::UUID),
-                    (parameters[1].0, Type::INT4),
-                    (parameters[4].0, Type::INT8),
-                ];
+                let announced: [&dyn Param; _] = [&id, &shard, &token];
                 self.connections.call_row(ANNOUNCE, &announced).await?;
             }
             retry.wait().await;
@@ -85,14 +78,14 @@ impl CheckpointRequests for Checkpoints {
     async fn save(&self, checkpoint: &Checkpoint) -> Result<Save, StoreError> {
         let number = i64::try_from(checkpoint.number).unwrap_or(i64::MAX);
         let id = keyspace_id(&checkpoint.group, &checkpoint.keyspace);
-        let parameters: [(&(dyn ToSql + Sync), Type); 7] = [
-            (&id, Type::UUID),
-            (&i32::from(checkpoint.shard.get()), Type::INT4),
-            (&checkpoint.group.as_str(), Type::TEXT),
-            (&checkpoint.keyspace.as_str(), Type::TEXT),
-            (&i64::from(checkpoint.token), Type::INT8),
-            (&number, Type::INT8),
-            (&checkpoint.position.as_str(), Type::TEXT),
+        let parameters: [&dyn Param; _] = [
+            &id,
+            &i32::from(checkpoint.shard.get()),
+            &checkpoint.group.as_str(),
+            &checkpoint.keyspace.as_str(),
+            &i64::from(checkpoint.token),
+            &number,
+            &checkpoint.position.as_str(),
         ];
         let mut retry = RowLockRetry::default();
         loop {
@@ -118,7 +111,7 @@ impl CheckpointRequests for Checkpoints {
     ) -> Result<Option<BTreeMap<ShardId, StoredCheckpoint>>, StoreError> {
         let id = keyspace_id(group, keyspace);
         let mut list = BTreeMap::new();
-        for row in self.connections.call(LIST, &[(&id, Type::UUID)]).await? {
+        for row in self.connections.call(LIST, &[&id]).await? {
             let shard = u16::try_from(row.try_get::<_, i32>(0)?)
                 .map_err(|_| StoreError::unreadable("the number of a shard"))?;
             let fence = FencingToken::new(unsigned(row.try_get(1)?));
@@ -135,13 +128,13 @@ impl CheckpointRequests for Checkpoints {
         shard: ShardId,
         new: &StoredCheckpoint,
     ) -> Result<Option<bool>, StoreError> {
-        let parameters: [(&(dyn ToSql + Sync), Type); 6] = [
-            (&keyspace_id(group, keyspace), Type::UUID),
-            (&i32::from(shard.get()), Type::INT4),
-            (&group.as_str(), Type::TEXT),
-            (&keyspace.as_str(), Type::TEXT),
-            (&i64::from(new.fence), Type::INT8),
-            (&new.position.as_ref().map(Position::as_str), Type::TEXT),
+        let parameters: [&dyn Param; _] = [
+            &keyspace_id(group, keyspace),
+            &i32::from(shard.get()),
+            &group.as_str(),
+            &keyspace.as_str(),
+            &i64::from(new.fence),
+            &new.position.as_ref().map(Position::as_str),
         ];
         let rows = self.connections.call(REPLACE, &parameters).await?;
         Ok(Some(!rows.is_empty()))

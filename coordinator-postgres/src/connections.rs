@@ -10,7 +10,6 @@ use coordinator_core::{KnownMembers, StoreId};
 use tokio::sync::watch;
 use tokio::time::interval;
 use tokio_postgres::Row;
-use tokio_postgres::types::{ToSql, Type};
 
 use crate::config::{Leases, PostgresConfig, Takeover};
 use crate::error::ConnectError;
@@ -20,6 +19,7 @@ use crate::liveness_reports::LivenessReports;
 use crate::names::Schema;
 use crate::notifier::Notifier;
 use crate::pool::Pool;
+use crate::query::Param;
 use crate::reconnecting_session::{Dialler, ReconnectingSession, SessionObserver};
 use crate::schema;
 use crate::server_info::{self, LastWalPosition, ServerInfo, StoreIdentity};
@@ -131,7 +131,7 @@ impl Connections {
     pub(crate) async fn call(
         &self,
         statement: &str,
-        parameters: &[(&(dyn ToSql + Sync), Type)],
+        parameters: &[&dyn Param],
     ) -> Result<Vec<Row>, StoreError> {
         let statement = self.sql(statement);
         let session = self.control.session().await?;
@@ -161,7 +161,7 @@ impl Connections {
     pub(crate) async fn call_row(
         &self,
         statement: &str,
-        parameters: &[(&(dyn ToSql + Sync), Type)],
+        parameters: &[&dyn Param],
     ) -> Result<Row, StoreError> {
         let rows = self.call(statement, parameters).await?;
         let row = rows.into_iter().next();
@@ -400,9 +400,7 @@ impl SessionFactory {
         };
         let terminate = "select pg_catalog.pg_terminate_backend(a.pid) from pg_catalog.pg_stat_activity as a \
             where a.pid = $1 and a.client_port = $2";
-        let previous: [(&(dyn ToSql + Sync), Type); 2] =
-            [(&previous.pid, Type::INT4), (&port, Type::INT4)];
-        drop(session.query(terminate, &previous).await);
+        drop(session.query(terminate, &[&previous.pid, &port]).await);
     }
 
     async fn first_listener(&self) -> Result<Option<Session>, ConnectError> {

@@ -8,7 +8,7 @@ use coordinator_backend_kit::check_position;
 use coordinator_core::{BoxError, FencingToken, Key, Lease, LeaseGuard, Lost, ShardGuard, StoreId};
 
 use crate::names::Schema;
-use crate::query::{Param, QueryError};
+use crate::query::{PortableParam, QueryError};
 use crate::transaction::{PgTx, query_one};
 
 /// Why a transaction was not fenced. Do not commit it.
@@ -260,7 +260,8 @@ async fn call(
     position: Option<&str>,
 ) -> Result<Option<String>, FenceError> {
     let (key, token) = (lease.key.as_str(), i64::from(lease.token));
-    let mut params: Vec<&dyn Param> = vec![&location.cluster, &location.database, &key, &token];
+    let mut params: Vec<&dyn PortableParam> =
+        vec![&location.cluster, &location.database, &key, &token];
     if let Some(position) = &position {
         params.push(position);
     }

@@ -16,13 +16,13 @@ use coordinator_core::{
     MemberId, Release, Renewal,
 };
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tokio_postgres::types::{ToSql, Type};
 use uuid::Uuid;
 
 use crate::connections::Connections;
 use crate::liveness::Liveness;
 use crate::names::id_of;
 use crate::notifier::NotificationKind;
+use crate::query::Param;
 use crate::row_lock_retry::RowLockRetry;
 use crate::store_error::{StoreError, microseconds};
 use batches::{LeaseAnswer, Operation, Request, RequestBatcher};
@@ -173,14 +173,14 @@ impl LeaseStore {
         claim: &Claim,
         token: FencingToken,
     ) -> Result<String, StoreError> {
-        let parameters: [(&(dyn ToSql + Sync), Type); 7] = [
-            (&lease_id(&claim.key), Type::UUID),
-            (&claim.key.as_str(), Type::TEXT),
-            (&claim.owner.as_str(), Type::TEXT),
-            (&Uuid::from_bytes(claim.instance.to_bytes()), Type::UUID),
-            (&i64::from(claim.id), Type::INT8),
-            (&i64::from(token), Type::INT8),
-            (&microseconds(claim.ttl), Type::INT8),
+        let parameters: [&dyn Param; _] = [
+            &lease_id(&claim.key),
+            &claim.key.as_str(),
+            &claim.owner.as_str(),
+            &Uuid::from_bytes(claim.instance.to_bytes()),
+            &i64::from(claim.id),
+            &i64::from(token),
+            &microseconds(claim.ttl),
         ];
         let row = self.connections.call_row(statement, &parameters).await?;
         Ok(row.try_get::<_, String>(0)?)
@@ -218,7 +218,7 @@ impl LeaseStore {
     async fn id_collision(&self, key: &Key) -> Result<StoreError, StoreError> {
         let other = "select key from {schema}.row_lease where id = $1";
         let id = lease_id(key);
-        let rows = self.connections.call(other, &[(&id, Type::UUID)]).await?;
+        let rows = self.connections.call(other, &[&id]).await?;
         let other = rows.first().map_or("", |row| row.get(0));
         Ok(StoreError::rejected(format!(
             "the keys `{key}` and `{other}` have one id: choose another name"
@@ -249,8 +249,7 @@ impl LeaseStore {
 
     async fn read_holder(&self, key: &Key) -> Result<LeaseAnswer, StoreError> {
         check_text("key", key.as_str())?;
-        let parameters: [(&(dyn ToSql + Sync), Type); 2] =
-            [(&lease_id(key), Type::UUID), (&key.as_str(), Type::TEXT)];
+        let parameters: [&dyn Param; _] = [&lease_id(key), &key.as_str()];
         let row = self.connections.call_row(HOLDER, &parameters).await?;
         LeaseAnswer::read(&row)
     }
@@ -399,10 +398,7 @@ impl LeaseRequests for LeaseStore {
     }
 
     async fn holders(&self, prefix: &Key) -> Result<Option<BTreeMap<Key, Holder>>, StoreError> {
-        let rows = self
-            .connections
-            .call(HOLDERS, &[(&prefix.as_str(), Type::TEXT)])
-            .await?;
+        let rows = self.connections.call(HOLDERS, &[&prefix.as_str()]).await?;
         let mut holders = BTreeMap::new();
         for row in &rows {
             let key: &str = row.try_get(7)?;

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use coordinator_core::{Backoff, Instance};
 use tokio::time::{sleep, timeout};
-use tokio_postgres::types::{ToSql, Type};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::debug;
 use uuid::Uuid;
@@ -177,13 +176,9 @@ async fn update_proof(
             {
                 known.run = Some(run);
             }
-            let entered: [(&(dyn ToSql + Sync), Type); 1] = [(&proof.lock, Type::INT8)];
+            let notify = connections.sql(NOTIFY_WATCHER);
             // This fails only with the session, and then a new proof follows.
-            drop(
-                proof.sessions[0]
-                    .query(&connections.sql(NOTIFY_WATCHER), &entered)
-                    .await,
-            );
+            drop(proof.sessions[0].query(&notify, &[&proof.lock]).await);
             // The watch task starts over with the new lock.
             connections.liveness_lock.send_if_modified(|liveness_lock| {
                 liveness_lock.replace(proof.lock) != Some(proof.lock)
@@ -208,7 +203,7 @@ async fn take_lock(
         .advisory_key("process", &Uuid::from_u128(rand::random()).to_string());
     for session in &sessions {
         let taken = "select pg_catalog.pg_advisory_lock_shared($1)";
-        session.query(taken, &[(&lock_id, Type::INT8)]).await?;
+        session.query(taken, &[&lock_id]).await?;
     }
     let stop = CancellationToken::new();
     let stopped = stop.clone();

@@ -12,12 +12,12 @@ use coordinator_backend_kit::Mutex;
 use coordinator_core::Instance;
 use tokio::sync::watch as signal;
 use tokio::time::{Instant, timeout};
-use tokio_postgres::types::{ToSql, Type};
 use tokio_util::sync::DropGuard;
 use uuid::Uuid;
 
 use crate::config::PostgresConfig;
 use crate::names::Schema;
+use crate::query::Param;
 use crate::session::Session;
 use crate::store_error::StoreError;
 
@@ -116,7 +116,7 @@ impl LivenessReports {
             // The process that watches us waits for this lock, and looks for the new one when it is
             // granted.
             let freed = "select pg_catalog.pg_advisory_unlock_shared($1)";
-            let unlocks = async { session.query(freed, &[(&proof.lock, Type::INT8)]).await };
+            let unlocks = async { session.query(freed, &[&proof.lock]).await };
             let _late = timeout(UNLOCK_TIMEOUT, unlocks).await;
         }
         Ok(())
@@ -150,13 +150,13 @@ impl LivenessReports {
             .next_report(proof)
             .ok_or_else(|| session.closed_error())?;
         let silence = i64::try_from(self.tolerated_silence.as_millis()).unwrap_or(i64::MAX);
-        let parameters: [(&(dyn ToSql + Sync), Type); 6] = [
-            (&instances, Type::UUID_ARRAY),
-            (&self.backend, Type::UUID),
-            (&version, Type::INT8),
-            (&proof, Type::INT8),
-            (&silence, Type::INT8),
-            (&self.fast_death, Type::BOOL),
+        let parameters: [&dyn Param; _] = [
+            &instances,
+            &self.backend,
+            &version,
+            &proof,
+            &silence,
+            &self.fast_death,
         ];
         let rows = session.query(&self.statement, &parameters).await?;
         let answer = rows

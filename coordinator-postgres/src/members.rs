@@ -10,13 +10,13 @@ use coordinator_core::{
     Eviction, Group, GroupNews, Heartbeat, HeartbeatOutcome, Incarnation, Instance, Join, Joined,
     KnownSince, Leave, MemberId, Snapshot, Version, Versions,
 };
-use tokio_postgres::types::{ToSql, Type};
 use uuid::Uuid;
 
 use crate::connections::Connections;
 use crate::liveness::Liveness;
 use crate::names::id_of;
 use crate::notifier::NotificationKind;
+use crate::query::Param;
 use crate::store_error::{StoreError, microseconds, unsigned};
 use rows::{FlatProfile, FlatReport, MembersAnswer};
 
@@ -83,12 +83,8 @@ impl KnownVersions {
         }
     }
 
-    fn parameters(&self) -> [(&(dyn ToSql + Sync), Type); 3] {
-        [
-            (&self.memory, Type::TEXT),
-            (&self.members, Type::INT8),
-            (&self.reports, Type::INT8),
-        ]
+    fn parameters(&self) -> [&dyn Param; 3] {
+        [&self.memory, &self.members, &self.reports]
     }
 }
 
@@ -129,8 +125,8 @@ impl Members {
         group: &Group,
         since: &KnownVersions,
     ) -> Result<Option<GroupNews>, StoreError> {
-        let own: [(&(dyn ToSql + Sync), Type); 1] = [(&group_id(group), Type::UUID)];
-        let parameters = [&own[..], &since.parameters()].concat();
+        let id = group_id(group);
+        let parameters: [&dyn Param; _] = [&id, &since.memory, &since.members, &since.reports];
         let rows = self.connections.call(SNAPSHOT, &parameters).await?;
         if rows.is_empty() {
             return Ok(None);
@@ -141,17 +137,14 @@ impl Members {
     async fn ask(
         &self,
         statement: &str,
-        parameters: &[(&(dyn ToSql + Sync), Type)],
+        parameters: &[&dyn Param],
     ) -> Result<MembersAnswer, StoreError> {
         let rows = self.connections.call(statement, parameters).await?;
         MembersAnswer::read(&rows)
     }
 
     async fn versions(&self, group: &Group) -> Result<Versions, StoreError> {
-        let parameters: [(&(dyn ToSql + Sync), Type); 2] = [
-            (&group_id(group), Type::UUID),
-            (&group.as_str(), Type::TEXT),
-        ];
+        let parameters: [&dyn Param; _] = [&group_id(group), &group.as_str()];
         let rows = self.connections.call(VERSIONS, &parameters).await?;
         let Some(row) = rows.first() else {
             return Ok(Versions::default());
@@ -170,20 +163,20 @@ impl MemberRequests for Members {
         let profile = FlatProfile::of(&join.profile);
         let floor = join.floor.map(i64::from);
         let since = KnownVersions::new(self.connections.known_members.since(&join.group));
-        let own: [(&(dyn ToSql + Sync), Type); 13] = [
-            (&group_id(&join.group), Type::UUID),
-            (&join.group.as_str(), Type::TEXT),
-            (&member_id(&join.id), Type::UUID),
-            (&join.id.as_str(), Type::TEXT),
-            (&Uuid::from_bytes(join.instance.to_bytes()), Type::UUID),
-            (&join.fixed, Type::BOOL),
-            (&microseconds(join.ttl), Type::INT8),
-            (&floor, Type::INT8),
-            (&profile.metadata, Type::TEXT_ARRAY),
-            (&profile.zone, Type::TEXT),
-            (&profile.weight, Type::INT8),
-            (&profile.keyspaces, Type::TEXT_ARRAY),
-            (&profile.format, Type::INT4),
+        let own: [&dyn Param; _] = [
+            &group_id(&join.group),
+            &join.group.as_str(),
+            &member_id(&join.id),
+            &join.id.as_str(),
+            &Uuid::from_bytes(join.instance.to_bytes()),
+            &join.fixed,
+            &microseconds(join.ttl),
+            &floor,
+            &profile.metadata,
+            &profile.zone,
+            &profile.weight,
+            &profile.keyspaces,
+            &profile.format,
         ];
         let parameters = [&own[..], &since.parameters()].concat();
         let answer = self.ask(JOIN, &parameters).await?;
@@ -228,25 +221,25 @@ impl MemberRequests for Members {
         }
         let direct = self.liveness.proven_server_run(beat.ttl);
         let since = KnownVersions::new(self.connections.known_members.since(&beat.group));
-        let own: [(&(dyn ToSql + Sync), Type); 18] = [
-            (&life.0, Type::UUID),
-            (&life.1, Type::UUID),
-            (&life.2, Type::INT8),
-            (&number, Type::INT8),
-            (&microseconds(beat.ttl), Type::INT8),
-            (&i64::from(beat.known.members), Type::INT8),
-            (&i64::from(beat.known.reports), Type::INT8),
-            (&beat.wants_reports, Type::BOOL),
-            (&direct, Type::TEXT),
-            (&tells_profile, Type::BOOL),
-            (&profile.metadata, Type::TEXT_ARRAY),
-            (&profile.zone, Type::TEXT),
-            (&profile.weight, Type::INT8),
-            (&profile.keyspaces, Type::TEXT_ARRAY),
-            (&profile.format, Type::INT4),
-            (&report.keyspaces, Type::TEXT_ARRAY),
-            (&report.seen, Type::INT8_ARRAY),
-            (&report.draining, Type::TEXT_ARRAY),
+        let own: [&dyn Param; _] = [
+            &life.0,
+            &life.1,
+            &life.2,
+            &number,
+            &microseconds(beat.ttl),
+            &i64::from(beat.known.members),
+            &i64::from(beat.known.reports),
+            &beat.wants_reports,
+            &direct,
+            &tells_profile,
+            &profile.metadata,
+            &profile.zone,
+            &profile.weight,
+            &profile.keyspaces,
+            &profile.format,
+            &report.keyspaces,
+            &report.seen,
+            &report.draining,
         ];
         let parameters = [&own[..], &since.parameters()].concat();
         let answer = self.ask(HEARTBEAT, &parameters).await?;
@@ -276,11 +269,7 @@ impl MemberRequests for Members {
         incarnation: Incarnation,
     ) -> Result<Leave, StoreError> {
         let life = (group_id(group), member_id(id), i64::from(incarnation));
-        let parameters: [(&(dyn ToSql + Sync), Type); 3] = [
-            (&life.0, Type::UUID),
-            (&life.1, Type::UUID),
-            (&life.2, Type::INT8),
-        ];
+        let parameters: [&dyn Param; _] = [&life.0, &life.1, &life.2];
         let row = self.connections.call_row(LEAVE, &parameters).await?;
         self.instances.lock().remove(&life);
         let has_left: bool = row.try_get(0)?;
@@ -297,12 +286,12 @@ impl MemberRequests for Members {
         id: &MemberId,
         incarnation: Incarnation,
     ) -> Result<Eviction, StoreError> {
-        let parameters: [(&(dyn ToSql + Sync), Type); 5] = [
-            (&group_id(group), Type::UUID),
-            (&group.as_str(), Type::TEXT),
-            (&member_id(id), Type::UUID),
-            (&id.as_str(), Type::TEXT),
-            (&i64::from(incarnation), Type::INT8),
+        let parameters: [&dyn Param; _] = [
+            &group_id(group),
+            &group.as_str(),
+            &member_id(id),
+            &id.as_str(),
+            &i64::from(incarnation),
         ];
         let row = self.connections.call_row(EVICT, &parameters).await?;
         match row.try_get(0)? {

@@ -5,7 +5,7 @@ mod own;
 use std::time::Duration;
 
 use crate::config::PostgresConfig;
-use crate::query::{Param, Row};
+use crate::query::{PortableParam, Row};
 use crate::session::{Target, Timeouts};
 use crate::store_error::StoreError;
 use own::OwnPool;
@@ -47,7 +47,7 @@ impl Pool {
     pub(crate) async fn rows(
         &self,
         statement: &str,
-        params: &[&dyn Param],
+        params: &[&dyn PortableParam],
     ) -> Result<Vec<Row>, StoreError> {
         match self {
             Self::Own(pool) => pool.rows(statement, params).await,
@@ -61,7 +61,7 @@ impl Pool {
 async fn rows_of_given(
     pool: &sqlx::PgPool,
     statement: &str,
-    params: &[&dyn Param],
+    params: &[&dyn PortableParam],
 ) -> Result<Vec<Row>, StoreError> {
     use coordinator_backend_kit::lenient_timeout;
     use sqlx::Connection as _;

@@ -1,57 +1,78 @@
-//! Parameters, rows and errors of statements that run on tokio-postgres or on sqlx, whichever the
-//! application's transaction or pool belongs to.
+//! Parameters, rows and errors of statements. Some statements run on tokio-postgres or on sqlx,
+//! whichever the application's transaction or pool belongs to.
 
 use coordinator_core::{BoxError, ErrorKind};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{FromSql, ToSql, Type};
+use uuid::Uuid;
 
 use crate::store_error::{ErrorWithAdvice, StoreError, kind_of};
 
 #[cfg(feature = "sqlx")]
 type SqlxQuery = sqlx::query::Query<'static, sqlx::Postgres, sqlx::postgres::PgArguments>;
 
-/// A value that both client libraries can send.
+/// A parameter of a statement. Its SQL type follows from its Rust type.
 pub(crate) trait Param: Sync {
     fn typed(&self) -> (&(dyn ToSql + Sync), Type);
-    #[cfg(feature = "sqlx")]
-    fn bind_to(&self, query: SqlxQuery) -> SqlxQuery;
 }
 
 macro_rules! params {
-    ($($rust:ty => $sql:ident,)*) => {$(
+    ($($sql:ident: $($rust:ty),+;)*) => {$($(
         impl Param for $rust {
             fn typed(&self) -> (&(dyn ToSql + Sync), Type) {
                 (self, Type::$sql)
             }
-
-            #[cfg(feature = "sqlx")]
-            fn bind_to(&self, query: SqlxQuery) -> SqlxQuery {
-                query.bind(self)
-            }
         }
-    )*};
+    )+)*};
 }
 
 params! {
-    bool => BOOL,
-    i32 => INT4,
-    i64 => INT8,
-    &str => TEXT,
-    String => TEXT,
-    &[u8] => BYTEA,
-    Vec<i64> => INT8_ARRAY,
-    Vec<String> => TEXT_ARRAY,
-    Vec<Vec<u8>> => BYTEA_ARRAY,
+    BOOL: bool;
+    INT4: i32, Option<i32>;
+    INT8: i64, Option<i64>;
+    UUID: Uuid;
+    TEXT: &str, String, Option<&str>, Option<String>;
+    BYTEA: &[u8];
+    BOOL_ARRAY: Vec<bool>;
+    INT4_ARRAY: &[i32];
+    INT8_ARRAY: Vec<i64>, Vec<Option<i64>>;
+    UUID_ARRAY: Vec<Uuid>;
+    TEXT_ARRAY: Vec<&str>, Vec<String>, Vec<Option<&str>>;
+    BYTEA_ARRAY: Vec<Vec<u8>>;
+}
+
+/// A parameter that both client libraries can send.
+#[cfg(feature = "sqlx")]
+pub(crate) trait PortableParam: Param {
+    fn bind_to(&self, query: SqlxQuery) -> SqlxQuery;
+}
+#[cfg(feature = "sqlx")]
+impl<T> PortableParam for T
+where
+    T: Param + sqlx::Type<sqlx::Postgres> + for<'q> sqlx::Encode<'q, sqlx::Postgres>,
+{
+    fn bind_to(&self, query: SqlxQuery) -> SqlxQuery {
+        query.bind(self)
+    }
+}
+#[cfg(not(feature = "sqlx"))]
+pub(crate) use Param as PortableParam;
+
+/// One field of each row, as an array parameter.
+pub(crate) fn column<R, T>(rows: impl IntoIterator<Item = R>, field: impl Fn(R) -> T) -> Vec<T> {
+    rows.into_iter().map(field).collect()
 }
 
 /// The parameters in the form of tokio-postgres.
-pub(crate) fn typed<'a>(params: &[&'a dyn Param]) -> Vec<(&'a (dyn ToSql + Sync), Type)> {
+pub(crate) fn typed<'a, P: Param + ?Sized>(
+    params: &[&'a P],
+) -> Vec<(&'a (dyn ToSql + Sync), Type)> {
     params.iter().map(|param| param.typed()).collect()
 }
 
 /// The statement and its parameters in the form of sqlx.
 #[cfg(feature = "sqlx")]
-pub(crate) fn for_sqlx(statement: &str, params: &[&dyn Param]) -> SqlxQuery {
+pub(crate) fn for_sqlx(statement: &str, params: &[&dyn PortableParam]) -> SqlxQuery {
     let query = sqlx::query(sqlx::AssertSqlSafe(statement));
     params
         .iter()

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
 use tokio_postgres::Row;
-use tokio_postgres::types::{ToSql, Type};
 use tracing::warn;
 
 use crate::config::PostgresConfig;
 use crate::error::ConnectError;
 use crate::names::Schema;
+use crate::query::{Param, typed};
 use crate::session::{Session, SocketAddrs, Target};
 
 /// The oldest version that has `idle_session_timeout` and `client_connection_check_interval`.
@@ -145,8 +145,7 @@ impl LastWalPosition {
             left join lateral {schema}.log_position($1, $2) as log on not only_reads",
         );
         let (known, memory) = self.0.lock().clone().unwrap_or_default();
-        let parameters: [(&(dyn ToSql + Sync), Type); 2] =
-            [(&known, Type::INT8), (&memory, Type::TEXT)];
+        let parameters = typed::<dyn Param>(&[&known, &memory]);
         let rows = session.client().query_typed(&asked, &parameters).await?;
         let Some(row) = rows.first() else {
             return Ok(false);

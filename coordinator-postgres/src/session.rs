@@ -19,7 +19,6 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tokio_postgres::error::{DbError, SqlState};
-use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{AsyncMessage, Client, Connection, Notification, Row};
 use tracing::trace;
 
@@ -27,6 +26,7 @@ pub(crate) use socket::SocketAddrs;
 pub(crate) use target::{Target, Timeouts};
 pub(crate) use url::pairs_of_text;
 
+use crate::query::{Param, typed};
 use crate::store_error::StoreError;
 
 /// Handles each notification, on the session's own task. Must not block.
@@ -111,9 +111,9 @@ impl Session {
     pub(crate) async fn query(
         &self,
         statement: &str,
-        parameters: &[(&(dyn ToSql + Sync), Type)],
+        parameters: &[&dyn Param],
     ) -> Result<Vec<Row>, StoreError> {
-        let answer = self.client.query_typed(statement, parameters).await;
+        let answer = self.client.query_typed(statement, &typed(parameters)).await;
         *self.last_answer.lock() = Instant::now();
         answer.map_err(|error| self.call_error(error))
     }

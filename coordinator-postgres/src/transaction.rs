@@ -1,6 +1,6 @@
 //! Transactions of the application.
 
-use crate::query::{self, Param, QueryError, Row};
+use crate::query::{self, PortableParam, QueryError, Row};
 use sealed::{Connection, Sealed};
 
 /// An open transaction of Postgres. Sealed.
@@ -30,7 +30,7 @@ impl PgTx for sqlx::PgTransaction<'_> {}
 pub(crate) async fn query_one(
     tx: &mut impl PgTx,
     statement: &str,
-    params: &[&dyn Param],
+    params: &[&dyn PortableParam],
 ) -> Result<Row, QueryError> {
     match tx.connection() {
         Connection::TokioPostgres(client) => {

@@ -6,7 +6,6 @@ use coordinator_backend_kit::RequestError as _;
 use coordinator_core::{BusError, Feed, FeedEvent, Frame, FrameKind, Topic, async_trait};
 use futures_util::future::try_join_all;
 use tokio::sync::Mutex;
-use tokio_postgres::types::{ToSql, Type};
 
 use super::{LiveFeed, PostgresBus};
 use crate::connections::{Connections, quote_identifier};
@@ -155,9 +154,8 @@ impl PostgresBus {
     pub(super) async fn notify(&self, messages: Vec<Frame>) -> Result<(), BusError> {
         let notified = messages.iter().map(async |frame| {
             let text = text_of(frame)?;
-            let parameters: [(&(dyn ToSql + Sync), Type); 2] =
-                [(&frame.topic.name(), Type::TEXT), (&text, Type::TEXT)];
-            let notified = self.connections.call(NOTIFY, &parameters).await;
+            let channel = frame.topic.name();
+            let notified = self.connections.call(NOTIFY, &[&channel, &text]).await;
             notified.map_err(|error| error.into_bus_error("publish", &frame.topic))
         });
         // Pipelined, in order.

@@ -12,7 +12,7 @@ use crate::config::{Cursors, PostgresConfig, Spill};
 use crate::janitor::sleep_with_jitter;
 use crate::names::Schema;
 use crate::pool::Pool;
-use crate::query::Param;
+use crate::query::PortableParam;
 use crate::store_error::StoreError;
 
 /// The bounds of the interval for the log, which depends on its retention.
@@ -121,7 +121,7 @@ impl LogCleaner {
     /// Deletes one batch, and returns the number of rows.
     async fn clean_batch(&self, kind: CleanupKind) -> Result<i64, StoreError> {
         let retention = i64::try_from(self.retention.as_millis()).unwrap_or(i64::MAX);
-        let (statement, params): (_, &[&dyn Param]) = match kind {
+        let (statement, params): (_, &[&dyn PortableParam]) = match kind {
             CleanupKind::Log => (
                 "select {schema}.log_keep($1, $2, $3)",
                 &[&self.lock_key, &retention, &self.uses_counter],

@@ -13,7 +13,6 @@ use std::time::Duration;
 use coordinator_backend_kit::RequestError as _;
 use coordinator_core::{BusError, Start, Topic};
 use tokio_postgres::Row;
-use tokio_postgres::types::{ToSql, Type};
 
 use crate::config::Cursors;
 use crate::connections::Connections;
@@ -144,9 +143,7 @@ pub(super) async fn record_use(connections: &Connections) -> Result<(), ConnectE
         union all select k.retention, null from {{schema}}.log_kept as k where k.retention <> $1",
         NotificationKind::Log.payload(&super::best_effort::first_use_subject())
     );
-    let parameters: [(&(dyn ToSql + Sync), Type); 2] =
-        [(&retention, Type::INT8), (&uses_counter, Type::BOOL)];
-    let noted = connections.call(&note, &parameters).await;
+    let noted = connections.call(&note, &[&retention, &uses_counter]).await;
     let rows = noted.map_err(|error| ConnectError::Failed {
         doing: "note how messages are kept",
         source: error.into(),

@@ -12,7 +12,7 @@ use rand::Rng as _;
 use super::PostgresBus;
 use super::publisher::NewLogRow;
 use crate::config::Spill;
-use crate::query::Param;
+use crate::query::PortableParam;
 use crate::store_error::StoreError;
 use crate::transaction::{PgTx, query_one};
 pub(super) use commit_watcher::CommitWatcher;
@@ -96,7 +96,7 @@ impl Outbox {
 
     async fn insert(&self, tx: &mut impl PgTx, row: &NewLogRow) -> Result<u64, StoreError> {
         let insert = self.bus.connections.sql(INSERT);
-        let params: [&dyn Param; _] = [
+        let params: [&dyn PortableParam; _] = [
             &row.topic.to_string(),
             &row.name.as_slice(),
             &row.origin.as_slice(),
@@ -104,7 +104,7 @@ impl Outbox {
             &row.stream,
             &row.sequence,
             &row.age,
-            &&row.payload.0[..],
+            &&row.payload[..],
         ];
         let row = query_one(tx, &insert, &params).await?;
         let xid: &str = row.try_get(0)?;

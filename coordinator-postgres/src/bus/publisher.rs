@@ -246,7 +246,7 @@ async fn transmit(
     batch: &PublishBatch,
     uses_counter: bool,
 ) -> Result<(), StoreError> {
-    let bytes: usize = batch.rows.iter().map(|row| row.payload.0.len()).sum();
+    let bytes: usize = batch.rows.iter().map(|row| row.payload.len()).sum();
     let large = u64::try_from(bytes / MIN_BYTES_PER_SECOND).unwrap_or(u64::MAX);
     let limit = SEND_TIMEOUT + Duration::from_secs(large);
     let sent = timeout(limit, connection.send(batch, uses_counter)).await;

@@ -11,11 +11,11 @@ use coordinator_core::{ErrorKind, FencingToken, Holder, Instance, MemberId};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tokio_postgres::Row;
-use tokio_postgres::types::{ToSql, Type};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use uuid::Uuid;
 
 use crate::connections::Connections;
+use crate::query::{Param, column};
 use crate::row_lock_retry::RowLockRetry;
 use crate::store_error::{StoreError, unsigned};
 
@@ -286,30 +286,22 @@ async fn send_batch(
     statement: &str,
     batch: &[(Request, Option<Reply>)],
 ) -> Result<Vec<Option<LeaseAnswer>>, StoreError> {
-    macro_rules! column {
-        ($field:ident) => {
-            batch
-                .iter()
-                .map(|(request, _)| &request.$field)
-                .collect::<Vec<_>>()
-        };
-    }
     let waits_for_ttl = connections.waits_for_ttl();
     let proves = connections.can_prove_liveness().await?;
-    let parameters: [(&(dyn ToSql + Sync), Type); 13] = [
-        (&column!(id), Type::UUID_ARRAY),
-        (&column!(key), Type::TEXT_ARRAY),
-        (&column!(owner), Type::TEXT_ARRAY),
-        (&column!(instance), Type::UUID_ARRAY),
-        (&column!(attempt), Type::INT8_ARRAY),
-        (&column!(span), Type::INT8_ARRAY),
-        (&column!(token), Type::INT8_ARRAY),
-        (&column!(old_lock), Type::INT8_ARRAY),
-        (&column!(successor), Type::TEXT_ARRAY),
-        (&column!(notification_id), Type::UUID_ARRAY),
-        (&waits_for_ttl, Type::BOOL),
-        (&column!(trusted), Type::BOOL_ARRAY),
-        (&proves, Type::BOOL),
+    let parameters: [&dyn Param; _] = [
+        &column(batch, |(request, _)| request.id),
+        &column(batch, |(request, _)| request.key.as_str()),
+        &column(batch, |(request, _)| request.owner.as_str()),
+        &column(batch, |(request, _)| request.instance),
+        &column(batch, |(request, _)| request.attempt),
+        &column(batch, |(request, _)| request.span),
+        &column(batch, |(request, _)| request.token),
+        &column(batch, |(request, _)| request.old_lock),
+        &column(batch, |(request, _)| request.successor.as_deref()),
+        &column(batch, |(request, _)| request.notification_id),
+        &waits_for_ttl,
+        &column(batch, |(request, _)| request.trusted),
+        &proves,
     ];
     let rows = connections.call(statement, &parameters).await?;
     let mut answers = vec![None; batch.len()];

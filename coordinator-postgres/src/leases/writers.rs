@@ -8,11 +8,11 @@ use std::time::Duration;
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{BoxError, Claim, ClaimId, Instance, Key};
 use tokio::time::{Instant, sleep, sleep_until};
-use tokio_postgres::types::{ToSql, Type};
 use tracing::{debug, warn};
 use uuid::Uuid;
 
 use crate::connections::Connections;
+use crate::query::typed;
 use crate::session::{Session, ignore_notifications};
 
 /// Since when each grant has been blocked. This outlives a single request: callers give up after a
@@ -84,8 +84,8 @@ async fn report_writers(connections: &Connections, key: &Key, fence: Uuid) -> Re
     session.client().batch_execute(&begin).await?;
     let pid = own_pid(&session).await?;
     let statement = connections.sql("select from {schema}.fence where id = $1 for update");
-    let fence: [(&(dyn ToSql + Sync), Type); 1] = [(&fence, Type::UUID)];
-    let wait = session.client().query_typed(&statement, &fence);
+    let parameters = typed(&[&fence]);
+    let wait = session.client().query_typed(&statement, &parameters);
     let logged = async {
         sleep(SETTLE_TIME).await;
         log_writers(connections, key, pid).await;
@@ -106,7 +106,7 @@ async fn own_pid(session: &Session) -> Result<i32, BoxError> {
 async fn log_writers(connections: &Connections, key: &Key, pid: i32) {
     let blocking = "select coalesce(pg_catalog.array_agg(writer), '{}') \
         from pg_catalog.unnest(pg_catalog.pg_blocking_pids($1)) as writer";
-    let asked = connections.call_row(blocking, &[(&pid, Type::INT4)]).await;
+    let asked = connections.call_row(blocking, &[&pid]).await;
     let writers: Vec<i32> = match asked {
         Ok(row) => row.get(0),
         Err(error) => {
@@ -126,7 +126,7 @@ async fn log_writers(connections: &Connections, key: &Key, pid: i32) {
 
 async fn evict(connections: &Connections, writers: &[i32]) {
     let end = "select pg_catalog.pg_terminate_backend(writer) from pg_catalog.unnest($1) as writer";
-    let ended = connections.call(end, &[(&writers, Type::INT4_ARRAY)]).await;
+    let ended = connections.call(end, &[&writers]).await;
     if let Err(error) = ended {
         warn!(%error, "a fenced transaction could not be ended");
     }

@@ -10,12 +10,12 @@ use std::time::Duration;
 use coordinator_core::Backoff;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::Row;
-use tokio_postgres::types::{ToSql, Type};
 use tracing::{debug, info};
 use uuid::Uuid;
 
 use crate::connections::Connections;
 use crate::notifier::NotificationKind;
+use crate::query::Param;
 use crate::server_info;
 use crate::session::{Session, Timeouts, ignore_notifications};
 use crate::store_error::StoreError;
@@ -81,9 +81,7 @@ async fn watch_next(
     let mut ring_changed = connections
         .notifier
         .listen(NotificationKind::Lease, &subject);
-    let rows = connections
-        .call(NEXT_PROCESS, &[(&own, Type::INT8)])
-        .await?;
+    let rows = connections.call(NEXT_PROCESS, &[&own]).await?;
     let next: Option<i64> = rows
         .first()
         .map(|row| row.try_get(0))
@@ -123,8 +121,7 @@ async fn watch_next(
         connections.sql(WATCH_PROCESS),
         i64::try_from(WATCH_INTERVAL.as_millis()).unwrap_or(i64::MAX),
     );
-    let parameters: [(&(dyn ToSql + Sync), Type); 2] =
-        [(&next, Type::INT8), (&interval, Type::INT8)];
+    let parameters: [&dyn Param; _] = [&next, &interval];
     let answer = {
         let mut waits = std::pin::pin!(watching.query(&statement, &parameters));
         tokio::select! {
@@ -150,9 +147,7 @@ async fn cancel(
     mut statement: Pin<&mut impl Future<Output = Result<Vec<Row>, StoreError>>>,
 ) -> Result<Option<Vec<Row>>, StoreError> {
     for _ in 0..MAX_CANCELS {
-        connections
-            .call(CANCEL, &[(&session.pid(), Type::INT4)])
-            .await?;
+        connections.call(CANCEL, &[&session.pid()]).await?;
         // The statement usually ends now. But if it had not begun, the server has ignored the cancellation.
         if let Ok(answer) = timeout(CANCEL_RETRY_AFTER, statement.as_mut()).await {
             return Ok(Some(answer.unwrap_or_default()));

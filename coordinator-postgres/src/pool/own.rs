@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{ANSWER_TIMEOUT, BEGIN, no_answer};
 use crate::error::ConnectError;
-use crate::query::{Param, QueryError, Row, typed};
+use crate::query::{PortableParam, QueryError, Row, typed};
 use crate::session::{Session, Target, Timeouts, ignore_notifications};
 use crate::store_error::{ErrorWithAdvice, StoreError, kind_of_error};
 
@@ -55,7 +55,7 @@ impl OwnPool {
     pub(super) async fn rows(
         &self,
         statement: &str,
-        params: &[&dyn Param],
+        params: &[&dyn PortableParam],
     ) -> Result<Vec<Row>, StoreError> {
         let (_permit, mut pooled) = self.acquire().await?;
         pooled.idle_since = None;
@@ -164,7 +164,7 @@ impl PooledSession {
     async fn query_prepared(
         &mut self,
         statement: &str,
-        params: &[&dyn Param],
+        params: &[&dyn PortableParam],
     ) -> Result<Vec<tokio_postgres::Row>, Error> {
         let client = self.session.client();
         let (values, types): (Vec<_>, Vec<_>) = typed(params).into_iter().unzip();
@@ -179,7 +179,7 @@ impl PooledSession {
     async fn query_through_pooler(
         &self,
         statement: &str,
-        params: &[&dyn Param],
+        params: &[&dyn PortableParam],
     ) -> Result<Vec<tokio_postgres::Row>, Error> {
         let client = self.session.client();
         client.batch_execute(BEGIN).await?;

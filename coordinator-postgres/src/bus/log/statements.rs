@@ -8,7 +8,7 @@ use super::position::{LogPosition, LogTopics};
 use crate::config::Cursors;
 use crate::names::Schema;
 use crate::pool::Pool;
-use crate::query::{Param, QueryError, Row};
+use crate::query::{PortableParam, QueryError, Row};
 use crate::store_error::StoreError;
 
 /// The most rows of one read, and about the most bytes.
@@ -71,7 +71,7 @@ impl Statements {
         position: &LogPosition,
     ) -> Result<LogBatch, StoreError> {
         let (ids, names) = (log_topics.ids(), log_topics.names());
-        let params: &[&dyn Param] = match position {
+        let params: &[&dyn PortableParam] = match position {
             LogPosition::Watermark { xid, id } => {
                 &[&ids, &names, &xid.to_string(), id, &MAX_ROWS, &MAX_BYTES]
             }

@@ -10,11 +10,12 @@ use tokio_postgres::types::ToSql;
 use uuid::Uuid;
 
 use super::PublishBatch;
-use super::rows::{Columns, NewLogRow};
+use super::rows::NewLogRow;
 use crate::bus::packet::Charset;
 use crate::connections::{Connections, timeouts_without_idle_limit};
 use crate::error::ConnectError;
 use crate::notifier::NotificationKind;
+use crate::query::column;
 use crate::server_info;
 use crate::session::{Session, ignore_notifications};
 use crate::store_error::StoreError;
@@ -130,12 +131,7 @@ impl Connection {
         batch: &PublishBatch,
         uses_counter: bool,
     ) -> Result<(), StoreError> {
-        let store = async {
-            if batch.rows.is_empty() {
-                return Ok(());
-            }
-            self.store(&batch.rows).await
-        };
+        let store = self.store(&batch.rows);
         let topics: Vec<Uuid> = batch.notify_topics.iter().copied().collect();
         let number = async {
             if !uses_counter || topics.is_empty() {
@@ -190,10 +186,34 @@ impl Connection {
 
     async fn store(&self, rows: &[NewLogRow]) -> Result<(), StoreError> {
         match rows {
-            [one] => self.execute(&self.insert_one, &one.parameters()).await,
-            all => {
-                let columns = Columns::of(all);
-                self.execute(&self.insert, &columns.parameters()).await
+            [] => Ok(()),
+            [row] => {
+                let values: [&(dyn ToSql + Sync); _] = [
+                    &row.topic,
+                    &row.name,
+                    &row.origin,
+                    &row.instance,
+                    &row.stream,
+                    &row.sequence,
+                    &row.age,
+                    &row.beacon,
+                    &&row.payload[..],
+                ];
+                self.execute(&self.insert_one, &values).await
+            }
+            _ => {
+                let columns: [&(dyn ToSql + Sync); _] = [
+                    &column(rows, |row| row.topic),
+                    &column(rows, |row| &row.name[..]),
+                    &column(rows, |row| &row.origin[..]),
+                    &column(rows, |row| row.instance),
+                    &column(rows, |row| row.stream),
+                    &column(rows, |row| row.sequence),
+                    &column(rows, |row| row.age),
+                    &column(rows, |row| row.beacon),
+                    &column(rows, |row| &row.payload[..]),
+                ];
+                self.execute(&self.insert, &columns).await
             }
         }
     }
