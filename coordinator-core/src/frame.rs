@@ -19,6 +19,7 @@ use crate::bus::{BadFrame, FeedEvent, Frame, FrameKind};
 use crate::names::{MAX_NAME_BYTES, MAX_SCOPED_BYTES, MemberId};
 use crate::numbers::Instance;
 use crate::topic::Topic;
+use crate::wire::Writer;
 
 /// The version of the encoding that this build writes, and the only one that it reads (U6).
 pub const FRAME_VERSION: u8 = 1;
@@ -95,50 +96,39 @@ impl Frame {
     /// Encodes the frame: see [`FRAME_VERSION`]. The age is rounded down to microseconds.
     pub fn to_bytes(&self) -> Bytes {
         let (topic, origin) = (self.topic.name(), self.origin.as_str());
-        let mut out = Vec::with_capacity(64 + topic.len() + origin.len() + self.payload.len());
-        out.push(FRAME_VERSION);
-        out.push(match self.kind {
+        let mut out = Writer::with_capacity(64 + topic.len() + origin.len() + self.payload.len());
+        out.byte(FRAME_VERSION);
+        out.byte(match self.kind {
             FrameKind::Message => MESSAGE,
             FrameKind::Beacon => BEACON,
         });
-        out.extend_from_slice(&self.instance.to_bytes());
-        put_number(&mut out, self.stream);
-        put_number(&mut out, self.sequence);
+        self.write_head(&mut out);
+        out.blob(&self.payload);
+        out.finish()
+    }
+
+    /// Writes the stream, and the position in it.
+    pub(crate) fn write_head(&self, out: &mut Writer) {
+        out.instance(self.instance);
+        out.number(self.stream);
+        out.number(self.sequence);
         // With an age that is rounded down, the stream looks younger, so that more is expected of
         // it, never less (U4).
-        put_number(
-            &mut out,
-            u64::try_from(self.age.as_micros()).unwrap_or(u64::MAX),
-        );
-        for field in [topic.as_bytes(), origin.as_bytes(), &self.payload] {
-            put_number(&mut out, field.len() as u64);
-            out.extend_from_slice(field);
-        }
-        out.into()
+        out.span(self.age);
+        out.text(self.topic.name());
+        out.text(self.origin.as_str());
     }
 
     /// Decodes a frame. The payload shares the memory of `bytes`.
     pub fn from_bytes(bytes: Bytes) -> Result<Self, FrameError> {
-        let mut reader = Reader { rest: bytes };
-        match reader.byte("version")? {
-            FRAME_VERSION => {}
-            found => return Err(FrameError::UnknownVersion { found }),
-        }
+        let mut reader = Reader::open(bytes)?;
         let kind = match reader.byte("kind")? {
             MESSAGE => FrameKind::Message,
             BEACON => FrameKind::Beacon,
             found => return Err(FrameError::UnknownKind { found }),
         };
-        let frame = Self {
-            kind,
-            instance: reader.instance()?,
-            stream: reader.counted("stream")?,
-            sequence: reader.counted("sequence")?,
-            age: Duration::from_micros(reader.number("age")?),
-            topic: Topic::named(reader.text("topic", MAX_SCOPED_BYTES)?),
-            origin: MemberId::new(reader.text("origin", MAX_NAME_BYTES)?),
-            payload: reader.blob("payload")?,
-        };
+        let mut frame = reader.head(kind)?;
+        frame.payload = reader.blob("payload")?;
         match reader.rest.len() {
             0 => Ok(frame),
             count => Err(FrameError::Trailing { count }),
@@ -160,14 +150,6 @@ impl FeedEvent {
     }
 }
 
-pub(crate) fn put_number(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push(number.to_le_bytes()[0] | 0x80);
-        number >>= 7;
-    }
-    out.push(number.to_le_bytes()[0]);
-}
-
 /// Reads fields one after the other.
 #[derive(Debug)]
 pub(crate) struct Reader {
@@ -175,6 +157,29 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
+    /// Reads the version, with which frames and packets begin.
+    pub(crate) fn open(rest: Bytes) -> Result<Self, FrameError> {
+        let mut reader = Self { rest };
+        match reader.byte("version")? {
+            FRAME_VERSION => Ok(reader),
+            found => Err(FrameError::UnknownVersion { found }),
+        }
+    }
+
+    /// Reads the stream and the position in it, as a frame without a payload.
+    pub(crate) fn head(&mut self, kind: FrameKind) -> Result<Frame, FrameError> {
+        Ok(Frame {
+            kind,
+            instance: self.instance()?,
+            stream: self.counted("stream")?,
+            sequence: self.counted("sequence")?,
+            age: Duration::from_micros(self.number("age")?),
+            topic: Topic::named(self.text("topic", MAX_SCOPED_BYTES)?),
+            origin: MemberId::new(self.text("origin", MAX_NAME_BYTES)?),
+            payload: Bytes::new(),
+        })
+    }
+
     fn take(&mut self, field: &'static str, length: usize) -> Result<Bytes, FrameError> {
         if length > self.rest.len() {
             return Err(FrameError::Truncated { field });
@@ -186,7 +191,7 @@ impl Reader {
         Ok(self.take(field, 1)?[0])
     }
 
-    pub(crate) fn instance(&mut self) -> Result<Instance, FrameError> {
+    fn instance(&mut self) -> Result<Instance, FrameError> {
         let mut bytes = [0; 16];
         bytes.copy_from_slice(&self.take("instance", 16)?);
         Ok(Instance::from_bytes(bytes))
@@ -215,7 +220,7 @@ impl Reader {
         }
     }
 
-    pub(crate) fn text(&mut self, field: &'static str, limit: usize) -> Result<String, FrameError> {
+    fn text(&mut self, field: &'static str, limit: usize) -> Result<String, FrameError> {
         let given = self.number(field)?;
         // The length is checked before anything is read, so that random bytes that claim a long
         // name cost nothing.

@@ -52,8 +52,9 @@ pub enum WireError {
     },
 }
 
-/// Writes a message field by field.
-#[derive(Debug)]
+/// Writes a message field by field. Frames, packets and documents have the same fields, and headers
+/// of their own.
+#[derive(Debug, Default)]
 pub(crate) struct Writer {
     out: Vec<u8>,
 }
@@ -61,9 +62,25 @@ pub(crate) struct Writer {
 impl Writer {
     /// Starts a message of this version, which readers of version `oldest` and later understand.
     pub(crate) fn new(version: u8, oldest: u8) -> Self {
-        let mut out = Vec::with_capacity(128);
-        out.extend([version, oldest]);
+        let mut out = Self::with_capacity(128);
+        out.bytes(&[version, oldest]);
+        out
+    }
+
+    /// Starts without a header.
+    pub(crate) fn with_capacity(bytes: usize) -> Self {
+        let out = Vec::with_capacity(bytes);
         Self { out }
+    }
+
+    /// The number of bytes so far.
+    pub(crate) fn len(&self) -> usize {
+        self.out.len()
+    }
+
+    /// Writes bytes whose number the reader knows.
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) {
+        self.out.extend_from_slice(bytes);
     }
 
     pub(crate) fn byte(&mut self, byte: u8) {
@@ -92,9 +109,14 @@ impl Writer {
         self.number(u64::try_from(span.as_micros()).unwrap_or(u64::MAX));
     }
 
+    /// Writes bytes after their number.
+    pub(crate) fn blob(&mut self, bytes: &[u8]) {
+        self.count(bytes.len());
+        self.bytes(bytes);
+    }
+
     pub(crate) fn text(&mut self, text: &str) {
-        self.count(text.len());
-        self.out.extend_from_slice(text.as_bytes());
+        self.blob(text.as_bytes());
     }
 
     pub(crate) fn instance(&mut self, instance: Instance) {
@@ -112,15 +134,28 @@ pub(crate) struct Reader<'a> {
     rest: &'a [u8],
     /// Whether the message has a later version, so that further fields may follow.
     newer: bool,
+    /// The most bits that a number may take.
+    bits: u32,
 }
 
 impl<'a> Reader<'a> {
+    /// Reads bytes without a header, in which numbers take at most so many bits.
+    pub(crate) fn new(rest: &'a [u8], bits: u32) -> Self {
+        Self {
+            rest,
+            newer: false,
+            bits,
+        }
+    }
+
+    /// The number of bytes that are not read yet.
+    pub(crate) fn remaining(&self) -> usize {
+        self.rest.len()
+    }
+
     /// Reads the header. Refuses messages that readers of version `known` do not understand.
     pub(crate) fn open(bytes: &'a [u8], known: u8) -> Result<Self, WireError> {
-        let mut reader = Self {
-            rest: bytes,
-            newer: false,
-        };
+        let mut reader = Self::new(bytes, u64::BITS);
         let version = reader.byte("version")?;
         let oldest = reader.byte("oldest version")?;
         if oldest == 0 || oldest > version {
@@ -143,8 +178,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn byte(&mut self, field: &'static str) -> Result<u8, WireError> {
-        let taken = self.take(field, 1)?;
-        taken.first().copied().ok_or(WireError::Truncated { field })
+        Ok(self.take(field, 1)?[0])
     }
 
     pub(crate) fn flag(&mut self, field: &'static str) -> Result<bool, WireError> {
@@ -158,7 +192,7 @@ impl<'a> Reader<'a> {
     /// A number of at most `most`, in its shortest form.
     pub(crate) fn number(&mut self, field: &'static str, most: u64) -> Result<u64, WireError> {
         let mut number = 0_u64;
-        for shift in (0..u64::BITS).step_by(7) {
+        for shift in (0..self.bits).step_by(7) {
             let byte = self.byte(field)?;
             let bits = u64::from(byte & 0x7f);
             if bits << shift >> shift != bits {
@@ -174,6 +208,11 @@ impl<'a> Reader<'a> {
             }
         }
         Err(WireError::Malformed { field })
+    }
+
+    /// A number that fits `T`.
+    pub(crate) fn narrow<T: TryFrom<u64>>(&mut self, field: &'static str) -> Result<T, WireError> {
+        T::try_from(self.number(field, u64::MAX)?).map_err(|_| WireError::Malformed { field })
     }
 
     /// Reads the number of items or bytes that follow: at most `most`.
@@ -206,7 +245,11 @@ impl<'a> Reader<'a> {
         Ok(Instance::from_bytes(bytes))
     }
 
-    fn take(&mut self, field: &'static str, length: usize) -> Result<&'a [u8], WireError> {
+    pub(crate) fn take(
+        &mut self,
+        field: &'static str,
+        length: usize,
+    ) -> Result<&'a [u8], WireError> {
         let (taken, rest) = self
             .rest
             .split_at_checked(length)

@@ -22,6 +22,7 @@ use crate::member::MAX_MEMBERS;
 use crate::names::{MAX_NAME_BYTES, MemberId};
 use crate::numbers::{Epoch, FencingToken, Incarnation, NUMBER_LIMIT};
 use crate::routing::Routing;
+use crate::wire::{Reader, WireError, Writer};
 
 /// The newest format that this program reads and writes (rule S10).
 pub const DOCUMENT_FORMAT: u16 = 1;
@@ -29,6 +30,9 @@ pub const DOCUMENT_FORMAT: u16 = 1;
 /// comes back and takes its own part of a dense cut again also writes with its incarnation as the
 /// token (rule S5), which older builds do not.
 pub const MEMBER_FORMAT: u16 = 2;
+
+/// A number takes at most nine bytes.
+const NUMBER_BITS: u32 = 63;
 
 /// Stands for "no member" among 2-byte indexes. No table of members is that long.
 const NOBODY: MemberIndex = MemberIndex::MAX;
@@ -90,15 +94,15 @@ impl Document {
             return Err(BadDocument::Format { found: format });
         }
         self.check()?;
-        let mut out = Vec::with_capacity(64 + self.members.len() * 48 + self.slots.len() * 3);
-        out.push(1);
+        let mut out = Writer::with_capacity(64 + self.members.len() * 48 + self.slots.len() * 3);
+        out.byte(1);
         self.write_head(&mut out);
         self.write_members(&mut out);
         self.write_slots(&mut out);
         if out.len() > MAX_DOCUMENT_BYTES {
             return Err(BadDocument::TooLarge { bytes: out.len() });
         }
-        Ok(Bytes::from(out))
+        Ok(out.finish())
     }
 
     /// Decodes a document that was stored under `epoch`, and fills in that epoch where the writer
@@ -111,66 +115,56 @@ impl Document {
         if bytes.len() > MAX_DOCUMENT_BYTES {
             return Err(BadDocument::TooLarge { bytes: bytes.len() });
         }
-        let mut input = Input { rest: bytes };
-        let version = u16::from(input.byte("version")?);
+        let mut input = Reader::new(bytes, NUMBER_BITS);
+        let version = u16::from(input.byte("version").map_err(unreadable)?);
         if version != DOCUMENT_FORMAT {
             return Err(BadDocument::Format { found: version });
         }
-        let mut document = input.head()?;
-        let shards = document.slots.len();
-        document.members = input.members()?;
-        document.slots = input.slots(shards)?;
-        if !input.rest.is_empty() {
-            return Err(BadDocument::Trailing {
-                bytes: input.rest.len(),
-            });
-        }
-        let document = document.stamped(epoch);
+        let document = read_document(input).map_err(unreadable)?.stamped(epoch);
         document.check()?;
         Ok(document)
     }
 
-    fn write_head(&self, out: &mut Vec<u8>) {
-        write_number(out, self.planner.get());
-        out.push(match self.layout {
+    fn write_head(&self, out: &mut Writer) {
+        out.number(self.planner.get());
+        out.byte(match self.layout {
             Layout::Fixed { .. } => 0,
             Layout::Dense => 1,
         });
-        out.push(match self.routing {
+        out.byte(match self.routing {
             Routing::Fnv1a64 => 0,
             Routing::Fnv1a32 => 1,
             Routing::Xxh3 => 2,
         });
-        write_number(out, self.slots.len() as u64);
+        out.count(self.slots.len());
     }
 
-    fn write_members(&self, out: &mut Vec<u8>) {
-        write_number(out, self.members.len() as u64);
+    fn write_members(&self, out: &mut Writer) {
+        out.count(self.members.len());
         for (id, incarnation) in &self.members {
-            write_number(out, id.as_str().len() as u64);
-            out.extend_from_slice(id.as_str().as_bytes());
-            write_number(out, incarnation.get());
+            out.text(id.as_str());
+            out.number(incarnation.get());
         }
     }
 
-    fn write_slots(&self, out: &mut Vec<u8>) {
+    fn write_slots(&self, out: &mut Writer) {
         let epochs = self.epochs();
-        write_number(out, epochs.len() as u64);
+        out.count(epochs.len());
         let mut last = 0;
         for epoch in &epochs {
-            write_number(out, epoch - last);
+            out.number(epoch - last);
             last = *epoch;
         }
         let place = |epoch: Epoch| epochs.partition_point(|known| *known < epoch.get()) as u64;
         for slot in &self.slots {
-            out.extend_from_slice(&slot.holder().unwrap_or(NOBODY).to_le_bytes());
+            out.bytes(&slot.holder().unwrap_or(NOBODY).to_le_bytes());
         }
         write_runs(out, self.slots.iter().map(Slot::state), |state| state);
         write_runs(out, self.slots.iter().filter_map(Slot::token), place);
         let revoked = || self.slots.iter().filter_map(Slot::revoked);
         write_runs(out, revoked().map(|(since, _)| since), place);
         for (_, next) in revoked() {
-            out.extend_from_slice(&next.unwrap_or(NOBODY).to_le_bytes());
+            out.bytes(&next.unwrap_or(NOBODY).to_le_bytes());
         }
     }
 
@@ -219,210 +213,152 @@ impl Slot {
     }
 }
 
-fn write_number(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push((number & 0x7f) as u8 | 0x80);
-        number >>= 7;
-    }
-    #[expect(
-        clippy::cast_possible_truncation,
-        reason = "less than eight bits are left"
-    )]
-    out.push(number as u8);
-}
-
 /// Writes equal neighbours as one pair of their number and their code.
 fn write_runs<T: PartialEq + Copy>(
-    out: &mut Vec<u8>,
+    out: &mut Writer,
     values: impl Iterator<Item = T>,
     code: impl Fn(T) -> u64,
 ) {
-    let mut run: Option<(T, u64)> = None;
-    for value in values {
-        run = match run {
-            Some((last, length)) if last == value => Some((last, length + 1)),
-            Some((last, length)) => {
-                write_number(out, length);
-                write_number(out, code(last));
-                Some((value, 1))
-            }
-            None => Some((value, 1)),
-        };
-    }
-    if let Some((last, length)) = run {
-        write_number(out, length);
-        write_number(out, code(last));
+    let values: Vec<T> = values.collect();
+    for run in values.chunk_by(T::eq) {
+        out.count(run.len());
+        out.number(code(run[0]));
     }
 }
 
-/// The bytes that are not read yet.
-struct Input<'a> {
-    rest: &'a [u8],
-}
-
-impl<'a> Input<'a> {
-    fn take(&mut self, bytes: usize, what: &'static str) -> Result<&'a [u8], BadDocument> {
-        let (taken, rest) = self
-            .rest
-            .split_at_checked(bytes)
-            .ok_or(BadDocument::Truncated { what })?;
-        self.rest = rest;
-        Ok(taken)
-    }
-
-    fn byte(&mut self, what: &'static str) -> Result<u8, BadDocument> {
-        self.take(1, what)
-            .map(|taken| taken.first().copied().unwrap_or_default())
-    }
-
-    /// A varint of at most `most`, in its shortest form.
-    fn number(&mut self, most: u64, what: &'static str) -> Result<u64, BadDocument> {
-        let mut number = 0_u64;
-        for shift in (0..63).step_by(7) {
-            let byte = self.byte(what)?;
-            number |= u64::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                let shortest = byte != 0 || shift == 0;
-                return if shortest && number <= most {
-                    Ok(number)
-                } else {
-                    Err(BadDocument::Malformed { what })
-                };
-            }
+fn unreadable(error: WireError) -> BadDocument {
+    match error {
+        WireError::Truncated { field } => BadDocument::Truncated { what: field },
+        WireError::Trailing { count } => BadDocument::Trailing { bytes: count },
+        WireError::Malformed { field } | WireError::Foreign { field } => {
+            BadDocument::Malformed { what: field }
         }
-        Err(BadDocument::Malformed { what })
+        WireError::UnknownVersion { .. } => BadDocument::Malformed { what: "version" },
     }
+}
 
-    fn length(&mut self, most: usize, what: &'static str) -> Result<usize, BadDocument> {
-        let length = self.number(most as u64, what)?;
-        usize::try_from(length).map_err(|_| BadDocument::Malformed { what })
+/// Reads everything after the version.
+fn read_document(mut input: Reader<'_>) -> Result<Document, WireError> {
+    let planner = FencingToken::new(input.number("planner's token", NUMBER_LIMIT - 1)?);
+    let layout = input.byte("layout")?;
+    let routing = match input.byte("routing")? {
+        0 => Routing::Fnv1a64,
+        1 => Routing::Fnv1a32,
+        2 => Routing::Xxh3,
+        _ => return Err(WireError::Malformed { field: "routing" }),
+    };
+    let shards: u16 = input.narrow("number of shards")?;
+    let layout = match layout {
+        0 => Layout::Fixed { shards },
+        1 => Layout::Dense,
+        _ => return Err(WireError::Malformed { field: "layout" }),
+    };
+    // At least two bytes per shard must follow, so that a short input cannot claim a long document.
+    if input.remaining() < usize::from(shards) * 2 {
+        return Err(WireError::Truncated { field: "holders" });
     }
+    let mut document = Document::new(planner, layout, routing);
+    document.members = read_members(&mut input)?;
+    document.slots = read_slots(&mut input, usize::from(shards))?;
+    input.close()?;
+    Ok(document)
+}
 
-    /// Reads everything before the members. The slots are free for now.
-    fn head(&mut self) -> Result<Document, BadDocument> {
-        let planner = FencingToken::new(self.number(NUMBER_LIMIT - 1, "planner's token")?);
-        let layout = self.byte("layout")?;
-        let routing = match self.byte("routing")? {
-            0 => Routing::Fnv1a64,
-            1 => Routing::Fnv1a32,
-            2 => Routing::Xxh3,
-            _ => return Err(BadDocument::Malformed { what: "routing" }),
-        };
-        let count = self.number(u64::from(u16::MAX), "number of shards")?;
-        let shards = u16::try_from(count).map_err(|_| BadDocument::Malformed {
-            what: "number of shards",
+fn read_members(input: &mut Reader<'_>) -> Result<Vec<MemberLife>, WireError> {
+    let count = input.count("number of members", MAX_MEMBERS)?;
+    let mut members = Vec::with_capacity(count);
+    for _ in 0..count {
+        let length = input.count("length of a member's name", MAX_NAME_BYTES)?;
+        let name = input.take("member's name", length)?;
+        let name = std::str::from_utf8(name).map_err(|_| WireError::Malformed {
+            field: "member's name",
         })?;
-        let layout = match layout {
-            0 => Layout::Fixed { shards },
-            1 => Layout::Dense,
-            _ => return Err(BadDocument::Malformed { what: "layout" }),
-        };
-        // At least two bytes per shard must follow, so that a short input cannot claim a long
-        // document.
-        if self.rest.len() < usize::from(shards) * 2 {
-            return Err(BadDocument::Truncated { what: "holders" });
-        }
-        let mut document = Document::new(planner, layout, routing);
-        document.slots = vec![Slot::Free { reserved: None }; usize::from(shards)];
-        Ok(document)
+        let incarnation = input.number("incarnation", NUMBER_LIMIT - 1)?;
+        members.push((MemberId::from(name), Incarnation::new(incarnation)));
     }
+    Ok(members)
+}
 
-    fn members(&mut self) -> Result<Vec<MemberLife>, BadDocument> {
-        let count = self.length(MAX_MEMBERS, "number of members")?;
-        let mut members = Vec::with_capacity(count);
-        for _ in 0..count {
-            let length = self.length(MAX_NAME_BYTES, "length of a member's name")?;
-            let name = self.take(length, "member's name")?;
-            let name = std::str::from_utf8(name).map_err(|_| BadDocument::Malformed {
-                what: "member's name",
-            })?;
-            let incarnation = self.number(NUMBER_LIMIT - 1, "incarnation")?;
-            members.push((MemberId::from(name), Incarnation::new(incarnation)));
-        }
-        Ok(members)
+fn read_slots(input: &mut Reader<'_>, shards: usize) -> Result<Vec<Slot>, WireError> {
+    let epochs = read_epochs(input, shards)?;
+    let holders = read_indexes(input, shards, "holders")?;
+    let states = read_runs(input, shards, 2, "states")?;
+    let held = states.iter().filter(|state| **state != 0).count();
+    let revoked = states.iter().filter(|state| **state == 2).count();
+    let last = epochs.len().saturating_sub(1);
+    let mut tokens = read_runs(input, held, last, "tokens")?.into_iter();
+    let mut sinces = read_runs(input, revoked, last, "sinces")?.into_iter();
+    let mut nexts = read_indexes(input, revoked, "next holders")?.into_iter();
+    let bad = WireError::Malformed { field: "slot" };
+    let epoch = |place: Option<usize>| place.and_then(|place| epochs.get(place).copied());
+    let mut slots = Vec::with_capacity(shards);
+    for (holder, state) in holders.into_iter().zip(states) {
+        slots.push(match (state, holder) {
+            (0, reserved) => Slot::Free { reserved },
+            (1, Some(member)) => Slot::Owned {
+                member,
+                token: epoch(tokens.next()).ok_or_else(|| bad.clone())?,
+            },
+            (_, Some(member)) => Slot::Revoking {
+                member,
+                token: epoch(tokens.next()).ok_or_else(|| bad.clone())?,
+                since: epoch(sinces.next()).ok_or_else(|| bad.clone())?,
+                next: nexts.next().ok_or_else(|| bad.clone())?,
+            },
+            (_, None) => return Err(bad),
+        });
     }
+    Ok(slots)
+}
 
-    fn slots(&mut self, shards: usize) -> Result<Vec<Slot>, BadDocument> {
-        let epochs = self.epochs(shards)?;
-        let holders = self.indexes(shards, "holders")?;
-        let states = self.runs(shards, 2, "states")?;
-        let held = states.iter().filter(|state| **state != 0).count();
-        let revoked = states.iter().filter(|state| **state == 2).count();
-        let last = epochs.len().saturating_sub(1);
-        let mut tokens = self.runs(held, last, "tokens")?.into_iter();
-        let mut sinces = self.runs(revoked, last, "sinces")?.into_iter();
-        let mut nexts = self.indexes(revoked, "next holders")?.into_iter();
-        let what = BadDocument::Malformed { what: "slot" };
-        let epoch = |place: Option<usize>| place.and_then(|place| epochs.get(place).copied());
-        let mut slots = Vec::with_capacity(shards);
-        for (holder, state) in holders.into_iter().zip(states) {
-            slots.push(match (state, holder) {
-                (0, reserved) => Slot::Free { reserved },
-                (1, Some(member)) => Slot::Owned {
-                    member,
-                    token: epoch(tokens.next()).ok_or_else(|| what.clone())?,
-                },
-                (_, Some(member)) => Slot::Revoking {
-                    member,
-                    token: epoch(tokens.next()).ok_or_else(|| what.clone())?,
-                    since: epoch(sinces.next()).ok_or_else(|| what.clone())?,
-                    next: nexts.next().ok_or_else(|| what.clone())?,
-                },
-                (_, None) => return Err(what),
-            });
+fn read_epochs(input: &mut Reader<'_>, shards: usize) -> Result<Vec<Epoch>, WireError> {
+    // Each slot has at most two epochs.
+    let count = input.count("number of epochs", 2 * shards)?;
+    let mut epochs = Vec::with_capacity(count);
+    let mut last = 0;
+    for place in 0..count {
+        let step = input.number("epoch", NUMBER_LIMIT - 1)?;
+        last += step;
+        // Only the first epoch may be zero, which stands for that of the document itself.
+        if (step == 0 && place > 0) || last >= NUMBER_LIMIT {
+            return Err(WireError::Malformed { field: "epoch" });
         }
-        Ok(slots)
+        epochs.push(Epoch::new(last));
     }
+    Ok(epochs)
+}
 
-    fn epochs(&mut self, shards: usize) -> Result<Vec<Epoch>, BadDocument> {
-        // Each slot has at most two epochs.
-        let count = self.length(2 * shards, "number of epochs")?;
-        let mut epochs = Vec::with_capacity(count);
-        let mut last = 0;
-        for place in 0..count {
-            let step = self.number(NUMBER_LIMIT - 1, "epoch")?;
-            last += step;
-            // Only the first epoch may be zero, which stands for that of the document itself.
-            if (step == 0 && place > 0) || last >= NUMBER_LIMIT {
-                return Err(BadDocument::Malformed { what: "epoch" });
-            }
-            epochs.push(Epoch::new(last));
+fn read_indexes(
+    input: &mut Reader<'_>,
+    count: usize,
+    field: &'static str,
+) -> Result<Vec<Option<MemberIndex>>, WireError> {
+    let bytes = input.take(field, count * 2)?;
+    let (pairs, _) = bytes.as_chunks::<2>();
+    let index = |pair: &[u8; 2]| MemberIndex::from_le_bytes(*pair);
+    Ok(pairs
+        .iter()
+        .map(|pair| Some(index(pair)).filter(|index| *index != NOBODY))
+        .collect())
+}
+
+/// Reads runs that make up exactly `count` values of at most `most`.
+fn read_runs(
+    input: &mut Reader<'_>,
+    count: usize,
+    most: usize,
+    field: &'static str,
+) -> Result<Vec<usize>, WireError> {
+    let mut values = Vec::with_capacity(count);
+    while values.len() < count {
+        let length = input.count(field, count - values.len())?;
+        let value = input.count(field, most)?;
+        if length == 0 {
+            return Err(WireError::Malformed { field });
         }
-        Ok(epochs)
+        values.resize(values.len() + length, value);
     }
-
-    fn indexes(
-        &mut self,
-        count: usize,
-        what: &'static str,
-    ) -> Result<Vec<Option<MemberIndex>>, BadDocument> {
-        let bytes = self.take(count * 2, what)?;
-        let (pairs, _) = bytes.as_chunks::<2>();
-        let index = |pair: &[u8; 2]| MemberIndex::from_le_bytes(*pair);
-        Ok(pairs
-            .iter()
-            .map(|pair| Some(index(pair)).filter(|index| *index != NOBODY))
-            .collect())
-    }
-
-    /// Reads runs that make up exactly `count` values of at most `most`.
-    fn runs(
-        &mut self,
-        count: usize,
-        most: usize,
-        what: &'static str,
-    ) -> Result<Vec<usize>, BadDocument> {
-        let mut values = Vec::with_capacity(count);
-        while values.len() < count {
-            let length = self.length(count - values.len(), what)?;
-            let value = self.length(most, what)?;
-            if length == 0 {
-                return Err(BadDocument::Malformed { what });
-            }
-            values.resize(values.len() + length, value);
-        }
-        Ok(values)
-    }
+    Ok(values)
 }
 
 #[cfg(test)]

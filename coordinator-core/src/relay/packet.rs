@@ -17,10 +17,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::bus::{Frame, FrameKind};
-use crate::frame::{FRAME_VERSION, FrameError, Reader, put_number};
-use crate::names::{MAX_NAME_BYTES, MAX_SCOPED_BYTES, MemberId};
-use crate::numbers::Instance;
-use crate::topic::Topic;
+use crate::frame::{FRAME_VERSION, FrameError, Reader};
+use crate::wire::Writer;
 
 const STREAM: u8 = 0;
 const ELSEWHERE: u8 = 1;
@@ -40,29 +38,10 @@ pub struct Reference {
 /// Writes a packet.
 #[derive(Debug, Default)]
 pub struct Packer {
-    out: Vec<u8>,
-    at: Option<Stream>,
+    out: Writer,
+    /// The stream and position that the next message has by default, as a frame without a payload.
+    at: Option<Frame>,
     frames: usize,
-}
-
-/// The stream and position that the next message has by default.
-#[derive(Debug)]
-struct Stream {
-    topic: Topic,
-    origin: MemberId,
-    instance: Instance,
-    number: u64,
-    sequence: u64,
-    age: Duration,
-}
-
-impl Stream {
-    fn is_of(&self, frame: &Frame) -> bool {
-        self.instance == frame.instance
-            && self.number == frame.stream
-            && self.topic == frame.topic
-            && self.origin == frame.origin
-    }
 }
 
 impl Packer {
@@ -71,20 +50,20 @@ impl Packer {
         self.go_to(frame);
         match frame.kind {
             FrameKind::Message => {
-                self.out.push(MESSAGE);
+                self.out.byte(MESSAGE);
                 self.advance();
             }
-            FrameKind::Beacon => self.out.push(BEACON),
+            FrameKind::Beacon => self.out.byte(BEACON),
         }
-        self.put(&frame.payload);
+        self.out.blob(&frame.payload);
     }
 
     /// Adds a message whose payload travels by reference.
     pub fn reference(&mut self, frame: &Frame, to: &Reference) {
         self.go_to(frame);
-        self.out.push(REFERENCE);
-        self.put(&to.key);
-        put_number(&mut self.out, to.bytes);
+        self.out.byte(REFERENCE);
+        self.out.blob(&to.key);
+        self.out.number(to.bytes);
         self.advance();
     }
 
@@ -100,59 +79,30 @@ impl Packer {
 
     /// Returns the packet.
     pub fn finish(self) -> Bytes {
-        self.out.into()
+        self.out.finish()
     }
 
     fn go_to(&mut self, frame: &Frame) {
-        self.frames += 1;
-        if self.out.is_empty() {
-            self.out.push(FRAME_VERSION);
+        if self.frames == 0 {
+            self.out.byte(FRAME_VERSION);
         }
-        let here = self.at.take().filter(|at| at.is_of(frame));
-        let (sequence, age) = (frame.sequence, frame.age);
-        match &here {
-            Some(at) if at.sequence == sequence && at.age == age => {}
-            Some(_) => {
-                self.out.push(ELSEWHERE);
-                self.place(frame);
+        self.frames += 1;
+        match self.at.as_mut().filter(|at| is_same_stream(at, frame)) {
+            Some(at) if at.sequence == frame.sequence && at.age == frame.age => {}
+            Some(at) => {
+                self.out.byte(ELSEWHERE);
+                self.out.number(frame.sequence);
+                // The age is rounded down, as in a frame: if a stream looks younger, more is
+                // expected of it, never less (U4).
+                self.out.span(frame.age);
+                (at.sequence, at.age) = (frame.sequence, frame.age);
             }
             None => {
-                self.out.push(STREAM);
-                self.out.extend_from_slice(&frame.instance.to_bytes());
-                put_number(&mut self.out, frame.stream);
-                self.place(frame);
-                self.put(frame.topic.name().as_bytes());
-                self.put(frame.origin.as_str().as_bytes());
+                self.out.byte(STREAM);
+                frame.write_head(&mut self.out);
+                self.at.insert(frame.clone()).payload = Bytes::new();
             }
         }
-        self.at = Some(match here {
-            Some(at) => Stream {
-                sequence,
-                age,
-                ..at
-            },
-            None => Stream {
-                topic: frame.topic.clone(),
-                origin: frame.origin.clone(),
-                instance: frame.instance,
-                number: frame.stream,
-                sequence,
-                age,
-            },
-        });
-    }
-
-    fn place(&mut self, frame: &Frame) {
-        put_number(&mut self.out, frame.sequence);
-        // The age is rounded down, as in a frame: if a stream looks younger, more is expected of
-        // it, never less (U4).
-        let age = u64::try_from(frame.age.as_micros()).unwrap_or(u64::MAX);
-        put_number(&mut self.out, age);
-    }
-
-    fn put(&mut self, bytes: &[u8]) {
-        put_number(&mut self.out, bytes.len() as u64);
-        self.out.extend_from_slice(bytes);
     }
 
     fn advance(&mut self) {
@@ -160,6 +110,13 @@ impl Packer {
             at.sequence = at.sequence.saturating_add(1);
         }
     }
+}
+
+fn is_same_stream(one: &Frame, other: &Frame) -> bool {
+    one.instance == other.instance
+        && one.stream == other.stream
+        && one.topic == other.topic
+        && one.origin == other.origin
 }
 
 /// A frame from a packet.
@@ -175,17 +132,14 @@ pub enum Packed {
 #[derive(Debug)]
 pub struct Unpacker {
     reader: Reader,
-    at: Option<Stream>,
+    /// The stream and position that the next message has by default, as a frame without a payload.
+    at: Option<Frame>,
 }
 
 impl Unpacker {
     /// Starts to read a packet. Payloads share its memory.
     pub fn new(packet: Bytes) -> Result<Self, FrameError> {
-        let mut reader = Reader { rest: packet };
-        match reader.byte("version")? {
-            FRAME_VERSION => Ok(Self { reader, at: None }),
-            found => Err(FrameError::UnknownVersion { found }),
-        }
+        Reader::open(packet).map(|reader| Self { reader, at: None })
     }
 
     /// Returns the next frame, or `None` at the end. Nothing follows an error.
@@ -193,9 +147,10 @@ impl Unpacker {
         while !self.reader.rest.is_empty() {
             let item = self.reader.byte("item")?;
             match item {
-                STREAM => self.at = Some(self.stream()?),
+                STREAM => self.at = Some(self.reader.head(FrameKind::Message)?),
                 ELSEWHERE => {
-                    let (sequence, age) = self.place()?;
+                    let sequence = self.reader.counted("sequence")?;
+                    let age = Duration::from_micros(self.reader.number("age")?);
                     let at = self.at.as_mut();
                     let at = at.ok_or(FrameError::UnknownKind { found: item })?;
                     (at.sequence, at.age) = (sequence, age);
@@ -216,32 +171,11 @@ impl Unpacker {
         Ok(None)
     }
 
-    fn stream(&mut self) -> Result<Stream, FrameError> {
-        let reader = &mut self.reader;
-        let (instance, number) = (reader.instance()?, reader.counted("stream")?);
-        let (sequence, age) = self.place()?;
-        let reader = &mut self.reader;
-        Ok(Stream {
-            topic: Topic::named(reader.text("topic", MAX_SCOPED_BYTES)?),
-            origin: MemberId::new(reader.text("origin", MAX_NAME_BYTES)?),
-            instance,
-            number,
-            sequence,
-            age,
-        })
-    }
-
-    fn place(&mut self) -> Result<(u64, Duration), FrameError> {
-        let sequence = self.reader.counted("sequence")?;
-        Ok((sequence, Duration::from_micros(self.reader.number("age")?)))
-    }
-
     fn frame(&mut self, item: u8, payload: Bytes) -> Result<Frame, FrameError> {
         let at = self.at.as_mut();
         let at = at.ok_or(FrameError::UnknownKind { found: item })?;
-        let (topic, origin) = (at.topic.clone(), at.origin.clone());
-        let mut frame = Frame::new(topic, origin, at.instance, payload);
-        (frame.stream, frame.sequence, frame.age) = (at.number, at.sequence, at.age);
+        let mut frame = at.clone();
+        frame.payload = payload;
         if item == BEACON {
             frame.kind = FrameKind::Beacon;
         } else {
@@ -256,6 +190,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::names::MemberId;
+    use crate::numbers::Instance;
+    use crate::topic::Topic;
 
     fn frame(topic: &str, sequence: u64, payload: &'static [u8]) -> Frame {
         let instance = Instance::from_bytes([7; 16]);

@@ -152,8 +152,7 @@ impl HeartbeatBody {
             return Err(WireError::Malformed { field: "ttl" });
         }
         let (asks, fixed) = (input.flag("asks")?, input.flag("fixed")?);
-        let weight = narrow(input.number("weight", u32::MAX.into())?, "weight")?;
-        let format = narrow(input.number("format", u16::MAX.into())?, "format")?;
+        let (weight, format) = (input.narrow("weight")?, input.narrow("format")?);
         let zone = if input.flag("zone")? {
             Some(input.text("zone", 0..=MAX_METADATA_BYTES)?.to_owned())
         } else {
@@ -172,10 +171,6 @@ impl HeartbeatBody {
             },
         })
     }
-}
-
-fn narrow<T: TryFrom<u64>>(number: u64, field: &'static str) -> Result<T, WireError> {
-    T::try_from(number).map_err(|_| WireError::Malformed { field })
 }
 
 fn metadata(input: &mut Reader<'_>) -> Result<BTreeMap<String, String>, WireError> {

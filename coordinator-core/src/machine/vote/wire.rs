@@ -71,9 +71,7 @@ impl ElectionFingerprint {
     /// Encodes a message to one instance, or to all.
     pub fn seal(&self, message: &Message, to: Option<Instance>) -> Bytes {
         let mut out = Writer::new(MESSAGE_VERSION, OLDEST_READER);
-        for byte in self.digest.to_be_bytes() {
-            out.byte(byte);
-        }
+        out.bytes(&self.digest.to_be_bytes());
         out.instance(message.instance);
         out.text(message.from.as_str());
         out.instance(to.unwrap_or(Instance::from_bytes([0; 16])));
@@ -127,10 +125,7 @@ impl ElectionFingerprint {
     /// If it is no message of this election, as this member knows it. Count the error, and go on.
     pub fn open(&self, bytes: &[u8]) -> Result<(Message, Option<Instance>), BadMessage> {
         let mut reader = Reader::open(bytes, MESSAGE_VERSION)?;
-        let mut digest = [0; 8];
-        for byte in &mut digest {
-            *byte = reader.byte("digest")?;
-        }
+        let digest = reader.take("digest", 8)?;
         let instance = reader.instance("sender")?;
         let from = MemberId::new(reader.text("sender", 1..=MAX_NAME_BYTES)?);
         if digest != self.digest.to_be_bytes() {
