@@ -3,6 +3,7 @@
 mod codec;
 mod follows;
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 pub use codec::{BadDocument, DOCUMENT_FORMAT, MEMBER_FORMAT};
@@ -221,44 +222,33 @@ impl Document {
     /// # Errors
     /// [`BadDocument::Malformed`], which names the violated invariant.
     pub fn check(&self) -> Result<(), BadDocument> {
-        let that = |holds: bool, what: &'static str| {
-            holds.then_some(()).ok_or(BadDocument::Malformed { what })
-        };
-        that(self.planner.get() < NUMBER_LIMIT, "planner's token")?;
-        that(self.epoch.get() < NUMBER_LIMIT, "epoch")?;
-        that(self.members.len() <= MAX_MEMBERS, "number of members")?;
-        let mut lives: Vec<&MemberLife> = self.members.iter().collect();
-        lives.sort_unstable();
-        that(
-            lives.windows(2).all(|two| two[0] != two[1]),
-            "a life is listed twice",
-        )?;
-        let sound = |life: &&MemberLife| life.0.check().is_ok() && life.1.get() < NUMBER_LIMIT;
-        that(
-            lives.iter().all(sound),
+        require(self.planner.get() < NUMBER_LIMIT, "planner's token")?;
+        require(self.epoch.get() < NUMBER_LIMIT, "epoch")?;
+        require(self.members.len() <= MAX_MEMBERS, "number of members")?;
+        require(all_differ(self.members.iter()), "a life is listed twice")?;
+        let sound = |life: &MemberLife| life.0.check().is_ok() && life.1.get() < NUMBER_LIMIT;
+        require(
+            self.members.iter().all(sound),
             "a life has an impossible name or incarnation",
         )?;
         let known = |index: MemberIndex| usize::from(index) < self.members.len();
         for slot in &self.slots {
-            that(
+            require(
                 slot.named().into_iter().flatten().all(known),
                 "a slot names nobody listed",
             )?;
-            that(self.dates(slot), "a slot is dated from the future")?;
+            require(self.dates(slot), "a slot is dated from the future")?;
         }
-        self.check_layout(that)
+        self.check_layout()
     }
 
     /// Whether the epochs of a slot are possible: a revocation is later than its grant, and neither
     /// is later than the document. Before the document is stored, zero stands for its own epoch,
     /// which is later than all others.
     fn dates(&self, slot: &Slot) -> bool {
-        let date = |epoch: Epoch| {
-            if epoch.get() == 0 {
-                u64::MAX
-            } else {
-                epoch.get()
-            }
+        let date = |epoch: Epoch| match epoch.get() {
+            0 => u64::MAX,
+            date => date,
         };
         let stored = self.epoch.get() != 0;
         let past = |epoch: Epoch| {
@@ -273,29 +263,22 @@ impl Document {
         }
     }
 
-    fn check_layout(
-        &self,
-        that: impl Fn(bool, &'static str) -> Result<(), BadDocument>,
-    ) -> Result<(), BadDocument> {
+    fn check_layout(&self) -> Result<(), BadDocument> {
         match self.layout {
             Layout::Fixed { shards } => {
-                that(shards > 0, "no shards")?;
-                that(
+                require(shards > 0, "no shards")?;
+                require(
                     self.slots.len() == usize::from(shards),
                     "another number of shards",
                 )
             }
             Layout::Dense => {
-                that(self.slots.len() <= MAX_MEMBERS, "more parts than members")?;
-                let mut owners: Vec<_> = self.slots.iter().filter_map(Slot::owner).collect();
-                owners.sort_unstable();
-                that(
-                    owners.windows(2).all(|two| two[0] != two[1]),
-                    "a member has two parts",
-                )?;
+                require(self.slots.len() <= MAX_MEMBERS, "more parts than members")?;
+                let owners = self.slots.iter().filter_map(Slot::owner);
+                require(all_differ(owners), "a member has two parts")?;
                 let mut tokens = self.slots.iter().filter_map(Slot::token);
                 let first = tokens.next();
-                that(
+                require(
                     tokens.all(|token| Some(token) == first),
                     "a cut with two tokens",
                 )
@@ -323,4 +306,13 @@ impl Document {
         }
         self
     }
+}
+
+fn require(holds: bool, what: &'static str) -> Result<(), BadDocument> {
+    holds.then_some(()).ok_or(BadDocument::Malformed { what })
+}
+
+fn all_differ<T: Ord>(mut items: impl Iterator<Item = T>) -> bool {
+    let mut seen = BTreeSet::new();
+    items.all(|item| seen.insert(item))
 }

@@ -43,20 +43,19 @@ impl Document {
     /// # Errors
     /// The first shard with an illegal transition.
     pub fn follows(&self, previous: &Self, evidence: &Evidence<'_>) -> Result<(), IllegalStep> {
-        let fresh = |epoch: Epoch| epoch.get() == 0 || epoch > previous.epoch;
         let step = Step {
             evidence,
             previous,
             next: self,
         };
         if self.layout == Layout::Dense && self.cut_anew(previous) {
-            return step.new_cut(fresh);
+            return step.new_cut();
         }
         let shards = previous.slots.len().max(self.slots.len());
         for (shard, at) in (0..=u16::MAX).map(ShardId::new).zip(0..shards) {
             let (from, to) = (previous.slots.get(at), self.slots.get(at));
             let legal = match (from, to) {
-                (Some(from), Some(to)) => step.is_legal(shard, from, to, fresh),
+                (Some(from), Some(to)) => step.is_legal(shard, from, to),
                 (None, _) | (_, None) => false,
             };
             if !legal {
@@ -86,19 +85,15 @@ struct Step<'a> {
 
 impl Step<'_> {
     /// The table of legal transitions.
-    fn is_legal(
-        &self,
-        shard: ShardId,
-        from: &Slot,
-        to: &Slot,
-        fresh: impl Fn(Epoch) -> bool,
-    ) -> bool {
+    fn is_legal(&self, shard: ShardId, from: &Slot, to: &Slot) -> bool {
         let before = from.owner().and_then(|index| self.previous.member(index));
         let after = to.owner().and_then(|index| self.next.member(index));
         let gone = || self.may_pass(shard, from, before);
         match (from, to) {
             (Slot::Free { .. }, Slot::Free { .. }) => true,
-            (Slot::Free { .. }, Slot::Owned { token, .. }) => fresh(*token) && self.lives(after),
+            (Slot::Free { .. }, Slot::Owned { token, .. }) => {
+                self.is_fresh(*token) && self.lives(after)
+            }
             (Slot::Free { .. }, Slot::Revoking { .. }) => false,
             (Slot::Owned { token, .. }, Slot::Owned { token: now, .. }) => {
                 let is_back = || {
@@ -106,17 +101,17 @@ impl Step<'_> {
                     self.next.layout == Layout::Dense && same_name && gone() && self.lives(after)
                 };
                 (token == now && (before == after || is_back()))
-                    || (fresh(*now) && gone() && self.lives(after))
+                    || (self.is_fresh(*now) && gone() && self.lives(after))
             }
             (
                 Slot::Owned { token, .. },
                 Slot::Revoking {
                     token: now, since, ..
                 },
-            ) => before == after && token == now && fresh(*since) && self.lives(before),
+            ) => before == after && token == now && self.is_fresh(*since) && self.lives(before),
             (Slot::Owned { .. } | Slot::Revoking { .. }, Slot::Free { .. }) => gone(),
             (Slot::Revoking { .. }, Slot::Owned { token, .. }) => {
-                fresh(*token) && gone() && self.lives(after)
+                self.is_fresh(*token) && gone() && self.lives(after)
             }
             (
                 Slot::Revoking { token, since, .. },
@@ -130,7 +125,7 @@ impl Step<'_> {
     }
 
     /// Checks the grant of a new dense cut.
-    fn new_cut(&self, fresh: impl Fn(Epoch) -> bool) -> Result<(), IllegalStep> {
+    fn new_cut(&self) -> Result<(), IllegalStep> {
         let refuse = |shard, from, to| Err(IllegalStep { shard, from, to });
         for (shard, from) in self.previous.numbered() {
             let before = from.owner().and_then(|index| self.previous.member(index));
@@ -140,7 +135,7 @@ impl Step<'_> {
         }
         for (shard, to) in self.next.numbered() {
             let after = to.owner().and_then(|index| self.next.member(index));
-            let granted = matches!(to, Slot::Owned { token, .. } if fresh(*token));
+            let granted = matches!(to, Slot::Owned { token, .. } if self.is_fresh(*token));
             if !granted || !self.lives(after) {
                 return refuse(shard, None, Some(*to));
             }
@@ -151,13 +146,10 @@ impl Step<'_> {
     /// Whether the owner has certainly stopped working on the shard, because it has acked or ended.
     fn may_pass(&self, shard: ShardId, from: &Slot, owner: Option<&MemberLife>) -> bool {
         let Some(owner) = owner else { return false };
-        let ended = match self.record(owner).map(|member| member.state) {
-            Some(MemberState::Ended { .. }) => true,
-            Some(MemberState::Live { .. } | MemberState::Due) | None => {
-                self.evidence.ended.contains(owner)
-            }
-        };
-        ended || self.acked(shard, from, owner)
+        let state = self.record(owner).map(|member| member.state);
+        matches!(state, Some(MemberState::Ended { .. }))
+            || self.evidence.ended.contains(owner)
+            || self.acked(shard, from, owner)
     }
 
     fn acked(&self, shard: ShardId, from: &Slot, owner: &MemberLife) -> bool {
@@ -168,6 +160,11 @@ impl Step<'_> {
             .record(owner)
             .and_then(|member| member.report.get(self.evidence.keyspace));
         report.is_some_and(|report| report.seen >= *since && !report.draining.contains(&shard))
+    }
+
+    /// Whether the epoch is that of the next document, stamped or not.
+    fn is_fresh(&self, epoch: Epoch) -> bool {
+        epoch.get() == 0 || epoch > self.previous.epoch
     }
 
     fn lives(&self, life: Option<&MemberLife>) -> bool {
