@@ -2,7 +2,7 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Candidate, PlacementInput, Strategy, index};
+use super::{PlacementInput, Strategy, index};
 use crate::document::MemberIndex;
 
 /// Gives each shard to the member with the highest weighted hash of (shard, member).
@@ -35,46 +35,27 @@ impl Strategy for Rendezvous {
             .all(|two| two[0].weight == two[1].weight);
         let winner = |(shard, held): (u64, &Option<MemberIndex>)| {
             let holder = input.holder(*held);
-            let score = |at: usize, candidate: &Candidate<'_>| {
-                let takes_part = candidate.receives || holder == Some(at);
-                (takes_part && candidate.weight > 0).then(|| {
-                    let hash = mix(seeds[at] ^ mix(shard));
-                    if equal {
-                        Score::Hash(hash)
-                    } else {
-                        Score::Weighted(weighted(hash, candidate.weight))
-                    }
-                })
-            };
-            let mut best: Option<(Score, usize)> = None;
+            let mut best = None;
             for (at, candidate) in input.candidates.iter().enumerate() {
-                if let Some(score) = score(at, candidate)
-                    && best.is_none_or(|(highest, _)| score.beats(highest))
-                {
+                let takes_part = candidate.receives || holder == Some(at);
+                if !takes_part || candidate.weight == 0 {
+                    continue;
+                }
+                let hash = mix(seeds[at] ^ mix(shard));
+                // If all weights are equal, the hash is sufficient, and needs no logarithms.
+                let score = if equal {
+                    (hash, 0.0)
+                } else {
+                    (0, weighted(hash, candidate.weight))
+                };
+                // A tie goes to the earlier candidate, which has the lower id.
+                if best.is_none_or(|(highest, _)| score > highest) {
                     best = Some((score, at));
                 }
             }
             best.and_then(|(_, at)| index(at))
         };
         (0..).zip(input.held).map(winner).collect()
-    }
-}
-
-#[derive(Clone, Copy)]
-enum Score {
-    /// Sufficient if all weights are equal. Needs no logarithms.
-    Hash(u64),
-    Weighted(f64),
-}
-
-impl Score {
-    /// A tie goes to the earlier candidate, which has the lower id.
-    fn beats(self, other: Self) -> bool {
-        match (self, other) {
-            (Self::Hash(one), Self::Hash(other)) => one > other,
-            (Self::Weighted(one), Self::Weighted(other)) => one > other,
-            (Self::Hash(_), Self::Weighted(_)) | (Self::Weighted(_), Self::Hash(_)) => false,
-        }
     }
 }
 
@@ -115,6 +96,7 @@ const fn mix(mut bits: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::strategy::Candidate;
 
     fn owned(target: &[Option<MemberIndex>], at: MemberIndex) -> usize {
         target.iter().filter(|owner| **owner == Some(at)).count()

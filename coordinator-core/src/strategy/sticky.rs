@@ -29,7 +29,13 @@ impl Sticky {
         for at in input.held.iter().filter_map(|held| input.holder(*held)) {
             held[at] += 1;
         }
-        Quotas::new(input, held).settle()
+        let settled = vec![0; held.len()];
+        let quotas = Quotas {
+            input,
+            held,
+            settled,
+        };
+        quotas.settle()
     }
 }
 
@@ -71,14 +77,6 @@ struct Quotas<'a> {
 }
 
 impl<'a> Quotas<'a> {
-    fn new(input: &'a PlacementInput<'a>, held: Vec<usize>) -> Self {
-        Self {
-            input,
-            settled: vec![0; held.len()],
-            held,
-        }
-    }
-
     fn settle(mut self) -> Vec<usize> {
         let (receivers, keepers): (Vec<_>, Vec<_>) = (0..self.held.len())
             .filter(|at| self.weight(*at) > 0)
@@ -163,39 +161,28 @@ impl<'a> Quotas<'a> {
             }
             return equals.len();
         }
-        let totals = self.zone_totals();
-        let mut zones: BTreeMap<Option<&str>, VecDeque<usize>> = BTreeMap::new();
+        // For each zone its shards, and its members among the equal ones.
+        let mut zones: BTreeMap<Option<&str>, (usize, VecDeque<usize>)> = BTreeMap::new();
         for at in equals {
-            zones.entry(self.zone(at)).or_default().push_back(at);
+            zones.entry(self.zone(at)).or_default().1.push_back(at);
         }
-        let total = |zone: Option<&str>| totals.get(&zone).copied().unwrap_or_default();
-        let mut poorest: BinaryHeap<_> = zones
-            .iter()
-            .map(|(zone, members)| Reverse((total(*zone), members.front().copied(), *zone)))
-            .collect();
-        for _ in 0..left {
-            let Some(Reverse((shards, _, zone))) = poorest.pop() else {
-                break;
-            };
-            let Some(members) = zones.get_mut(&zone) else {
-                continue;
-            };
+        for (at, quota) in self.settled.iter().enumerate() {
+            if let Some((shards, _)) = zones.get_mut(&self.zone(at)) {
+                *shards += quota;
+            }
+        }
+        let mut poorest: BinaryHeap<_> = zones.into_values().map(Reverse).collect();
+        let mut given = 0;
+        while given < left
+            && let Some(Reverse((shards, mut members))) = poorest.pop()
+        {
             if let Some(at) = members.pop_front() {
                 self.settled[at] += 1;
-            }
-            if let Some(next) = members.front() {
-                poorest.push(Reverse((shards + 1, Some(*next), zone)));
+                given += 1;
+                poorest.push(Reverse((shards + 1, members)));
             }
         }
-        left
-    }
-
-    fn zone_totals(&self) -> BTreeMap<Option<&'a str>, usize> {
-        let mut totals = BTreeMap::new();
-        for (at, quota) in self.settled.iter().enumerate() {
-            *totals.entry(self.zone(at)).or_default() += quota;
-        }
-        totals
+        given
     }
 
     fn weight(&self, at: usize) -> u128 {
