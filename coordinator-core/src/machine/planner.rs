@@ -291,45 +291,14 @@ impl Planner {
     #[must_use]
     pub fn step(&mut self, now: Moment, event: PlannerEvent) -> Vec<PlannerAction> {
         let mut out = Vec::new();
-        match event {
-            PlannerEvent::Leading { token } => {
-                self.term = Some(Box::new(PlannerTerm::new(token, now)));
+        let mut term = self.term.take();
+        let handled = self.handle(now, &mut term, event);
+        if let Some(mut term) = term {
+            match handled.and_then(|()| self.advance(now, &mut term, &mut out)) {
+                Ok(()) => self.term = Some(term),
+                Err(cause) => out.push(self.resignation(cause)),
             }
-            PlannerEvent::Lost => self.term = None,
-            PlannerEvent::Beat { memory } => self.beat(now, memory),
-            PlannerEvent::Changed => {
-                if let Some(term) = &mut self.term {
-                    term.members_changed();
-                }
-            }
-            PlannerEvent::LeadAnswered { request, answer } => {
-                let awaited = |term: &PlannerTerm| term.awaits_lead(request);
-                if self.term.as_deref().is_some_and(awaited) {
-                    self.lead_answered(now, answer, &mut out);
-                }
-            }
-            PlannerEvent::LoadAnswered { request, answer } => {
-                let awaited = |term: &PlannerTerm| term.awaits_load(request);
-                if self.term.as_deref().is_some_and(awaited) {
-                    self.load_answered(now, answer, &mut out);
-                }
-            }
-            PlannerEvent::SnapshotAnswered { request, answer } => {
-                if let Some(term) = &mut self.term {
-                    term.members_read(now, request, answer);
-                }
-            }
-            PlannerEvent::SwapAnswered { request, answer } => {
-                self.swap_answered(now, request, &answer, &mut out);
-            }
-            PlannerEvent::EvictAnswered { life, answer } => {
-                if let Some(term) = &mut self.term {
-                    term.evict_answered(&life, &answer);
-                }
-            }
-            PlannerEvent::Tick => {}
         }
-        self.advance(now, &mut out);
         out
     }
 
@@ -357,7 +326,51 @@ impl Planner {
         self.remembered.as_ref()
     }
 
-    fn beat(&mut self, now: Moment, memory: MemoryId) {
+    /// Applies an event. Here and in the functions below, an error ends the term.
+    fn handle(
+        &mut self,
+        now: Moment,
+        term: &mut Option<Box<PlannerTerm>>,
+        event: PlannerEvent,
+    ) -> Result<(), ResignCause> {
+        let ttl = self.config.ttl;
+        match (event, term.as_deref_mut()) {
+            (PlannerEvent::Leading { token }, _) => {
+                *term = Some(Box::new(PlannerTerm::new(token, now)))
+            }
+            (PlannerEvent::Lost, _) => *term = None,
+            (PlannerEvent::Beat { memory }, term) => self.beat(now, term, memory),
+            // Hints and answers concern only a planner that leads.
+            (PlannerEvent::Tick, _) | (_, None) => {}
+            (PlannerEvent::Changed, Some(term)) => term.members_changed(),
+            (PlannerEvent::LeadAnswered { request, answer }, Some(term)) => match answer {
+                _ if !term.awaits_lead(request) => {}
+                Ok(PlannerFence::Led(stored)) => {
+                    term.led = true;
+                    self.accept_document(now, term, stored)?;
+                }
+                Ok(PlannerFence::Fenced { by }) => return Err(ResignCause::Superseded { by }),
+                Err(error) => term.request_failed(now, error, ttl)?,
+            },
+            (PlannerEvent::LoadAnswered { request, answer }, Some(term)) => match answer {
+                _ if !term.awaits_load(request) => {}
+                Ok(stored) => self.accept_document(now, term, stored)?,
+                Err(error) => term.request_failed(now, error, ttl)?,
+            },
+            (PlannerEvent::SnapshotAnswered { request, answer }, Some(term)) => {
+                term.members_read(now, request, answer)
+            }
+            (PlannerEvent::SwapAnswered { request, answer }, Some(term)) => {
+                self.swap_answered(now, term, request, &answer)?
+            }
+            (PlannerEvent::EvictAnswered { life, answer }, Some(term)) => {
+                term.evict_answered(&life, &answer)
+            }
+        }
+        Ok(())
+    }
+
+    fn beat(&mut self, now: Moment, term: Option<&mut PlannerTerm>, memory: MemoryId) {
         let outage = self
             .last_beat
             .is_some_and(|last| now.since(last) >= self.config.ttl);
@@ -365,7 +378,7 @@ impl Planner {
         if outage || flushed {
             // The other members could not reach the store either, and need time to return (G4).
             self.recovery_ends_at = now + LeaseTiming::with_drift(self.config.ttl);
-            if let Some(term) = &mut self.term {
+            if let Some(term) = term {
                 term.replan();
                 if flushed {
                     // The store may have lost our last swap, before any member had read it (S12).
@@ -389,73 +402,33 @@ impl Planner {
         (now < self.recovery_ends_at).then_some(self.recovery_ends_at)
     }
 
-    fn lead_answered(
-        &mut self,
-        now: Moment,
-        answer: Result<PlannerFence, ErrorKind>,
-        out: &mut Vec<PlannerAction>,
-    ) {
-        match answer {
-            Ok(PlannerFence::Led(stored)) => {
-                if let Some(term) = &mut self.term {
-                    term.led = true;
-                }
-                self.accept_document(now, stored, out);
-            }
-            Ok(PlannerFence::Fenced { by }) => self.resign(ResignCause::Superseded { by }, out),
-            Err(error) => self.request_failed(now, error, out),
-        }
-    }
-
-    fn load_answered(
-        &mut self,
-        now: Moment,
-        answer: Result<Option<StoredDocument>, ErrorKind>,
-        out: &mut Vec<PlannerAction>,
-    ) {
-        match answer {
-            Ok(stored) => self.accept_document(now, stored, out),
-            Err(error) => self.request_failed(now, error, out),
-        }
-    }
-
     /// Accepts the stored document as the current one.
     fn accept_document(
         &mut self,
         now: Moment,
+        term: &mut PlannerTerm,
         stored: Option<StoredDocument>,
-        out: &mut Vec<PlannerAction>,
-    ) {
-        let Some(stored) = stored else {
-            if let Some(term) = &mut self.term {
-                term.document_read(now, None);
-            }
-            return;
-        };
-        self.floor = self.floor.max(Some(stored.epoch));
-        let document = match Document::decode(stored.epoch, &stored.document) {
-            Ok(document) => document,
-            Err(bad) => return self.resign(ResignCause::Document(bad), out),
-        };
-        if let Err(mismatch) = document.agrees(self.config.layout, self.config.routing) {
-            return self.resign(ResignCause::Mismatch(mismatch), out);
+    ) -> Result<(), ResignCause> {
+        term.document_read(now, stored.as_ref().map(|stored| stored.epoch));
+        if let Some(StoredDocument { epoch, document }) = stored {
+            self.floor = self.floor.max(Some(epoch));
+            let document = Document::decode(epoch, &document).map_err(ResignCause::Document)?;
+            let agreement = document.agrees(self.config.layout, self.config.routing);
+            agreement.map_err(ResignCause::Mismatch)?;
+            self.remembered = Some(document);
         }
-        if let Some(term) = &mut self.term {
-            term.document_read(now, Some(document.epoch));
-        }
-        self.remembered = Some(document);
+        Ok(())
     }
 
     fn swap_answered(
         &mut self,
         now: Moment,
+        term: &mut PlannerTerm,
         request: u64,
         answer: &Result<Swapped, ErrorKind>,
-        out: &mut Vec<PlannerAction>,
-    ) {
-        let Some(term) = &mut self.term else { return };
+    ) -> Result<(), ResignCause> {
         let Some(proposed) = term.take_swap(request) else {
-            return;
+            return Ok(());
         };
         match answer {
             Ok(Swapped::Stored(epoch)) => {
@@ -471,34 +444,17 @@ impl Planner {
                 self.floor = self.floor.max(*found);
                 term.reload_document(now, self.config.ttl);
             }
-            Ok(Swapped::Fenced { by }) => {
-                self.resign(ResignCause::Superseded { by: *by }, out);
-            }
+            Ok(Swapped::Fenced { by }) => return Err(ResignCause::Superseded { by: *by }),
             // A member came back in time, or its record is missing: read the members again.
             Ok(Swapped::NotEnded(_)) => term.reload_members(now, self.config.ttl),
             // The swap may have been stored or not: read the document.
             Err(ErrorKind::Indeterminate) => term.reload_document(now, self.config.ttl),
-            Err(error) => self.request_failed(now, *error, out),
+            Err(error) => term.request_failed(now, *error, self.config.ttl)?,
         }
+        Ok(())
     }
 
-    /// Handles a failed request for the document.
-    fn request_failed(&mut self, now: Moment, error: ErrorKind, out: &mut Vec<PlannerAction>) {
-        let Some(term) = &mut self.term else { return };
-        match error {
-            ErrorKind::Unavailable | ErrorKind::Indeterminate => {
-                term.back_off(now, self.config.ttl);
-            }
-            // The store works, and says when to ask again. So this is no failure to back off from.
-            ErrorKind::Quarantined { ends_within } => {
-                term.wait_out(now, ends_within.min(self.config.ttl));
-            }
-            ErrorKind::Rejected => self.resign(ResignCause::Rejected, out),
-        }
-    }
-
-    fn resign(&mut self, cause: ResignCause, out: &mut Vec<PlannerAction>) {
-        self.term = None;
+    fn resignation(&self, cause: ResignCause) -> PlannerAction {
         let cool_down = match &cause {
             ResignCause::Superseded { .. } => self.config.ttl / 3,
             ResignCause::Stuck
@@ -506,7 +462,7 @@ impl Planner {
             | ResignCause::Document(_)
             | ResignCause::Rejected => self.config.ttl * 3,
         };
-        out.push(PlannerAction::Resign { cool_down, cause });
+        PlannerAction::Resign { cool_down, cause }
     }
 
     /// When the planner must give up because no round was completed for too long (S9).
@@ -516,25 +472,19 @@ impl Planner {
     }
 
     /// Requests what is not known yet, and plans if everything is known.
-    fn advance(&mut self, now: Moment, out: &mut Vec<PlannerAction>) {
-        let stuck = |term: &PlannerTerm| now >= self.stuck_at(term);
-        if self.term.as_deref().is_some_and(stuck) {
-            return self.resign(ResignCause::Stuck, out);
+    fn advance(
+        &mut self,
+        now: Moment,
+        term: &mut PlannerTerm,
+        out: &mut Vec<PlannerAction>,
+    ) -> Result<(), ResignCause> {
+        if now >= self.stuck_at(term) {
+            return Err(ResignCause::Stuck);
         }
-        let Some(mut term) = self.term.take() else {
-            return;
-        };
         term.ask(now, &mut self.requests, out);
-        let plan = if term.may_plan(now) {
-            self.plan(now, &mut term, out)
-        } else {
-            Ok(())
-        };
+        let plan = self.plan(now, term, out);
         term.ask(now, &mut self.requests, out);
-        self.term = Some(term);
-        if let Err(bad) = plan {
-            self.resign(ResignCause::Document(bad), out);
-        }
+        plan.map_err(ResignCause::Document)
     }
 }
 

@@ -52,18 +52,9 @@ fn recipients(
     participants: &[Participant],
     with_awaited: bool,
 ) -> Vec<Participant> {
-    let current = view.input.document;
-    let has = |participant: &Participant| {
-        let index = current.and_then(|document| document.index_of(&participant.life));
-        index.is_some_and(|index| {
-            let slots = current.into_iter().flat_map(|document| &document.slots);
-            slots.into_iter().any(|slot| slot.owner() == Some(index))
-        })
-    };
-    let had = |participant: &Participant| {
-        let mut owners = current.into_iter().flat_map(owners);
-        owners.any(|owner| owner.is_some_and(|owner| owner.0 == participant.life.0))
-    };
+    let owners = || view.input.document.into_iter().flat_map(owners).flatten();
+    let has = |participant: &Participant| owners().any(|owner| *owner == participant.life);
+    let had = |participant: &Participant| owners().any(|owner| owner.0 == participant.life.0);
     let takes = |participant: &&Participant| {
         let part = match participant.availability {
             Availability::Live => {
@@ -177,22 +168,16 @@ fn new_cut(current: &Document, members: &[Participant], ended: Vec<MemberLife>) 
         member,
         token: Epoch::default(),
     };
-    let slots: Vec<_> = (0..=MemberIndex::MAX)
-        .map(slot)
-        .take(members.len())
-        .collect();
+    let (indexes, granted) = (0..=MemberIndex::MAX, members.len());
     Proposal {
         summary: Summary {
-            granted: slots.len(),
+            granted,
             revoked: 0,
-            freed: current.slots.len().saturating_sub(slots.len()),
+            freed: current.slots.len().saturating_sub(granted),
         },
         document: Document {
-            members: members
-                .iter()
-                .map(|participant| participant.life.clone())
-                .collect(),
-            slots,
+            members: members.iter().map(|member| member.life.clone()).collect(),
+            slots: indexes.map(slot).take(granted).collect(),
             ..current.clone()
         },
         ended,
@@ -206,32 +191,31 @@ fn draining_plan(view: &PlanningView<'_>, current: &Document) -> Proposal {
     let mut summary = Summary::default();
     let mut ended = Vec::new();
     for slot in &mut document.slots {
-        let Some(member) = slot.owner() else { continue };
-        match (&slot, view.status(member)) {
-            (Slot::Owned { token, .. }, OwnerStatus::Live) => {
+        // Parts that are revoked or free are passed on with the others, when all have been given
+        // back.
+        let Slot::Owned { member, token } = *slot else {
+            continue;
+        };
+        match view.status(member) {
+            OwnerStatus::Live => {
                 summary.revoked += 1;
                 *slot = Slot::Revoking {
                     member,
-                    token: *token,
+                    token,
                     since: Epoch::default(),
                     next: None,
                 };
             }
-            (Slot::Owned { .. }, OwnerStatus::Ended) => {
+            OwnerStatus::Ended => {
                 summary.freed += 1;
                 ended.extend(current.member(member).cloned());
                 *slot = Slot::Free { reserved: None };
             }
-            // These parts are passed on with the others, when all have been given back. An evicted
-            // or missing member will have ended before it could ack.
-            (Slot::Free { .. } | Slot::Revoking { .. }, _)
-            | (
-                Slot::Owned { .. },
-                OwnerStatus::Evicted
-                | OwnerStatus::Recovering
-                | OwnerStatus::Missing
-                | OwnerStatus::Unknown,
-            ) => {}
+            // An evicted or missing member will have ended before it could ack.
+            OwnerStatus::Evicted
+            | OwnerStatus::Recovering
+            | OwnerStatus::Missing
+            | OwnerStatus::Unknown => {}
         }
     }
     Proposal {

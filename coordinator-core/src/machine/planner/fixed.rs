@@ -1,5 +1,7 @@
 //! Plans for the fixed layout, in which each shard moves by itself.
 
+use std::collections::BTreeMap;
+
 use super::Summary;
 use super::term::Proposal;
 use super::view::{Availability, OwnerStatus, Participant, PlanningView};
@@ -30,16 +32,8 @@ pub(super) fn propose(
             &fresh
         }
     };
-    let start = match view.input.document {
-        Some(document) => document,
-        None => remembered.unwrap_or(current),
-    };
-    let target = target(
-        &ParticipantIndexes::new(start, participants),
-        start,
-        participants,
-        strategy,
-    );
+    let start = view.input.document.or(remembered).unwrap_or(current);
+    let target = target(start, participants, strategy);
     let mut builder = AssignmentBuilder::new(view, current, participants);
     for ((shard, slot), target) in current.numbered().zip(target) {
         builder.add_slot(shard, slot, target);
@@ -47,48 +41,33 @@ pub(super) fn propose(
     Some(builder.finish(current))
 }
 
-/// Maps the members in a document's table to the participants.
-struct ParticipantIndexes {
-    /// The participant with the same *name*, so that a member that comes back gets its own shards
-    /// again (S8).
-    by_name: Vec<Option<MemberIndex>>,
-}
-
-impl ParticipantIndexes {
-    fn new(document: &Document, participants: &[Participant]) -> Self {
-        let find = |life: &MemberLife| {
-            let at = participants
-                .binary_search_by(|participant| participant.life.0.cmp(&life.0))
-                .ok()?;
-            MemberIndex::try_from(at).ok()
-        };
-        Self {
-            by_name: document.members.iter().map(find).collect(),
-        }
-    }
-
-    fn of(&self, member: Option<MemberIndex>) -> Option<MemberIndex> {
-        self.by_name.get(usize::from(member?)).copied().flatten()
-    }
+/// For each member in a document's table, the participant with the same *name*, so that a member
+/// that comes back gets its own shards again (S8).
+fn namesakes(document: &Document, participants: &[Participant]) -> Vec<Option<MemberIndex>> {
+    let find = |life: &MemberLife| {
+        let at = participants.binary_search_by(|participant| participant.life.0.cmp(&life.0));
+        MemberIndex::try_from(at.ok()?).ok()
+    };
+    document.members.iter().map(find).collect()
 }
 
 /// The participant that should own each shard.
 fn target(
-    indexes: &ParticipantIndexes,
     document: &Document,
     participants: &[Participant],
     strategy: &dyn Strategy,
 ) -> Vec<Option<MemberIndex>> {
-    let held: Vec<_> = document
-        .slots
-        .iter()
-        .map(|slot| match slot {
-            Slot::Free { reserved } => indexes.of(*reserved),
-            Slot::Owned { member, .. } => indexes.of(Some(*member)),
+    let namesakes = namesakes(document, participants);
+    let holder = |slot: &Slot| {
+        let member = match *slot {
+            Slot::Free { reserved } => reserved?,
+            Slot::Owned { member, .. } => member,
             // The present owner loses the shard anyway, so the next one counts as its holder.
-            Slot::Revoking { next, .. } => indexes.of(*next),
-        })
-        .collect();
+            Slot::Revoking { next, .. } => next?,
+        };
+        *namesakes.get(usize::from(member))?
+    };
+    let held: Vec<_> = document.slots.iter().map(holder).collect();
     let candidates: Vec<_> = participants.iter().map(Participant::candidate).collect();
     let mut target = strategy.target(&PlacementInput::new(&candidates, &held));
     // Strategies are user code, so invalid parts of the answer are ignored.
@@ -111,25 +90,16 @@ impl Participant {
     }
 }
 
-/// A member to put into the new table.
-#[derive(Debug, Clone, Copy)]
-enum MemberRef {
-    /// A member of the old table.
-    Old(MemberIndex),
-    /// A participant that is not in the old table.
-    New(MemberIndex),
-}
-
 /// Builds the new document, slot by slot.
 struct AssignmentBuilder<'a> {
     view: &'a PlanningView<'a>,
     participants: &'a [Participant],
-    old_members: &'a [MemberLife],
-    /// The index of each participant in the old table, if that very incarnation is there.
-    old_indexes: Vec<Option<MemberIndex>>,
-    /// The indexes that old members and participants have got in the new table.
-    old_written: Vec<Option<MemberIndex>>,
-    new_written: Vec<Option<MemberIndex>>,
+    /// The members of the old table, then the participants that are not in it.
+    lives: Vec<&'a MemberLife>,
+    /// The place of each participant among `lives`.
+    places: Vec<usize>,
+    /// The index that each of `lives` has got in the new table.
+    written: Vec<Option<MemberIndex>>,
     members: Vec<MemberLife>,
     slots: Vec<Slot>,
     ended: Vec<bool>,
@@ -146,22 +116,21 @@ impl<'a> AssignmentBuilder<'a> {
         document: &'a Document,
         participants: &'a [Participant],
     ) -> Self {
-        let mut old_indexes = vec![None; participants.len()];
-        let indexes = ParticipantIndexes::new(document, participants);
-        for (old, life) in (0..=MemberIndex::MAX).zip(&document.members) {
-            if let Some(participant) = indexes.of(Some(old))
-                && participants[usize::from(participant)].life == *life
-            {
-                old_indexes[usize::from(participant)] = Some(old);
-            }
+        let mut lives: Vec<_> = document.members.iter().collect();
+        let old_places: BTreeMap<_, _> = lives.iter().copied().zip(0..).collect();
+        let mut places = Vec::with_capacity(participants.len());
+        for Participant { life, .. } in participants {
+            places.push(old_places.get(life).copied().unwrap_or_else(|| {
+                lives.push(life);
+                lives.len() - 1
+            }));
         }
         Self {
             view,
             participants,
-            old_members: &document.members,
-            old_indexes,
-            old_written: vec![None; document.members.len()],
-            new_written: vec![None; participants.len()],
+            written: vec![None; lives.len()],
+            lives,
+            places,
             members: Vec::new(),
             slots: Vec::with_capacity(document.slots.len()),
             ended: vec![false; document.members.len()],
@@ -215,7 +184,7 @@ impl<'a> AssignmentBuilder<'a> {
 
     fn keep(&mut self, member: MemberIndex, token: Epoch) -> Slot {
         Slot::Owned {
-            member: self.index(MemberRef::Old(member)),
+            member: self.index(usize::from(member)),
             token,
         }
     }
@@ -228,7 +197,7 @@ impl<'a> AssignmentBuilder<'a> {
         target: Option<MemberIndex>,
     ) -> Slot {
         Slot::Revoking {
-            member: self.index(MemberRef::Old(member)),
+            member: self.index(usize::from(member)),
             token,
             since,
             next: target.map(|participant| self.participant_index(participant)),
@@ -252,62 +221,45 @@ impl<'a> AssignmentBuilder<'a> {
 
     /// Grants a shard that nobody works on, or leaves it free.
     fn hand_over(&mut self, from: &Slot, target: Option<MemberIndex>) -> Slot {
-        let availability =
-            target.map(|participant| self.participants[usize::from(participant)].availability);
-        let to = match (target, availability) {
-            (Some(participant), Some(Availability::Live)) => Slot::Owned {
-                member: self.participant_index(participant),
-                token: THIS_SWAP,
-            },
-            (Some(participant), Some(Availability::Away)) => Slot::Free {
-                reserved: Some(self.participant_index(participant)),
-            },
-            (Some(_), Some(Availability::Recovering) | None) | (None, _) => {
-                Slot::Free { reserved: None }
-            }
-        };
-        match (from, &to) {
-            (_, Slot::Owned { .. }) => {
+        let is_free = matches!(from, Slot::Free { .. });
+        let availability = |at: MemberIndex| self.participants[usize::from(at)].availability;
+        let reserved = match target.map(|at| (at, availability(at))) {
+            Some((participant, Availability::Live)) => {
                 self.summary.granted += 1;
-                self.urgent |= matches!(from, Slot::Free { .. });
+                self.urgent |= is_free;
+                return Slot::Owned {
+                    member: self.participant_index(participant),
+                    token: THIS_SWAP,
+                };
             }
-            (Slot::Free { .. }, Slot::Free { .. } | Slot::Revoking { .. }) => {}
-            (Slot::Owned { .. } | Slot::Revoking { .. }, _) => self.summary.freed += 1,
-        }
-        to
+            Some((participant, Availability::Away)) => Some(self.participant_index(participant)),
+            Some((_, Availability::Recovering)) | None => None,
+        };
+        self.summary.freed += usize::from(!is_free);
+        Slot::Free { reserved }
     }
 
     /// Whether the target is this very incarnation.
     fn is(&self, target: Option<MemberIndex>, member: MemberIndex) -> bool {
-        target.is_some_and(|participant| self.old_indexes[usize::from(participant)] == Some(member))
+        target
+            .is_some_and(|participant| self.places[usize::from(participant)] == usize::from(member))
     }
 
     fn participant_index(&mut self, participant: MemberIndex) -> MemberIndex {
-        let old = self.old_indexes[usize::from(participant)];
-        self.index(old.map_or(MemberRef::New(participant), MemberRef::Old))
+        self.index(self.places[usize::from(participant)])
     }
 
     /// The index of a member in the new table, which lists only members that a slot names.
-    fn index(&mut self, member: MemberRef) -> MemberIndex {
-        let (written, life) = match member {
-            MemberRef::Old(at) => {
-                let at = usize::from(at);
-                (&mut self.old_written[at], &self.old_members[at])
-            }
-            MemberRef::New(at) => {
-                let at = usize::from(at);
-                (&mut self.new_written[at], &self.participants[at].life)
-            }
-        };
-        *written.get_or_insert_with(|| {
-            self.members.push(life.clone());
+    fn index(&mut self, place: usize) -> MemberIndex {
+        *self.written[place].get_or_insert_with(|| {
+            self.members.push(self.lives[place].clone());
             // A longer table does not fit into a document, and the encoder refuses it.
             MemberIndex::try_from(self.members.len() - 1).unwrap_or(MemberIndex::MAX)
         })
     }
 
     fn finish(self, current: &Document) -> Proposal {
-        let lives = self.old_members.iter().zip(self.ended);
+        let lives = current.members.iter().zip(self.ended);
         Proposal {
             document: Document {
                 members: self.members,

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use super::view::{OwnerStatus, Participant, PlanningInput, PlanningView, SnapshotReply};
 use super::{
-    EvictCause, MIN_REFRESH_INTERVAL, PlannedSwap, Planner, PlannerAction, Summary, dense, fixed,
+    EvictCause, MIN_REFRESH_INTERVAL, PlannedSwap, Planner, PlannerAction, ResignCause, Summary,
+    dense, fixed,
 };
 use crate::document::{BadDocument, Document, Layout, MemberLife};
 use crate::errors::ErrorKind;
@@ -97,10 +98,8 @@ impl PlannedMembers {
 /// stopped serving or may no longer receive shards, or if a member is back that still owns a shard.
 fn only_joins(view: &PlanningView<'_>, before: &[Participant]) -> bool {
     fn find<'a>(participants: &'a [Participant], life: &MemberLife) -> Option<&'a Participant> {
-        let at = participants
-            .binary_search_by(|participant| participant.life.cmp(life))
-            .ok();
-        at.and_then(|at| participants.get(at))
+        let at = participants.binary_search_by(|participant| participant.life.cmp(life));
+        participants.get(at.ok()?)
     }
     let stays = |participant: &Participant| {
         let now = find(&view.participants, &participant.life);
@@ -224,8 +223,7 @@ impl PlannerTerm {
     /// planner's swap may have made tombstones.
     pub(super) fn reload_document(&mut self, now: Moment, ttl: Duration) {
         self.known = KnownDocument::Unread;
-        self.back_off(now, ttl);
-        self.discard_members(now);
+        self.reload_members(now, ttl);
     }
 
     /// The store may have lost data. Pending answers may date from before.
@@ -250,25 +248,42 @@ impl PlannerTerm {
     }
 
     /// Retries at once after the first failure, then more and more slowly.
-    pub(super) fn back_off(&mut self, now: Moment, ttl: Duration) {
+    fn back_off(&mut self, now: Moment, ttl: Duration) {
         self.asked = None;
         self.retry_at = Some(now + backoff(self.failures, ttl));
         self.failures = self.failures.saturating_add(1);
         self.dirty = true;
     }
 
-    /// Waits for as long as the store has asked for.
-    pub(super) fn wait_out(&mut self, now: Moment, wait: Duration) {
-        self.asked = None;
-        self.retry_at = Some(now + wait.max(FIRST_BACKOFF));
-        self.round_at = now;
-        self.dirty = true;
+    /// Handles a failed request for the document.
+    pub(super) fn request_failed(
+        &mut self,
+        now: Moment,
+        error: ErrorKind,
+        ttl: Duration,
+    ) -> Result<(), ResignCause> {
+        match error {
+            ErrorKind::Unavailable | ErrorKind::Indeterminate => self.back_off(now, ttl),
+            // The store works, and says when to ask again. So this is no failure to back off from.
+            ErrorKind::Quarantined { ends_within } => {
+                self.asked = None;
+                self.retry_at = Some(now + ends_within.min(ttl).max(FIRST_BACKOFF));
+                self.round_at = now;
+                self.dirty = true;
+            }
+            ErrorKind::Rejected => return Err(ResignCause::Rejected),
+        }
+        Ok(())
     }
 
     /// The members may have changed.
     pub(super) fn members_changed(&mut self) {
-        let soon = self.read_at + MIN_REFRESH_INTERVAL;
-        self.refresh_at = Some(self.refresh_at.map_or(soon, |at| at.min(soon)));
+        self.refresh_by(self.read_at + MIN_REFRESH_INTERVAL);
+    }
+
+    /// Reads the members again by this time at the latest.
+    fn refresh_by(&mut self, latest: Moment) {
+        self.refresh_at = Some(self.refresh_at.map_or(latest, |at| at.min(latest)));
     }
 
     /// Something other than the members and the document has changed.
@@ -283,10 +298,9 @@ impl PlannerTerm {
         request: u64,
         answer: Result<Arc<Snapshot>, ErrorKind>,
     ) {
-        let Some((_, asked)) = self.viewing.filter(|(awaited, _)| *awaited == request) else {
+        let Some((_, asked)) = self.viewing.take_if(|(awaited, _)| *awaited == request) else {
             return;
         };
-        self.viewing = None;
         match answer {
             Ok(snapshot) => {
                 self.read_failures = 0;
@@ -302,12 +316,7 @@ impl PlannerTerm {
                 self.dirty = true;
             }
             // The cap is a constant. Even at the shortest TTL it is well below the limit of S9.
-            Err(
-                ErrorKind::Unavailable
-                | ErrorKind::Indeterminate
-                | ErrorKind::Quarantined { .. }
-                | ErrorKind::Rejected,
-            ) => {
+            Err(_) => {
                 let wait = backoff(self.read_failures + 1, Duration::from_millis(600));
                 self.refresh_at = Some(now + wait);
                 self.read_failures = self.read_failures.saturating_add(1);
@@ -320,33 +329,24 @@ impl PlannerTerm {
         life: &MemberLife,
         answer: &Result<Eviction, ErrorKind>,
     ) {
-        match answer {
-            // The record of the member has changed.
-            Ok(Eviction::Marked | Eviction::Entered | Eviction::Ended) => self.members_changed(),
-            Err(_) => {
-                // Tries again with the next plan.
-                self.evicting.remove(life);
-                self.members_changed();
-            }
+        if answer.is_err() {
+            // Tries again with the next plan.
+            self.evicting.remove(life);
         }
+        // Otherwise the record of the member has changed.
+        self.members_changed();
     }
 
     pub(super) fn deadline(&self) -> Moment {
         let mut next_deadline = NextDeadline(None);
         if self.asked.is_none() {
             let ready = self.retry_at.unwrap_or(self.since);
-            match self.known {
-                KnownDocument::Unread => next_deadline.at(ready),
-                KnownDocument::Stored { .. } if self.reply.is_some() => {
-                    let due = if self.dirty {
-                        Some(ready)
-                    } else {
-                        self.next_deadline
-                    };
-                    next_deadline.at_any(due.map(|at| at.max(ready)));
-                }
-                KnownDocument::Stored { .. } => {}
-            }
+            next_deadline.at_any(match self.known {
+                KnownDocument::Unread => Some(ready),
+                KnownDocument::Stored { .. } if self.reply.is_none() => None,
+                KnownDocument::Stored { .. } if self.dirty => Some(ready),
+                KnownDocument::Stored { .. } => self.next_deadline.map(|at| at.max(ready)),
+            });
         }
         if self.viewing.is_none() {
             next_deadline.at_any(self.refresh_at);
@@ -387,23 +387,20 @@ impl PlannerTerm {
         }
     }
 
-    pub(super) fn may_plan(&self, now: Moment) -> bool {
+    fn may_plan(&self, now: Moment) -> bool {
         let due = self.dirty || self.next_deadline.is_some_and(|at| now >= at);
-        due && self.asked.is_none()
-            && self.retry_at.is_none_or(|at| now >= at)
-            && self.reply.is_some()
-            && self.known != KnownDocument::Unread
+        due && self.asked.is_none() && self.retry_at.is_none_or(|at| now >= at)
     }
 
-    /// Returns the members to evict: those that do not give back their shards.
+    /// Evicts the members that do not give back their shards.
     fn evict(
         &mut self,
-        now: Moment,
         view: &PlanningView<'_>,
-        patience: Duration,
-        ttl: Duration,
         next_deadline: &mut NextDeadline,
-    ) -> Vec<(MemberLife, EvictCause)> {
+        out: &mut Vec<PlannerAction>,
+    ) {
+        let (now, config) = (view.input.now, view.input.config);
+        let patience = config.drain_timeout + config.ttl;
         let waiting = view.waiting();
         self.revoked.retain(|key, _| waiting.contains(key));
         let mut causes: BTreeMap<MemberLife, EvictCause> = BTreeMap::new();
@@ -422,26 +419,28 @@ impl PlannerTerm {
             causes.insert(life.clone(), EvictCause::Missing);
         }
         self.evicting.retain(|life, _| causes.contains_key(life));
-        causes.retain(|life, _| {
-            let again = self.evicting.get(life).copied();
-            let due = again.is_none_or(|at| now >= at);
-            let again = if due { now + ttl } else { again.unwrap_or(now) };
-            self.evicting.insert(life.clone(), again);
-            next_deadline.at(again);
-            due
-        });
-        causes.into_iter().collect()
+        for (life, cause) in causes {
+            let again = self.evicting.entry(life.clone()).or_insert(now);
+            if now >= *again {
+                *again = now + config.ttl;
+                out.push(PlannerAction::Evict { life, cause });
+            }
+            next_deadline.at(*again);
+        }
     }
 }
 
 impl Planner {
-    /// Makes a plan from the known facts, and requests the swap.
+    /// If a plan is due and all facts are known, makes it, and requests the swap.
     pub(super) fn plan(
         &mut self,
         now: Moment,
         term: &mut PlannerTerm,
         out: &mut Vec<PlannerAction>,
     ) -> Result<(), BadDocument> {
+        if !term.may_plan(now) {
+            return Ok(());
+        }
         let (KnownDocument::Stored { epoch, at }, Some(reply)) = (term.known, term.reply.clone())
         else {
             return Ok(());
@@ -460,10 +459,7 @@ impl Planner {
         };
         let view = PlanningView::new(input, &mut next_deadline);
         next_deadline.at_any(recovery_until);
-        let patience = self.config.drain_timeout + self.config.ttl;
-        for (life, cause) in term.evict(now, &view, patience, self.config.ttl, &mut next_deadline) {
-            out.push(PlannerAction::Evict { life, cause });
-        }
+        term.evict(&view, &mut next_deadline, out);
         let proposal = match self.config.layout {
             Layout::Fixed { shards } => fixed::propose(
                 &view,
@@ -474,10 +470,7 @@ impl Planner {
             ),
             Layout::Dense => dense::propose(&view, &mut term.planned, &mut next_deadline),
         };
-        term.refresh_at = Some(
-            term.refresh_at
-                .map_or(view.refresh_at, |at| at.min(view.refresh_at)),
-        );
+        term.refresh_by(view.refresh_at);
         term.dirty = false;
         let Some(proposal) = proposal.filter(|proposal| !proposal.summary.is_empty()) else {
             term.gather_until = None;
@@ -485,14 +478,11 @@ impl Planner {
             term.next_deadline = next_deadline.0;
             return Ok(());
         };
-        if proposal.gathering {
-            let until = *term.gather_until.get_or_insert(now + GATHER);
-            if now < until {
-                next_deadline.at(until);
-                term.round_at = now;
-                term.next_deadline = next_deadline.0;
-                return Ok(());
-            }
+        if proposal.gathering && now < *term.gather_until.get_or_insert(now + GATHER) {
+            next_deadline.at_any(term.gather_until);
+            term.round_at = now;
+            term.next_deadline = next_deadline.0;
+            return Ok(());
         }
         term.next_deadline = None;
         let format = view.format;

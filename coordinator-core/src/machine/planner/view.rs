@@ -9,7 +9,7 @@ use super::{MIN_REFRESH_INTERVAL, PlannerConfig};
 use crate::document::{DOCUMENT_FORMAT, Document, MemberIndex, MemberLife, Slot};
 use crate::member::{EndReason, KeyspaceReport, Member, MemberState, Snapshot};
 use crate::names::MemberId;
-use crate::numbers::{Epoch, Incarnation, ShardId};
+use crate::numbers::{Epoch, ShardId};
 use crate::time::Moment;
 use crate::trust::LeaseTiming;
 
@@ -102,23 +102,26 @@ impl<'a> PlanningView<'a> {
     pub(super) fn new(input: PlanningInput<'a>, next_deadline: &mut NextDeadline) -> Self {
         let mut records: Vec<&Member> = input.reply.snapshot.members.iter().collect();
         records.sort_by_key(|member| (&member.id, member.incarnation));
-        let found: Vec<Option<&Member>> = input
-            .members()
-            .iter()
-            .map(|life| find(&records, life))
-            .collect();
+        let find = |(id, incarnation): &MemberLife| {
+            let at =
+                records.binary_search_by_key(&(id, *incarnation), |it| (&it.id, it.incarnation));
+            Some(records[at.ok()?])
+        };
+        let found: Vec<Option<&Member>> = input.members().iter().map(find).collect();
         let keyspace = &input.config.keyspace;
         let report = |record: Option<&'a Member>| record?.report.get(keyspace);
+        let live = input.reply.snapshot.live().map(|member| &member.profile);
+        let readers = live.filter(|profile| profile.keyspaces.contains(keyspace));
         let mut view = Self {
             input,
             statuses: found.iter().map(|record| input.status(*record)).collect(),
             reports: found.iter().copied().map(report).collect(),
             participants: Vec::new(),
-            format: DOCUMENT_FORMAT,
+            format: readers.fold(DOCUMENT_FORMAT, |format, reader| format.min(reader.format)),
             refresh_at: input.reply.arrived + input.config.ttl,
         };
         view.add_participants(&records, &found, next_deadline);
-        view.set_format(&records);
+
         view.set_refresh_at(&records, &found);
         view
     }
@@ -159,20 +162,23 @@ impl<'a> PlanningView<'a> {
 
     /// The members with this status that own a shard, in the order of the document's table.
     pub(super) fn owners(&self, status: OwnerStatus) -> Vec<&'a MemberLife> {
-        let mut owns = vec![false; self.statuses.len()];
-        for (_, slot) in self.numbered() {
-            let owner = slot
-                .owner()
-                .and_then(|member| owns.get_mut(usize::from(member)));
-            if let Some(owns) = owner {
-                *owns = true;
+        let members = self.input.members();
+        let owners = self
+            .named_by(Slot::owner)
+            .filter(|at| self.statuses[*at] == status);
+        owners.map(|at| &members[at]).collect()
+    }
+
+    /// The places in the document's table, in rising order, of the members that `name` finds in
+    /// any slot.
+    fn named_by(&self, name: impl Fn(&Slot) -> Option<MemberIndex>) -> impl Iterator<Item = usize> {
+        let mut named = vec![false; self.statuses.len()];
+        for member in self.numbered().filter_map(|(_, slot)| name(slot)) {
+            if let Some(named) = named.get_mut(usize::from(member)) {
+                *named = true;
             }
         }
-        let facts = self.statuses.iter().zip(owns).zip(self.input.members());
-        facts
-            .filter(|((found, owns), _)| **found == status && *owns)
-            .map(|(_, life)| life)
-            .collect()
+        (0..named.len()).filter(move |at| named[*at])
     }
 
     fn numbered(&self) -> impl Iterator<Item = (ShardId, &Slot)> {
@@ -225,11 +231,8 @@ impl<'a> PlanningView<'a> {
             });
         }
         // If only flapping members are left, they receive shards all the same (S7).
-        if !self
-            .participants
-            .iter()
-            .any(|participant| participant.receives && participant.weight > 0)
-        {
+        let receives = |participant: &Participant| participant.receives && participant.weight > 0;
+        if !self.participants.iter().any(receives) {
             for participant in &mut self.participants {
                 participant.receives = participant.availability == Availability::Live;
             }
@@ -238,45 +241,20 @@ impl<'a> PlanningView<'a> {
 
     /// The last incarnation of each name that owns a shard, or has one reserved.
     fn holders(&self, found: &[Option<&'a Member>]) -> BTreeMap<&'a MemberId, &'a Member> {
-        let mut holds = vec![false; found.len()];
-        for (_, slot) in self.numbered() {
-            let holder = match slot {
-                Slot::Free { reserved } => *reserved,
-                Slot::Owned { member, .. } => Some(*member),
-                // The member would have lost this shard anyway.
-                Slot::Revoking { .. } => None,
-            };
-            if let Some(holds) = holder.and_then(|member| holds.get_mut(usize::from(member))) {
-                *holds = true;
-            }
-        }
+        let holding = self.named_by(|slot| match *slot {
+            Slot::Free { reserved } => reserved,
+            Slot::Owned { member, .. } => Some(member),
+            // The member would have lost this shard anyway.
+            Slot::Revoking { .. } => None,
+        });
         let mut holders: BTreeMap<&MemberId, &Member> = BTreeMap::new();
-        let holding = found.iter().zip(holds).filter(|(_, holds)| *holds);
-        for member in holding.filter_map(|(record, _)| *record) {
+        for member in holding.filter_map(|at| found[at]) {
             let last = holders.entry(&member.id).or_insert(member);
             if last.incarnation < member.incarnation {
                 *last = member;
             }
         }
         holders
-    }
-
-    fn set_format(&mut self, records: &[&Member]) {
-        let reads = |member: &&&Member| {
-            matches!(member.state, MemberState::Live { .. })
-                && member
-                    .profile
-                    .keyspaces
-                    .contains(&self.input.config.keyspace)
-        };
-        let announced = records
-            .iter()
-            .filter(reads)
-            .map(|member| member.profile.format);
-        self.format = announced
-            .min()
-            .unwrap_or(DOCUMENT_FORMAT)
-            .min(DOCUMENT_FORMAT);
     }
 
     /// Sets when the members are read again: when the first TTL may have passed, because the store
@@ -288,9 +266,8 @@ impl<'a> PlanningView<'a> {
         let named = found.iter().flatten();
         for member in records.iter().filter(serve).chain(named) {
             if let MemberState::Live { expires_in, .. } = member.state {
-                self.refresh_at = self
-                    .refresh_at
-                    .min(arrived + LeaseTiming::with_drift(expires_in));
+                let expiry = arrived + LeaseTiming::with_drift(expires_in);
+                self.refresh_at = self.refresh_at.min(expiry);
             }
         }
         if !self.waiting().is_empty() {
@@ -361,14 +338,4 @@ impl<'a> PlanningInput<'a> {
         let until = self.reply.arrived + penalty.saturating_sub(ago);
         (flaps > 0 && self.now < until).then_some(until)
     }
-}
-
-fn find<'a>(records: &[&'a Member], life: &MemberLife) -> Option<&'a Member> {
-    let key =
-        |member: &&'a Member| -> (&'a MemberId, Incarnation) { (&member.id, member.incarnation) };
-    let at = records.partition_point(|member| key(member) < (&life.0, life.1));
-    records
-        .get(at)
-        .copied()
-        .filter(|member| key(member) == (&life.0, life.1))
 }
