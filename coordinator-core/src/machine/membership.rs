@@ -162,11 +162,11 @@ enum Phase {
 }
 
 /// The state of a process that has not joined: a join is pending, or due later.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 struct Outside {
     ask_at: Moment,
     asking: Option<(u64, Moment)>,
-    failures: u32,
+
     /// The incarnation that has our name, and its last heartbeat, as of when we began to wait for
     /// its end.
     incumbent: Option<(Incarnation, u64)>,
@@ -184,7 +184,7 @@ struct Inside {
     beat_at: Moment,
     sent_at: Moment,
     urged: Option<Moment>,
-    failures: u32,
+
     /// The pending heartbeats, and when each was sent.
     asked: BTreeMap<u64, Moment>,
     /// A new memory identity of the store, and the end of trust that takes effect when the
@@ -197,7 +197,6 @@ struct Leaving {
     incarnation: Incarnation,
     request: Option<u64>,
     ask_at: Moment,
-    failures: u32,
 }
 
 /// Decides when to join and when to send heartbeats, and how long to trust the membership (T1 to
@@ -209,6 +208,8 @@ pub struct Membership {
     phase: Phase,
     requests: u64,
     beats: u64,
+    /// The number of successive failures in the present phase.
+    failures: u32,
     /// Our newest incarnation. It never comes back (G1), and the next one is higher (K1).
     last: Option<Incarnation>,
 }
@@ -222,6 +223,7 @@ impl Membership {
             phase: Phase::Out(Outside::asking_at(now)),
             requests: 0,
             beats: 0,
+            failures: 0,
             last: None,
         }
     }
@@ -296,34 +298,42 @@ impl Membership {
         }
     }
 
+    /// Sends the request of the present phase, if it is due. Trust has not ended, because `step`
+    /// checks that first.
     fn ask_if_due(&mut self, now: Moment, out: &mut Vec<MembershipAction>) {
-        match &self.phase {
+        if self.deadline().is_none_or(|due| now < due) {
+            return;
+        }
+        self.requests += 1;
+        let (request, trust) = (self.requests, self.trust);
+        match &mut self.phase {
             Phase::Out(outside) => {
-                let lapsed = |(_, asked)| now >= self.trust.until(asked);
-                if outside.asking.map_or(now >= outside.ask_at, lapsed) {
-                    self.join(now, out);
-                }
+                outside.asking = Some((request, now));
+                let floor = self.last;
+                out.push(MembershipAction::Join { request, floor });
             }
             Phase::In(inside) => {
-                if now >= self.next_beat(inside) {
-                    self.beat(now, out);
-                }
+                self.beats += 1;
+                // The answers to these heartbeats could no longer extend trust.
+                inside.asked.retain(|_, asked| now < trust.until(*asked));
+                inside.asked.insert(request, now);
+                inside.urged = None;
+                inside.sent_at = now;
+                inside.beat_at = now + trust.renew_every();
+                out.push(MembershipAction::Beat {
+                    request,
+                    incarnation: inside.incarnation,
+                    beat: self.beats,
+                });
             }
             Phase::Leaving(leaving) => {
-                if leaving.request.is_none() && now >= leaving.ask_at {
-                    self.send_leave(out);
-                }
+                leaving.request = Some(request);
+                out.push(MembershipAction::Leave {
+                    request,
+                    incarnation: leaving.incarnation,
+                });
             }
             Phase::Left => {}
-        }
-    }
-
-    fn join(&mut self, now: Moment, out: &mut Vec<MembershipAction>) {
-        let request = self.next_request();
-        let floor = self.last;
-        if let Phase::Out(outside) = &mut self.phase {
-            outside.asking = Some((request, now));
-            out.push(MembershipAction::Join { request, floor });
         }
     }
 
@@ -370,15 +380,12 @@ impl Membership {
                     out.push(MembershipAction::Duplicate);
                 }
                 outside.incumbent = Some((incarnation, beat));
-                outside.failures = 0;
+                self.failures = 0;
                 outside.ask_at = now + LeaseTiming::with_drift(expires_in) + COALESCE;
             }
             JoinAnswer::Failed(kind) => {
-                let wait = self.backoff(kind);
-                if let Phase::Out(outside) = &mut self.phase {
-                    outside.failures += 1;
-                    outside.ask_at = now + wait;
-                }
+                outside.ask_at = now + backoff(self.trust, self.failures, kind, &mut self.random);
+                self.failures += 1;
             }
         }
     }
@@ -392,6 +399,7 @@ impl Membership {
         out: &mut Vec<MembershipAction>,
     ) {
         self.last = Some(incarnation);
+        self.failures = 0;
         self.phase = Phase::In(Inside {
             incarnation,
             until,
@@ -400,7 +408,7 @@ impl Membership {
             beat_at: now + self.trust.renew_every().min(until.since(now) / 2),
             sent_at: now,
             urged: None,
-            failures: 0,
+
             asked: BTreeMap::new(),
             unverified: None,
         });
@@ -417,32 +425,12 @@ impl Membership {
         let Some(urged) = inside.urged else {
             return inside.beat_at;
         };
-        let soon = if inside.asked.is_empty() && inside.failures == 0 {
+        let soon = if inside.asked.is_empty() && self.failures == 0 {
             urged + COALESCE
         } else {
             inside.sent_at + self.trust.clock_check_interval()
         };
         inside.beat_at.min(soon)
-    }
-
-    fn beat(&mut self, now: Moment, out: &mut Vec<MembershipAction>) {
-        let request = self.next_request();
-        self.beats += 1;
-        let trust = self.trust;
-        let Phase::In(inside) = &mut self.phase else {
-            return;
-        };
-        // The answers to these heartbeats could no longer extend trust.
-        inside.asked.retain(|_, asked| now < trust.until(*asked));
-        inside.asked.insert(request, now);
-        inside.urged = None;
-        inside.sent_at = now;
-        inside.beat_at = now + trust.renew_every();
-        out.push(MembershipAction::Beat {
-            request,
-            incarnation: inside.incarnation,
-            beat: self.beats,
-        });
     }
 
     fn beat_answered(
@@ -461,7 +449,7 @@ impl Membership {
         match answer {
             BeatAnswer::Alive { memory } => {
                 let until = self.trust.until(asked);
-                inside.failures = 0;
+                self.failures = 0;
                 renew(inside, memory, until, out);
             }
             BeatAnswer::Expired => {
@@ -473,11 +461,9 @@ impl Membership {
                 self.end(now, LostCause::Superseded, wait, out);
             }
             BeatAnswer::Failed(kind) => {
-                let wait = self.backoff(kind);
-                if let Phase::In(inside) = &mut self.phase {
-                    inside.failures += 1;
-                    inside.beat_at = inside.beat_at.min(now + wait);
-                }
+                let wait = backoff(self.trust, self.failures, kind, &mut self.random);
+                self.failures += 1;
+                inside.beat_at = inside.beat_at.min(now + wait);
             }
         }
     }
@@ -498,12 +484,8 @@ impl Membership {
         };
         let incarnation = inside.incarnation;
         // If its work does not stop, the old incarnation expires by itself.
-        self.end(
-            now,
-            LostCause::StoreReset,
-            LeaseTiming::with_drift(self.trust.ttl()),
-            out,
-        );
+        let wait = LeaseTiming::with_drift(self.trust.ttl());
+        self.end(now, LostCause::StoreReset, wait, out);
         if let Phase::Out(outside) = &mut self.phase {
             outside.resign = Some(incarnation);
         }
@@ -533,11 +515,11 @@ impl Membership {
                 out.push(MembershipAction::Ended {
                     cause: LostCause::Released,
                 });
+                self.failures = 0;
                 self.phase = Phase::Leaving(Leaving {
                     incarnation,
                     request: None,
                     ask_at: now,
-                    failures: 0,
                 });
             }
             Phase::Out(_) => {
@@ -548,17 +530,6 @@ impl Membership {
         }
     }
 
-    fn send_leave(&mut self, out: &mut Vec<MembershipAction>) {
-        let request = self.next_request();
-        if let Phase::Leaving(leaving) = &mut self.phase {
-            leaving.request = Some(request);
-            out.push(MembershipAction::Leave {
-                request,
-                incarnation: leaving.incarnation,
-            });
-        }
-    }
-
     fn leave_answered(
         &mut self,
         now: Moment,
@@ -566,11 +537,16 @@ impl Membership {
         confirmed: bool,
         out: &mut Vec<MembershipAction>,
     ) {
-        let wait = self.backoff(ErrorKind::Unavailable);
+        let wait = backoff(
+            self.trust,
+            self.failures,
+            ErrorKind::Unavailable,
+            &mut self.random,
+        );
         match &mut self.phase {
             Phase::Leaving(leaving) if leaving.request == Some(request) => {
                 leaving.request = None;
-                leaving.failures += 1;
+                self.failures += 1;
                 leaving.ask_at = now + wait;
                 if confirmed {
                     self.phase = Phase::Left;
@@ -596,13 +572,9 @@ impl Membership {
         out: &mut Vec<MembershipAction>,
     ) {
         let ask_at = now + wait + self.jitter();
+        self.failures = 0;
         self.phase = Phase::Out(Outside::asking_at(ask_at));
         out.push(MembershipAction::Ended { cause });
-    }
-
-    fn next_request(&mut self) -> u64 {
-        self.requests += 1;
-        self.requests
     }
 
     /// A random delay, which spreads members that all lost the same store (M7).
@@ -610,37 +582,27 @@ impl Membership {
         let most = self.trust.clock_check_interval() / 2;
         self.random.random_range(Duration::ZERO..=most)
     }
-
-    fn backoff(&mut self, kind: ErrorKind) -> Duration {
-        let failures = match &self.phase {
-            Phase::Out(outside) => outside.failures,
-            Phase::In(inside) => inside.failures,
-            Phase::Leaving(leaving) => leaving.failures,
-            Phase::Left => 0,
-        };
-        let most = self.trust.renew_every();
-        let wait = match kind {
-            ErrorKind::Unavailable | ErrorKind::Indeterminate | ErrorKind::Rejected => {
-                FIRST_BACKOFF * 2_u32.pow(failures.min(8))
-            }
-            ErrorKind::Quarantined { ends_within } => ends_within,
-        };
-        let wait = wait.clamp(COALESCE, most);
-        self.random.random_range(wait / 2..=wait)
-    }
 }
 
 impl Outside {
     fn asking_at(ask_at: Moment) -> Self {
         Self {
             ask_at,
-            asking: None,
-            failures: 0,
-            incumbent: None,
-            resign: None,
-            resigning: None,
+            ..Self::default()
         }
     }
+}
+
+/// The wait after one more failure.
+fn backoff(trust: LeaseTiming, failures: u32, kind: ErrorKind, random: &mut StdRng) -> Duration {
+    let wait = match kind {
+        ErrorKind::Unavailable | ErrorKind::Indeterminate | ErrorKind::Rejected => {
+            FIRST_BACKOFF * 2_u32.pow(failures.min(8))
+        }
+        ErrorKind::Quarantined { ends_within } => ends_within,
+    };
+    let wait = wait.clamp(COALESCE, trust.renew_every());
+    random.random_range(wait / 2..=wait)
 }
 
 /// Handles an answered heartbeat. Under a new memory identity, trust is renewed only when the
