@@ -48,7 +48,7 @@ use rand::rngs::StdRng;
 
 pub use message::{HeartbeatBody, HeartbeatMessage, MessageKind};
 
-use crate::member::{Member, MemberState, Profile};
+use crate::member::{Member, Profile};
 use crate::names::{Group, MemberId};
 use crate::numbers::{Incarnation, Instance};
 use crate::time::Moment;
@@ -227,7 +227,7 @@ impl FailureDetector {
         match event {
             FailureDetectorEvent::Connected => self.connected(now),
             FailureDetectorEvent::Disconnected => self.disconnected(&mut out),
-            FailureDetectorEvent::Heard(message) => self.heard(now, message, &mut out),
+            FailureDetectorEvent::Heard(message) => self.heard(now, &message, &mut out),
             FailureDetectorEvent::Announce(profile) => self.announce(now, profile, &mut out),
             FailureDetectorEvent::Leave => self.leave(now, &mut out),
             FailureDetectorEvent::Tick => {}
@@ -250,19 +250,17 @@ impl FailureDetector {
 
     /// The members that are alive from our point of view, sorted by name. We are always among them.
     pub fn members(&self, now: Moment) -> Vec<Member> {
+        let config = &self.config;
         let me = Member {
-            id: self.config.id.clone(),
-            incarnation: Incarnation::new(1),
-            instance: self.config.instance,
-            fixed: self.config.fixed,
-            ttl: self.config.ttl,
+            fixed: config.fixed,
             beat: self.beats,
-            state: MemberState::Live {
-                expires_in: self.config.ttl,
-                evicted: false,
-            },
             profile: self.profile.clone(),
-            report: std::collections::BTreeMap::new(),
+            ..Member::new(
+                config.id.clone(),
+                Incarnation::new(1),
+                config.instance,
+                config.ttl,
+            )
         };
         let mut members: Vec<_> = self.peers.members(now).collect();
         let at = members.partition_point(|other| other.id < me.id);
@@ -351,7 +349,7 @@ impl FailureDetector {
     fn heard(
         &mut self,
         now: Moment,
-        message: HeartbeatMessage,
+        message: &HeartbeatMessage,
         out: &mut Vec<FailureDetectorAction>,
     ) {
         match self.phase {
@@ -387,12 +385,12 @@ impl FailureDetector {
     fn handle_peer(
         &mut self,
         now: Moment,
-        message: HeartbeatMessage,
+        message: &HeartbeatMessage,
         out: &mut Vec<FailureDetectorAction>,
     ) -> PeerChange {
         let (id, instance) = (message.id.clone(), message.instance);
         let change = if id == self.config.id {
-            self.handle_duplicate(now, &message)
+            self.handle_duplicate(now, message)
         } else {
             self.peers.note(now, message)
         };
@@ -473,10 +471,8 @@ impl FailureDetector {
         self.sent_at = Some(now);
         self.probe_at = None;
         let beat_interval = self.beat_interval();
-        self.beat_at = now
-            + self
-                .random
-                .random_range(beat_interval * 4 / 5..=beat_interval);
+        let range = beat_interval * 4 / 5..=beat_interval;
+        self.beat_at = now + self.random.random_range(range);
     }
 
     fn enter_isolation(&mut self, out: &mut Vec<FailureDetectorAction>) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::message::{HeartbeatBody, HeartbeatMessage, MessageKind};
-use crate::member::{MAX_MEMBERS, Member, MemberState, Profile};
+use crate::member::{MAX_MEMBERS, Member, MemberState};
 use crate::names::MemberId;
 use crate::numbers::{Incarnation, Instance};
 use crate::time::Moment;
@@ -25,11 +25,10 @@ pub(super) enum PeerChange {
 /// Another member.
 #[derive(Debug)]
 struct Peer {
-    instance: Instance,
-    life: Incarnation,
-    fixed: bool,
-    ttl: Duration,
-    beat: u64,
+    /// The record as of the last heartbeat. Its state is not kept up to date.
+    member: Member,
+    /// How long it may be silent: its ttl, and at least ours.
+    timeout: Duration,
     /// The age of the instance at `heard`. It is a lower bound, because the message may have been
     /// delayed.
     age: Duration,
@@ -40,12 +39,35 @@ struct Peer {
     /// It was silent for too long, and no message has arrived since to show that our own connection
     /// works.
     suspected: bool,
-    profile: Profile,
 }
 
 impl Peer {
     fn age_at(&self, now: Moment) -> Duration {
         self.age.saturating_add(now.since(self.heard))
+    }
+
+    fn hear(
+        &mut self,
+        now: Moment,
+        message: &HeartbeatMessage,
+        beat: &HeartbeatBody,
+        min_timeout: Duration,
+    ) -> PeerChange {
+        if message.beat <= self.member.beat {
+            return PeerChange::Nothing;
+        }
+        self.member.beat = message.beat;
+        self.age = self.age_at(now).max(message.age);
+        self.heard = now;
+        self.since = now;
+        self.suspected = false;
+        if self.member.profile == beat.profile && self.member.ttl == beat.ttl {
+            return PeerChange::Nothing;
+        }
+        self.member.profile = beat.profile.clone();
+        self.member.ttl = beat.ttl;
+        self.timeout = beat.ttl.max(min_timeout);
+        PeerChange::Changed
     }
 }
 
@@ -81,26 +103,39 @@ impl PeerTable {
     }
 
     /// Handles a message from another name than ours.
-    pub(super) fn note(&mut self, now: Moment, message: HeartbeatMessage) -> PeerChange {
-        match message.word {
-            MessageKind::Goodbye => self.goodbye(now, &message.id, message.instance),
-            MessageKind::Beat(ref beat) => match self.peers.get_mut(&message.id) {
-                Some(known) if known.instance == message.instance => {
-                    let profile = beat.profile.clone();
-                    known.hear(now, &message, beat.ttl, profile)
-                }
-                Some(_) => self.resolve_duplicate(now, message),
-                None => self.add_peer(now, message),
-            },
+    pub(super) fn note(&mut self, now: Moment, message: &HeartbeatMessage) -> PeerChange {
+        let MessageKind::Beat(beat) = &message.word else {
+            return self.goodbye(now, &message.id, message.instance);
+        };
+        let Some(known) = self.peers.get_mut(&message.id) else {
+            return self.add_peer(now, message, beat);
+        };
+        let (incumbent, joined) = (known.member.instance, known.joined);
+        if incumbent == message.instance {
+            return known.hear(now, message, beat, self.min_timeout);
         }
+        // Of two instances under one name, the one that started later keeps the name.
+        let order = (message.age, incumbent).cmp(&(known.age_at(now), message.instance));
+        if order.is_lt() && !self.previous.contains_key(&message.instance) {
+            self.remember(now, incumbent, false);
+            self.peers.remove(&message.id);
+            return self.add_peer(now, message, beat);
+        }
+        // Before that, the message may have been sent before the newer instance started.
+        let is_settled = now.since(joined) >= self.min_timeout;
+        let previous = self.remember(now, message.instance, false);
+        if is_settled && !previous.left && !std::mem::replace(&mut previous.reported, true) {
+            return PeerChange::Duplicate;
+        }
+        PeerChange::Nothing
     }
 
     /// Removes the peers that have been silent for too long. Called only when a message has
     /// arrived, which proves that our own connection works.
     pub(super) fn expire(&mut self, now: Moment) -> bool {
-        let (before, min_timeout) = (self.peers.len(), self.min_timeout);
+        let before = self.peers.len();
         self.peers
-            .retain(|_, peer| now.since(peer.since) < peer.ttl.max(min_timeout));
+            .retain(|_, peer| now.since(peer.since) < peer.timeout);
         self.peers.len() < before
     }
 
@@ -108,7 +143,7 @@ impl PeerTable {
     pub(super) fn suspect(&mut self, now: Moment) -> bool {
         let mut any = false;
         for peer in self.peers.values_mut() {
-            if !peer.suspected && now.since(peer.since) >= peer.ttl.max(self.min_timeout) {
+            if !peer.suspected && now.since(peer.since) >= peer.timeout {
                 peer.suspected = true;
                 any = true;
             }
@@ -119,9 +154,7 @@ impl PeerTable {
     /// When the next peer will have been silent for too long.
     pub(super) fn deadline(&self) -> Option<Moment> {
         let quiet = self.peers.values().filter(|peer| !peer.suspected);
-        quiet
-            .map(|peer| peer.since + peer.ttl.max(self.min_timeout))
-            .min()
+        quiet.map(|peer| peer.since + peer.timeout).min()
     }
 
     /// Excludes a pause of this process from the silence of all peers.
@@ -146,22 +179,12 @@ impl PeerTable {
 
     /// All peers, sorted by name.
     pub(super) fn members(&self, now: Moment) -> impl Iterator<Item = Member> {
-        self.peers.iter().map(move |(id, peer)| Member {
-            id: id.clone(),
-            incarnation: peer.life,
-            instance: peer.instance,
-            fixed: peer.fixed,
-            ttl: peer.ttl,
-            beat: peer.beat,
+        self.peers.values().map(move |peer| Member {
             state: MemberState::Live {
-                expires_in: peer
-                    .ttl
-                    .max(self.min_timeout)
-                    .saturating_sub(now.since(peer.since)),
+                expires_in: peer.timeout.saturating_sub(now.since(peer.since)),
                 evicted: false,
             },
-            profile: peer.profile.clone(),
-            report: BTreeMap::new(),
+            ..peer.member.clone()
         })
     }
 
@@ -180,44 +203,21 @@ impl PeerTable {
 
     fn goodbye(&mut self, now: Moment, id: &MemberId, instance: Instance) -> PeerChange {
         self.remember(now, instance, true);
-        if self.peers.get(id).map(|known| known.instance) != Some(instance) {
+        if self.peers.get(id).map(|known| known.member.instance) != Some(instance) {
             return PeerChange::Nothing;
         }
         self.peers.remove(id);
         PeerChange::Changed
     }
 
-    /// Handles a second instance under a known name: the one that started later keeps the name.
-    fn resolve_duplicate(&mut self, now: Moment, message: HeartbeatMessage) -> PeerChange {
-        let Some(known) = self.peers.get(&message.id) else {
-            return PeerChange::Nothing;
-        };
-        let (incumbent, joined) = (known.instance, known.joined);
-        let order = (message.age, incumbent).cmp(&(known.age_at(now), message.instance));
-        if order.is_lt() && !self.previous.contains_key(&message.instance) {
-            self.remember(now, incumbent, false);
-            self.peers.remove(&message.id);
-            return self.add_peer(now, message);
-        }
-        let min_timeout = self.min_timeout;
-        let previous = self.remember(now, message.instance, false);
-        // Before that, the message may have been sent before the newer instance started.
-        let lives = !previous.left && now.since(joined) >= min_timeout;
-        if lives && !std::mem::replace(&mut previous.reported, true) {
-            return PeerChange::Duplicate;
-        }
-        PeerChange::Nothing
-    }
-
-    fn add_peer(&mut self, now: Moment, message: HeartbeatMessage) -> PeerChange {
-        let MessageKind::Beat(beat) = message.word else {
-            return PeerChange::Nothing;
-        };
-        if self
-            .previous
-            .get(&message.instance)
-            .is_some_and(|previous| previous.left)
-        {
+    fn add_peer(
+        &mut self,
+        now: Moment,
+        message: &HeartbeatMessage,
+        beat: &HeartbeatBody,
+    ) -> PeerChange {
+        let previous = self.previous.get(&message.instance);
+        if previous.is_some_and(|previous| previous.left) {
             return PeerChange::Nothing;
         }
         // One place is reserved for ourselves.
@@ -226,26 +226,22 @@ impl PeerTable {
         }
         self.previous.remove(&message.instance);
         self.lives += 1;
-        let HeartbeatBody {
-            ttl,
-            asks: _,
-            fixed,
-            profile,
-        } = beat;
+        let incarnation = Incarnation::new(self.lives);
         let peer = Peer {
-            instance: message.instance,
-            life: Incarnation::new(self.lives),
-            fixed,
-            ttl,
-            beat: message.beat,
+            member: Member {
+                fixed: beat.fixed,
+                beat: message.beat,
+                profile: beat.profile.clone(),
+                ..Member::new(message.id.clone(), incarnation, message.instance, beat.ttl)
+            },
+            timeout: beat.ttl.max(self.min_timeout),
             age: message.age,
             heard: now,
             since: now,
             joined: now,
             suspected: false,
-            profile,
         };
-        self.peers.insert(message.id, peer);
+        self.peers.insert(message.id.clone(), peer);
         PeerChange::Changed
     }
 
@@ -254,10 +250,8 @@ impl PeerTable {
         self.previous
             .retain(|_, previous| now.since(previous.heard) <= span);
         if self.previous.len() >= MAX_MEMBERS && !self.previous.contains_key(&instance) {
-            let oldest = self
-                .previous
-                .iter()
-                .min_by_key(|(_, previous)| previous.heard);
+            let all = self.previous.iter();
+            let oldest = all.min_by_key(|(_, previous)| previous.heard);
             if let Some(oldest) = oldest.map(|(instance, _)| *instance) {
                 self.previous.remove(&oldest);
             }
@@ -270,32 +264,5 @@ impl PeerTable {
         previous.left |= left;
         previous.heard = now;
         previous
-    }
-}
-
-impl Peer {
-    fn hear(
-        &mut self,
-        now: Moment,
-        message: &HeartbeatMessage,
-        ttl: Duration,
-        profile: Profile,
-    ) -> PeerChange {
-        if message.beat <= self.beat {
-            return PeerChange::Nothing;
-        }
-        self.beat = message.beat;
-        self.age = self.age_at(now).max(message.age);
-        self.heard = now;
-        self.since = now;
-        self.suspected = false;
-        let changed = self.profile != profile || self.ttl != ttl;
-        self.profile = profile;
-        self.ttl = ttl;
-        if changed {
-            PeerChange::Changed
-        } else {
-            PeerChange::Nothing
-        }
     }
 }
