@@ -136,15 +136,9 @@ impl Lease {
             config: self.config.clone(),
             phase: self.phase.clone(),
             random,
-            requests: self.requests,
-            sent_at: self.sent_at,
-            wanted_at: self.wanted_at,
-            unknown: self.unknown,
-            withdrawn: self.withdrawn,
             retries: self.retries.clone(),
             hints: self.hints.clone(),
-            hinted_at: self.hinted_at,
-            close_hints: self.close_hints,
+            ..*self
         }
     }
 
@@ -268,11 +262,8 @@ impl Lease {
             };
             return self.lose(cause, actions);
         }
-        if term
-            .draining
-            .as_ref()
-            .is_some_and(|draining| now >= draining.deadline)
-        {
+        let overran = |draining: &Draining| now >= draining.deadline;
+        if term.draining.as_ref().is_some_and(overran) {
             return self.lose(LostCause::Overran, actions);
         }
         let Renewal::At(at) = term.renewal else {
@@ -287,9 +278,7 @@ impl Lease {
         } else {
             self.renew(now, token, until, actions)
         };
-        if let Phase::Leading(term) = &mut self.phase {
-            term.renewal = renewal;
-        }
+        self.set_renewal(renewal);
     }
 
     /// Whether the work has stalled (W3). While it drains, the drain deadline applies instead.
@@ -572,10 +561,8 @@ impl Leading {
             Renewal::At(at) => at,
             Renewal::InFlight { .. } => self.until,
         };
-        let drained = self
-            .draining
-            .as_ref()
-            .map_or(self.until, |draining| draining.deadline);
+        let draining = self.draining.as_ref();
+        let drained = draining.map_or(self.until, |draining| draining.deadline);
         renew_at.min(self.until).min(drained)
     }
 }

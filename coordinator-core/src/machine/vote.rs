@@ -255,10 +255,7 @@ impl<R: Rng> Vote<R> {
             return Ok(());
         };
         state.check(&self.config.trust)?;
-        let own = LeaderId {
-            instance: self.config.instance,
-            term: state.term,
-        };
+        let own = self.own_id(state.term);
         if state.term != self.term {
             return Err(format!("reigns in {}, and is in {}", state.term, self.term));
         }
@@ -275,11 +272,18 @@ impl<R: Rng> Vote<R> {
     /// Ends the leadership, the known leader and the promise, if they have expired.
     fn expire(&mut self, at: ClockReading, actions: &mut Vec<Action>) {
         self.expire_term(at, actions);
-        let over = |leader: &mut Leader| at.now >= leader.until;
-        if self.leader.take_if(over).is_some() {
+        self.forget_leader_if(|leader| at.now >= leader.until, actions);
+        self.promise.take_if(|promise| at.steady >= promise.until);
+    }
+
+    fn forget_leader_if(
+        &mut self,
+        is_over: impl FnOnce(&mut Leader) -> bool,
+        actions: &mut Vec<Action>,
+    ) {
+        if self.leader.take_if(is_over).is_some() {
             actions.push(Action::Changed);
         }
-        self.promise.take_if(|promise| at.steady >= promise.until);
     }
 
     fn received(&mut self, at: ClockReading, message: Message, actions: &mut Vec<Action>) {
@@ -292,33 +296,37 @@ impl<R: Rng> Vote<R> {
         if !self.counts_messages_of(&from) {
             return;
         }
-        let leader_id = LeaderId {
-            instance: message.instance,
-            term: message.body.term(),
-        };
+        let (instance, term) = (message.instance, message.body.term());
+        let leader_id = LeaderId { instance, term };
         match message.body {
             Body::PreVote { .. } => self.pre_vote(at, from, leader_id, actions),
             Body::PreVoteReply {
-                term,
-                granted,
-                highest,
-            } => self.pre_vote_answered(at, from, (term, granted), highest, actions),
+                granted, highest, ..
+            } => {
+                self.highest = self.highest.max(highest);
+                if granted {
+                    self.pre_vote_granted(at, from, term, actions);
+                }
+            }
             Body::VoteRequest { release, .. } => {
                 self.vote(at, from, leader_id, release, actions);
             }
             Body::VoteReply {
-                term,
-                granted,
-                highest,
-            } => self.vote_answered(at, from, (term, granted), highest, actions),
+                granted, highest, ..
+            } => {
+                self.highest = self.highest.max(highest);
+                if granted {
+                    self.vote_granted(at, from, term, actions);
+                }
+            }
             Body::Heartbeat { seq, leads, .. } => {
                 self.heartbeat(at, from, leader_id, (seq, leads), actions);
             }
             Body::HeartbeatReply {
-                term,
                 seq,
                 acked,
                 highest,
+                ..
             } => {
                 self.highest = self.highest.max(highest);
                 if acked {
@@ -340,10 +348,13 @@ impl<R: Rng> Vote<R> {
 
     /// Whether this member is a voter.
     fn is_voter(&self) -> bool {
-        match &self.config.electorate {
-            Electorate::Fixed(names) => names.contains(&self.config.me),
-            Electorate::Seen(_) => true,
-        }
+        self.counts_messages_of(&self.config.me)
+    }
+
+    /// This member as the leader of a term.
+    fn own_id(&self, term: u64) -> LeaderId {
+        let instance = self.config.instance;
+        LeaderId { instance, term }
     }
 
     /// Whether this voter abstains: for `E` after its start, it may have forgotten a promise (V4).

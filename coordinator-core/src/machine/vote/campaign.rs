@@ -50,18 +50,15 @@ impl<R: Rng> Vote<R> {
         }
     }
 
-    pub(super) fn pre_vote_answered(
+    pub(super) fn pre_vote_granted(
         &mut self,
         at: ClockReading,
         from: MemberId,
-        (term, granted): (u64, bool),
-        highest: u64,
+        term: u64,
         actions: &mut Vec<Action>,
     ) {
-        self.highest = self.highest.max(highest);
         if let Role::PreVoting(ballot) = &mut self.role
             && ballot.term == term
-            && granted
         {
             ballot.granted.insert(from);
             self.count_pre_votes(at, actions);
@@ -92,31 +89,23 @@ impl<R: Rng> Vote<R> {
         let term = ballot.term;
         self.term = term;
         self.highest = self.highest.max(term);
-        let own = LeaderId {
-            instance: self.config.instance,
-            term,
-        };
-        self.voted = Some((self.config.me.clone(), own));
+        self.voted = Some((self.config.me.clone(), self.own_id(term)));
         self.leader_of_term = None;
         self.role = Role::Campaigning(ballot);
         actions.push(Action::Broadcast(Body::VoteRequest { term, release }));
         self.count_votes(actions);
     }
 
-    pub(super) fn vote_answered(
+    pub(super) fn vote_granted(
         &mut self,
         at: ClockReading,
         from: MemberId,
-        (term, granted): (u64, bool),
-        highest: u64,
+        term: u64,
         actions: &mut Vec<Action>,
     ) {
-        self.highest = self.highest.max(highest);
-        let too_late = |ballot: &Ballot, span| at.now >= ballot.asked + span;
         if let Role::Campaigning(ballot) = &mut self.role
             && ballot.term == term
-            && granted
-            && !too_late(ballot, self.config.trust.window())
+            && at.now < ballot.asked + self.config.trust.window()
         {
             ballot.granted.insert(from);
             self.count_votes(actions);

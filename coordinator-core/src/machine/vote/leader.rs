@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rand::Rng;
 
-use super::{Action, Body, ClockReading, LeaderId, Role, Vote};
+use super::{Action, Body, ClockReading, Role, Vote};
 use crate::names::MemberId;
 use crate::time::Moment;
 use crate::trust::LeaseTiming;
@@ -86,27 +86,21 @@ impl<R: Rng> Vote<R> {
                 self.repeat(at, actions);
             }
         }
-        let late = |waiting: &Confirmation| at.now >= waiting.until;
-        let refused: Vec<_> = (self.confirming.iter())
-            .filter(|(_, waiting)| late(waiting))
-            .map(|(request, _)| *request)
-            .collect();
-        self.refuse(refused, actions);
+        for (request, _) in self
+            .confirming
+            .extract_if(.., |_, waiting| at.now >= waiting.until)
+        {
+            actions.push(Action::Refused { request });
+        }
     }
 
     /// Reports the end of a leadership. The caller has changed the role already.
     pub(super) fn depose(&mut self, now: Moment, term: u64, actions: &mut Vec<Action>) {
         self.postpone_campaign(now);
-        let refused = self.confirming.keys().copied().collect();
-        self.refuse(refused, actions);
-        actions.push(Action::Deposed { term });
-    }
-
-    fn refuse(&mut self, requests: Vec<u64>, actions: &mut Vec<Action>) {
-        for request in requests {
-            self.confirming.remove(&request);
+        for request in std::mem::take(&mut self.confirming).into_keys() {
             actions.push(Action::Refused { request });
         }
+        actions.push(Action::Deposed { term });
     }
 
     /// Sends a heartbeat for the request: the acks of earlier ones prove nothing about now.
@@ -154,10 +148,7 @@ impl<R: Rng> Vote<R> {
         state.rounds.insert(seq, Round { sent: at.now, acks });
         actions.push(Action::Broadcast(Body::Heartbeat { term, seq, leads }));
         // The leader's own ack obeys the same rule as any other (V1).
-        let own = LeaderId {
-            instance: self.config.instance,
-            term,
-        };
+        let own = self.own_id(term);
         if self.may_follow(at, own) {
             self.follow(at, own, actions);
             let me = self.config.me.clone();
@@ -204,19 +195,13 @@ impl<R: Rng> Vote<R> {
         };
         let first = state.trusted_until.is_none();
         state.trusted_until = state.trusted_until.max(Some(until));
-        let answered = |(_, waiting): &(&u64, &Confirmation)| waiting.from_seq <= seq;
-        let answered: Vec<_> = (self.confirming.iter())
-            .filter(answered)
-            .map(|(request, _)| *request)
-            .collect();
-        for request in answered {
-            self.confirming.remove(&request);
+        for (request, _) in self
+            .confirming
+            .extract_if(.., |_, waiting| waiting.from_seq <= seq)
+        {
             actions.push(Action::Confirmed { request, term });
         }
-        let own = LeaderId {
-            instance: self.config.instance,
-            term,
-        };
+        let own = self.own_id(term);
         self.observe(at.now, self.config.me.clone(), own, actions);
         if first {
             // Tells the followers at once that this is the leader, and not only with the next
@@ -238,10 +223,7 @@ impl<R: Rng> Vote<R> {
             return;
         }
         self.reigned = None;
-        let own = LeaderId {
-            instance: self.config.instance,
-            term,
-        };
+        let own = self.own_id(term);
         if let Role::Leading(state) = &self.role
             && state.term == term
         {
@@ -249,9 +231,7 @@ impl<R: Rng> Vote<R> {
             self.depose(at.now, term, actions);
         }
         self.void_promises_to(own);
-        if self.leader.take_if(|leader| leader.reign == own).is_some() {
-            actions.push(Action::Changed);
-        }
+        self.forget_leader_if(|leader| leader.reign == own, actions);
         actions.push(Action::Broadcast(Body::Resigned { term, next }));
     }
 }

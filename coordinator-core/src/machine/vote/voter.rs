@@ -28,11 +28,7 @@ impl<R: Rng> Vote<R> {
             granted,
             highest: self.highest.max(self.term),
         };
-        actions.push(Action::Send {
-            to: from,
-            instance: asked.instance,
-            body,
-        });
+        actions.push(reply(from, asked, body));
     }
 
     pub(super) fn vote(
@@ -50,10 +46,7 @@ impl<R: Rng> Vote<R> {
             // The successor's request may arrive before the resignation of its predecessor.
             self.void_promises_to(release);
         }
-        let again = self
-            .voted
-            .as_ref()
-            .is_some_and(|(_, voted)| *voted == asked);
+        let again = matches!(self.voted, Some((_, voted)) if voted == asked);
         let granted = (again && self.is_free(at)) || self.would_vote(at, asked);
         if granted && !again {
             self.enter_term(at.now, asked.term, actions);
@@ -65,11 +58,7 @@ impl<R: Rng> Vote<R> {
             granted,
             highest: self.highest.max(self.term),
         };
-        actions.push(Action::Send {
-            to: from,
-            instance: asked.instance,
-            body,
-        });
+        actions.push(reply(from, asked, body));
         // Remembered even if the vote was refused, so that our next campaign uses a higher term.
         self.highest = self.highest.max(asked.term);
     }
@@ -116,11 +105,7 @@ impl<R: Rng> Vote<R> {
             acked,
             highest: self.highest.max(self.term),
         };
-        actions.push(Action::Send {
-            to: from,
-            instance: leader_id.instance,
-            body,
-        });
+        actions.push(reply(from, leader_id, body));
     }
 
     pub(super) fn may_follow(&self, at: ClockReading, leader_id: LeaderId) -> bool {
@@ -204,34 +189,22 @@ impl<R: Rng> Vote<R> {
     ) {
         let followed = (self.promise).is_some_and(|promise| promise.to == leader_id);
         self.void_promises_to(leader_id);
-        if self
-            .leader
-            .take_if(|leader| leader.reign == leader_id)
-            .is_some()
-        {
-            actions.push(Action::Changed);
-        }
+        self.forget_leader_if(|leader| leader.reign == leader_id, actions);
         self.highest = self.highest.max(leader_id.term);
         // Members that lead, campaign or follow another leader are not concerned.
         if !followed || self.role != Role::Following || !self.is_free(at) {
             return;
         }
-        let window = self.config.trust.ttl();
-        match next {
+        let least = match next {
             Some(next) if next == self.config.me => {
-                self.campaign_as_successor(at, leader_id, actions);
+                return self.campaign_as_successor(at, leader_id, actions);
             }
             // The named successor goes first, then everybody.
-            Some(_) => {
-                let wait = self.draw(window / 2, self.hand_over_spread());
-                self.campaign_after(at.now, wait);
-            }
-            None => {
-                let spread = self.hand_over_spread();
-                let wait = self.draw(std::time::Duration::ZERO, spread);
-                self.campaign_after(at.now, wait);
-            }
-        }
+            Some(_) => self.config.trust.ttl() / 2,
+            None => std::time::Duration::ZERO,
+        };
+        let wait = self.draw(least, self.hand_over_spread());
+        self.campaign_after(at.now, wait);
     }
 
     /// Postpones our campaign, so that another candidate gets its answers first. The delay is
@@ -245,4 +218,9 @@ impl<R: Rng> Vote<R> {
             self.campaign_at = self.campaign_at.max(asked);
         }
     }
+}
+
+/// The answer to the instance that asked.
+fn reply(to: MemberId, LeaderId { instance, .. }: LeaderId, body: Body) -> Action {
+    Action::Send { to, instance, body }
 }
