@@ -1,6 +1,7 @@
 //! The buffer of one subscriber. It is bounded, and drops the newest frames if it is full (U8).
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::bus::{BadFrame, FeedEvent, Frame, Gap, GapCause};
@@ -43,12 +44,8 @@ pub struct SubscriberBuffer {
 
 #[derive(Debug)]
 enum Buffered {
-    /// The frames `from..to` of a batch.
-    Frames {
-        batch: FrameBatch,
-        from: usize,
-        to: usize,
-    },
+    /// The frames of a batch in this range, which is never empty.
+    Frames(FrameBatch, Range<usize>),
     Event(FeedEvent),
 }
 
@@ -71,12 +68,8 @@ impl SubscriberBuffer {
             } else {
                 taken.map(payload_bytes).sum()
             };
-            let batch = batch.clone();
-            self.ready.push_back(Buffered::Frames {
-                batch,
-                from: 0,
-                to: fits,
-            });
+            self.ready
+                .push_back(Buffered::Frames(batch.clone(), 0..fits));
         }
         self.missed += (count - fits) as u64;
     }
@@ -106,10 +99,7 @@ impl SubscriberBuffer {
     /// A subscriber that has not seen the last reconnect yet need not see it at all. This keeps the
     /// buffer bounded, however often the connection is lost.
     fn disconnected(&mut self) {
-        if matches!(
-            self.ready.back(),
-            Some(Buffered::Event(FeedEvent::Connected))
-        ) {
+        if let Some(Buffered::Event(FeedEvent::Connected)) = self.ready.back() {
             self.ready.pop_back();
             self.events -= 1;
         } else {
@@ -135,25 +125,17 @@ impl SubscriberBuffer {
 
     /// Removes the next event.
     pub fn pop(&mut self) -> Option<FeedEvent> {
-        let (frame, last) = match self.ready.front_mut() {
-            None => return self.take_gap(),
-            Some(Buffered::Event(_)) => {
-                self.events -= 1;
-                return match self.ready.pop_front() {
-                    Some(Buffered::Event(event)) => Some(event),
-                    Some(Buffered::Frames { .. }) | None => None,
-                };
-            }
-            Some(Buffered::Frames { batch, from, to }) => {
-                let frame = batch.frames.get(*from).cloned();
-                *from += 1;
-                (frame, *from >= *to)
-            }
+        let Some(Buffered::Frames(batch, range)) = self.ready.front_mut() else {
+            let Some(Buffered::Event(event)) = self.ready.pop_front() else {
+                return self.take_gap();
+            };
+            self.events -= 1;
+            return Some(event);
         };
-        if last {
+        let frame = batch.frames.get(range.next()?)?.clone();
+        if range.start == range.end {
             self.ready.pop_front();
         }
-        let frame = frame?;
         self.frames -= 1;
         self.bytes -= payload_bytes(&frame);
         Some(FeedEvent::Frame {

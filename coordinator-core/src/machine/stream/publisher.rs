@@ -107,7 +107,11 @@ impl Publisher {
             stream.stage = Stage::FirstBeacon;
         }
         let stream = *stream;
-        self.frame(now, topic.clone(), stream, FrameKind::Message, payload)
+        Frame {
+            kind: FrameKind::Message,
+            payload,
+            ..self.beacon(now, topic.clone(), stream)
+        }
     }
 
     /// Takes back the number of a message that was certainly not sent, if no later message has been
@@ -139,7 +143,10 @@ impl Publisher {
     /// Returns the beacons that are due. Pass those that cannot be sent to [`Self::remind`].
     #[must_use]
     pub fn beacons(&mut self, now: Moment) -> Vec<Frame> {
-        let mut due = self.due_final_beacons(now);
+        let mut due = Vec::new();
+        while let Some((_, frame)) = self.final_beacons.pop_front_if(|(at, _)| *at <= now) {
+            due.push(frame);
+        }
         while let Some((wake, topic)) = self.wakes.first().cloned()
             && wake <= now
         {
@@ -171,11 +178,8 @@ impl Publisher {
     pub fn retire(&mut self, now: Moment) -> Vec<Frame> {
         let streams = std::mem::take(&mut self.streams);
         self.wakes.clear();
-        let mut last: Vec<_> = self
-            .final_beacons
-            .drain(..)
-            .map(|(_, frame)| frame)
-            .collect();
+        let queued = self.final_beacons.drain(..);
+        let mut last: Vec<_> = queued.map(|(_, frame)| frame).collect();
         for (topic, stream) in streams {
             self.next_number = self.next_number.max(stream.number + 1);
             if stream.stage != Stage::Retire {
@@ -202,11 +206,8 @@ impl Publisher {
     fn evict(&mut self, now: Moment) {
         let mut unused: Vec<_> = self.streams.iter().collect();
         unused.sort_by_key(|(_, stream)| stream.published);
-        let count = (self.max_streams / 8).max(1);
-        let topics: Vec<_> = unused[..count.min(unused.len())]
-            .iter()
-            .map(|(topic, _)| (*topic).clone())
-            .collect();
+        unused.truncate((self.max_streams / 8).max(1));
+        let topics: Vec<_> = unused.into_iter().map(|(topic, _)| topic.clone()).collect();
         for topic in topics {
             if let Some(final_beacon) = self.end(now, &topic) {
                 self.queue_final_beacon(now, final_beacon);
@@ -228,16 +229,6 @@ impl Publisher {
             self.final_beacons.pop_front();
         }
         self.final_beacons.push_back((at, frame));
-    }
-
-    fn due_final_beacons(&mut self, now: Moment) -> Vec<Frame> {
-        let mut due = Vec::new();
-        while let Some((at, _)) = self.final_beacons.front()
-            && *at <= now
-        {
-            due.extend(self.final_beacons.pop_front().map(|(_, frame)| frame));
-        }
-        due
     }
 
     /// Handles the wake-up of a stream, and returns the beacon that is due.
@@ -274,17 +265,6 @@ impl Publisher {
     }
 
     fn beacon(&self, now: Moment, topic: Topic, stream: Stream) -> Frame {
-        self.frame(now, topic, stream, FrameKind::Beacon, Bytes::new())
-    }
-
-    fn frame(
-        &self,
-        now: Moment,
-        topic: Topic,
-        stream: Stream,
-        kind: FrameKind,
-        payload: Bytes,
-    ) -> Frame {
         Frame {
             topic,
             origin: self.origin.clone(),
@@ -292,8 +272,8 @@ impl Publisher {
             stream: stream.number,
             sequence: stream.last,
             age: now.since(stream.began),
-            kind,
-            payload,
+            kind: FrameKind::Beacon,
+            payload: Bytes::new(),
         }
     }
 

@@ -101,17 +101,13 @@ impl Receiver {
     #[must_use]
     pub fn connected(&mut self, now: Moment) -> Gap {
         self.live_since = now;
-        self.feed_interrupted(Gap::new(GapCause::Disconnected))
+        self.dropped(Gap::new(GapCause::Disconnected))
     }
 
     /// The feed reports missing frames. Report the returned gap now. It has no size: the missing
     /// frames are counted per stream with the next frame, and must not be counted twice.
     #[must_use]
     pub fn dropped(&mut self, gap: Gap) -> Gap {
-        self.feed_interrupted(gap)
-    }
-
-    fn feed_interrupted(&mut self, gap: Gap) -> Gap {
         for known in self.streams.values_mut() {
             known.since = gap.cause;
         }

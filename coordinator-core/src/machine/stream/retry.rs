@@ -86,28 +86,20 @@ impl Retry {
 
     /// Handles a failed attempt. `random` spreads the attempts of many processes.
     pub fn failed(&mut self, now: Moment, kind: ErrorKind, random: u64) -> After {
-        self.doubt = self.doubt.max(match kind {
-            ErrorKind::Indeterminate => Doubt::Anything,
+        if kind == ErrorKind::Indeterminate {
+            self.doubt = Doubt::Anything;
+        } else if self.frames > 1 {
             // A backend may have sent the first frames of a batch before it failed. Only for a
             // single frame do the other errors mean that nothing was sent.
-            ErrorKind::Unavailable | ErrorKind::Quarantined { .. } | ErrorKind::Rejected
-                if self.frames > 1 =>
-            {
-                Doubt::Prefix
-            }
-            ErrorKind::Unavailable | ErrorKind::Quarantined { .. } | ErrorKind::Rejected => {
-                Doubt::Nothing
-            }
-        });
-        match (kind, self.doubt) {
-            (ErrorKind::Rejected, _) if self.frames > 1 => return After::Split,
-            // The frame was refused alone, so it was not among those that may have been sent.
-            (ErrorKind::Rejected, Doubt::Nothing | Doubt::Prefix) => return After::Rejected,
-            (ErrorKind::Rejected, Doubt::Anything) => return After::Indeterminate,
-            (
-                ErrorKind::Unavailable | ErrorKind::Quarantined { .. } | ErrorKind::Indeterminate,
-                _,
-            ) => {}
+            self.doubt = self.doubt.max(Doubt::Prefix);
+        }
+        if kind == ErrorKind::Rejected {
+            return match self.doubt {
+                _ if self.frames > 1 => After::Split,
+                // The frame was refused alone, so it was not among those that may have been sent.
+                Doubt::Nothing | Doubt::Prefix => After::Rejected,
+                Doubt::Anything => After::Indeterminate,
+            };
         }
         let at = now + self.next_pause(random);
         match self.doubt {
