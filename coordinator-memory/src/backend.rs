@@ -19,26 +19,26 @@ use tokio::time::sleep;
 use crate::connection::Connection;
 use crate::faults::Failure;
 use crate::feed::MemoryFeed;
+use crate::notifier::Subject;
 use crate::server::Server;
-use crate::store_error::StoreError;
 use crate::wait_for_turn::wait_for_turn;
 
 impl LeaseRequests for Connection {
-    type Error = StoreError;
+    type Error = Failure;
 
-    async fn acquire(&self, claim: &Claim) -> Result<Acquisition, StoreError> {
-        let (server, request) = (self.server.clone(), claim.clone());
+    async fn acquire(&self, claim: &Claim) -> Result<Acquisition, Failure> {
+        let request = claim.clone();
         self.request(move |state| {
             let answer = state.acquire(&request);
             if let Ok(Acquisition::Granted(_)) = answer {
-                server.notifier.notify_key(&request.key);
+                state.notifier.notify(&Subject::Key(request.key));
             }
             answer
         })
         .await
     }
 
-    async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, StoreError> {
+    async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, Failure> {
         let request = claim.clone();
         self.request(move |state| state.renew(&request, token))
             .await
@@ -49,29 +49,30 @@ impl LeaseRequests for Connection {
         claim: &Claim,
         token: FencingToken,
         next: Option<&MemberId>,
-    ) -> Result<Release, StoreError> {
-        let (server, request, next) = (self.server.clone(), claim.clone(), next.cloned());
+    ) -> Result<Release, Failure> {
+        let (request, next) = (claim.clone(), next.cloned());
         self.request(move |state| {
             let answer = state.release(&request, token, next.as_ref());
-            server.notifier.notify_key(&request.key);
+            state.notifier.notify(&Subject::Key(request.key));
             Ok(answer)
         })
         .await
     }
 
-    async fn holder(&self, key: &Key) -> Result<Option<Holder>, StoreError> {
+    async fn holder(&self, key: &Key) -> Result<Option<Holder>, Failure> {
         let request = key.clone();
         self.request(move |state| Ok(state.data.holder(&request, state.now())))
             .await
     }
 
-    async fn wait_turn(&self, claim: &Claim) -> Result<(), StoreError> {
+    async fn wait_turn(&self, claim: &Claim) -> Result<(), Failure> {
         self.wait_for_hint(wait_for_turn(self.server.clone(), claim.clone()))
             .await
     }
 
-    async fn changed(&self, key: &Key) -> Result<(), StoreError> {
-        let notify = self.server.notifier.key(key);
+    async fn changed(&self, key: &Key) -> Result<(), Failure> {
+        let subject = Subject::Key(key.clone());
+        let notify = self.server.state.lock().notifier.get(subject);
         let change = async {
             let notified = notify.notified();
             let held_until = {
@@ -95,7 +96,7 @@ impl LeaseRequests for Connection {
         LockCapabilities::new().wakes().fair()
     }
 
-    async fn holders(&self, prefix: &Key) -> Result<Option<BTreeMap<Key, Holder>>, StoreError> {
+    async fn holders(&self, prefix: &Key) -> Result<Option<BTreeMap<Key, Holder>>, Failure> {
         let prefix = prefix.clone();
         self.request(move |state| Ok(Some(state.data.holders(&prefix, state.now()))))
             .await
@@ -103,25 +104,25 @@ impl LeaseRequests for Connection {
 }
 
 impl MemberRequests for Connection {
-    type Error = StoreError;
+    type Error = Failure;
 
-    async fn join(&self, join: &Join) -> Result<Joined, StoreError> {
-        let (server, request) = (self.server.clone(), join.clone());
+    async fn join(&self, join: &Join) -> Result<Joined, Failure> {
+        let request = join.clone();
         self.request(move |state| {
             let answer = state.join(&request);
-            server.notifier.notify_group(&request.group);
+            state.notifier.notify(&Subject::Group(request.group));
             answer
         })
         .await
     }
 
-    async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, StoreError> {
-        let (server, request) = (self.server.clone(), heartbeat.clone());
+    async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, Failure> {
+        let request = heartbeat.clone();
         self.request(move |state| {
             let before = state.data.versions(&request.group);
             let answer = state.heartbeat(&request);
             if state.data.versions(&request.group) != before {
-                server.notifier.notify_group(&request.group);
+                state.notifier.notify(&Subject::Group(request.group));
             }
             Ok(answer)
         })
@@ -133,11 +134,11 @@ impl MemberRequests for Connection {
         group: &Group,
         id: &MemberId,
         incarnation: Incarnation,
-    ) -> Result<Leave, StoreError> {
-        let (server, request, id) = (self.server.clone(), group.clone(), id.clone());
+    ) -> Result<Leave, Failure> {
+        let (request, id) = (group.clone(), id.clone());
         self.request(move |state| {
             let answer = state.leave(&request, &id, incarnation);
-            server.notifier.notify_group(&request);
+            state.notifier.notify(&Subject::Group(request));
             Ok(answer)
         })
         .await
@@ -148,24 +149,25 @@ impl MemberRequests for Connection {
         group: &Group,
         id: &MemberId,
         incarnation: Incarnation,
-    ) -> Result<Eviction, StoreError> {
-        let (server, request, id) = (self.server.clone(), group.clone(), id.clone());
+    ) -> Result<Eviction, Failure> {
+        let (request, id) = (group.clone(), id.clone());
         self.request(move |state| {
             let answer = state.evict(&request, &id, incarnation);
-            server.notifier.notify_group(&request);
+            state.notifier.notify(&Subject::Group(request));
             Ok(answer)
         })
         .await
     }
 
-    async fn snapshot(&self, group: &Group) -> Result<Snapshot, StoreError> {
+    async fn snapshot(&self, group: &Group) -> Result<Snapshot, Failure> {
         let request = group.clone();
         self.request(move |state| Ok(state.data.snapshot(&request, state.now())))
             .await
     }
 
-    async fn changed(&self, group: &Group, known: Versions) -> Result<(), StoreError> {
-        let notify = self.server.notifier.group(group);
+    async fn changed(&self, group: &Group, known: Versions) -> Result<(), Failure> {
+        let subject = Subject::Group(group.clone());
+        let notify = self.server.state.lock().notifier.get(subject);
         let change = async {
             let notified = notify.notified();
             let versions = self.server.state.lock().data.versions(group);
@@ -178,13 +180,13 @@ impl MemberRequests for Connection {
 }
 
 impl AssignmentRequests for Connection {
-    type Error = StoreError;
+    type Error = Failure;
 
     async fn load(
         &self,
         group: &Group,
         keyspace: &Keyspace,
-    ) -> Result<Option<StoredDocument>, StoreError> {
+    ) -> Result<Option<StoredDocument>, Failure> {
         let request = (group.clone(), keyspace.clone());
         self.request(move |state| Ok(state.data.document(&request.0, &request.1)))
             .await
@@ -195,28 +197,23 @@ impl AssignmentRequests for Connection {
         group: &Group,
         keyspace: &Keyspace,
         token: FencingToken,
-    ) -> Result<PlannerFence, StoreError> {
+    ) -> Result<PlannerFence, Failure> {
         let request = (group.clone(), keyspace.clone());
         self.request(move |state| {
-            Ok(state
-                .data
-                .assignments
-                .entry(request)
-                .or_default()
-                .lead(token))
+            let record = state.data.assignments.entry(request).or_default();
+            Ok(record.lead(token))
         })
         .await
     }
 
-    async fn swap(&self, swap: &Swap) -> Result<Swapped, StoreError> {
-        let (server, request) = (self.server.clone(), swap.clone());
+    async fn swap(&self, swap: &Swap) -> Result<Swapped, Failure> {
+        let request = swap.clone();
         self.request(move |state| {
             let answer = state.swap(&request);
             if let Ok(Swapped::Stored(_)) = answer {
-                server
-                    .notifier
-                    .notify_keyspace(&request.group, &request.keyspace);
-                server.notifier.notify_group(&request.group);
+                let keyspace = Subject::Keyspace(request.group.clone(), request.keyspace);
+                state.notifier.notify(&keyspace);
+                state.notifier.notify(&Subject::Group(request.group));
             }
             answer
         })
@@ -228,8 +225,9 @@ impl AssignmentRequests for Connection {
         group: &Group,
         keyspace: &Keyspace,
         known: Option<Epoch>,
-    ) -> Result<(), StoreError> {
-        let notify = self.server.notifier.keyspace(group, keyspace);
+    ) -> Result<(), Failure> {
+        let subject = Subject::Keyspace(group.clone(), keyspace.clone());
+        let notify = self.server.state.lock().notifier.get(subject);
         let change = async {
             let notified = notify.notified();
             let stored = self.server.state.lock().data.document(group, keyspace);
@@ -240,7 +238,7 @@ impl AssignmentRequests for Connection {
         self.wait_for_hint(change).await
     }
 
-    async fn keyspaces(&self, group: &Group) -> Result<Option<BTreeSet<Keyspace>>, StoreError> {
+    async fn keyspaces(&self, group: &Group) -> Result<Option<BTreeSet<Keyspace>>, Failure> {
         let group = group.clone();
         self.request(move |state| {
             let keys = state.data.assignments.keys().filter(|key| key.0 == group);
@@ -251,7 +249,7 @@ impl AssignmentRequests for Connection {
 }
 
 impl CheckpointRequests for Connection {
-    type Error = StoreError;
+    type Error = Failure;
 
     async fn load(
         &self,
@@ -259,13 +257,13 @@ impl CheckpointRequests for Connection {
         keyspace: &Keyspace,
         shard: ShardId,
         token: FencingToken,
-    ) -> Result<Load, StoreError> {
+    ) -> Result<Load, Failure> {
         let request = (group.clone(), keyspace.clone());
         self.request(move |state| Ok(state.load(&request.0, &request.1, shard, token)))
             .await
     }
 
-    async fn save(&self, checkpoint: &Checkpoint) -> Result<Save, StoreError> {
+    async fn save(&self, checkpoint: &Checkpoint) -> Result<Save, Failure> {
         let request = checkpoint.clone();
         self.request(move |state| Ok(state.save(&request))).await
     }
@@ -274,7 +272,7 @@ impl CheckpointRequests for Connection {
         &self,
         group: &Group,
         keyspace: &Keyspace,
-    ) -> Result<Option<BTreeMap<ShardId, StoredCheckpoint>>, StoreError> {
+    ) -> Result<Option<BTreeMap<ShardId, StoredCheckpoint>>, Failure> {
         let key = |shard| (group.clone(), keyspace.clone(), ShardId::new(shard));
         let keys = key(0)..=key(u16::MAX);
         self.request(move |state| {
@@ -291,7 +289,7 @@ impl CheckpointRequests for Connection {
         keyspace: &Keyspace,
         shard: ShardId,
         new: &StoredCheckpoint,
-    ) -> Result<Option<bool>, StoreError> {
+    ) -> Result<Option<bool>, Failure> {
         let (key, new) = ((group.clone(), keyspace.clone(), shard), new.clone());
         self.request(move |state| {
             let record = state.data.checkpoints.entry(key).or_default();

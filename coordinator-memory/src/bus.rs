@@ -11,7 +11,6 @@ use tokio::time::Instant;
 use crate::feed_queue::{Arrival, FeedId, FeedQueue, FrameSlice, Limits, payload_bytes};
 use crate::link_state::LinkState;
 use crate::process::PauseSwitch;
-use crate::settings::Settings;
 
 /// The subscriptions of all members.
 #[derive(Debug)]
@@ -21,6 +20,7 @@ pub(crate) struct Bus {
     /// Whether a test has ever set a fault of the bus. Until then frames are delivered on a faster
     /// path.
     has_faults: AtomicBool,
+    /// Whether the server is stopped.
     stopped: AtomicBool,
 }
 
@@ -40,12 +40,9 @@ struct Subscriber {
 }
 
 impl Bus {
-    pub(crate) fn new(settings: &Settings) -> Self {
+    pub(crate) fn new(limits: Limits) -> Self {
         Self {
-            limits: Limits {
-                frames: settings.feed_frames,
-                bytes: settings.feed_bytes,
-            },
+            limits,
             routes: Mutex::default(),
             has_faults: AtomicBool::new(false),
             stopped: AtomicBool::new(false),
@@ -57,6 +54,10 @@ impl Bus {
         self.has_faults.store(true, Ordering::Release);
     }
 
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.stopped.load(Ordering::Acquire)
+    }
+
     pub(crate) fn set_stopped(&self, stopped: bool) {
         self.stopped.store(stopped, Ordering::Release);
         self.update_connections();
@@ -64,7 +65,7 @@ impl Bus {
 
     /// Updates the connection state of each feed, and closes the feeds of crashed processes.
     pub(crate) fn update_connections(&self) {
-        let running = !self.stopped.load(Ordering::Acquire);
+        let running = !self.is_stopped();
         for subscriber in self.routes.lock().feeds.values() {
             let process = subscriber.process.upgrade();
             if process.is_none_or(|process| process.is_crashed()) {

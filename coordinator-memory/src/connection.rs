@@ -13,7 +13,6 @@ use crate::link_state::LinkState;
 use crate::process::SimProcess;
 use crate::server::Server;
 use crate::state::State;
-use crate::store_error::StoreError;
 
 /// The connection of one process of a member. It implements all five traits of a backend.
 #[derive(Debug, Clone)]
@@ -24,21 +23,13 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn new(server: Arc<Server>, link: Arc<LinkState>, process: Arc<SimProcess>) -> Self {
-        Self {
-            server,
-            link,
-            process,
-        }
-    }
-
     /// Sends a request to the store, and waits for the reply.
     ///
     /// Without faults the request is handled at once. Otherwise a task of its own carries it, so
     /// that it arrives even if the member is paused or crashes after sending it.
-    pub(crate) async fn request<T, F>(&self, operation: F) -> Result<T, StoreError>
+    pub(crate) async fn request<T, F>(&self, operation: F) -> Result<T, Failure>
     where
-        F: FnOnce(&mut State) -> Result<T, StoreError> + Send + 'static,
+        F: FnOnce(&mut State) -> Result<T, Failure> + Send + 'static,
         T: Send + 'static,
     {
         let delivery = self.prepare_request().await?;
@@ -46,13 +37,27 @@ impl Connection {
             return operation(&mut self.server.state.lock());
         }
         let (send, reply) = oneshot::channel();
-        let request = InFlightRequest {
-            server: self.server.clone(),
-            link: self.link.clone(),
-            delivery,
-        };
-        drop(tokio::spawn(request.run(operation, send)));
-        self.await_reply(reply).await
+        let (server, link) = (self.server.clone(), self.link.clone());
+        drop(tokio::spawn(async move {
+            sleep_if_needed(delivery.request_delay).await;
+            if delivery.request_lost || !link.passes_requests() || server.is_stopped() {
+                return;
+            }
+            let answer = operation(&mut server.state.lock());
+            sleep_if_needed(delivery.reply_delay).await;
+            if delivery.reply_lost || !link.passes_replies() || server.is_stopped() {
+                return;
+            }
+            // Nobody receives the reply if the request was cancelled or has timed out.
+            drop(send.send(answer));
+        }));
+        tokio::select! {
+            biased;
+            // If the request or its reply was lost, the member cannot know that, and waits for the
+            // timeout.
+            Ok(answer) = reply => answer,
+            failure = self.reply_timeout() => Err(failure),
+        }
     }
 
     /// Checks that a request can be sent, and draws how it will be delivered.
@@ -67,6 +72,10 @@ impl Connection {
         self.process.pause_switch.until_running().await;
         // Requests that are answered at once must not starve other tasks.
         consume_budget().await;
+        self.check_both_ends()
+    }
+
+    fn check_both_ends(&self) -> Result<(), Failure> {
         if self.process.pause_switch.is_crashed() {
             return Err(Failure::Crashed);
         }
@@ -74,25 +83,6 @@ impl Connection {
             return Err(Failure::Stopped);
         }
         Ok(())
-    }
-
-    async fn await_reply<T>(
-        &self,
-        reply: oneshot::Receiver<Result<T, StoreError>>,
-    ) -> Result<T, StoreError> {
-        let arrival = async {
-            match reply.await {
-                Ok(answer) => answer,
-                // The request or its reply was lost. The member cannot know that, and waits for the
-                // timeout.
-                Err(_) => std::future::pending().await,
-            }
-        };
-        tokio::select! {
-            biased;
-            answer = arrival => answer,
-            failure = self.reply_timeout() => Err(failure.into()),
-        }
     }
 
     /// Waits for the request timeout.
@@ -109,7 +99,7 @@ impl Connection {
     pub(crate) async fn wait_for_hint(
         &self,
         hint: impl Future<Output = ()> + Send,
-    ) -> Result<(), StoreError> {
+    ) -> Result<(), Failure> {
         let next_break = self.link.next_break();
         self.prepare_request().await?;
         let arrived = async {
@@ -122,7 +112,7 @@ impl Connection {
         };
         tokio::select! {
             biased;
-            () = next_break => Ok(self.check_connected()?),
+            () = next_break => self.check_connected(),
             () = arrived => Ok(()),
         }
     }
@@ -130,41 +120,9 @@ impl Connection {
     /// Checks the connection after a break. If it works again, the wait ends as if a hint had come:
     /// something may have changed during the break.
     fn check_connected(&self) -> Result<(), Failure> {
-        if self.process.pause_switch.is_crashed() {
-            Err(Failure::Crashed)
-        } else if self.server.is_stopped() {
-            Err(Failure::Stopped)
-        } else if !self.link.passes_requests() || !self.link.passes_replies() {
-            Err(Failure::Cut)
-        } else {
-            Ok(())
-        }
-    }
-}
-
-/// A request on its way to the store, and its reply on the way back.
-struct InFlightRequest {
-    server: Arc<Server>,
-    link: Arc<LinkState>,
-    delivery: Delivery,
-}
-
-impl InFlightRequest {
-    async fn run<T, F>(self, operation: F, reply: oneshot::Sender<T>)
-    where
-        F: FnOnce(&mut State) -> T,
-    {
-        sleep_if_needed(self.delivery.request_delay).await;
-        if self.delivery.request_lost || !self.link.passes_requests() || self.server.is_stopped() {
-            return;
-        }
-        let answer = operation(&mut self.server.state.lock());
-        sleep_if_needed(self.delivery.reply_delay).await;
-        if self.delivery.reply_lost || !self.link.passes_replies() || self.server.is_stopped() {
-            return;
-        }
-        // Nobody receives the reply if the request was cancelled or has timed out.
-        drop(reply.send(answer));
+        self.check_both_ends()?;
+        let passes = self.link.passes_requests() && self.link.passes_replies();
+        if passes { Ok(()) } else { Err(Failure::Cut) }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
-use coordinator_backend_kit::RequestError;
+use coordinator_backend_kit::{Refusal, RequestError};
 use coordinator_core::{BoxError, ErrorKind};
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -101,12 +101,14 @@ impl Faults {
 
     /// Draws how a request that is sent now will be delivered.
     pub(crate) fn draw_request(&self, random: &mut StdRng) -> Delivery {
+        let (request_delay, reply_delay) = (self.delay.draw(random), self.delay.draw(random));
+        let losses = self.draw_publish(random);
         Delivery {
-            request_delay: self.delay.draw(random),
-            reply_delay: self.delay.draw(random),
-            ..self.draw_publish(random)
+            request_delay,
+            reply_delay,
+            request_lost: losses.request_lost,
+            reply_lost: losses.reply_lost || self.cut_replies,
         }
-        .without_reply(self.cut_replies)
     }
 
     /// Draws whether a publish that is sent now, or its reply, is lost. The delays of frames are
@@ -128,7 +130,7 @@ pub(crate) fn chance(random: &mut StdRng, probability: f64) -> bool {
 }
 
 /// How a request and its reply are delivered.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Delivery {
     pub(crate) request_delay: Duration,
     pub(crate) reply_delay: Duration,
@@ -137,17 +139,9 @@ pub(crate) struct Delivery {
 }
 
 impl Delivery {
-    const fn without_reply(mut self, lost: bool) -> Self {
-        self.reply_lost |= lost;
-        self
-    }
-
     /// Whether the request can be handled at once: no delay, no loss.
     pub(crate) fn is_undisturbed(&self) -> bool {
-        self.request_delay.is_zero()
-            && self.reply_delay.is_zero()
-            && !self.request_lost
-            && !self.reply_lost
+        *self == Self::default()
     }
 }
 
@@ -166,6 +160,9 @@ pub(crate) enum Failure {
     /// Sent, but no reply came in time.
     #[error("no reply came within {0:?}")]
     NoReply(Duration),
+    /// The rules refuse the request.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
 }
 
 impl RequestError for Failure {
@@ -173,6 +170,7 @@ impl RequestError for Failure {
         let kind = match self {
             Self::Cut | Self::Stopped | Self::Crashed => ErrorKind::Unavailable,
             Self::NoReply(_) => ErrorKind::Indeterminate,
+            Self::Refused(refusal) => return (refusal.kind(), refusal.into()),
         };
         (kind, self.into())
     }

@@ -28,12 +28,12 @@ pub(crate) struct Limits {
     pub(crate) bytes: usize,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct QueueState {
     /// Items that can be read now.
     ready: VecDeque<Item>,
-    /// Delayed items, by their time of arrival.
-    in_transit: BTreeMap<(Instant, u64), Item>,
+    /// Delayed frames, by their time of arrival.
+    in_transit: BTreeMap<(Instant, u64), FrameSlice>,
     arrivals: u64,
     /// The last time of arrival for each publisher. Later frames arrive no earlier, so that delays
     /// do not reorder a stream.
@@ -42,7 +42,7 @@ struct QueueState {
     bytes: usize,
     /// How many frames were dropped since the last reported gap.
     missed: u64,
-    connected: bool,
+    disconnected: bool,
     closed: bool,
 }
 
@@ -83,12 +83,9 @@ impl FrameSlice {
         let wanted = || frames.iter().filter(|frame| topics.contains(&frame.topic));
         let (count, bytes) = (wanted().count(), wanted().map(payload_bytes).sum());
         Self {
-            from: 0,
-            to: frames.len(),
             unfiltered: false,
             count,
-            bytes,
-            frames,
+            ..Self::all(frames, bytes)
         }
     }
 
@@ -119,14 +116,8 @@ impl FrameSlice {
     /// Keeps the first `count` frames for this subscriber, and drops the rest.
     fn truncate(&mut self, count: usize, topics: &BTreeSet<Topic>) {
         let mut rest = self.clone();
-        for _ in 0..count {
-            rest.next(topics);
-        }
-        let dropped = rest.frames.get(rest.from..rest.to).unwrap_or_default();
-        let dropped = dropped
-            .iter()
-            .filter(|frame| self.unfiltered || topics.contains(&frame.topic));
-        self.bytes -= dropped.map(payload_bytes).sum::<usize>();
+        let kept = std::iter::from_fn(|| rest.next(topics)).take(count);
+        self.bytes = kept.map(|frame| payload_bytes(&frame)).sum();
         self.to = rest.from;
         self.count = count;
     }
@@ -150,17 +141,7 @@ impl FeedQueue {
         Self {
             topics,
             limits,
-            state: Mutex::new(QueueState {
-                ready: VecDeque::new(),
-                in_transit: BTreeMap::new(),
-                arrivals: 0,
-                last_arrival: BTreeMap::new(),
-                frames: 0,
-                bytes: 0,
-                missed: 0,
-                connected: true,
-                closed: false,
-            }),
+            state: Mutex::default(),
             changed: Notify::new(),
         }
     }
@@ -169,7 +150,7 @@ impl FeedQueue {
     /// be delayed.
     pub(crate) fn push(&self, slice: FrameSlice) {
         let mut state = self.state.lock();
-        if !state.connected {
+        if state.disconnected {
             return;
         }
         if let Some(slice) = state.trim_to_limits(slice, self) {
@@ -184,11 +165,10 @@ impl FeedQueue {
         let mut state = self.state.lock();
         let now = Instant::now();
         state.deliver_due(now);
-        if !state.connected {
+        if state.disconnected {
             return;
         }
-        let publisher = slice.frames.get(slice.from).map(|frame| frame.instance);
-        let Some(publisher) = publisher else {
+        let Some(publisher) = slice.frames.get(slice.from).map(|frame| frame.instance) else {
             return;
         };
         let Some(slice) = state.trim_to_limits(slice, self) else {
@@ -200,7 +180,7 @@ impl FeedQueue {
         } else {
             state.arrivals += 1;
             let order = state.arrivals;
-            state.in_transit.insert((at, order), Item::Frames(slice));
+            state.in_transit.insert((at, order), slice);
         }
         drop(state);
         self.changed.notify_one();
@@ -210,10 +190,10 @@ impl FeedQueue {
     pub(crate) fn set_connected(&self, connected: bool) {
         let mut state = self.state.lock();
         state.deliver_due(Instant::now());
-        if state.connected == connected {
+        if state.disconnected != connected {
             return;
         }
-        state.connected = connected;
+        state.disconnected = !connected;
         if connected {
             state.ready.push_back(Item::Event(FeedEvent::Connected));
         } else {
@@ -225,9 +205,7 @@ impl FeedQueue {
 
     /// Ends the feed.
     pub(crate) fn close(&self) {
-        let mut state = self.state.lock();
-        state.closed = true;
-        drop(state);
+        self.state.lock().closed = true;
         self.changed.notify_one();
     }
 
@@ -302,20 +280,17 @@ impl QueueState {
 
     /// Moves delayed items that have arrived to the readable ones.
     fn deliver_due(&mut self, now: Instant) {
-        while let Some(first) = self.in_transit.first_entry() {
-            if first.key().0 > now {
-                return;
-            }
-            self.ready.push_back(first.remove());
+        while let Some(first) = self.in_transit.first_entry()
+            && first.key().0 <= now
+        {
+            self.ready.push_back(Item::Frames(first.remove()));
         }
     }
 
     fn disconnect(&mut self) {
-        for item in std::mem::take(&mut self.in_transit).into_values() {
-            if let Item::Frames(slice) = item {
-                self.frames -= slice.count;
-                self.bytes -= slice.bytes;
-            }
+        for slice in std::mem::take(&mut self.in_transit).into_values() {
+            self.frames -= slice.count;
+            self.bytes -= slice.bytes;
         }
         self.last_arrival.clear();
         // An unread `Connected` at the end of the queue is removed instead of adding a

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use coordinator_core::{
-    Claim, EndReason, Epoch, FencingToken, Group, Incarnation, Instance, Key, Keyspace, MemberId,
+    EndReason, Epoch, FencingToken, Group, Incarnation, Instance, Key, Keyspace, MemberId,
     MemoryId, Position, ShardId,
 };
 
@@ -151,33 +151,6 @@ impl Event {
             | Self::Swapped { .. }
             | Self::MemoryLost { .. } => true,
             Self::Beat { .. } | Self::Loaded { .. } | Self::Saved { .. } => false,
-        }
-    }
-
-    pub(crate) fn granted(claim: &Claim, token: FencingToken) -> Self {
-        Self::Granted {
-            key: claim.key.clone(),
-            owner: claim.owner.clone(),
-            instance: claim.instance,
-            token,
-            ttl: claim.ttl,
-        }
-    }
-
-    pub(crate) fn renewed(claim: &Claim, token: FencingToken) -> Self {
-        Self::Renewed {
-            key: claim.key.clone(),
-            owner: claim.owner.clone(),
-            token,
-            ttl: claim.ttl,
-        }
-    }
-
-    pub(crate) fn released(claim: &Claim, token: FencingToken) -> Self {
-        Self::Released {
-            key: claim.key.clone(),
-            owner: claim.owner.clone(),
-            token,
         }
     }
 }

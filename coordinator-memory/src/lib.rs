@@ -171,7 +171,6 @@ mod settings;
 mod state;
 mod store;
 mod store_data;
-mod store_error;
 mod time;
 mod wait_for_turn;
 mod wait_queues;

@@ -67,17 +67,7 @@ impl fmt::Debug for Observed<'_> {
 
 /// The callback that a test has set.
 #[derive(Clone)]
-pub(crate) struct Observer(Arc<dyn Fn(&Observed<'_>) + Send + Sync>);
-
-impl Observer {
-    pub(crate) fn new(observer: impl Fn(&Observed<'_>) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(observer))
-    }
-
-    pub(crate) fn notify(&self, observed: &Observed<'_>) {
-        (self.0)(observed);
-    }
-}
+pub(crate) struct Observer(pub(crate) Arc<dyn Fn(&Observed<'_>) + Send + Sync>);
 
 impl fmt::Debug for Observer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

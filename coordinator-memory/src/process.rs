@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::future::Future;
-use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -56,19 +55,17 @@ impl PauseSwitch {
     }
 
     fn transition(&self, from: u8, to: u8) {
-        let waiting = {
-            // The lock covers the change of state, so that no task starts to wait just after the
-            // others were woken.
-            let mut waiting = self.waiting.lock();
-            let changed =
-                self.state
-                    .compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire);
-            match changed {
-                Ok(_) if to == RUNNING => std::mem::take(&mut *waiting),
-                Ok(_) | Err(_) => Vec::new(),
-            }
-        };
-        waiting.into_iter().for_each(Waker::wake);
+        // The lock covers the change of state, so that no task starts to wait just after the others
+        // were woken.
+        let mut waiting = self.waiting.lock();
+        if self.state.load(Ordering::Acquire) != from {
+            return;
+        }
+        self.state.store(to, Ordering::Release);
+        // Only in a pause are there any.
+        let woken = std::mem::take(&mut *waiting);
+        drop(waiting);
+        woken.into_iter().for_each(Waker::wake);
     }
 
     fn crash(&self) {
@@ -122,23 +119,17 @@ impl PauseSwitch {
         tokio::select! {
             biased;
             () = self.until_crashed() => None,
-            output = Pausable { pause_switch: self, future: Box::pin(future) } => Some(output),
+            output = self.pausable(Box::pin(future)) => Some(output),
         }
     }
-}
 
-/// A future that is not polled while its process is paused.
-struct Pausable<G, F: ?Sized> {
-    pause_switch: G,
-    future: Pin<Box<F>>,
-}
-
-impl<G: Deref<Target = PauseSwitch> + Unpin, F: Future + ?Sized> Future for Pausable<G, F> {
-    type Output = F::Output;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        std::task::ready!(self.pause_switch.poll_running(cx));
-        self.future.as_mut().poll(cx)
+    /// Runs a future, and does not poll it while the process is paused.
+    async fn pausable<F: Future + ?Sized>(&self, mut future: Pin<Box<F>>) -> F::Output {
+        std::future::poll_fn(|cx| {
+            std::task::ready!(self.poll_running(cx));
+            future.as_mut().poll(cx)
+        })
+        .await
     }
 }
 
@@ -205,12 +196,8 @@ impl Executor for SimProcess {
         let pause_switch = self.pause_switch.clone();
         // Spawned without holding the lock. A runtime that is shutting down drops the task at once,
         // and a destructor in the task may call `spawn`.
-        let handle = runtime
-            .spawn(Pausable {
-                pause_switch,
-                future: task,
-            })
-            .abort_handle();
+        let task = async move { pause_switch.pausable(task).await };
+        let handle = runtime.spawn(task).abort_handle();
         self.tasks.lock().add(handle.clone());
         if self.pause_switch.is_crashed() {
             handle.abort();

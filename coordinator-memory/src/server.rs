@@ -2,14 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::MemberId;
 
 use crate::bus::Bus;
 use crate::link_state::LinkState;
-use crate::notifier::Notifier;
 use crate::settings::Settings;
 use crate::state::State;
 
@@ -19,9 +17,7 @@ pub(crate) struct Server {
     pub(crate) settings: Settings,
     pub(crate) state: Mutex<State>,
     pub(crate) bus: Bus,
-    pub(crate) notifier: Notifier,
     links: Mutex<BTreeMap<MemberId, Arc<LinkState>>>,
-    stopped: AtomicBool,
 }
 
 impl Server {
@@ -29,17 +25,15 @@ impl Server {
         let observer = settings.observer.take();
         let state = State::new(settings.max_ttl, settings.history, observer);
         Self {
-            bus: Bus::new(&settings),
+            bus: Bus::new(settings.feed_limits),
             settings,
             state: Mutex::new(state),
-            notifier: Notifier::default(),
             links: Mutex::default(),
-            stopped: AtomicBool::new(false),
         }
     }
 
     pub(crate) fn is_stopped(&self) -> bool {
-        self.stopped.load(Ordering::Acquire)
+        self.bus.is_stopped()
     }
 
     pub(crate) fn link(&self, name: MemberId) -> Arc<LinkState> {
@@ -54,7 +48,6 @@ impl Server {
 
     /// Stops or starts the server. Either way all connections break.
     pub(crate) fn set_stopped(&self, stopped: bool) {
-        self.stopped.store(stopped, Ordering::Release);
         self.bus.set_stopped(stopped);
         for link in self.links.lock().values() {
             link.cancel_waits();

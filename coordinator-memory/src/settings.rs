@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use coordinator_core::StoreId;
 
+use crate::feed_queue::Limits;
 use crate::observe::Observer;
 
 /// The settings of a store. They do not change while it exists.
@@ -17,6 +18,5 @@ pub(crate) struct Settings {
     pub(crate) observer: Option<Observer>,
     pub(crate) request_timeout: Duration,
     pub(crate) payload_limit: Option<usize>,
-    pub(crate) feed_frames: usize,
-    pub(crate) feed_bytes: usize,
+    pub(crate) feed_limits: Limits,
 }

@@ -9,10 +9,11 @@ use coordinator_core::{
     Moment, Release, Renewal, Save, ShardId, Swap, Swapped,
 };
 
+use crate::faults::Failure;
 use crate::history::{Entry, Event, History};
+use crate::notifier::Notifier;
 use crate::observe::{Observed, Observer};
 use crate::store_data::StoreData;
-use crate::store_error::StoreError;
 use crate::time::WallClock;
 use crate::wait_queues::WaitQueues;
 
@@ -30,6 +31,7 @@ pub(crate) struct State {
     quarantine_ends: Duration,
     pub(crate) data: StoreData,
     pub(crate) wait_queues: WaitQueues,
+    pub(crate) notifier: Notifier,
     pub(crate) history: History,
     observer: Option<Observer>,
 }
@@ -44,6 +46,7 @@ impl State {
             quarantine_ends: Duration::ZERO,
             data: StoreData::default(),
             wait_queues: WaitQueues::default(),
+            notifier: Notifier::default(),
             history: History::new(history),
             observer,
         }
@@ -89,8 +92,8 @@ impl State {
     pub(crate) fn record(&mut self, event: Event) {
         let at = self.clock.elapsed();
         let entry = Entry { at, event };
-        if let Some(observer) = &self.observer {
-            observer.notify(&Observed::new(&entry, &self.data, self.clock.now()));
+        if let Some(Observer(observe)) = &self.observer {
+            observe(&Observed::new(&entry, &self.data, self.clock.now()));
         }
         if entry.event.is_kept() {
             self.history.record(entry);
@@ -104,7 +107,7 @@ impl State {
         }
     }
 
-    pub(crate) fn acquire(&mut self, claim: &Claim) -> Result<Acquisition, StoreError> {
+    pub(crate) fn acquire(&mut self, claim: &Claim) -> Result<Acquisition, Failure> {
         let context = self.context();
         let before = self.data.holder(&claim.key, context.now);
         if before.is_none() && context.quarantine.is_none() {
@@ -125,24 +128,29 @@ impl State {
             *record = changed;
             let token = *token;
             self.wait_queues.granted(&claim.key);
-            self.record(Event::granted(claim, token));
+            self.record(Event::Granted {
+                key: claim.key.clone(),
+                owner: claim.owner.clone(),
+                instance: claim.instance,
+                token,
+                ttl: claim.ttl,
+            });
         }
         Ok(answer)
     }
 
-    pub(crate) fn renew(
-        &mut self,
-        claim: &Claim,
-        token: FencingToken,
-    ) -> Result<Renewal, StoreError> {
+    pub(crate) fn renew(&mut self, claim: &Claim, token: FencingToken) -> Result<Renewal, Failure> {
         let context = self.context();
         let record = self.data.lease(&claim.key, context.now);
         let renewal = record.renew(claim, token, context)?;
-        let event = match renewal {
-            Renewal::Renewed => Event::renewed(claim, token),
-            Renewal::Lost => return Ok(renewal),
-        };
-        self.record(event);
+        if renewal == Renewal::Renewed {
+            self.record(Event::Renewed {
+                key: claim.key.clone(),
+                owner: claim.owner.clone(),
+                token,
+                ttl: claim.ttl,
+            });
+        }
         Ok(renewal)
     }
 
@@ -158,7 +166,11 @@ impl State {
         let release = record.release(claim, token, None, context.now);
         if release == Release::Released {
             self.wait_queues.released(&claim.key, next, context.now);
-            self.record(Event::released(claim, token));
+            self.record(Event::Released {
+                key: claim.key.clone(),
+                owner: claim.owner.clone(),
+                token,
+            });
         }
         release
     }
@@ -170,7 +182,7 @@ impl State {
         Some(now + holder.free_in.unwrap_or_default())
     }
 
-    pub(crate) fn join(&mut self, join: &Join) -> Result<Joined, StoreError> {
+    pub(crate) fn join(&mut self, join: &Join) -> Result<Joined, Failure> {
         let context = self.context();
         let members = self.data.group(&join.group);
         let before = members.last_incarnation(&join.id);
@@ -238,7 +250,7 @@ impl State {
         eviction
     }
 
-    pub(crate) fn swap(&mut self, swap: &Swap) -> Result<Swapped, StoreError> {
+    pub(crate) fn swap(&mut self, swap: &Swap) -> Result<Swapped, Failure> {
         let context = self.context();
         let key = (swap.group.clone(), swap.keyspace.clone());
         let record = self.data.assignments.entry(key).or_default();

@@ -9,8 +9,10 @@ use coordinator_core::trust::MAX_TTL;
 use coordinator_core::{Backend, Group, Key, MemberId, StoreId};
 
 use crate::connection::Connection;
+use crate::feed_queue::Limits;
 use crate::history::Entry;
 use crate::link::Link;
+use crate::notifier::Subject;
 use crate::observe::{Observed, Observer};
 use crate::server::{Server, derive_seed};
 use crate::settings::Settings;
@@ -53,8 +55,10 @@ impl MemoryStore {
                 observer: None,
                 request_timeout: Duration::from_secs(5),
                 payload_limit: None,
-                feed_frames: 64 * 1024,
-                feed_bytes: 64 * 1024 * 1024,
+                feed_limits: Limits {
+                    frames: 64 * 1024,
+                    bytes: 64 * 1024 * 1024,
+                },
             },
         }
     }
@@ -68,7 +72,11 @@ impl MemoryStore {
         let (process, count) = link.start();
         let seed = derive_seed(self.server.settings.seed, name.as_str(), count);
         let clock = link.clock.clone();
-        let connection = Connection::new(self.server.clone(), link, process.clone());
+        let connection = Connection {
+            server: self.server.clone(),
+            link,
+            process: process.clone(),
+        };
         let parts = StoreAdapter::new(connection.clone(), self.server.clone());
         Backend {
             clock: Some(clock),
@@ -143,8 +151,9 @@ impl MemoryStore {
     }
 
     fn on_clock_set(&self) {
-        self.server.state.lock().wait_queues.recheck_all();
-        self.server.notifier.notify_all();
+        let mut state = self.server.state.lock();
+        state.wait_queues.recheck_all();
+        state.notifier.notify_all();
     }
 
     /// Partitions the bus: no message passes between the two sides, in either direction, until
@@ -173,14 +182,11 @@ impl MemoryStore {
     /// the lease for a while, so use this as a fault only. Returns whether there was a lease.
     pub fn expire_lease(&self, key: impl Into<Key>) -> bool {
         let key = key.into();
-        let expired = {
-            let mut state = self.server.state.lock();
-            let now = state.now();
-            let expired = state.data.lease(&key, now).expire(now);
-            state.wait_queues.recheck_all();
-            expired
-        };
-        self.server.notifier.notify_key(&key);
+        let mut state = self.server.state.lock();
+        let now = state.now();
+        let expired = state.data.lease(&key, now).expire(now);
+        state.wait_queues.recheck_all();
+        state.notifier.notify(&Subject::Key(key));
         expired
     }
 
@@ -245,8 +251,8 @@ impl MemoryStoreBuilder {
     /// Sets how many messages, and how many bytes, may wait for a slow subscriber. Beyond that the
     /// newest are dropped, and reported as a gap. Default: 65,536 messages, 64 MiB.
     pub fn feed_limit(mut self, messages: usize, bytes: usize) -> Self {
-        self.settings.feed_frames = messages.max(1);
-        self.settings.feed_bytes = bytes;
+        self.settings.feed_limits.frames = messages.max(1);
+        self.settings.feed_limits.bytes = bytes;
         self
     }
 
@@ -263,7 +269,7 @@ impl MemoryStoreBuilder {
     /// The store is locked during the call. The observer must not call the store, nor wait for
     /// anything that does. [`Observed`] gives access to the state of the store.
     pub fn observer(mut self, observer: impl Fn(&Observed<'_>) + Send + Sync + 'static) -> Self {
-        self.settings.observer = Some(Observer::new(observer));
+        self.settings.observer = Some(Observer(Arc::new(observer)));
         self
     }
 

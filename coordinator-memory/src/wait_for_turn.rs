@@ -62,11 +62,8 @@ struct QueueGuard {
 impl Drop for QueueGuard {
     fn drop(&mut self) {
         if let Some(ticket) = self.ticket {
-            self.server
-                .state
-                .lock()
-                .wait_queues
-                .leave(&self.key, ticket);
+            let mut state = self.server.state.lock();
+            state.wait_queues.leave(&self.key, ticket);
         }
     }
 }
@@ -104,11 +101,8 @@ struct QueueTask {
 impl Drop for QueueTask {
     fn drop(&mut self) {
         if !self.finished {
-            self.server
-                .state
-                .lock()
-                .wait_queues
-                .report_lost_task(&self.key);
+            let mut state = self.server.state.lock();
+            state.wait_queues.report_lost_task(&self.key);
         }
     }
 }
