@@ -125,10 +125,7 @@ impl AssignmentRequests for Assignments {
         known: Option<Epoch>,
     ) -> Result<(), StoreError> {
         let id = keyspace_id(group, keyspace);
-        let mut waiter = self
-            .connections
-            .notifier
-            .listen(NotificationKind::Assignment, &id.to_string());
+        let mut waiter = self.connections.listen(NotificationKind::Assignment, id);
         while self.epoch(&id).await? == known {
             waiter.notified().await;
         }

@@ -200,10 +200,7 @@ impl PostgresBus {
         &self,
         topics: &[Topic],
     ) -> Result<(ReadState, bool), StoreError> {
-        let listener = self.connections.listener();
-        let listener =
-            listener.ok_or_else(|| StoreError::rejected("nobody can listen through a pooler"))?;
-        let session = listener.session().await?;
+        let session = self.connections.listening_session().await?;
         let statement = self.connections.sql(log::LOG_HEAD);
         let asked = lenient_timeout(LISTENER_TIMEOUT, session.query(&statement, &[])).await;
         let silent = |_| StoreError::unavailable("the listening session is silent");

@@ -1,11 +1,11 @@
 //! The connections that all parts of a backend share: control session, listening session, notifier
 //! and pool.
 
-use std::fmt;
+use std::fmt::{self, Display};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use coordinator_backend_kit::{Mutex, lenient_timeout};
+use coordinator_backend_kit::{Mutex, NotificationWaiter, lenient_timeout};
 use coordinator_core::{KnownMembers, StoreId};
 use tokio::sync::watch;
 use tokio::time::interval;
@@ -17,15 +17,13 @@ use crate::guarantees::{self, Settings};
 use crate::janitor::Janitor;
 use crate::liveness_reports::LivenessReports;
 use crate::names::Schema;
-use crate::notifier::Notifier;
+use crate::notifier::{NotificationKind, Notifier};
 use crate::pool::Pool;
 use crate::query::Param;
-use crate::reconnecting_session::{Dialler, ReconnectingSession, SessionObserver};
+use crate::reconnecting_session::{Dialler, ReconnectingSession};
 use crate::schema;
 use crate::server_info::{self, LastWalPosition, ServerInfo, StoreIdentity};
-use crate::session::{
-    DEMOTED, NotificationHandler, Session, Target, Timeouts, ignore_notifications,
-};
+use crate::session::{DEMOTED, Session, Target, Timeouts};
 use crate::store_error::StoreError;
 
 /// How often the listening session is probed, and how long the answer may take (U5).
@@ -73,7 +71,7 @@ impl Connections {
     pub(crate) async fn connect(config: PostgresConfig) -> Result<Arc<Self>, ConnectError> {
         let (config, schema, target) = resolve(config)?;
         let notifier = Arc::<Notifier>::default();
-        let factory = SessionFactory {
+        let factory = Arc::new(SessionFactory {
             config: config.clone(),
             schema: schema.clone(),
             target: target.clone(),
@@ -81,24 +79,12 @@ impl Connections {
             facts: Arc::default(),
             reports: Arc::new(LivenessReports::new(&config, &schema)),
             wal_position: Arc::default(),
-        };
+        });
         let first = factory.control_session(true).await?;
-        let store = store_id(&factory)?;
-        let control =
-            ReconnectingSession::start("control", first, factory.dialler(Role::Control), None);
-        let listener = factory.first_listener().await?;
-        let listener = listener.map(|first| {
-            let observer: Arc<dyn SessionObserver> = Arc::new(ListenerMonitor {
-                notifier: notifier.clone(),
-                schema: schema.clone(),
-                wal_position: factory.wal_position.clone(),
-            });
-            ReconnectingSession::start(
-                "listener",
-                first,
-                factory.dialler(Role::Listener),
-                Some(observer),
-            )
+        let store = factory.store_id();
+        let control = ReconnectingSession::start("control", first, ControlDialler(factory.clone()));
+        let listener = factory.first_listener().await?.map(|first| {
+            ReconnectingSession::start("listener", first, ListenerDialler(factory.clone()))
         });
         let pool_timeouts = listener
             .is_some()
@@ -114,10 +100,10 @@ impl Connections {
             notifier,
             control,
             listener,
-            reports: factory.reports,
+            reports: factory.reports.clone(),
             liveness_lock: watch::Sender::new(None),
             known_members: KnownMembers::default(),
-            facts: factory.facts,
+            facts: factory.facts.clone(),
         }))
     }
 
@@ -168,12 +154,29 @@ impl Connections {
         row.ok_or_else(|| StoreError::unreadable("nothing"))
     }
 
+    /// Returns a waiter for notifications that arrive from now on.
+    pub(crate) fn listen(
+        &self,
+        kind: NotificationKind,
+        subject: impl Display,
+    ) -> NotificationWaiter {
+        self.notifier.listen(kind, &subject.to_string())
+    }
+
     pub(crate) fn control(&self) -> &ReconnectingSession {
         &self.control
     }
 
     pub(crate) fn listener(&self) -> Option<&ReconnectingSession> {
         self.listener.as_ref()
+    }
+
+    /// The present listening session. Waits briefly if it is being dialled.
+    pub(crate) async fn listening_session(&self) -> Result<Arc<Session>, StoreError> {
+        match &self.listener {
+            Some(listener) => listener.session().await,
+            None => Err(StoreError::rejected("nobody can listen through a pooler")),
+        }
     }
 
     /// Whether the session leads directly to the server, so that its end on the server's side means
@@ -255,7 +258,6 @@ fn timeouts(config: &PostgresConfig) -> Timeouts {
     Timeouts {
         idle: silence,
         silence,
-        check: Duration::from_secs(1),
     }
 }
 
@@ -302,37 +304,14 @@ pub(crate) async fn dial_control(
     target: &Target,
     config: &PostgresConfig,
 ) -> Result<(Session, bool), ConnectError> {
-    let dial = |timeouts| Box::pin(target.dial(timeouts, ignore_notifications()));
+    let dial = |timeouts| Box::pin(target.dial(timeouts));
     match dial(Some(timeouts_without_idle_limit(config))).await {
         Err(ConnectError::Pooler { .. }) => Ok((dial(None).await?, true)),
         dialled => Ok((dialled?, false)),
     }
 }
 
-fn store_id(factory: &SessionFactory) -> Result<StoreId, ConnectError> {
-    let facts = factory.facts.lock().clone();
-    let memory = facts.control.map(|(_, identity)| identity.memory);
-    let memory = memory.ok_or_else(|| ConnectError::Unreachable {
-        host: factory.target.hosts_for_display(),
-        source: "the store told no identity".into(),
-    })?;
-    // The cluster without its timeline: a promoted standby is the same store.
-    let cluster = memory.split('/').next().unwrap_or_default();
-    let database = factory.target.params().config.get_dbname().unwrap_or("");
-    Ok(StoreId::new(format!(
-        "postgres:{cluster}/{database}/{}",
-        factory.schema.as_str()
-    )))
-}
-
-#[derive(Debug, Clone, Copy)]
-enum Role {
-    Control,
-    Listener,
-}
-
 /// Opens sessions and prepares them for use.
-#[derive(Clone)]
 struct SessionFactory {
     config: PostgresConfig,
     schema: Schema,
@@ -344,17 +323,15 @@ struct SessionFactory {
 }
 
 impl SessionFactory {
-    fn dialler(&self, role: Role) -> Dialler {
-        let factory = self.clone();
-        Arc::new(move || {
-            let factory = factory.clone();
-            Box::pin(async move {
-                match role {
-                    Role::Control => factory.control_session(false).await,
-                    Role::Listener => factory.listener_session().await,
-                }
-            })
-        })
+    /// Call it after the first control session, which reads the store's identity.
+    fn store_id(&self) -> StoreId {
+        let control = self.facts.lock().control.clone();
+        let memory = control.map_or_else(String::new, |(_, identity)| identity.memory);
+        // The cluster without its timeline: a promoted standby is the same store.
+        let cluster = memory.split('/').next().unwrap_or_default();
+        let database = self.target.params().config.get_dbname().unwrap_or("");
+        let schema = self.schema.as_str();
+        StoreId::new(format!("postgres:{cluster}/{database}/{schema}"))
     }
 
     async fn control_session(&self, migrate: bool) -> Result<Session, ConnectError> {
@@ -428,36 +405,28 @@ impl SessionFactory {
 
     async fn listener_session(&self) -> Result<Session, ConnectError> {
         let (notifier, own_channel) = (self.notifier.clone(), self.schema.channel());
-        let inbox: NotificationHandler = Arc::new(move |news| {
+        let session = self.target.dial(Some(timeouts(&self.config))).await?;
+        session.on_notification(Box::new(move |news| {
             if news.channel() == own_channel {
                 notifier.received(news.payload());
             } else {
                 notifier.received_on_channel(news.channel(), news.payload());
             }
-        });
-        let session = self
-            .target
-            .dial(Some(timeouts(&self.config)), inbox)
-            .await?;
+        }));
         let server_info = server_info::handshake(&session, &self.target).await?;
         server_info::refuse_pooler(&session, &server_info, &self.target)?;
         let identity =
             server_info::read_identity(&session, &self.schema, &self.config, &self.wal_position)
                 .await?;
         // The shared lock shows, for as long as the session lasts, that the schema is in use (I5).
+        let (channel, fleet_lock) = (self.schema.channel(), self.schema.fleet_lock());
         let mut start = vec![
-            format!("listen \"{}\"", self.schema.channel()),
-            format!(
-                "select pg_catalog.pg_advisory_lock_shared({})",
-                self.schema.fleet_lock()
-            ),
+            format!("listen \"{channel}\""),
+            format!("select pg_catalog.pg_advisory_lock_shared({fleet_lock})"),
         ];
-        let channels = self.notifier.channels();
-        start.extend(
-            channels
-                .iter()
-                .map(|channel| format!("listen {}", quote_identifier(channel))),
-        );
+        for channel in self.notifier.channels() {
+            start.push(format!("listen {}", quote_identifier(&channel)));
+        }
         let listening = session.client().batch_execute(&start.join("; ")).await;
         listening.map_err(|error| ConnectError::failed("listen", error))?;
         self.facts.lock().listener = Some((server_info, identity));
@@ -465,22 +434,30 @@ impl SessionFactory {
     }
 }
 
-/// Probes the listening session, and tells the notifier when it starts and ends.
-struct ListenerMonitor {
-    notifier: Arc<Notifier>,
-    schema: Schema,
-    wal_position: Arc<LastWalPosition>,
+struct ControlDialler(Arc<SessionFactory>);
+
+impl Dialler for ControlDialler {
+    async fn dial(&self) -> Result<Session, ConnectError> {
+        self.0.control_session(false).await
+    }
 }
 
-impl SessionObserver for ListenerMonitor {
+/// Probes each listening session, and tells the notifier when it starts and ends.
+struct ListenerDialler(Arc<SessionFactory>);
+
+impl Dialler for ListenerDialler {
+    async fn dial(&self) -> Result<Session, ConnectError> {
+        self.0.listener_session().await
+    }
+
     fn session_started(&self, session: &Arc<Session>) {
-        self.notifier.connected();
-        let (schema, wal_position) = (self.schema.clone(), self.wal_position.clone());
+        self.0.notifier.connected();
+        let (schema, wal_position) = (self.0.schema.clone(), self.0.wal_position.clone());
         tokio::spawn(probe(Arc::downgrade(session), schema, wal_position));
     }
 
     fn session_ended(&self) {
-        self.notifier.disconnected();
+        self.0.notifier.disconnected();
     }
 }
 

@@ -70,13 +70,13 @@ pub(crate) struct LeaseStore {
 
 impl LeaseStore {
     pub(crate) fn new(connections: Arc<Connections>, liveness: Arc<Liveness>) -> Self {
-        let batches = |operation| RequestBatcher::start(&connections, operation);
+        let batches = |operation| RequestBatcher::start(&connections, operation, None);
         let cancelled_waits = batches(Operation::Leave);
         Self {
             acquisitions: batches(Operation::Acquire),
             renewals: batches(Operation::Renew),
             releases: batches(Operation::Release),
-            waits: RequestBatcher::for_waits(&connections, &cancelled_waits),
+            waits: RequestBatcher::start(&connections, Operation::Wait, Some(&cancelled_waits)),
             cancelled_waits,
             writers: BlockingWriters::default(),
             losses_seen: Mutex::default(),
@@ -86,6 +86,7 @@ impl LeaseStore {
     }
 
     fn request_for(&self, claim: &Claim) -> Request {
+        let schema = &self.connections.schema;
         Request {
             id: lease_id(&claim.key),
             key: claim.key.as_str().to_owned(),
@@ -94,10 +95,7 @@ impl LeaseStore {
             attempt: i64::from(claim.id),
             span: microseconds(claim.ttl),
             token: claim.floor.map(i64::from),
-            old_lock: self
-                .connections
-                .schema
-                .advisory_key("lock", claim.key.as_str()),
+            old_lock: schema.advisory_key("lock", claim.key.as_str()),
             successor: None,
             notification_id: Uuid::nil(),
             trusted: claim.trusted,
@@ -302,18 +300,13 @@ impl LeaseRequests for LeaseStore {
     async fn wait_turn(&self, claim: &Claim) -> Result<(), StoreError> {
         check_texts(claim)?;
         let mut request = self.request_for(claim);
-        request.notification_id = Uuid::from_u128(rand::random());
-        let notification_id = request.notification_id.to_string();
-        let mut called = self
-            .connections
-            .notifier
-            .listen(NotificationKind::Lease, &notification_id);
+        let id = Uuid::from_u128(rand::random());
+        request.notification_id = id;
+        let mut called = self.connections.listen(NotificationKind::Lease, id);
         // Notified when the waiter before this one was called: this one is next if that one does
         // not take its turn.
-        let mut next_in_line = self
-            .connections
-            .notifier
-            .listen(NotificationKind::Lease, &format!("{notification_id}+"));
+        let next = format!("{id}+");
+        let mut next_in_line = self.connections.listen(NotificationKind::Lease, next);
         let check_interval = if self.connections.listener().is_some() {
             CHECK_INTERVAL
         } else {
@@ -357,10 +350,8 @@ impl LeaseRequests for LeaseStore {
     }
 
     async fn changed(&self, key: &Key) -> Result<(), StoreError> {
-        let mut changes = self
-            .connections
-            .notifier
-            .listen(NotificationKind::Lease, &lease_id(key).to_string());
+        let id = lease_id(key);
+        let mut changes = self.connections.listen(NotificationKind::Lease, id);
         let answer = self.read_holder(key).await?;
         let ends = match answer.verdict.as_str() {
             "held" => answer.free_in(),

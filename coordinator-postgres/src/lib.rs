@@ -30,6 +30,7 @@ mod server_info;
 mod session;
 mod store_error;
 mod store_info;
+mod task;
 mod transaction;
 
 pub use backend::PostgresBackend;

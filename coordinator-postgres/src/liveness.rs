@@ -20,6 +20,7 @@ use crate::connections::Connections;
 use crate::liveness_reports::LivenessProof;
 use crate::session::Session;
 use crate::store_error::StoreError;
+use crate::task::spawn_guarded;
 
 /// Tells the process before ours in the ring to watch us.
 const NOTIFY_WATCHER: &str = "select {schema}.process_enters($1)";
@@ -31,26 +32,17 @@ const JOIN_REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(crate) struct Liveness {
     connections: Arc<Connections>,
-    /// Serializes the reports.
-    report_mutex: Arc<tokio::sync::Mutex<()>>,
-    _stop: DropGuard,
+    _tasks: [DropGuard; 2],
 }
 
 impl Liveness {
     pub(crate) fn start(connections: &Arc<Connections>) -> Arc<Self> {
-        let stop = CancellationToken::new();
-        let report_mutex = Arc::default();
-        let (stopped, maintains) = (
-            stop.clone(),
-            maintain_proof(connections.clone(), Arc::clone(&report_mutex)),
-        );
-        tokio::spawn(async move { stopped.run_until_cancelled(maintains).await });
-        let (stopped, watches) = (stop.clone(), watch::watch(connections.clone()));
-        tokio::spawn(async move { stopped.run_until_cancelled(watches).await });
         Arc::new(Self {
             connections: connections.clone(),
-            report_mutex,
-            _stop: stop.drop_guard(),
+            _tasks: [
+                spawn_guarded(maintain_proof(connections.clone())),
+                spawn_guarded(watch::watch(connections.clone())),
+            ],
         })
     }
 
@@ -70,9 +62,9 @@ impl Liveness {
     /// Runs as a task, so that it completes even if the caller gives up: the effect of its
     /// statements must be known.
     fn spawn_update(&self) -> tokio::task::JoinHandle<()> {
-        let (connections, report_mutex) = (self.connections.clone(), self.report_mutex.clone());
+        let connections = self.connections.clone();
         tokio::spawn(async move {
-            if let Err(error) = update_proof(&connections, &report_mutex).await {
+            if let Err(error) = update_proof(&connections).await {
                 debug!(%error, "the store does not know yet that this process lives");
             }
         })
@@ -99,17 +91,12 @@ impl Liveness {
     /// this process for dead. Cancel safe.
     pub(crate) async fn session_lost_since(&self, known: u64) {
         let mut session_losses = self.connections.reports.session_losses.subscribe();
-        if session_losses
-            .wait_for(|count| *count > known)
-            .await
-            .is_err()
-        {
-            std::future::pending::<()>().await;
-        }
+        // This cannot fail, because `self` keeps the sender.
+        drop(session_losses.wait_for(|count| *count > known).await);
     }
 }
 
-async fn maintain_proof(connections: Arc<Connections>, report_mutex: Arc<tokio::sync::Mutex<()>>) {
+async fn maintain_proof(connections: Arc<Connections>) {
     let Some(listener) = connections.listener() else {
         return; // Behind a pooler there is no proof, and leases end by their TTL.
     };
@@ -118,7 +105,7 @@ async fn maintain_proof(connections: Arc<Connections>, report_mutex: Arc<tokio::
     loop {
         control.mark_unchanged();
         listener.mark_unchanged();
-        let pause = match update_proof(&connections, &report_mutex).await {
+        let pause = match update_proof(&connections).await {
             Ok(()) => {
                 backoff.reset();
                 Duration::MAX
@@ -137,20 +124,16 @@ async fn maintain_proof(connections: Arc<Connections>, report_mutex: Arc<tokio::
 }
 
 /// Brings the store's knowledge in line with the present sessions.
-async fn update_proof(
-    connections: &Connections,
-    report_mutex: &tokio::sync::Mutex<()>,
-) -> Result<(), StoreError> {
-    let _one = report_mutex.lock().await;
+async fn update_proof(connections: &Connections) -> Result<(), StoreError> {
     let reports = &connections.reports;
+    let _one = reports.update_mutex.lock().await;
     let sessions = connections.direct_sessions();
     let proof = reports.state.lock().proof.clone();
     let proof = match (&sessions, proof) {
         (Some(sessions), Some(proof)) if proof.is_held_by(sessions) => Some(proof),
         (_, Some(_)) => {
-            reports
-                .withdraw(&*connections.control().session().await?)
-                .await?;
+            let session = connections.control().session().await?;
+            reports.withdraw(&session).await?;
             None
         }
         (_, None) => None,
@@ -198,9 +181,8 @@ async fn take_lock(
     connections: &Connections,
     sessions: [Arc<Session>; 2],
 ) -> Result<LivenessProof, StoreError> {
-    let lock_id = connections
-        .schema
-        .advisory_key("process", &Uuid::from_u128(rand::random()).to_string());
+    let name = Uuid::from_u128(rand::random()).to_string();
+    let lock_id = connections.schema.advisory_key("process", &name);
     for session in &sessions {
         let taken = "select pg_catalog.pg_advisory_lock_shared($1)";
         session.query(taken, &[&lock_id]).await?;
@@ -216,10 +198,10 @@ async fn take_lock(
         _stop_watching: Arc::new(stop.drop_guard()),
     };
     connections.reports.state.lock().proof = Some(proof.clone());
-    let [control, listener] = proof
-        .sessions
-        .each_ref()
-        .map(|session| session.end_signal());
+    let (control, listener) = (
+        proof.sessions[0].end_signal(),
+        proof.sessions[1].end_signal(),
+    );
     let reports = Arc::downgrade(&connections.reports);
     let both_end = async move {
         tokio::join!(control, listener);

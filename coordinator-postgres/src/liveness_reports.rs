@@ -19,7 +19,7 @@ use crate::config::PostgresConfig;
 use crate::names::Schema;
 use crate::query::Param;
 use crate::session::Session;
-use crate::store_error::StoreError;
+use crate::store_error::{StoreError, milliseconds};
 
 const REPORT: &str = "select run, was_dead from {schema}.process_report($1, $2, $3, $4, $5, $6)";
 /// How long to wait for a remaining session, which may hang, to release the old lock.
@@ -36,6 +36,8 @@ pub(crate) struct LivenessReports {
     /// An instance that was idle for this long has no lease and no member left.
     idle_limit: Duration,
     pub(crate) state: Mutex<State>,
+    /// Serializes the updates of the proof.
+    pub(crate) update_mutex: tokio::sync::Mutex<()>,
     /// Counts how often both sessions ended while the store accepted them as proof.
     pub(crate) session_losses: signal::Sender<u64>,
 }
@@ -70,11 +72,8 @@ pub(crate) struct LivenessProof {
 
 impl LivenessProof {
     pub(crate) fn is_held_by(&self, sessions: &[Arc<Session>; 2]) -> bool {
-        let pairs = self.sessions.iter().zip(sessions);
-        !self.withdrawn
-            && pairs
-                .into_iter()
-                .all(|(ours, current)| Arc::ptr_eq(ours, current))
+        let mut pairs = self.sessions.iter().zip(sessions);
+        !self.withdrawn && pairs.all(|(ours, current)| Arc::ptr_eq(ours, current))
     }
 }
 
@@ -87,6 +86,7 @@ impl LivenessReports {
             fast_death: config.fast_death,
             idle_limit: (config.max_ttl * 2).max(Duration::from_mins(1)),
             state: Mutex::default(),
+            update_mutex: tokio::sync::Mutex::default(),
             session_losses: signal::Sender::new(0),
         }
     }
@@ -149,7 +149,7 @@ impl LivenessReports {
         let (instances, version) = self
             .next_report(proof)
             .ok_or_else(|| session.closed_error())?;
-        let silence = i64::try_from(self.tolerated_silence.as_millis()).unwrap_or(i64::MAX);
+        let silence = milliseconds(self.tolerated_silence);
         let parameters: [&dyn Param; _] = [
             &instances,
             &self.backend,
@@ -159,10 +159,10 @@ impl LivenessReports {
             &self.fast_death,
         ];
         let rows = session.query(&self.statement, &parameters).await?;
-        let answer = rows
-            .first()
-            .map(|row| Ok::<_, StoreError>((row.try_get(0)?, row.try_get(1)?)));
-        Ok(answer.transpose()?.unwrap_or_default())
+        match rows.first() {
+            Some(row) => Ok((row.try_get(0)?, row.try_get(1)?)),
+            None => Ok((String::new(), false)),
+        }
     }
 
     /// The instances and the version of the next report. `None` if it would name a proof that was

@@ -313,11 +313,8 @@ impl MemberRequests for Members {
     /// independently. It is ignored here: after a false hint the runtime would be slow to believe
     /// the next one.
     async fn changed(&self, group: &Group, known: Versions) -> Result<(), StoreError> {
-        let subject = group_id(group).to_string();
-        let mut waiter = self
-            .connections
-            .notifier
-            .listen(NotificationKind::Members, &subject);
+        let id = group_id(group);
+        let mut waiter = self.connections.listen(NotificationKind::Members, id);
         while self.versions(group).await? == known {
             waiter.notified().await;
         }

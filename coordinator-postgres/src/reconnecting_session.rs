@@ -1,28 +1,22 @@
 //! A session that reconnects whenever it ends.
 
 use std::fmt;
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::Backoff;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::DropGuard;
 use tracing::{debug, info, warn};
 
 use crate::error::ConnectError;
 use crate::session::Session;
 use crate::store_error::StoreError;
+use crate::task::spawn_guarded;
 
 /// How long a call waits for a session that is being dialled.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
-
-type Dialling = Pin<Box<dyn Future<Output = Result<Session, ConnectError>> + Send>>;
-
-/// Opens a session and prepares it for use.
-pub(crate) type Dialler = Arc<dyn Fn() -> Dialling + Send + Sync>;
 
 /// Whether there is a session.
 #[derive(Debug, Clone)]
@@ -32,10 +26,12 @@ pub(crate) enum SessionState {
     Down(Arc<str>),
 }
 
-/// Observes when sessions start and end.
-pub(crate) trait SessionObserver: Send + Sync + 'static {
-    fn session_started(&self, session: &Arc<Session>);
-    fn session_ended(&self);
+/// Opens the sessions of a [`ReconnectingSession`], and is told when they start and end.
+pub(crate) trait Dialler: Send + Sync + 'static {
+    /// Opens a session and prepares it for use.
+    fn dial(&self) -> impl Future<Output = Result<Session, ConnectError>> + Send;
+    fn session_started(&self, _session: &Arc<Session>) {}
+    fn session_ended(&self) {}
 }
 
 /// Keeps one session open, and reconnects when it ends. Dropping this ends it.
@@ -47,27 +43,13 @@ pub(crate) struct ReconnectingSession {
 
 impl ReconnectingSession {
     /// Starts with this session, and reconnects from then on.
-    pub(crate) fn start(
-        name: &'static str,
-        first: Session,
-        dialler: Dialler,
-        observer: Option<Arc<dyn SessionObserver>>,
-    ) -> Self {
-        let stop = CancellationToken::new();
+    pub(crate) fn start(name: &'static str, first: Session, dialler: impl Dialler) -> Self {
         let first = Arc::new(first);
         let (state_sender, state) = watch::channel(SessionState::Up(first.clone()));
-        let task = ReconnectTask {
-            name,
-            state_sender,
-            dialler,
-            observer,
-        };
-        let stopped = stop.clone();
-        tokio::spawn(async move { stopped.run_until_cancelled(task.run(first)).await });
         Self {
             name,
             state,
-            _stop: stop.drop_guard(),
+            _stop: spawn_guarded(keep_open(name, first, dialler, state_sender)),
         }
     }
 
@@ -121,59 +103,50 @@ impl fmt::Debug for ReconnectingSession {
 /// The same warning is repeated after this time.
 const REPEAT_WARNING_AFTER: Duration = Duration::from_secs(60);
 
-struct ReconnectTask {
+async fn keep_open(
     name: &'static str,
-    state_sender: watch::Sender<SessionState>,
-    dialler: Dialler,
-    observer: Option<Arc<dyn SessionObserver>>,
+    mut session: Arc<Session>,
+    dialler: impl Dialler,
+    state: watch::Sender<SessionState>,
+) {
+    loop {
+        dialler.session_started(&session);
+        let ended = session.ended().await;
+        info!(session = name, reason = %ended.reason, "session ended");
+        state.send_replace(SessionState::Down(ended.reason));
+        drop(session);
+        dialler.session_ended();
+        session = redial(name, &dialler, &state).await;
+        debug!(session = name, "session up again");
+        state.send_replace(SessionState::Up(session.clone()));
+    }
 }
 
-impl ReconnectTask {
-    async fn run(self, first: Arc<Session>) {
-        let mut session = first;
-        loop {
-            if let Some(observer) = &self.observer {
-                observer.session_started(&session);
-            }
-            let ended = session.ended().await;
-            info!(session = self.name, reason = %ended.reason, "session ended");
-            self.state_sender
-                .send_replace(SessionState::Down(ended.reason));
-            drop(session);
-            if let Some(observer) = &self.observer {
-                observer.session_ended();
-            }
-            session = self.dial().await;
-            debug!(session = self.name, "session up again");
-            self.state_sender
-                .send_replace(SessionState::Up(session.clone()));
+async fn redial(
+    name: &'static str,
+    dialler: &impl Dialler,
+    state: &watch::Sender<SessionState>,
+) -> Arc<Session> {
+    // The pauses are short: a leader that waits for a server to come back has only a part of its
+    // TTL left.
+    let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
+    let mut last_warning: Option<(Instant, String)> = None;
+    loop {
+        let error = match Box::pin(dialler.dial()).await {
+            Ok(session) => return Arc::new(session),
+            Err(error) => error,
+        };
+        let source = std::error::Error::source(&error).map(ToString::to_string);
+        let why = error.to_string();
+        let is_old = |(at, warning): &(Instant, String)| {
+            *warning == why && at.elapsed() < REPEAT_WARNING_AFTER
+        };
+        if !last_warning.as_ref().is_some_and(is_old) {
+            warn!(session = name, %error, source, "cannot connect: trying again until it works");
+            last_warning = Some((Instant::now(), why.clone()));
         }
-    }
-
-    async fn dial(&self) -> Arc<Session> {
-        // The pauses are short: a leader that waits for a server to come back has only a part of
-        // its TTL left.
-        let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
-        let mut last_warning: Option<(Instant, String)> = None;
-        loop {
-            match (self.dialler)().await {
-                Ok(session) => return Arc::new(session),
-                Err(error) => {
-                    let source = std::error::Error::source(&error).map(ToString::to_string);
-                    let why = error.to_string();
-                    let is_old = |(at, warning): &(Instant, String)| {
-                        *warning == why && at.elapsed() < REPEAT_WARNING_AFTER
-                    };
-                    if !last_warning.as_ref().is_some_and(is_old) {
-                        warn!(session = self.name, %error, source, "cannot connect: trying again until it works");
-                        last_warning = Some((Instant::now(), why.clone()));
-                    }
-                    self.state_sender
-                        .send_replace(SessionState::Down(why.into()));
-                }
-            }
-            let pause = backoff.next(&mut rand::rng());
-            sleep(pause).await;
-        }
+        state.send_replace(SessionState::Down(why.into()));
+        let pause = backoff.next(&mut rand::rng());
+        sleep(pause).await;
     }
 }

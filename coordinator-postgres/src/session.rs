@@ -9,7 +9,8 @@ mod tls;
 mod url;
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
@@ -28,17 +29,13 @@ pub(crate) use url::pairs_of_text;
 
 use crate::query::{Param, typed};
 use crate::store_error::StoreError;
+use backend_pid::BackendPid;
 
 /// Handles each notification, on the session's own task. Must not block.
-pub(crate) type NotificationHandler = Arc<dyn Fn(Notification) + Send + Sync>;
+type NotificationHandler = Box<dyn Fn(Notification) + Send + Sync>;
 
 /// The reason to abandon a session whose server is read-only.
 pub(crate) const DEMOTED: &str = "the server is no primary any more";
-
-/// For sessions that listen on no channel.
-pub(crate) fn ignore_notifications() -> NotificationHandler {
-    Arc::new(|_| {})
-}
 
 /// How a session ended.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -53,8 +50,8 @@ pub(crate) struct Session {
     /// The PID of the backend that greeted us. Behind a pooler another one may serve us later.
     pid: Option<i32>,
     addresses: SocketAddrs,
-    ended: watch::Receiver<Option<SessionEnded>>,
-    end_sender: watch::Sender<Option<SessionEnded>>,
+    ended: watch::Sender<Option<SessionEnded>>,
+    handler: Arc<OnceLock<NotificationHandler>>,
     /// A duplicate of the socket. It keeps the connection open for as long as this value lives,
     /// even when the runtime has shut down and dropped all its tasks.
     socket: Socket,
@@ -66,40 +63,45 @@ pub(crate) struct Session {
 impl Session {
     /// Starts the task that reads the socket.
     fn start<S, T>(
-        client: Client,
-        connection: Connection<S, T>,
-        pid: Option<i32>,
+        (client, connection): (Client, Connection<S, T>),
+        pid: &BackendPid,
         addresses: SocketAddrs,
         socket: Socket,
-        on_notification: NotificationHandler,
     ) -> Self
     where
         S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
         T: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
     {
-        let (end_sender, ended) = watch::channel(None);
-        let task_end_sender = end_sender.clone();
-        let abandoned = ended.clone();
-        let on_notification = move |notification| {
-            if abandoned.borrow().is_none() {
-                on_notification(notification);
-            }
-        };
+        let ended = watch::Sender::new(None);
+        let handler = Arc::new(OnceLock::<NotificationHandler>::new());
+        let (task_ended, task_handler) = (ended.clone(), handler.clone());
         let task = tokio::spawn(async move {
+            let on_notification = |notification| {
+                if let Some(handler) = task_handler.get()
+                    && task_ended.borrow().is_none()
+                {
+                    handler(notification);
+                }
+            };
             let reason = drive(connection, on_notification).await;
             trace!(reason, "session ended");
-            record_end(&task_end_sender, &reason);
+            record_end(&task_ended, &reason);
         });
         Self {
             client,
-            pid,
+            pid: Some(pid.load(Ordering::Relaxed)).filter(|pid| *pid != 0),
             addresses,
             ended,
-            end_sender,
+            handler,
             socket,
             task: task.abort_handle(),
             last_answer: Mutex::new(Instant::now()),
         }
+    }
+
+    /// Sets the handler of notifications. Call it once, before the session listens on any channel.
+    pub(crate) fn on_notification(&self, handler: NotificationHandler) {
+        self.handler.get_or_init(|| handler);
     }
 
     /// Sends statements. Concurrent requests are pipelined, in the order of their first poll.
@@ -130,19 +132,13 @@ impl Session {
 
     /// Waits until the session has ended. Cancel safe.
     pub(crate) async fn ended(&self) -> SessionEnded {
-        let mut ended = self.ended.clone();
-        let found = ended.wait_for(Option::is_some).await;
-        found
-            .ok()
-            .and_then(|found| found.clone())
-            .unwrap_or(SessionEnded {
-                reason: "it was closed".into(),
-            })
+        self.end_signal().await;
+        self.end_reason()
     }
 
     /// The same as a future that keeps nothing alive. Cancel safe.
     pub(crate) fn end_signal(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut ended = self.ended.clone();
+        let mut ended = self.ended.subscribe();
         async move {
             // An error means that the sender is gone, so the session has ended.
             drop(ended.wait_for(Option::is_some).await);
@@ -160,7 +156,7 @@ impl Session {
     /// Treats the session as ended: this process gets no more notifications from it. The socket
     /// stays open, so whatever the session holds on the server stays until this is dropped.
     pub(crate) fn abandon(&self, reason: &str) {
-        record_end(&self.end_sender, reason);
+        record_end(&self.ended, reason);
     }
 
     /// Closes the socket at once, without a `Terminate` message: the server sees the end of the
@@ -185,10 +181,13 @@ impl Session {
 
     /// The error for a session that has ended.
     pub(crate) fn closed_error(&self) -> StoreError {
-        let reason = self.ended.borrow().clone();
-        StoreError::indeterminate(reason.unwrap_or(SessionEnded {
+        StoreError::indeterminate(self.end_reason())
+    }
+
+    fn end_reason(&self) -> SessionEnded {
+        self.ended.borrow().clone().unwrap_or(SessionEnded {
             reason: "it was closed".into(),
-        }))
+        })
     }
 }
 

@@ -102,10 +102,7 @@ impl Drop for ChannelSubscription {
 
 /// Executes a statement in the listening session.
 async fn execute_on_listener(connections: &Connections, statement: &str) -> Result<(), StoreError> {
-    let listener = connections.listener();
-    let listener =
-        listener.ok_or_else(|| StoreError::rejected("nobody can listen through a pooler"))?;
-    let session = listener.session().await?;
+    let session = connections.listening_session().await?;
     tokio::select! {
         done = session.client().batch_execute(statement) => done.map_err(|error| session.call_error(error)),
         // The session may have been abandoned while its socket is still open.

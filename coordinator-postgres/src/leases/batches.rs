@@ -11,13 +11,14 @@ use coordinator_core::{ErrorKind, FencingToken, Holder, Instance, MemberId};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tokio_postgres::Row;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::DropGuard;
 use uuid::Uuid;
 
 use crate::connections::Connections;
 use crate::query::{Param, column};
 use crate::row_lock_retry::RowLockRetry;
 use crate::store_error::{StoreError, unsigned};
+use crate::task::spawn_guarded;
 
 /// The length of each queue. When it is full, callers wait.
 const MAX_QUEUED: usize = 10_000;
@@ -148,33 +149,19 @@ pub(super) struct RequestBatcher {
 }
 
 impl RequestBatcher {
-    pub(super) fn start(connections: &Arc<Connections>, operation: Operation) -> Self {
-        Self::with(connections, operation, None)
-    }
-
-    /// A batcher for waits. If a caller gives up while its request is under way, the waiter would
-    /// stay in the queue, so `cancelled_waits` removes it afterwards.
-    pub(super) fn for_waits(connections: &Arc<Connections>, cancelled_waits: &Self) -> Self {
-        Self::with(
-            connections,
-            Operation::Wait,
-            Some(cancelled_waits.queue.clone()),
-        )
-    }
-
-    fn with(
+    /// `abandoned` gets the requests that were carried out after their caller gave up. Waits need
+    /// this: the waiter would stay in the store's queue.
+    pub(super) fn start(
         connections: &Arc<Connections>,
         operation: Operation,
-        abandoned: Option<RequestQueue>,
+        abandoned: Option<&Self>,
     ) -> Self {
         let (queue, requests) = mpsc::channel(MAX_QUEUED);
-        let stop = CancellationToken::new();
+        let abandoned = abandoned.map(|batcher| batcher.queue.clone());
         let sends = send_all(connections.clone(), operation, requests, abandoned);
-        let stopped = stop.clone();
-        tokio::spawn(async move { stopped.run_until_cancelled(sends).await });
         Self {
             queue,
-            _stop: stop.drop_guard(),
+            _stop: spawn_guarded(sends),
         }
     }
 
@@ -215,10 +202,8 @@ async fn send_all(
     while requests.recv_many(&mut batch, max_batch).await > 0 {
         // Renewals leave at once over a new session: holders may be waiting for the answer before
         // they continue.
-        let session = connections
-            .control()
-            .current()
-            .and_then(|session| session.pid());
+        let session = connections.control().current();
+        let session = session.and_then(|session| session.pid());
         if renews && session.is_some() && session == sent_over {
             let (mut shortest, mut seen) = (Duration::MAX, 0);
             while batch.len() < max_batch {
@@ -266,10 +251,10 @@ fn reply(
     for (index, (request, reply)) in batch.into_iter().enumerate() {
         let Some(reply) = reply else { continue };
         let answer = match answers {
-            Ok(answers) => match answers.get(index).and_then(Option::clone) {
-                Some(answer) => Ok(answer),
-                None => Err(StoreError::unreadable("nothing")),
-            },
+            Ok(answers) => {
+                let answer = answers.get(index).cloned().flatten();
+                answer.ok_or_else(|| StoreError::unreadable("nothing"))
+            }
             Err(error) => Err(error.duplicate()),
         };
         if reply.send(answer).is_err()

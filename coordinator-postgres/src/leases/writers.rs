@@ -13,7 +13,6 @@ use uuid::Uuid;
 
 use crate::connections::Connections;
 use crate::query::typed;
-use crate::session::{Session, ignore_notifications};
 
 /// Since when each grant has been blocked. This outlives a single request: callers give up after a
 /// part of a TTL, and ask again.
@@ -44,11 +43,8 @@ impl BlockingWriters {
             };
             sleep_until(since + claim.ttl * 9 / 10).await;
             self.since.lock().insert(grant, Instant::now());
-            let (connections, key, report_mutex) = (
-                connections.clone(),
-                claim.key.clone(),
-                self.report_mutex.clone(),
-            );
+            let (connections, key) = (connections.clone(), claim.key.clone());
+            let report_mutex = self.report_mutex.clone();
             tokio::spawn(async move {
                 let Ok(_one) = report_mutex.try_lock() else {
                     return;
@@ -72,17 +68,16 @@ const LOCK_WAIT: Duration = Duration::from_secs(1);
 const SETTLE_TIME: Duration = Duration::from_millis(50);
 
 async fn report_writers(connections: &Connections, key: &Key, fence: Uuid) -> Result<(), BoxError> {
-    let session = connections
-        .target
-        .dial(None, ignore_notifications())
-        .await?;
+    let session = connections.target.dial(None).await?;
     // In one transaction, so that a pooler keeps it in one session.
     let begin = format!(
         "begin isolation level read committed read write; set local lock_timeout = 0; set local statement_timeout = {}",
         LOCK_WAIT.as_millis()
     );
     session.client().batch_execute(&begin).await?;
-    let pid = own_pid(&session).await?;
+    let own_pid = "select pg_catalog.pg_backend_pid()";
+    let row = session.client().query_typed_one(own_pid, &[]).await?;
+    let pid = row.try_get(0)?;
     let statement = connections.sql("select from {schema}.fence where id = $1 for update");
     let parameters = typed(&[&fence]);
     let wait = session.client().query_typed(&statement, &parameters);
@@ -95,12 +90,6 @@ async fn report_writers(connections: &Connections, key: &Key, fence: Uuid) -> Re
     drop(tokio::join!(wait, logged));
     session.client().batch_execute("rollback").await?;
     Ok(())
-}
-
-async fn own_pid(session: &Session) -> Result<i32, BoxError> {
-    let asked = "select pg_catalog.pg_backend_pid()";
-    let row = session.client().query_typed_one(asked, &[]).await?;
-    Ok(row.try_get(0)?)
 }
 
 async fn log_writers(connections: &Connections, key: &Key, pid: i32) {

@@ -14,11 +14,12 @@ use tracing::{debug, info};
 use uuid::Uuid;
 
 use crate::connections::Connections;
+use crate::error::ConnectError;
 use crate::notifier::NotificationKind;
 use crate::query::Param;
 use crate::server_info;
-use crate::session::{Session, Timeouts, ignore_notifications};
-use crate::store_error::StoreError;
+use crate::session::{Session, Timeouts};
+use crate::store_error::{StoreError, milliseconds};
 
 const NEXT_PROCESS: &str = "select {schema}.process_next($1)";
 const WATCH_PROCESS: &str = "call {schema}.process_watch($1, $2, null)";
@@ -49,12 +50,11 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Cancel safe.
 pub(super) async fn watch(connections: Arc<Connections>) {
     let mut session = None;
-    let new_backoff = || Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
-    let mut backoff = new_backoff();
+    let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
     loop {
         let mut liveness_lock = connections.liveness_lock.subscribe();
         match watch_next(&connections, &mut session).await {
-            Ok(()) => backoff = new_backoff(),
+            Ok(()) => backoff.reset(),
             Err(error) => {
                 debug!(%error, "no other process is watched for a moment");
                 session = None;
@@ -77,16 +77,10 @@ async fn watch_next(
         return Ok(());
     };
     // Notified when the next process in the ring changes.
-    let subject = Uuid::from_u128(u128::from(own.cast_unsigned())).to_string();
-    let mut ring_changed = connections
-        .notifier
-        .listen(NotificationKind::Lease, &subject);
-    let rows = connections.call(NEXT_PROCESS, &[&own]).await?;
-    let next: Option<i64> = rows
-        .first()
-        .map(|row| row.try_get(0))
-        .transpose()?
-        .flatten();
+    let subject = Uuid::from_u128(u128::from(own.cast_unsigned()));
+    let mut ring_changed = connections.listen(NotificationKind::Lease, subject);
+    let row = connections.call_row(NEXT_PROCESS, &[&own]).await?;
+    let next: Option<i64> = row.try_get(0)?;
     // True if our own lock changed, false if the ring did.
     let changed = async {
         tokio::select! {
@@ -112,15 +106,14 @@ async fn watch_next(
     if session.as_ref().is_none_or(Session::is_ended) {
         let dialled = timeout(DIAL_TIMEOUT, dial(connections)).await;
         let late = |_| StoreError::unavailable("the server did not let the watching session in");
-        *session = Some(dialled.map_err(late)??);
+        let refused = |error: ConnectError| StoreError::unavailable(error.to_string());
+        *session = Some(dialled.map_err(late)?.map_err(refused)?);
     }
     let Some(watching) = session else {
         return Ok(());
     };
-    let (statement, interval) = (
-        connections.sql(WATCH_PROCESS),
-        i64::try_from(WATCH_INTERVAL.as_millis()).unwrap_or(i64::MAX),
-    );
+    let statement = connections.sql(WATCH_PROCESS);
+    let interval = milliseconds(WATCH_INTERVAL);
     let parameters: [&dyn Param; _] = [&next, &interval];
     let answer = {
         let mut waits = std::pin::pin!(watching.query(&statement, &parameters));
@@ -156,24 +149,15 @@ async fn cancel(
     Ok(None)
 }
 
-async fn dial(connections: &Connections) -> Result<Session, StoreError> {
+async fn dial(connections: &Connections) -> Result<Session, ConnectError> {
     let timeouts = Timeouts {
         idle: IDLE_TIMEOUT,
         silence: IDLE_TIMEOUT,
-        check: Duration::from_secs(1),
     };
-    let dialled = async {
-        let session = connections
-            .target
-            .dial(Some(timeouts), ignore_notifications())
-            .await?;
-        let server_info = server_info::handshake(&session, &connections.target).await?;
-        server_info::refuse_pooler(&session, &server_info, &connections.target)?;
-        // Only for speed after a death, so errors do not matter.
-        drop(session.query(&connections.sql(WARM_UP), &[]).await);
-        Ok::<_, crate::error::ConnectError>(session)
-    };
-    dialled
-        .await
-        .map_err(|error| StoreError::unavailable(error.to_string()))
+    let session = connections.target.dial(Some(timeouts)).await?;
+    let server_info = server_info::handshake(&session, &connections.target).await?;
+    server_info::refuse_pooler(&session, &server_info, &connections.target)?;
+    // Only for speed after a death, so errors do not matter.
+    drop(session.query(&connections.sql(WARM_UP), &[]).await);
+    Ok(session)
 }

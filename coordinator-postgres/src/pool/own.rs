@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{ANSWER_TIMEOUT, BEGIN, no_answer};
 use crate::error::ConnectError;
 use crate::query::{PortableParam, QueryError, Row, typed};
-use crate::session::{Session, Target, Timeouts, ignore_notifications};
+use crate::session::{Session, Target, Timeouts};
 use crate::store_error::{ErrorWithAdvice, StoreError, kind_of_error};
 
 /// The size of the pool, and how long to wait for one of its sessions.
@@ -122,7 +122,7 @@ impl OwnPool {
         let host = self.target.current_host();
         let target = self.target.with_only_host(host.0);
         let pooled = PooledSession {
-            session: target.dial(self.timeouts, ignore_notifications()).await?,
+            session: target.dial(self.timeouts).await?,
             prepared: BTreeMap::new(),
             host,
             opened_at: Instant::now(),

@@ -10,11 +10,12 @@ use tokio_postgres::config::{SslMode, SslNegotiation};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Config, NoTls};
 
+use super::Session;
 use super::backend_pid::{BackendPid, BackendPidSniffer};
 use super::socket::{ConnectedSocket, HostAddress};
 use super::url::ConnectionParams;
-use super::{NotificationHandler, Session};
 use crate::error::{ConnectError, server_message};
+use crate::store_error::ErrorWithAdvice;
 
 /// A server to dial, with all that the URL says.
 #[derive(Debug, Clone)]
@@ -31,7 +32,8 @@ pub(crate) struct Target {
     connect_timeout: Duration,
 }
 
-/// Servers on Windows refuse a session that sets it.
+/// How often a waiting statement checks whether we are still connected. Servers on Windows refuse a
+/// session that sets it.
 const CHECK_INTERVAL: &str = "client_connection_check_interval";
 
 /// A limit that the role has (since Postgres 17) is meant for the application's transactions, not
@@ -46,8 +48,6 @@ pub(crate) struct Timeouts {
     pub(crate) idle: Duration,
     /// The session ends after this time without a sign of life from our end.
     pub(crate) silence: Duration,
-    /// How often a waiting statement checks whether we are still connected.
-    pub(crate) check: Duration,
 }
 
 impl Target {
@@ -101,53 +101,35 @@ impl Target {
 
     /// The hosts, for messages.
     pub(crate) fn hosts_for_display(&self) -> String {
-        let host_addresses: Vec<_> = self
-            .params
-            .host_addresses
-            .iter()
-            .map(ToString::to_string)
-            .collect();
-        host_addresses.join(", ")
+        let hosts = self.params.host_addresses.iter().map(ToString::to_string);
+        hosts.collect::<Vec<_>>().join(", ")
     }
 
     /// Dials the hosts in order, and returns the first session. If there are several hosts,
     /// standbys are skipped: the primary may change.
-    pub(crate) async fn dial(
-        &self,
-        timeouts: Option<Timeouts>,
-        on_notification: NotificationHandler,
-    ) -> Result<Session, ConnectError> {
-        match self.dial_any(timeouts, on_notification.clone()).await {
+    pub(crate) async fn dial(&self, timeouts: Option<Timeouts>) -> Result<Session, ConnectError> {
+        match self.dial_any(timeouts).await {
             Err(ConnectError::Refused { source, .. })
                 if source.to_string().contains(CHECK_INTERVAL)
                     && self.accepts_check_interval.swap(false, Ordering::Relaxed) =>
             {
-                self.dial_any(timeouts, on_notification).await
+                self.dial_any(timeouts).await
             }
             dialled => dialled,
         }
     }
 
-    async fn dial_any(
-        &self,
-        timeouts: Option<Timeouts>,
-        on_notification: NotificationHandler,
-    ) -> Result<Session, ConnectError> {
+    async fn dial_any(&self, timeouts: Option<Timeouts>) -> Result<Session, ConnectError> {
         let mut config = self.params.config.clone();
         if let Some(timeouts) = timeouts {
             let accepts_check_interval = self.accepts_check_interval.load(Ordering::Relaxed);
-            config.options(options(
-                self.params.config.get_options(),
-                timeouts,
-                accepts_check_interval,
-            ));
+            let own = self.params.config.get_options();
+            config.options(options(own, timeouts, accepts_check_interval));
         }
         let mut failure: Option<ConnectError> = None;
         for (index, address) in self.params.host_addresses.iter().enumerate() {
             let attempt = async {
-                let session = self
-                    .dial_primary(&config, address, &on_notification)
-                    .await?;
+                let session = self.dial_primary(&config, address).await?;
                 // Not through a pooler, whose backends are only lent.
                 if timeouts.is_some() {
                     let client = session.client();
@@ -180,14 +162,13 @@ impl Target {
         &self,
         config: &Config,
         address: &HostAddress,
-        on_notification: &NotificationHandler,
     ) -> Result<Session, ConnectError> {
-        let mut dialled = self.dial_one(config, address, on_notification).await;
+        let mut dialled = self.dial_one(config, address).await;
         if config.get_ssl_mode() == SslMode::Prefer && dialled.as_ref().is_err_and(lacks_entry) {
             // The entry of `pg_hba.conf` may be for connections without encryption.
             let mut plain = config.clone();
             plain.ssl_mode(SslMode::Disable);
-            dialled = self.dial_one(&plain, address, on_notification).await;
+            dialled = self.dial_one(&plain, address).await;
         }
         let session = dialled?;
         if self.params.host_addresses.len() > 1 && is_standby(&session).await? {
@@ -202,7 +183,6 @@ impl Target {
         &self,
         config: &Config,
         address: &HostAddress,
-        on_notification: &NotificationHandler,
     ) -> Result<Session, ConnectError> {
         let unreachable = |error: std::io::Error| ConnectError::Unreachable {
             host: address.to_string(),
@@ -229,31 +209,15 @@ impl Target {
             }
             connect_error(address, error)
         };
-        let known_pid = || Some(pid.load(Ordering::Relaxed)).filter(|pid| *pid != 0);
         #[cfg(feature = "tls")]
         if uses_tls {
             let connector = self.tls.connector(address, pid.clone());
             let connected = config.connect_raw(stream, connector).await;
-            let (client, connection) = connected.map_err(refused)?;
-            return Ok(Session::start(
-                client,
-                connection,
-                known_pid(),
-                addresses,
-                duplicate,
-                on_notification.clone(),
-            ));
+            let connected = connected.map_err(refused)?;
+            return Ok(Session::start(connected, &pid, addresses, duplicate));
         }
-        let connected = config.connect_raw(stream, NoTls).await;
-        let (client, connection) = connected.map_err(refused)?;
-        Ok(Session::start(
-            client,
-            connection,
-            known_pid(),
-            addresses,
-            duplicate,
-            on_notification.clone(),
-        ))
+        let connected = config.connect_raw(stream, NoTls).await.map_err(refused)?;
+        Ok(Session::start(connected, &pid, addresses, duplicate))
     }
 }
 
@@ -278,7 +242,7 @@ fn lacks_entry(error: &ConnectError) -> bool {
         return false;
     };
     // The file's name is the same in every language of the server. Our advice names it as well, so only the server's words count.
-    let told = source.downcast_ref::<crate::store_error::ErrorWithAdvice>();
+    let told = source.downcast_ref::<ErrorWithAdvice>();
     told.is_some_and(|told| server_message(&told.0).contains("pg_hba.conf"))
 }
 
@@ -302,11 +266,10 @@ fn config_for(config: &Config, address: &HostAddress) -> Config {
 /// plans depends on a parameter's value, so generic plans are forced: otherwise each of a thousand
 /// sessions that start together would plan each statement five times more.
 fn options(own: Option<&str>, timeouts: Timeouts, accepts_check_interval: bool) -> String {
-    let (idle, check) = (timeouts.idle.as_millis(), timeouts.check.as_millis());
-    let silence = timeouts.silence.as_millis();
+    let (idle, silence) = (timeouts.idle.as_millis(), timeouts.silence.as_millis());
     let keepalive = silence.div_ceil(1_000);
     let check = if accepts_check_interval {
-        format!("-c {CHECK_INTERVAL}={check} ")
+        format!("-c {CHECK_INTERVAL}=1000 ")
     } else {
         String::new()
     };
@@ -336,6 +299,14 @@ fn no_tls(params: &mut ConnectionParams) -> Result<(), ConnectError> {
     Ok(())
 }
 
+/// The codes of a server that runs, but accepts no session at present.
+const NOT_NOW: [SqlState; 4] = [
+    SqlState::CANNOT_CONNECT_NOW,
+    SqlState::TOO_MANY_CONNECTIONS,
+    SqlState::ADMIN_SHUTDOWN,
+    SqlState::CRASH_SHUTDOWN,
+];
+
 /// Converts the error of a failed connection.
 fn connect_error(address: &HostAddress, error: tokio_postgres::Error) -> ConnectError {
     let host = address.to_string();
@@ -359,36 +330,25 @@ fn connect_error(address: &HostAddress, error: tokio_postgres::Error) -> Connect
     let from_pooler = ["unsupported startup parameter", "command-line options"]
         .iter()
         .any(|words| server_error.message().contains(words));
-    match *server_error.code() {
-        _ if from_pooler => ConnectError::Pooler {
-            host,
-            noticed: server_message(&error),
-        },
-        // PgBouncer reports this as a protocol violation.
-        _ if server_error
-            .message()
-            .contains("no more connections allowed") =>
-        {
-            let source = Box::new(crate::store_error::ErrorWithAdvice(error));
-            ConnectError::NotNow { host, source }
-        }
-        SqlState::CANNOT_CONNECT_NOW
-        | SqlState::TOO_MANY_CONNECTIONS
-        | SqlState::ADMIN_SHUTDOWN
-        | SqlState::CRASH_SHUTDOWN => {
-            let source = Box::new(crate::store_error::ErrorWithAdvice(error));
-            ConnectError::NotNow { host, source }
-        }
-        // An option of the URL: what we advise for this code is about the schema.
-        SqlState::UNDEFINED_OBJECT => {
-            let source = server_message(&error).into();
-            ConnectError::Refused { host, source }
-        }
-        _ => {
-            let source = Box::new(crate::store_error::ErrorWithAdvice(error));
-            ConnectError::Refused { host, source }
-        }
+    if from_pooler {
+        let noticed = server_message(&error);
+        return ConnectError::Pooler { host, noticed };
     }
+    let code = server_error.code();
+    // PgBouncer reports this as a protocol violation.
+    let is_full = server_error
+        .message()
+        .contains("no more connections allowed");
+    if is_full || NOT_NOW.contains(code) {
+        let source = ErrorWithAdvice(error).into();
+        return ConnectError::NotNow { host, source };
+    }
+    let source = match *code {
+        // An option of the URL: what we advise for this code is about the schema.
+        SqlState::UNDEFINED_OBJECT => server_message(&error).into(),
+        _ => ErrorWithAdvice(error).into(),
+    };
+    ConnectError::Refused { host, source }
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use crate::error::ConnectError;
 use crate::notifier::NotificationKind;
 use crate::query::column;
 use crate::server_info;
-use crate::session::{Session, ignore_notifications};
+use crate::session::Session;
 use crate::store_error::StoreError;
 
 /// Returns no rows: one for each packet would be useless traffic.
@@ -65,14 +65,9 @@ pub(super) struct Connection {
 impl Connection {
     pub(super) async fn dial(connections: &Connections) -> Result<Self, StoreError> {
         let started = Instant::now();
-        let session = connections
-            .target
-            .dial(
-                Some(timeouts_without_idle_limit(&connections.config)),
-                ignore_notifications(),
-            )
-            .await
-            .map_err(StoreError::unavailable)?;
+        let timeouts = timeouts_without_idle_limit(&connections.config);
+        let dialled = connections.target.dial(Some(timeouts)).await;
+        let session = dialled.map_err(StoreError::unavailable)?;
         let limit = connections.config.connect_timeout;
         let prepared = timeout(limit, Self::prepare(session, connections, started)).await;
         let silent =
