@@ -190,6 +190,8 @@ pub struct FailureDetector {
     peers: PeerTable,
     /// Other instances under our name that were reported.
     duplicates: BTreeSet<Instance>,
+    /// The actions of the present step. Empty between steps.
+    actions: Vec<FailureDetectorAction>,
 }
 
 impl FailureDetector {
@@ -216,25 +218,25 @@ impl FailureDetector {
             ran_at: now,
             isolated: false,
             duplicates: BTreeSet::new(),
+            actions: Vec::new(),
         }
     }
 
     /// Handles one event, and returns the actions to perform, in order.
     #[must_use]
     pub fn step(&mut self, now: Moment, event: FailureDetectorEvent) -> Vec<FailureDetectorAction> {
-        let mut out = Vec::new();
         self.skip_local_pause(now);
         match event {
             FailureDetectorEvent::Connected => self.connected(now),
-            FailureDetectorEvent::Disconnected => self.disconnected(&mut out),
-            FailureDetectorEvent::Heard(message) => self.heard(now, &message, &mut out),
-            FailureDetectorEvent::Announce(profile) => self.announce(now, profile, &mut out),
-            FailureDetectorEvent::Leave => self.leave(now, &mut out),
+            FailureDetectorEvent::Disconnected => self.disconnected(),
+            FailureDetectorEvent::Heard(message) => self.heard(now, &message),
+            FailureDetectorEvent::Announce(profile) => self.announce(now, profile),
+            FailureDetectorEvent::Leave => self.leave(now),
             FailureDetectorEvent::Tick => {}
         }
-        self.act_if_due(now, &mut out);
+        self.act_if_due(now);
         self.ran_at = now;
-        out
+        std::mem::take(&mut self.actions)
     }
 
     /// When the driver must next deliver [`FailureDetectorEvent::Tick`].
@@ -336,22 +338,17 @@ impl FailureDetector {
         };
     }
 
-    fn disconnected(&mut self, out: &mut Vec<FailureDetectorAction>) {
+    fn disconnected(&mut self) {
         if self.phase == Phase::Left {
             return;
         }
         // Also set if the bus was never reached: then we know no more than after a disconnect.
         self.phase = Phase::Disconnected;
         self.probe_at = None;
-        self.enter_isolation(out);
+        self.enter_isolation();
     }
 
-    fn heard(
-        &mut self,
-        now: Moment,
-        message: &HeartbeatMessage,
-        out: &mut Vec<FailureDetectorAction>,
-    ) {
+    fn heard(&mut self, now: Moment, message: &HeartbeatMessage) {
         match self.phase {
             Phase::Left => return,
             // A message arrived, so the bus is connected, whatever was reported last.
@@ -364,7 +361,7 @@ impl FailureDetector {
         self.heard_at = now;
         self.probe_at = None;
         if std::mem::replace(&mut self.isolated, false) {
-            out.push(FailureDetectorAction::Rejoined);
+            self.actions.push(FailureDetectorAction::Rejoined);
         }
         let asks = matches!(&message.word, MessageKind::Beat(beat) if beat.asks);
         let change = if message.instance == self.config.instance {
@@ -374,20 +371,15 @@ impl FailureDetector {
             if asks {
                 self.answer(now);
             }
-            self.handle_peer(now, message, out)
+            self.handle_peer(now, message)
         };
         let gone = self.peers.expire(now);
         if gone || change == PeerChange::Changed {
-            out.push(FailureDetectorAction::Changed);
+            self.actions.push(FailureDetectorAction::Changed);
         }
     }
 
-    fn handle_peer(
-        &mut self,
-        now: Moment,
-        message: &HeartbeatMessage,
-        out: &mut Vec<FailureDetectorAction>,
-    ) -> PeerChange {
+    fn handle_peer(&mut self, now: Moment, message: &HeartbeatMessage) -> PeerChange {
         let (id, instance) = (message.id.clone(), message.instance);
         let change = if id == self.config.id {
             self.handle_duplicate(now, message)
@@ -396,8 +388,10 @@ impl FailureDetector {
         };
         match change {
             PeerChange::Nothing | PeerChange::Changed => {}
-            PeerChange::Duplicate => out.push(FailureDetectorAction::Duplicate { id, instance }),
-            PeerChange::Full => out.push(FailureDetectorAction::Crowded { id }),
+            PeerChange::Duplicate => self
+                .actions
+                .push(FailureDetectorAction::Duplicate { id, instance }),
+            PeerChange::Full => self.actions.push(FailureDetectorAction::Crowded { id }),
         }
         change
     }
@@ -424,42 +418,41 @@ impl FailureDetector {
         self.beat_at = self.beat_at.min(soon.max(earliest_beat));
     }
 
-    fn announce(&mut self, now: Moment, profile: Profile, out: &mut Vec<FailureDetectorAction>) {
+    fn announce(&mut self, now: Moment, profile: Profile) {
         if self.phase == Phase::Left || profile == self.profile {
             return;
         }
         self.profile = profile;
         self.beat_at = self.beat_at.min(self.earliest_beat(now));
-        out.push(FailureDetectorAction::Changed);
+        self.actions.push(FailureDetectorAction::Changed);
     }
 
-    fn leave(&mut self, now: Moment, out: &mut Vec<FailureDetectorAction>) {
+    fn leave(&mut self, now: Moment) {
         if self.phase == Phase::Listening {
             self.beats += 1;
-            out.push(FailureDetectorAction::Publish(
-                self.message(now, MessageKind::Goodbye),
-            ));
+            let goodbye = self.message(now, MessageKind::Goodbye);
+            self.actions.push(FailureDetectorAction::Publish(goodbye));
         }
         self.phase = Phase::Left;
     }
 
-    fn act_if_due(&mut self, now: Moment, out: &mut Vec<FailureDetectorAction>) {
+    fn act_if_due(&mut self, now: Moment) {
         if self.phase != Phase::Listening {
             return;
         }
         if now.since(self.heard_at) >= self.config.ttl {
-            self.enter_isolation(out);
+            self.enter_isolation();
         }
         if self.peers.suspect(now) && self.probe_at.is_none() {
             // At a random time, so that the first member to do so shows to all that the bus works.
             self.probe_at = Some(self.soon(now).max(self.earliest_beat(now)));
         }
         if now >= self.beat_at || self.probe_at.is_some_and(|at| now >= at) {
-            self.beat(now, out);
+            self.beat(now);
         }
     }
 
-    fn beat(&mut self, now: Moment, out: &mut Vec<FailureDetectorAction>) {
+    fn beat(&mut self, now: Moment) {
         self.beats += 1;
         let word = MessageKind::Beat(HeartbeatBody {
             ttl: self.config.ttl,
@@ -467,7 +460,8 @@ impl FailureDetector {
             fixed: self.config.fixed,
             profile: self.profile.clone(),
         });
-        out.push(FailureDetectorAction::Publish(self.message(now, word)));
+        self.actions
+            .push(FailureDetectorAction::Publish(self.message(now, word)));
         self.sent_at = Some(now);
         self.probe_at = None;
         let beat_interval = self.beat_interval();
@@ -475,9 +469,9 @@ impl FailureDetector {
         self.beat_at = now + self.random.random_range(range);
     }
 
-    fn enter_isolation(&mut self, out: &mut Vec<FailureDetectorAction>) {
+    fn enter_isolation(&mut self) {
         if !std::mem::replace(&mut self.isolated, true) {
-            out.push(FailureDetectorAction::Isolated);
+            self.actions.push(FailureDetectorAction::Isolated);
         }
     }
 

@@ -108,6 +108,8 @@ pub struct Lease {
     hinted_at: Option<Moment>,
     /// The number of successive hints that came within [`HINT_SPACING`] of the one before.
     close_hints: u32,
+    /// The actions of the present step. Empty between steps.
+    actions: Vec<Action>,
 }
 
 impl Lease {
@@ -126,6 +128,7 @@ impl Lease {
             hints: Backoff::new(Duration::from_millis(10), Duration::from_secs(1)),
             hinted_at: None,
             close_hints: 0,
+            actions: Vec::new(),
         }
     }
 
@@ -138,6 +141,7 @@ impl Lease {
             random,
             retries: self.retries.clone(),
             hints: self.hints.clone(),
+            actions: Vec::new(),
             ..*self
         }
     }
@@ -147,25 +151,24 @@ impl Lease {
     pub fn step(&mut self, now: Moment, event: Event) -> Vec<Action> {
         // Expired deadlines come first: an answer that was in the queue when trust ended extends
         // nothing (T2).
-        let mut actions = Vec::new();
-        self.tick(now, &mut actions);
+        self.tick(now);
         match event {
             Event::Tick => {}
-            Event::Turn => self.turn(now, &mut actions),
-            Event::Alarm => self.alarmed(now, &mut actions),
-            Event::Withdraw => self.withdraw(now, &mut actions),
-            Event::Granted { request, token } => self.granted(now, request, token, &mut actions),
-            Event::Held { request, holder } => self.held(now, request, holder, &mut actions),
-            Event::Renewed { request } => self.renewed(now, request, &mut actions),
-            Event::Gone { request } => self.gone(now, request, &mut actions),
-            Event::Released { request } => self.released(request, &mut actions),
-            Event::Failed { request, kind } => self.failed(now, request, kind, &mut actions),
+            Event::Turn => self.turn(now),
+            Event::Alarm => self.alarmed(now),
+            Event::Withdraw => self.withdraw(now),
+            Event::Granted { request, token } => self.granted(now, request, token),
+            Event::Held { request, holder } => self.held(now, request, holder),
+            Event::Renewed { request } => self.renewed(now, request),
+            Event::Gone { request } => self.gone(now, request),
+            Event::Released { request } => self.released(request),
+            Event::Failed { request, kind } => self.failed(now, request, kind),
             Event::Progress { at } => self.progressed(at),
-            Event::Drain { within, next } => self.drain(now + within, next, &mut actions),
-            Event::TrustEnded { cause } => self.lose(cause, &mut actions),
-            Event::WorkStopped => self.work_stopped(now, &mut actions),
+            Event::Drain { within, next } => self.drain(now + within, next),
+            Event::TrustEnded { cause } => self.lose(cause),
+            Event::WorkStopped => self.work_stopped(now),
         }
-        actions
+        std::mem::take(&mut self.actions)
     }
 
     /// When the driver must next deliver [`Event::Tick`].
@@ -215,16 +218,16 @@ impl Lease {
         }
     }
 
-    fn tick(&mut self, now: Moment, actions: &mut Vec<Action>) {
+    fn tick(&mut self, now: Moment) {
         match &self.phase {
-            Phase::Waiting { ask_at } if now >= *ask_at => self.ask(now, actions),
+            Phase::Waiting { ask_at } if now >= *ask_at => self.ask(now),
             Phase::Confirming {
                 token,
                 renewal: Renewal::At(at),
             } if now >= *at => {
-                self.confirm(now, *token, actions);
+                self.confirm(now, *token);
             }
-            Phase::Leading(_) => self.tick_term(now, actions),
+            Phase::Leading(_) => self.tick_term(now),
             Phase::Releasing(Releasing {
                 in_flight: None,
                 retry_at,
@@ -233,9 +236,9 @@ impl Lease {
             }) if now >= *retry_at => {
                 let by = *give_up_at;
                 if now >= by {
-                    self.finish(Outcome::Unconfirmed { by }, actions);
+                    self.finish(Outcome::Unconfirmed { by });
                 } else {
-                    self.send_release(now, actions);
+                    self.send_release(now);
                 }
             }
             Phase::Waiting { .. }
@@ -248,7 +251,7 @@ impl Lease {
     }
 
     /// Handles the deadlines of a term. The end of trust comes first, because safety rests on it.
-    fn tick_term(&mut self, now: Moment, actions: &mut Vec<Action>) {
+    fn tick_term(&mut self, now: Moment) {
         let Phase::Leading(term) = &self.phase else {
             return;
         };
@@ -260,11 +263,11 @@ impl Lease {
             } else {
                 LostCause::Expired
             };
-            return self.lose(cause, actions);
+            return self.lose(cause);
         }
         let overran = |draining: &Draining| now >= draining.deadline;
         if term.draining.as_ref().is_some_and(overran) {
-            return self.lose(LostCause::Overran, actions);
+            return self.lose(LostCause::Overran);
         }
         let Renewal::At(at) = term.renewal else {
             return;
@@ -276,7 +279,7 @@ impl Lease {
             // Check again soon: the lease is kept if progress resumes before trust ends.
             Renewal::At((now + self.config.trust.clock_check_interval()).min(until))
         } else {
-            self.renew(now, token, until, actions)
+            self.renew(now, token, until)
         };
         self.set_renewal(renewal);
     }
@@ -293,7 +296,7 @@ impl Lease {
         self.sent_at.is_none() || now.since(self.wanted_at) >= self.config.trust.ttl()
     }
 
-    fn lead(&mut self, now: Moment, token: FencingToken, until: Moment, actions: &mut Vec<Action>) {
+    fn lead(&mut self, now: Moment, token: FencingToken, until: Moment) {
         let renewal = self.renewal_after(until, now);
         self.sent_at = None;
         self.retries.reset();
@@ -306,12 +309,12 @@ impl Lease {
             progress: now,
             draining: None,
         });
-        actions.push(Action::Elected { token, until });
+        self.actions.push(Action::Elected { token, until });
     }
 
     /// Renews now, to learn whether the lease is still ours. If a renewal is pending, its answer
     /// will tell. Only an answer or the end of trust ends the term.
-    fn alarmed(&mut self, now: Moment, actions: &mut Vec<Action>) {
+    fn alarmed(&mut self, now: Moment) {
         let Phase::Leading(Leading {
             renewal: Renewal::At(at),
             ..
@@ -321,7 +324,7 @@ impl Lease {
         };
         let heeded = now + self.hint_pause(now);
         self.set_renewal(Renewal::At(heeded.min(at)));
-        self.tick(now, actions);
+        self.tick(now);
     }
 
     /// The next renewal: a third of the TTL after the request on which trust until `until` rests.
@@ -331,7 +334,7 @@ impl Lease {
     }
 
     /// Handles a successful renewal. Of the old and the renewed window, the later end holds (T4).
-    fn renewed(&mut self, now: Moment, request: u64, actions: &mut Vec<Action>) {
+    fn renewed(&mut self, now: Moment, request: u64) {
         let Some(sent_at) = self.renewal_sent_at(request) else {
             return;
         };
@@ -340,11 +343,11 @@ impl Lease {
             Phase::Confirming { token, .. } => {
                 let token = *token;
                 if now < renewed_until {
-                    self.lead(now, token, renewed_until, actions);
+                    self.lead(now, token, renewed_until);
                 } else {
                     // The answer was so slow that the renewed window has ended as well: renew
                     // again.
-                    self.confirm(now, token, actions);
+                    self.confirm(now, token);
                 }
             }
             Phase::Leading(term) => {
@@ -354,7 +357,7 @@ impl Lease {
                 let renewal = self.renewal_after(until, now);
                 self.retries.reset();
                 self.set_renewal(renewal);
-                actions.push(Action::Trust { until });
+                self.actions.push(Action::Trust { until });
             }
             Phase::Waiting { .. }
             | Phase::Asking { .. }
@@ -364,18 +367,18 @@ impl Lease {
         }
     }
 
-    fn gone(&mut self, now: Moment, request: u64, actions: &mut Vec<Action>) {
+    fn gone(&mut self, now: Moment, request: u64) {
         if self.renewal_sent_at(request).is_none() {
             return;
         }
         if let Phase::Leading(_) = self.phase {
-            return self.lose(LostCause::Superseded, actions);
+            return self.lose(LostCause::Superseded);
         }
         // The grant ended before it was trusted: go on with the campaign.
         self.sent_at = None;
         self.unknown = false;
         match self.config.patience {
-            Patience::Once => self.finish(Outcome::NoAnswer(ErrorKind::Unavailable), actions),
+            Patience::Once => self.finish(Outcome::NoAnswer(ErrorKind::Unavailable)),
             Patience::Wait => self.phase = Phase::Waiting { ask_at: now },
         }
     }
@@ -405,9 +408,9 @@ impl Lease {
         }
     }
 
-    fn failed(&mut self, now: Moment, request: u64, kind: ErrorKind, actions: &mut Vec<Action>) {
+    fn failed(&mut self, now: Moment, request: u64, kind: ErrorKind) {
         if self.phase == (Phase::Asking { request }) {
-            return self.ask_failed(now, kind, actions);
+            return self.ask_failed(now, kind);
         }
         if self.renewal_sent_at(request).is_some() {
             // An unknown outcome counts as not renewed (T6).
@@ -439,7 +442,7 @@ impl Lease {
 
     /// Starts to drain the work. If that is requested twice, the earlier deadline holds, and the
     /// latest successor. The end of trust still comes before either (W2).
-    fn drain(&mut self, deadline: Moment, next: Option<MemberId>, actions: &mut Vec<Action>) {
+    fn drain(&mut self, deadline: Moment, next: Option<MemberId>) {
         let Phase::Leading(term) = &mut self.phase else {
             return;
         };
@@ -453,20 +456,20 @@ impl Lease {
             }
             None => term.draining = Some(Draining { deadline, next }),
         }
-        actions.push(Action::Drain { deadline });
+        self.actions.push(Action::Drain { deadline });
     }
 
-    fn work_stopped(&mut self, now: Moment, actions: &mut Vec<Action>) {
+    fn work_stopped(&mut self, now: Moment) {
         // The work has stopped, so trust ends, and then the lease may be released (W1).
-        self.lose(LostCause::Released, actions);
+        self.lose(LostCause::Released);
         if let Phase::Ended { token, next } = &self.phase {
             let (token, next) = (*token, next.clone());
-            self.release(now, token, next, actions);
+            self.release(now, token, next);
         }
     }
 
     /// Ends the term. The work may still run, so nothing is released yet (W1).
-    fn lose(&mut self, cause: LostCause, actions: &mut Vec<Action>) {
+    fn lose(&mut self, cause: LostCause) {
         let Phase::Leading(term) = &mut self.phase else {
             return;
         };
@@ -475,16 +478,10 @@ impl Lease {
             token: term.token,
             next,
         };
-        actions.push(Action::Lose { cause });
+        self.actions.push(Action::Lose { cause });
     }
 
-    fn release(
-        &mut self,
-        now: Moment,
-        token: FencingToken,
-        next: Option<MemberId>,
-        actions: &mut Vec<Action>,
-    ) {
+    fn release(&mut self, now: Moment, token: FencingToken, next: Option<MemberId>) {
         // After a TTL the lease has ended by itself, and there is nothing left to release.
         let give_up_at = now + LeaseTiming::with_drift(self.config.trust.ttl());
         self.retries.reset();
@@ -496,17 +493,17 @@ impl Lease {
             give_up_at,
         };
         self.phase = Phase::Releasing(releasing);
-        self.send_release(now, actions);
+        self.send_release(now);
     }
 
-    fn send_release(&mut self, now: Moment, actions: &mut Vec<Action>) {
+    fn send_release(&mut self, now: Moment) {
         let request = self.next_request();
         let patience = self.config.trust.renew_every();
         let Phase::Releasing(releasing) = &mut self.phase else {
             return;
         };
         releasing.in_flight = Some(request);
-        actions.push(Action::Release {
+        self.actions.push(Action::Release {
             request,
             token: releasing.token,
             next: releasing.next.clone(),
@@ -514,26 +511,20 @@ impl Lease {
         });
     }
 
-    fn released(&mut self, request: u64, actions: &mut Vec<Action>) {
+    fn released(&mut self, request: u64) {
         if let Phase::Releasing(releasing) = &self.phase
             && releasing.in_flight == Some(request)
         {
-            self.finish(Outcome::Released, actions);
+            self.finish(Outcome::Released);
         }
     }
 
     /// Sends a renewal. Its deadline is a third of the TTL, so that after a lost answer there is
     /// time for another try, and never later than `end`.
-    fn renew(
-        &mut self,
-        now: Moment,
-        token: FencingToken,
-        end: Moment,
-        actions: &mut Vec<Action>,
-    ) -> Renewal {
+    fn renew(&mut self, now: Moment, token: FencingToken, end: Moment) -> Renewal {
         let request = self.next_request();
         let deadline = (now + self.config.trust.renew_every()).min(end);
-        actions.push(Action::Renew {
+        self.actions.push(Action::Renew {
             request,
             token,
             deadline,
@@ -544,9 +535,9 @@ impl Lease {
         }
     }
 
-    fn finish(&mut self, outcome: Outcome, actions: &mut Vec<Action>) {
+    fn finish(&mut self, outcome: Outcome) {
         self.phase = Phase::Finished;
-        actions.push(Action::Finish(outcome));
+        self.actions.push(Action::Finish(outcome));
     }
 
     fn next_request(&mut self) -> u64 {

@@ -212,6 +212,8 @@ pub struct Membership {
     failures: u32,
     /// Our newest incarnation. It never comes back (G1), and the next one is higher (K1).
     last: Option<Incarnation>,
+    /// The actions of the present step. Empty between steps.
+    actions: Vec<MembershipAction>,
 }
 
 impl Membership {
@@ -225,43 +227,43 @@ impl Membership {
             beats: 0,
             failures: 0,
             last: None,
+            actions: Vec::new(),
         }
     }
 
     /// Handles one event, and returns the actions to perform, in order.
     #[must_use]
     pub fn step(&mut self, now: Moment, event: MembershipEvent) -> Vec<MembershipAction> {
-        let mut out = Vec::new();
         // First of all: when trust has ended, nothing that arrives later revives it (T2).
         if matches!(&self.phase, Phase::In(inside) if now >= inside.until) {
             // The store may still count us as live for the length of the margin. We do not come
             // back to an incarnation that we gave up, so we wait until it has certainly ended.
             let rest = self.trust.margin() + self.trust.ttl() / 500;
-            self.end(now, LostCause::Expired, rest, &mut out);
+            self.end(now, LostCause::Expired, rest);
         }
         match event {
             MembershipEvent::JoinAnswered { request, answer } => {
-                self.join_answered(now, request, answer, &mut out);
+                self.join_answered(now, request, answer)
             }
             MembershipEvent::BeatAnswered { request, answer } => {
-                self.beat_answered(now, request, answer, &mut out);
+                self.beat_answered(now, request, answer)
             }
             MembershipEvent::LeaveAnswered { request, confirmed } => {
-                self.leave_answered(now, request, confirmed, &mut out);
+                self.leave_answered(now, request, confirmed)
             }
             MembershipEvent::Urge => {
                 if let Phase::In(inside) = &mut self.phase {
                     inside.urged.get_or_insert(now);
                 }
             }
-            MembershipEvent::DocumentsRead(memory) => self.verified(&memory, &mut out),
-            MembershipEvent::Rejoin => self.rejoin(now, &mut out),
-            MembershipEvent::WorkGone => self.resign(&mut out),
-            MembershipEvent::Leave => self.leave(now, &mut out),
+            MembershipEvent::DocumentsRead(memory) => self.verified(&memory),
+            MembershipEvent::Rejoin => self.rejoin(now),
+            MembershipEvent::WorkGone => self.resign(),
+            MembershipEvent::Leave => self.leave(now),
             MembershipEvent::Tick => {}
         }
-        self.ask_if_due(now, &mut out);
-        out
+        self.ask_if_due(now);
+        std::mem::take(&mut self.actions)
     }
 
     /// When the driver must next deliver [`MembershipEvent::Tick`].
@@ -300,7 +302,7 @@ impl Membership {
 
     /// Sends the request of the present phase, if it is due. Trust has not ended, because `step`
     /// checks that first.
-    fn ask_if_due(&mut self, now: Moment, out: &mut Vec<MembershipAction>) {
+    fn ask_if_due(&mut self, now: Moment) {
         if self.deadline().is_none_or(|due| now < due) {
             return;
         }
@@ -310,7 +312,7 @@ impl Membership {
             Phase::Out(outside) => {
                 outside.asking = Some((request, now));
                 let floor = self.last;
-                out.push(MembershipAction::Join { request, floor });
+                self.actions.push(MembershipAction::Join { request, floor });
             }
             Phase::In(inside) => {
                 self.beats += 1;
@@ -320,7 +322,7 @@ impl Membership {
                 inside.urged = None;
                 inside.sent_at = now;
                 inside.beat_at = now + trust.renew_every();
-                out.push(MembershipAction::Beat {
+                self.actions.push(MembershipAction::Beat {
                     request,
                     incarnation: inside.incarnation,
                     beat: self.beats,
@@ -328,7 +330,7 @@ impl Membership {
             }
             Phase::Leaving(leaving) => {
                 leaving.request = Some(request);
-                out.push(MembershipAction::Leave {
+                self.actions.push(MembershipAction::Leave {
                     request,
                     incarnation: leaving.incarnation,
                 });
@@ -337,13 +339,7 @@ impl Membership {
         }
     }
 
-    fn join_answered(
-        &mut self,
-        now: Moment,
-        request: u64,
-        answer: JoinAnswer,
-        out: &mut Vec<MembershipAction>,
-    ) {
+    fn join_answered(&mut self, now: Moment, request: u64, answer: JoinAnswer) {
         let Phase::Out(outside) = &mut self.phase else {
             return; // Both requests get the same incarnation, and the other one was answered.
         };
@@ -366,7 +362,7 @@ impl Membership {
                     // trust it.
                     outside.ask_at = now + LeaseTiming::with_drift(expires_in);
                 } else {
-                    self.enter(now, incarnation, memory, until, out);
+                    self.enter(now, incarnation, memory, until);
                 }
             }
             JoinAnswer::Taken {
@@ -377,7 +373,7 @@ impl Membership {
                 let waited = outside.incumbent.take_if(|(life, _)| *life == incarnation);
                 // Our own evicted incarnation may have the name, too, but it is no duplicate.
                 if self.last != Some(incarnation) && waited.is_some_and(|(_, seen)| beat > seen) {
-                    out.push(MembershipAction::Duplicate);
+                    self.actions.push(MembershipAction::Duplicate);
                 }
                 outside.incumbent = Some((incarnation, beat));
                 self.failures = 0;
@@ -390,14 +386,7 @@ impl Membership {
         }
     }
 
-    fn enter(
-        &mut self,
-        now: Moment,
-        incarnation: Incarnation,
-        memory: MemoryId,
-        until: Moment,
-        out: &mut Vec<MembershipAction>,
-    ) {
+    fn enter(&mut self, now: Moment, incarnation: Incarnation, memory: MemoryId, until: Moment) {
         self.last = Some(incarnation);
         self.failures = 0;
         self.phase = Phase::In(Inside {
@@ -412,7 +401,7 @@ impl Membership {
             asked: BTreeMap::new(),
             unverified: None,
         });
-        out.push(MembershipAction::Entered {
+        self.actions.push(MembershipAction::Entered {
             incarnation,
             until,
             memory,
@@ -433,13 +422,7 @@ impl Membership {
         inside.beat_at.min(soon)
     }
 
-    fn beat_answered(
-        &mut self,
-        now: Moment,
-        request: u64,
-        answer: BeatAnswer,
-        out: &mut Vec<MembershipAction>,
-    ) {
+    fn beat_answered(&mut self, now: Moment, request: u64, answer: BeatAnswer) {
         let Phase::In(inside) = &mut self.phase else {
             return; // The incarnation that sent the heartbeat has ended (T2).
         };
@@ -450,15 +433,15 @@ impl Membership {
             BeatAnswer::Alive { memory } => {
                 let until = self.trust.until(asked);
                 self.failures = 0;
-                renew(inside, memory, until, out);
+                renew(inside, memory, until, &mut self.actions);
             }
             BeatAnswer::Expired => {
                 let wait = self.jitter();
-                self.end(now, LostCause::Expired, wait, out);
+                self.end(now, LostCause::Expired, wait);
             }
             BeatAnswer::Evicted => {
                 let wait = self.jitter();
-                self.end(now, LostCause::Superseded, wait, out);
+                self.end(now, LostCause::Superseded, wait);
             }
             BeatAnswer::Failed(kind) => {
                 let wait = backoff(self.trust, self.failures, kind, &mut self.random);
@@ -468,31 +451,31 @@ impl Membership {
         }
     }
 
-    fn verified(&mut self, memory: &MemoryId, out: &mut Vec<MembershipAction>) {
+    fn verified(&mut self, memory: &MemoryId) {
         let Phase::In(inside) = &mut self.phase else {
             return;
         };
         if let Some((memory, until)) = inside.unverified.take_if(|(it, _)| it == memory) {
             inside.memory = memory;
-            extend(inside, until, out);
+            extend(inside, until, &mut self.actions);
         }
     }
 
-    fn rejoin(&mut self, now: Moment, out: &mut Vec<MembershipAction>) {
+    fn rejoin(&mut self, now: Moment) {
         let Phase::In(inside) = &self.phase else {
             return;
         };
         let incarnation = inside.incarnation;
         // If its work does not stop, the old incarnation expires by itself.
         let wait = LeaseTiming::with_drift(self.trust.ttl());
-        self.end(now, LostCause::StoreReset, wait, out);
+        self.end(now, LostCause::StoreReset, wait);
         if let Phase::Out(outside) = &mut self.phase {
             outside.resign = Some(incarnation);
         }
     }
 
     /// The work has stopped: leaves an incarnation that has ended for us, but not for the store.
-    fn resign(&mut self, out: &mut Vec<MembershipAction>) {
+    fn resign(&mut self) {
         let Phase::Out(outside) = &mut self.phase else {
             return;
         };
@@ -502,17 +485,17 @@ impl Membership {
         self.requests += 1;
         let request = self.requests;
         outside.resigning = Some(request);
-        out.push(MembershipAction::Leave {
+        self.actions.push(MembershipAction::Leave {
             request,
             incarnation,
         });
     }
 
-    fn leave(&mut self, now: Moment, out: &mut Vec<MembershipAction>) {
+    fn leave(&mut self, now: Moment) {
         match &self.phase {
             Phase::In(inside) => {
                 let incarnation = inside.incarnation;
-                out.push(MembershipAction::Ended {
+                self.actions.push(MembershipAction::Ended {
                     cause: LostCause::Released,
                 });
                 self.failures = 0;
@@ -524,19 +507,13 @@ impl Membership {
             }
             Phase::Out(_) => {
                 self.phase = Phase::Left;
-                out.push(MembershipAction::Left);
+                self.actions.push(MembershipAction::Left);
             }
             Phase::Leaving(_) | Phase::Left => {}
         }
     }
 
-    fn leave_answered(
-        &mut self,
-        now: Moment,
-        request: u64,
-        confirmed: bool,
-        out: &mut Vec<MembershipAction>,
-    ) {
+    fn leave_answered(&mut self, now: Moment, request: u64, confirmed: bool) {
         let wait = backoff(
             self.trust,
             self.failures,
@@ -550,7 +527,7 @@ impl Membership {
                 leaving.ask_at = now + wait;
                 if confirmed {
                     self.phase = Phase::Left;
-                    out.push(MembershipAction::Left);
+                    self.actions.push(MembershipAction::Left);
                 }
             }
             Phase::Out(outside) if outside.resigning == Some(request) => {
@@ -564,17 +541,11 @@ impl Membership {
     }
 
     /// Ends the present incarnation, and asks for a new one after `wait`.
-    fn end(
-        &mut self,
-        now: Moment,
-        cause: LostCause,
-        wait: Duration,
-        out: &mut Vec<MembershipAction>,
-    ) {
+    fn end(&mut self, now: Moment, cause: LostCause, wait: Duration) {
         let ask_at = now + wait + self.jitter();
         self.failures = 0;
         self.phase = Phase::Out(Outside::asking_at(ask_at));
-        out.push(MembershipAction::Ended { cause });
+        self.actions.push(MembershipAction::Ended { cause });
     }
 
     /// A random delay, which spreads members that all lost the same store (M7).

@@ -173,6 +173,8 @@ pub struct ShardRunner {
     unread: Option<MemoryId>,
     runs: BTreeMap<(ShardId, Epoch), RunState>,
     reported: KeyspaceReport,
+    /// The actions of the present step. Empty between steps.
+    actions: Vec<ShardRunnerAction>,
 }
 
 impl ShardRunner {
@@ -190,49 +192,45 @@ impl ShardRunner {
             unread: None,
             runs: BTreeMap::new(),
             reported: KeyspaceReport::default(),
+            actions: Vec::new(),
         }
     }
 
     /// Handles one event, and returns the actions to perform, in order.
     #[must_use]
     pub fn step(&mut self, now: Moment, event: ShardRunnerEvent) -> Vec<ShardRunnerAction> {
-        let mut out = Vec::new();
         // First of all: when trust has ended, nothing that arrives later revives it (T2).
         if self.life.is_some_and(|life| now >= life.until) {
-            self.lose(LostCause::Expired, &mut out);
+            self.lose(LostCause::Expired);
         }
         match event {
-            ShardRunnerEvent::Joined { incarnation, until } => {
-                self.join(now, incarnation, until, &mut out);
-            }
+            ShardRunnerEvent::Joined { incarnation, until } => self.join(now, incarnation, until),
             ShardRunnerEvent::Trusted(until) => {
                 if let Some(life) = &mut self.life {
                     life.until = life.until.max(until);
                 }
             }
-            ShardRunnerEvent::MembershipLost(cause) => self.lose(cause, &mut out),
+            ShardRunnerEvent::MembershipLost(cause) => self.lose(cause),
             ShardRunnerEvent::MemoryChanged(memory) => {
                 if self.life.is_some() {
                     self.unread = Some(memory);
-                    out.push(ShardRunnerAction::Read);
+                    self.actions.push(ShardRunnerAction::Read);
                 }
             }
-            ShardRunnerEvent::Read { document, under } => self.read(now, document, under, &mut out),
-            ShardRunnerEvent::Ended { shard, token } => {
-                self.ended(now, shard, token, &mut out);
-            }
+            ShardRunnerEvent::Read { document, under } => self.read(now, document, under),
+            ShardRunnerEvent::Ended { shard, token } => self.ended(now, shard, token),
             ShardRunnerEvent::Serve(config) => {
                 self.config = config;
                 self.serving = true;
-                self.start_granted(now, &mut out);
+                self.start_granted(now);
             }
             ShardRunnerEvent::Drain { within } => {
                 self.serving = false;
-                self.drain_where(now + within, |_, _| true, &mut out);
+                self.drain_where(now + within, |_, _| true);
             }
-            ShardRunnerEvent::Tick => self.cancel_overrun(now, &mut out),
+            ShardRunnerEvent::Tick => self.cancel_overrun(now),
         }
-        out
+        std::mem::take(&mut self.actions)
     }
 
     /// When the driver must next deliver [`ShardRunnerEvent::Tick`].
@@ -288,20 +286,14 @@ impl ShardRunner {
         Ok(())
     }
 
-    fn join(
-        &mut self,
-        now: Moment,
-        incarnation: Incarnation,
-        until: Moment,
-        out: &mut Vec<ShardRunnerAction>,
-    ) {
+    fn join(&mut self, now: Moment, incarnation: Incarnation, until: Moment) {
         if let Some(life) = &mut self.life
             && life.incarnation == incarnation
         {
             life.until = life.until.max(until);
             return;
         }
-        self.lose(LostCause::Expired, out);
+        self.lose(LostCause::Expired);
         // The same incarnation can come back after we took it for ended: the membership was renewed
         // in time, and we heard of it late. Then the stopped work starts again. A new incarnation
         // has a new record in the store, in which nothing is reported yet.
@@ -312,28 +304,20 @@ impl ShardRunner {
         self.last = Some(incarnation);
         if now < until {
             self.life = Some(Membership { incarnation, until });
-            out.push(ShardRunnerAction::Read);
+            self.actions.push(ShardRunnerAction::Read);
         }
     }
 
     /// Cancels all work. It has ended only when the driver says so.
-    fn lose(&mut self, cause: LostCause, out: &mut Vec<ShardRunnerAction>) {
+    fn lose(&mut self, cause: LostCause) {
         self.life = None;
         self.unread = None;
         self.assigned = AssignedShards::default();
         self.acted = false;
-        for (&(shard, token), run) in &mut self.runs {
-            cancel((shard, token), run, cause, out);
-        }
+        self.cancel_where(cause, |_, _, _| true);
     }
 
-    fn read(
-        &mut self,
-        now: Moment,
-        document: Option<Box<Document>>,
-        under: MemoryId,
-        out: &mut Vec<ShardRunnerAction>,
-    ) {
+    fn read(&mut self, now: Moment, document: Option<Box<Document>>, under: MemoryId) {
         if self.life.is_none() {
             return; // The next incarnation reads the document itself.
         }
@@ -342,37 +326,34 @@ impl ShardRunner {
             if epoch < self.seen {
                 // Swaps that gave us shards, or took them away, were lost. Our shards may be given
                 // to others once the store grants again (S12).
-                self.lose(LostCause::StoreReset, out);
-                out.push(ShardRunnerAction::LeaveAndRejoin);
+                self.lose(LostCause::StoreReset);
+                self.actions.push(ShardRunnerAction::LeaveAndRejoin);
                 return;
             }
             self.unread = None;
-            out.push(ShardRunnerAction::Verified(under));
+            self.actions.push(ShardRunnerAction::Verified(under));
         }
         let is_news = |it: Epoch| it > self.seen || (it == self.seen && !self.acted);
         if let Some(document) = document.filter(|document| is_news(document.epoch)) {
-            self.act_on(now, &document, out);
+            self.act_on(now, &document);
         }
     }
 
     /// Stops the shards that others own, drains the revoked ones, starts the granted ones, and only
     /// then raises `seen` (S3).
-    fn act_on(&mut self, now: Moment, document: &Document, out: &mut Vec<ShardRunnerAction>) {
-        self.assigned = self.assigned_in(document);
-        let assigned = &self.assigned;
+    fn act_on(&mut self, now: Moment, document: &Document) {
+        let assigned = self.assigned_in(document);
         let overlap = self.config.overlap && !assigned.granted.is_empty();
-        for (&(shard, token), run) in &mut self.runs {
-            if !assigned.grants(shard, token) && !assigned.revokes(shard, token) && !overlap {
-                cancel((shard, token), run, LostCause::Superseded, out);
-            }
-        }
-        let assigned = self.assigned.clone();
+        self.cancel_where(LostCause::Superseded, |shard, token, _| {
+            !assigned.grants(shard, token) && !assigned.revokes(shard, token) && !overlap
+        });
         let deadline = now + self.config.drain_timeout;
-        self.drain_where(deadline, |shard, token| !assigned.grants(shard, token), out);
-        self.start_granted(now, out);
+        self.drain_where(deadline, |shard, token| !assigned.grants(shard, token));
+        self.assigned = assigned;
+        self.start_granted(now);
         self.seen = document.epoch;
         self.acted = true;
-        self.report(out);
+        self.report();
     }
 
     /// The shards that the document grants to this incarnation, and those that it revokes (S1).
@@ -410,34 +391,28 @@ impl ShardRunner {
         document.index_of(&life)
     }
 
-    fn ended(
-        &mut self,
-        now: Moment,
-        shard: ShardId,
-        token: Epoch,
-        out: &mut Vec<ShardRunnerAction>,
-    ) {
+    fn ended(&mut self, now: Moment, shard: ShardId, token: Epoch) {
         if self.runs.remove(&(shard, token)).is_none() {
             return;
         }
         if self.assigned.dense {
-            self.start_granted(now, out);
+            self.start_granted(now);
         } else {
-            self.start(now, shard, out);
+            self.start(now, shard);
         }
-        self.report(out);
+        self.report();
     }
 
-    fn start_granted(&mut self, now: Moment, out: &mut Vec<ShardRunnerAction>) {
+    fn start_granted(&mut self, now: Moment) {
         let shards: Vec<ShardId> = self.assigned.granted.keys().copied().collect();
         for shard in shards {
-            self.start(now, shard, out);
+            self.start(now, shard);
         }
     }
 
     /// Starts a shard if it is granted, the keyspace is served, the membership is trusted, and no
     /// older work is in the way.
-    fn start(&mut self, now: Moment, shard: ShardId, out: &mut Vec<ShardRunnerAction>) {
+    fn start(&mut self, now: Moment, shard: ShardId) {
         let trusted = self.life.is_some_and(|life| now < life.until);
         let Some(&token) = self.assigned.granted.get(&shard) else {
             return;
@@ -445,7 +420,7 @@ impl ShardRunner {
         if trusted && self.serving && !self.is_blocked(shard, token) {
             self.runs.insert((shard, token), RunState::Running);
             let count = self.assigned.count;
-            out.push(ShardRunnerAction::Start {
+            self.actions.push(ShardRunnerAction::Start {
                 shard,
                 token,
                 count,
@@ -469,16 +444,11 @@ impl ShardRunner {
         self.runs.range(any_token).next().is_some()
     }
 
-    fn drain_where(
-        &mut self,
-        deadline: Moment,
-        which: impl Fn(ShardId, Epoch) -> bool,
-        out: &mut Vec<ShardRunnerAction>,
-    ) {
+    fn drain_where(&mut self, deadline: Moment, which: impl Fn(ShardId, Epoch) -> bool) {
         for (&(shard, token), run) in &mut self.runs {
             if *run == RunState::Running && which(shard, token) {
                 *run = RunState::Draining { deadline };
-                out.push(ShardRunnerAction::Drain {
+                self.actions.push(ShardRunnerAction::Drain {
                     shard,
                     token,
                     deadline,
@@ -487,18 +457,28 @@ impl ShardRunner {
         }
     }
 
-    fn cancel_overrun(&mut self, now: Moment, out: &mut Vec<ShardRunnerAction>) {
-        for (&key, run) in &mut self.runs {
-            if let RunState::Draining { deadline } = *run
-                && now >= deadline
-            {
-                cancel(key, run, LostCause::Overran, out);
+    fn cancel_overrun(&mut self, now: Moment) {
+        self.cancel_where(
+            LostCause::Overran,
+            |_, _, run| matches!(run, RunState::Draining { deadline } if now >= deadline),
+        );
+    }
+
+    fn cancel_where(&mut self, cause: LostCause, which: impl Fn(ShardId, Epoch, RunState) -> bool) {
+        for (&(shard, token), run) in &mut self.runs {
+            if *run != RunState::Cancelled && which(shard, token, *run) {
+                *run = RunState::Cancelled;
+                self.actions.push(ShardRunnerAction::Cancel {
+                    shard,
+                    token,
+                    cause,
+                });
             }
         }
     }
 
     /// Reports the revoked shards with unfinished work, including work of an earlier incarnation.
-    fn report(&mut self, out: &mut Vec<ShardRunnerAction>) {
+    fn report(&mut self) {
         if self.life.is_none() {
             return; // There is no heartbeat to carry a report. The next incarnation reports anew.
         }
@@ -512,25 +492,8 @@ impl ShardRunner {
         };
         if report != self.reported {
             self.reported = report.clone();
-            out.push(ShardRunnerAction::Report(report));
+            self.actions.push(ShardRunnerAction::Report(report));
         }
-    }
-}
-
-fn cancel(
-    key: (ShardId, Epoch),
-    run: &mut RunState,
-    cause: LostCause,
-    out: &mut Vec<ShardRunnerAction>,
-) {
-    if *run != RunState::Cancelled {
-        *run = RunState::Cancelled;
-        let (shard, token) = key;
-        out.push(ShardRunnerAction::Cancel {
-            shard,
-            token,
-            cause,
-        });
     }
 }
 

@@ -22,6 +22,7 @@ mod voter;
 mod wire;
 
 use std::collections::BTreeMap;
+use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use rand::rngs::StdRng;
@@ -88,6 +89,20 @@ enum Role {
     Leading(LeaderState),
 }
 
+/// The actions of the present step. Empty between steps, so there is nothing to hash.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+struct Actions(Vec<Action>);
+
+impl Actions {
+    fn push(&mut self, action: Action) {
+        self.0.push(action);
+    }
+}
+
+impl Hash for Actions {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
+
 /// One member of an election by vote. Does no IO: [`Vote::step`] returns the actions to perform.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Vote<R = StdRng> {
@@ -123,6 +138,7 @@ pub struct Vote<R = StdRng> {
     /// Requests to confirm the leadership, by number: the heartbeat that must be acked, and the
     /// deadline.
     confirming: BTreeMap<u64, leader::Confirmation>,
+    actions: Actions,
 }
 
 impl<R: Rng> Vote<R> {
@@ -148,6 +164,7 @@ impl<R: Rng> Vote<R> {
             floor: None,
             leader: None,
             confirming: BTreeMap::new(),
+            actions: Actions::default(),
         };
         let wait = window + vote.draw(Duration::ZERO, vote.spread());
         vote.campaign_after(at.now, wait);
@@ -157,14 +174,13 @@ impl<R: Rng> Vote<R> {
     /// Handles one event, and returns the actions to perform, in order.
     #[must_use]
     pub fn step(&mut self, at: ClockReading, event: Event) -> Vec<Action> {
-        let mut actions = Vec::new();
         self.clock_lead = ClockLead::at(at);
         // First, end what has expired by now: an ack that was in the queue when trust ended extends
         // nothing (T2, V3).
-        self.expire(at, &mut actions);
+        self.expire(at);
         match event {
-            Event::Tick => self.campaign_if_due(at, &mut actions),
-            Event::Received(message) => self.received(at, message, &mut actions),
+            Event::Tick => self.campaign_if_due(at),
+            Event::Received(message) => self.received(at, message),
             Event::Seen(names) => {
                 if let Electorate::Seen(seen) = &mut self.config.electorate {
                     *seen = names;
@@ -175,11 +191,11 @@ impl<R: Rng> Vote<R> {
                 self.wants_to_lead = true;
                 self.floor = self.floor.max(floor);
             }
-            Event::StandDown => self.stand_down(at, &mut actions),
-            Event::Confirm { request } => self.confirm(at, request, &mut actions),
-            Event::Resign { term, next } => self.resign(at, term, next, &mut actions),
+            Event::StandDown => self.stand_down(at),
+            Event::Confirm { request } => self.confirm(at, request),
+            Event::Resign { term, next } => self.resign(at, term, next),
         }
-        actions
+        std::mem::take(&mut self.actions.0)
     }
 
     /// When the driver must next deliver [`Event::Tick`].
@@ -270,23 +286,19 @@ impl<R: Rng> Vote<R> {
     }
 
     /// Ends the leadership, the known leader and the promise, if they have expired.
-    fn expire(&mut self, at: ClockReading, actions: &mut Vec<Action>) {
-        self.expire_term(at, actions);
-        self.forget_leader_if(|leader| at.now >= leader.until, actions);
+    fn expire(&mut self, at: ClockReading) {
+        self.expire_term(at);
+        self.forget_leader_if(|leader| at.now >= leader.until);
         self.promise.take_if(|promise| at.steady >= promise.until);
     }
 
-    fn forget_leader_if(
-        &mut self,
-        is_over: impl FnOnce(&mut Leader) -> bool,
-        actions: &mut Vec<Action>,
-    ) {
+    fn forget_leader_if(&mut self, is_over: impl FnOnce(&mut Leader) -> bool) {
         if self.leader.take_if(is_over).is_some() {
-            actions.push(Action::Changed);
+            self.actions.push(Action::Changed);
         }
     }
 
-    fn received(&mut self, at: ClockReading, message: Message, actions: &mut Vec<Action>) {
+    fn received(&mut self, at: ClockReading, message: Message) {
         if message.instance == self.config.instance {
             return; // The bus delivers our own messages to us as well.
         }
@@ -299,29 +311,25 @@ impl<R: Rng> Vote<R> {
         let (instance, term) = (message.instance, message.body.term());
         let leader_id = LeaderId { instance, term };
         match message.body {
-            Body::PreVote { .. } => self.pre_vote(at, from, leader_id, actions),
+            Body::PreVote { .. } => self.pre_vote(at, from, leader_id),
             Body::PreVoteReply {
                 granted, highest, ..
             } => {
                 self.highest = self.highest.max(highest);
                 if granted {
-                    self.pre_vote_granted(at, from, term, actions);
+                    self.pre_vote_granted(at, from, term);
                 }
             }
-            Body::VoteRequest { release, .. } => {
-                self.vote(at, from, leader_id, release, actions);
-            }
+            Body::VoteRequest { release, .. } => self.vote(at, from, leader_id, release),
             Body::VoteReply {
                 granted, highest, ..
             } => {
                 self.highest = self.highest.max(highest);
                 if granted {
-                    self.vote_granted(at, from, term, actions);
+                    self.vote_granted(at, from, term);
                 }
             }
-            Body::Heartbeat { seq, leads, .. } => {
-                self.heartbeat(at, from, leader_id, (seq, leads), actions);
-            }
+            Body::Heartbeat { seq, leads, .. } => self.heartbeat(at, from, leader_id, seq, leads),
             Body::HeartbeatReply {
                 seq,
                 acked,
@@ -330,10 +338,10 @@ impl<R: Rng> Vote<R> {
             } => {
                 self.highest = self.highest.max(highest);
                 if acked {
-                    self.acked(at, from, (term, seq), actions);
+                    self.acked(at, from, term, seq);
                 }
             }
-            Body::Resigned { next, .. } => self.resigned(at, leader_id, next, actions),
+            Body::Resigned { next, .. } => self.resigned(at, leader_id, next),
         }
     }
 

@@ -12,7 +12,7 @@ use crate::time::Moment;
 use crate::trust::LeaseTiming;
 
 impl Lease {
-    pub(super) fn ask(&mut self, now: Moment, actions: &mut Vec<Action>) {
+    pub(super) fn ask(&mut self, now: Moment) {
         let request = self.next_request();
         // Trust is counted from the request and not from the answer (T1): a slow answer may only
         // shorten our trust in the lease, never stretch it.
@@ -22,21 +22,21 @@ impl Lease {
         }
         self.phase = Phase::Asking { request };
         let deadline = now + self.config.trust.renew_every();
-        actions.push(Action::Acquire {
+        self.actions.push(Action::Acquire {
             request,
             floor: self.config.claim.floor,
             deadline,
         });
     }
 
-    pub(super) fn turn(&mut self, now: Moment, actions: &mut Vec<Action>) {
+    pub(super) fn turn(&mut self, now: Moment) {
         // In any other phase the hint is stale: a request is pending, or the lease is not wanted.
         let Phase::Waiting { .. } = self.phase else {
             return;
         };
         let pause = self.hint_pause(now);
         if pause.is_zero() {
-            return self.ask(now, actions);
+            return self.ask(now);
         }
         let ask_at = now + pause;
         self.phase = Phase::Waiting { ask_at };
@@ -61,11 +61,11 @@ impl Lease {
         }
     }
 
-    pub(super) fn withdraw(&mut self, now: Moment, actions: &mut Vec<Action>) {
+    pub(super) fn withdraw(&mut self, now: Moment) {
         self.withdrawn = true;
         match &self.phase {
-            Phase::Waiting { .. } => self.finish_withdrawal(now, actions),
-            Phase::Confirming { token, .. } => self.release(now, *token, None, actions),
+            Phase::Waiting { .. } => self.finish_withdrawal(now),
+            Phase::Confirming { token, .. } => self.release(now, *token, None),
             // The pending answer decides, or there is nothing to withdraw from.
             Phase::Asking { .. }
             | Phase::Leading(_)
@@ -77,23 +77,17 @@ impl Lease {
 
     /// Makes sure that a withdrawn campaign leaves no unknown grant behind (W4): while an acquire
     /// is unanswered, it asks again, and releases what is granted.
-    pub(super) fn finish_withdrawal(&mut self, now: Moment, actions: &mut Vec<Action>) {
+    pub(super) fn finish_withdrawal(&mut self, now: Moment) {
         if self.leaves_no_grant(now) {
-            self.finish(Outcome::Withdrawn, actions);
+            self.finish(Outcome::Withdrawn);
         } else {
-            self.ask(now, actions);
+            self.ask(now);
         }
     }
 
     /// Handles a grant. If the trust window has ended by then, the lease is renewed before it is
     /// trusted (T3).
-    pub(super) fn granted(
-        &mut self,
-        now: Moment,
-        request: u64,
-        token: FencingToken,
-        actions: &mut Vec<Action>,
-    ) {
+    pub(super) fn granted(&mut self, now: Moment, request: u64, token: FencingToken) {
         // The answer to a request that was given up is ignored. The same claim was sent again, so
         // the same grant is, or will be, answered again.
         let Some(sent_at) = self
@@ -104,28 +98,22 @@ impl Lease {
         };
         let until = self.config.trust.until(sent_at);
         if self.withdrawn {
-            self.release(now, token, None, actions);
+            self.release(now, token, None);
         } else if now < until {
-            self.lead(now, token, until, actions);
+            self.lead(now, token, until);
         } else {
             // The lease is ours, but its trust window has ended already (T3).
-            self.confirm(now, token, actions);
+            self.confirm(now, token);
         }
     }
 
-    pub(super) fn confirm(&mut self, now: Moment, token: FencingToken, actions: &mut Vec<Action>) {
+    pub(super) fn confirm(&mut self, now: Moment, token: FencingToken) {
         let end = now + self.config.trust.ttl();
-        let renewal = self.renew(now, token, end, actions);
+        let renewal = self.renew(now, token, end);
         self.phase = Phase::Confirming { token, renewal };
     }
 
-    pub(super) fn held(
-        &mut self,
-        now: Moment,
-        request: u64,
-        holder: Holder,
-        actions: &mut Vec<Action>,
-    ) {
+    pub(super) fn held(&mut self, now: Moment, request: u64, holder: Holder) {
         if self.phase != (Phase::Asking { request }) {
             return;
         }
@@ -134,15 +122,15 @@ impl Lease {
         }
         self.config.claim.floor = self.config.claim.floor.max(Some(holder.token));
         if self.withdrawn {
-            return self.finish(Outcome::Withdrawn, actions);
+            return self.finish(Outcome::Withdrawn);
         }
         if self.config.patience == Patience::Once {
-            return self.finish(Outcome::HeldBy(holder), actions);
+            return self.finish(Outcome::HeldBy(holder));
         }
         self.retries.reset();
         let ask_at = now + self.until_free(&holder);
         self.phase = Phase::Waiting { ask_at };
-        actions.push(Action::WaitTurn);
+        self.actions.push(Action::WaitTurn);
     }
 
     /// When to ask without a hint: when the lease ends unless it is renewed, plus some jitter, so
@@ -157,7 +145,7 @@ impl Lease {
         LeaseTiming::with_drift(free_in).saturating_add(jitter + Duration::from_millis(1))
     }
 
-    pub(super) fn ask_failed(&mut self, now: Moment, kind: ErrorKind, actions: &mut Vec<Action>) {
+    pub(super) fn ask_failed(&mut self, now: Moment, kind: ErrorKind) {
         let pause = self.retries.next(&mut self.random);
         let wait = match kind {
             ErrorKind::Unavailable | ErrorKind::Rejected => pause,
@@ -172,16 +160,16 @@ impl Lease {
         }
         let hopeless = kind == ErrorKind::Rejected || self.config.patience == Patience::Once;
         if hopeless && self.sent_at.is_none() && !self.withdrawn {
-            return self.finish(Outcome::NoAnswer(kind), actions);
+            return self.finish(Outcome::NoAnswer(kind));
         }
         self.withdrawn |= hopeless;
         if self.withdrawn && self.leaves_no_grant(now) {
-            return self.finish(Outcome::Withdrawn, actions);
+            return self.finish(Outcome::Withdrawn);
         }
         self.phase = Phase::Waiting { ask_at: now + wait };
         if !self.withdrawn {
             // The lease may be available sooner: when the store is back, or the vote is won.
-            actions.push(Action::WaitTurn);
+            self.actions.push(Action::WaitTurn);
         }
     }
 }

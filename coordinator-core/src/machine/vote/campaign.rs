@@ -19,7 +19,7 @@ pub(super) struct Ballot {
 }
 
 impl<R: Rng> Vote<R> {
-    pub(super) fn campaign_if_due(&mut self, at: ClockReading, actions: &mut Vec<Action>) {
+    pub(super) fn campaign_if_due(&mut self, at: ClockReading) {
         let due = at.now >= self.campaign_at && self.is_free(at);
         if !self.wants_to_lead || !self.is_voter() || self.is_leading() || !due {
             return;
@@ -32,54 +32,38 @@ impl<R: Rng> Vote<R> {
         };
         let term = ballot.term;
         self.role = Role::PreVoting(ballot);
-        actions.push(Action::Broadcast(Body::PreVote { term }));
-        self.count_pre_votes(at, actions);
+        self.actions.push(Action::Broadcast(Body::PreVote { term }));
+        self.count_pre_votes(at);
     }
 
     /// Campaigns at once: the leader that resigned has named this member, so nobody else is
     /// expected to (V7).
-    pub(super) fn campaign_as_successor(
-        &mut self,
-        at: ClockReading,
-        ended: LeaderId,
-        actions: &mut Vec<Action>,
-    ) {
+    pub(super) fn campaign_as_successor(&mut self, at: ClockReading, ended: LeaderId) {
         if self.wants_to_lead && self.is_voter() && !self.abstains(at) {
             self.postpone_campaign(at.now);
-            self.ask_for_votes(at, Some(ended), actions);
+            self.ask_for_votes(at, Some(ended));
         }
     }
 
-    pub(super) fn pre_vote_granted(
-        &mut self,
-        at: ClockReading,
-        from: MemberId,
-        term: u64,
-        actions: &mut Vec<Action>,
-    ) {
+    pub(super) fn pre_vote_granted(&mut self, at: ClockReading, from: MemberId, term: u64) {
         if let Role::PreVoting(ballot) = &mut self.role
             && ballot.term == term
         {
             ballot.granted.insert(from);
-            self.count_pre_votes(at, actions);
+            self.count_pre_votes(at);
         }
     }
 
-    fn count_pre_votes(&mut self, at: ClockReading, actions: &mut Vec<Action>) {
+    fn count_pre_votes(&mut self, at: ClockReading) {
         if let Role::PreVoting(ballot) = &self.role
             && self.is_quorum(&ballot.granted)
         {
-            self.ask_for_votes(at, None, actions);
+            self.ask_for_votes(at, None);
         }
     }
 
     /// Votes for itself in a new term, and asks the others for their votes.
-    fn ask_for_votes(
-        &mut self,
-        at: ClockReading,
-        release: Option<LeaderId>,
-        actions: &mut Vec<Action>,
-    ) {
+    fn ask_for_votes(&mut self, at: ClockReading, release: Option<LeaderId>) {
         if !self.is_free(at) {
             return; // It has promised to follow a leader since the pre-vote.
         }
@@ -92,36 +76,31 @@ impl<R: Rng> Vote<R> {
         self.voted = Some((self.config.me.clone(), self.own_id(term)));
         self.leader_of_term = None;
         self.role = Role::Campaigning(ballot);
-        actions.push(Action::Broadcast(Body::VoteRequest { term, release }));
-        self.count_votes(actions);
+        self.actions
+            .push(Action::Broadcast(Body::VoteRequest { term, release }));
+        self.count_votes();
     }
 
-    pub(super) fn vote_granted(
-        &mut self,
-        at: ClockReading,
-        from: MemberId,
-        term: u64,
-        actions: &mut Vec<Action>,
-    ) {
+    pub(super) fn vote_granted(&mut self, at: ClockReading, from: MemberId, term: u64) {
         if let Role::Campaigning(ballot) = &mut self.role
             && ballot.term == term
             && at.now < ballot.asked + self.config.trust.window()
         {
             ballot.granted.insert(from);
-            self.count_votes(actions);
+            self.count_votes();
         }
     }
 
     /// Becomes leader with the votes of a quorum. Trust begins only with the first heartbeat that a
     /// quorum acks (V2).
-    fn count_votes(&mut self, actions: &mut Vec<Action>) {
+    fn count_votes(&mut self) {
         if let Role::Campaigning(ballot) = &self.role
             && self.is_quorum(&ballot.granted)
         {
             let (term, asked) = (ballot.term, ballot.asked);
             self.role = Role::Leading(LeaderState::new(term, asked));
             self.reigned = Some(term);
-            actions.push(Action::Won { term });
+            self.actions.push(Action::Won { term });
         }
     }
 
@@ -151,13 +130,13 @@ impl<R: Rng> Vote<R> {
 
     /// This member no longer wants to lead: ends its campaign, and resigns if the leadership was
     /// never confirmed.
-    pub(super) fn stand_down(&mut self, at: ClockReading, actions: &mut Vec<Action>) {
+    pub(super) fn stand_down(&mut self, at: ClockReading) {
         self.wants_to_lead = false;
         match &self.role {
             Role::PreVoting(_) | Role::Campaigning(_) => self.role = Role::Following,
             Role::Leading(state) if state.trusted_until.is_none() && self.confirming.is_empty() => {
                 let term = state.term;
-                self.resign(at, term, None, actions);
+                self.resign(at, term, None);
             }
             Role::Following | Role::Leading(_) => {}
         }

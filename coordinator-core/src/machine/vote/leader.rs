@@ -65,7 +65,7 @@ impl LeaderState {
 
 impl<R: Rng> Vote<R> {
     /// Ends a leadership whose trust has ended, or never began. It is never revived (V3).
-    pub(super) fn expire_term(&mut self, at: ClockReading, actions: &mut Vec<Action>) {
+    pub(super) fn expire_term(&mut self, at: ClockReading) {
         let trust = self.config.trust;
         match &mut self.role {
             Role::Following | Role::PreVoting(_) => {}
@@ -77,50 +77,50 @@ impl<R: Rng> Vote<R> {
             Role::Leading(state) if at.now >= state.deadline(&trust) => {
                 let term = state.term;
                 self.role = Role::Following;
-                self.depose(at.now, term, actions);
+                self.depose(at.now, term);
             }
             Role::Leading(state) => {
                 state
                     .rounds
                     .retain(|_, round| at.now < trust.until(round.sent));
-                self.repeat(at, actions);
+                self.repeat(at);
             }
         }
         for (request, _) in self
             .confirming
             .extract_if(.., |_, waiting| at.now >= waiting.until)
         {
-            actions.push(Action::Refused { request });
+            self.actions.push(Action::Refused { request });
         }
     }
 
     /// Reports the end of a leadership. The caller has changed the role already.
-    pub(super) fn depose(&mut self, now: Moment, term: u64, actions: &mut Vec<Action>) {
+    pub(super) fn depose(&mut self, now: Moment, term: u64) {
         self.postpone_campaign(now);
         for request in std::mem::take(&mut self.confirming).into_keys() {
-            actions.push(Action::Refused { request });
+            self.actions.push(Action::Refused { request });
         }
-        actions.push(Action::Deposed { term });
+        self.actions.push(Action::Deposed { term });
     }
 
     /// Sends a heartbeat for the request: the acks of earlier ones prove nothing about now.
-    pub(super) fn confirm(&mut self, at: ClockReading, request: u64, actions: &mut Vec<Action>) {
+    pub(super) fn confirm(&mut self, at: ClockReading, request: u64) {
         let Role::Leading(state) = &self.role else {
-            actions.push(Action::Refused { request });
+            self.actions.push(Action::Refused { request });
             return;
         };
         let from_seq = state.seq + 1;
         let until = at.now + self.config.trust.ttl();
         let waiting = Confirmation { from_seq, until };
         self.confirming.insert(request, waiting);
-        self.beat(at, actions);
+        self.beat(at);
     }
 
     /// Repeats an unanswered heartbeat, with a new number and a new set of acks: one lost message
     /// must not end the term.
-    fn repeat(&mut self, at: ClockReading, actions: &mut Vec<Action>) {
+    fn repeat(&mut self, at: ClockReading) {
         if self.repeat_at().is_some_and(|due| at.now >= due) {
-            self.beat(at, actions);
+            self.beat(at);
         }
     }
 
@@ -137,7 +137,7 @@ impl<R: Rng> Vote<R> {
         self.config.trust.ttl() / 6
     }
 
-    fn beat(&mut self, at: ClockReading, actions: &mut Vec<Action>) {
+    fn beat(&mut self, at: ClockReading) {
         let Role::Leading(state) = &mut self.role else {
             return;
         };
@@ -146,25 +146,20 @@ impl<R: Rng> Vote<R> {
         let leads = state.trusted_until.is_some();
         let acks = BTreeSet::new();
         state.rounds.insert(seq, Round { sent: at.now, acks });
-        actions.push(Action::Broadcast(Body::Heartbeat { term, seq, leads }));
+        self.actions
+            .push(Action::Broadcast(Body::Heartbeat { term, seq, leads }));
         // The leader's own ack obeys the same rule as any other (V1).
         let own = self.own_id(term);
         if self.may_follow(at, own) {
-            self.follow(at, own, actions);
+            self.follow(at, own);
             let me = self.config.me.clone();
-            self.acked(at, me, (term, seq), actions);
+            self.acked(at, me, term, seq);
         }
     }
 
     /// Counts an ack. Trust lasts for `T` from when the heartbeat was sent that a quorum has acked
     /// (V2).
-    pub(super) fn acked(
-        &mut self,
-        at: ClockReading,
-        from: MemberId,
-        (term, seq): (u64, u64),
-        actions: &mut Vec<Action>,
-    ) {
+    pub(super) fn acked(&mut self, at: ClockReading, from: MemberId, term: u64, seq: u64) {
         let Role::Leading(state) = &mut self.role else {
             return;
         };
@@ -177,18 +172,11 @@ impl<R: Rng> Vote<R> {
         round.acks.insert(from);
         let (sent, acks) = (round.sent, round.acks.clone());
         if self.is_quorum(&acks) {
-            self.confirmed(at, term, seq, sent, actions);
+            self.confirmed(at, term, seq, sent);
         }
     }
 
-    fn confirmed(
-        &mut self,
-        at: ClockReading,
-        term: u64,
-        seq: u64,
-        sent: Moment,
-        actions: &mut Vec<Action>,
-    ) {
+    fn confirmed(&mut self, at: ClockReading, term: u64, seq: u64, sent: Moment) {
         let until = self.config.trust.until(sent);
         let Role::Leading(state) = &mut self.role else {
             return;
@@ -199,25 +187,19 @@ impl<R: Rng> Vote<R> {
             .confirming
             .extract_if(.., |_, waiting| waiting.from_seq <= seq)
         {
-            actions.push(Action::Confirmed { request, term });
+            self.actions.push(Action::Confirmed { request, term });
         }
         let own = self.own_id(term);
-        self.observe(at.now, self.config.me.clone(), own, actions);
+        self.observe(at.now, self.config.me.clone(), own);
         if first {
             // Tells the followers at once that this is the leader, and not only with the next
             // renewal.
-            self.beat(at, actions);
+            self.beat(at);
         }
     }
 
     /// Tells the others that the work has stopped, and so frees them from their promises (V7).
-    pub(super) fn resign(
-        &mut self,
-        at: ClockReading,
-        term: u64,
-        next: Option<MemberId>,
-        actions: &mut Vec<Action>,
-    ) {
+    pub(super) fn resign(&mut self, at: ClockReading, term: u64, next: Option<MemberId>) {
         if self.reigned != Some(term) {
             // The term was not ours, or we have resigned it already, or have won a later one.
             return;
@@ -228,10 +210,11 @@ impl<R: Rng> Vote<R> {
             && state.term == term
         {
             self.role = Role::Following;
-            self.depose(at.now, term, actions);
+            self.depose(at.now, term);
         }
         self.void_promises_to(own);
-        self.forget_leader_if(|leader| leader.reign == own, actions);
-        actions.push(Action::Broadcast(Body::Resigned { term, next }));
+        self.forget_leader_if(|leader| leader.reign == own);
+        self.actions
+            .push(Action::Broadcast(Body::Resigned { term, next }));
     }
 }

@@ -8,13 +8,7 @@ use crate::time::Moment;
 
 impl<R: Rng> Vote<R> {
     /// Answers a pre-vote by the same test as a vote. Changes no vote and no promise (V6).
-    pub(super) fn pre_vote(
-        &mut self,
-        at: ClockReading,
-        from: MemberId,
-        asked: LeaderId,
-        actions: &mut Vec<Action>,
-    ) {
+    pub(super) fn pre_vote(&mut self, at: ClockReading, from: MemberId, asked: LeaderId) {
         if !self.is_voter() {
             return;
         }
@@ -28,7 +22,7 @@ impl<R: Rng> Vote<R> {
             granted,
             highest: self.highest.max(self.term),
         };
-        actions.push(reply(from, asked, body));
+        self.actions.push(reply(from, asked, body));
     }
 
     pub(super) fn vote(
@@ -37,7 +31,6 @@ impl<R: Rng> Vote<R> {
         from: MemberId,
         asked: LeaderId,
         release: Option<LeaderId>,
-        actions: &mut Vec<Action>,
     ) {
         if !self.is_voter() {
             return;
@@ -49,7 +42,7 @@ impl<R: Rng> Vote<R> {
         let again = matches!(self.voted, Some((_, voted)) if voted == asked);
         let granted = (again && self.is_free(at)) || self.would_vote(at, asked);
         if granted && !again {
-            self.enter_term(at.now, asked.term, actions);
+            self.enter_term(at.now, asked.term);
             self.voted = Some((from.clone(), asked));
             self.postpone_campaign(at.now);
         }
@@ -58,7 +51,7 @@ impl<R: Rng> Vote<R> {
             granted,
             highest: self.highest.max(self.term),
         };
-        actions.push(reply(from, asked, body));
+        self.actions.push(reply(from, asked, body));
         // Remembered even if the vote was refused, so that our next campaign uses a higher term.
         self.highest = self.highest.max(asked.term);
     }
@@ -79,25 +72,25 @@ impl<R: Rng> Vote<R> {
         at: ClockReading,
         from: MemberId,
         leader_id: LeaderId,
-        (seq, leads): (u64, bool),
-        actions: &mut Vec<Action>,
+        seq: u64,
+        leads: bool,
     ) {
         if self.ended == Some(leader_id) {
             return; // The leader has resigned, and this heartbeat was delayed.
         }
         self.highest = self.highest.max(leader_id.term);
         if leads {
-            self.observe(at.now, from.clone(), leader_id, actions);
+            self.observe(at.now, from.clone(), leader_id);
         }
         if !self.is_voter() {
             return;
         }
         let acked = self.may_follow(at, leader_id);
         if acked {
-            self.follow(at, leader_id, actions);
+            self.follow(at, leader_id);
         } else if self.abstains(at) {
             // It notes the term, but does not answer: it may have made a promise before its start.
-            return self.enter_term(at.now, leader_id.term, actions);
+            return self.enter_term(at.now, leader_id.term);
         }
         let body = Body::HeartbeatReply {
             term: leader_id.term,
@@ -105,7 +98,7 @@ impl<R: Rng> Vote<R> {
             acked,
             highest: self.highest.max(self.term),
         };
-        actions.push(reply(from, leader_id, body));
+        self.actions.push(reply(from, leader_id, body));
     }
 
     pub(super) fn may_follow(&self, at: ClockReading, leader_id: LeaderId) -> bool {
@@ -116,17 +109,12 @@ impl<R: Rng> Vote<R> {
         !self.abstains(at) && leader_id.term >= self.term && !promised_to_another && !other_leader
     }
 
-    pub(super) fn follow(
-        &mut self,
-        at: ClockReading,
-        leader_id: LeaderId,
-        actions: &mut Vec<Action>,
-    ) {
+    pub(super) fn follow(&mut self, at: ClockReading, leader_id: LeaderId) {
         let own = leader_id.instance == self.config.instance;
         if !own {
-            self.become_follower(at.now, actions);
+            self.become_follower(at.now);
         }
-        self.enter_term(at.now, leader_id.term, actions);
+        self.enter_term(at.now, leader_id.term);
         self.leader_of_term = Some(leader_id);
         let until = at.steady + self.config.trust.ttl();
         self.promise = Some(Promise {
@@ -137,7 +125,7 @@ impl<R: Rng> Vote<R> {
     }
 
     /// Enters a term that is higher than ours.
-    pub(super) fn enter_term(&mut self, now: Moment, term: u64, actions: &mut Vec<Action>) {
+    pub(super) fn enter_term(&mut self, now: Moment, term: u64) {
         if term <= self.term {
             return;
         }
@@ -145,26 +133,20 @@ impl<R: Rng> Vote<R> {
         self.highest = self.highest.max(term);
         self.voted = None;
         self.leader_of_term = None;
-        self.become_follower(now, actions);
+        self.become_follower(now);
     }
 
     /// Ends a campaign, or a leadership that was never confirmed.
-    fn become_follower(&mut self, now: Moment, actions: &mut Vec<Action>) {
+    fn become_follower(&mut self, now: Moment) {
         match std::mem::replace(&mut self.role, Role::Following) {
             Role::Following | Role::PreVoting(_) => {}
             Role::Campaigning(_) => self.postpone_campaign(now),
-            Role::Leading(state) => self.depose(now, state.term, actions),
+            Role::Leading(state) => self.depose(now, state.term),
         }
     }
 
     /// Notes the present leader. This informs observers, and binds nobody.
-    pub(super) fn observe(
-        &mut self,
-        now: Moment,
-        member: MemberId,
-        leader_id: LeaderId,
-        actions: &mut Vec<Action>,
-    ) {
+    pub(super) fn observe(&mut self, now: Moment, member: MemberId, leader_id: LeaderId) {
         let known = self.leader.as_ref().map(|leader| leader.reign);
         if known.is_some_and(|known| known.term > leader_id.term) {
             return;
@@ -176,7 +158,7 @@ impl<R: Rng> Vote<R> {
             until,
         });
         if known != Some(leader_id) {
-            actions.push(Action::Changed);
+            self.actions.push(Action::Changed);
         }
     }
 
@@ -185,11 +167,10 @@ impl<R: Rng> Vote<R> {
         at: ClockReading,
         leader_id: LeaderId,
         next: Option<MemberId>,
-        actions: &mut Vec<Action>,
     ) {
         let followed = (self.promise).is_some_and(|promise| promise.to == leader_id);
         self.void_promises_to(leader_id);
-        self.forget_leader_if(|leader| leader.reign == leader_id, actions);
+        self.forget_leader_if(|leader| leader.reign == leader_id);
         self.highest = self.highest.max(leader_id.term);
         // Members that lead, campaign or follow another leader are not concerned.
         if !followed || self.role != Role::Following || !self.is_free(at) {
@@ -197,7 +178,7 @@ impl<R: Rng> Vote<R> {
         }
         let least = match next {
             Some(next) if next == self.config.me => {
-                return self.campaign_as_successor(at, leader_id, actions);
+                return self.campaign_as_successor(at, leader_id);
             }
             // The named successor goes first, then everybody.
             Some(_) => self.config.trust.ttl() / 2,

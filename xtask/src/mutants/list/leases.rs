@@ -104,8 +104,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         caught_by: &["ONE-LEADER", "TRUST-WITHIN-LEASE"],
         edits: &[statement(
             CAMPAIGN,
-            "self.confirm(now, token, actions);",
-            "self.lead(now, token, self.config.trust.until(now), actions);",
+            "self.confirm(now, token);",
+            "self.lead(now, token, self.config.trust.until(now));",
         )],
     },
     Mutant {
@@ -126,7 +126,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             LEASE,
             "// An unknown outcome counts as not renewed (T6).",
             "if MUTANT && kind == ErrorKind::Indeterminate { \
-             return self.renewed(now, request, actions); }",
+             return self.renewed(now, request); }",
         )],
     },
     Mutant {

@@ -30,7 +30,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
         does: "Shards go on when the membership is lost.",
         caught_by: &["ONE-OWNER", "TRUST-WITHIN-LEASE"],
         edits: &[
-            statement(SHARD_RUNNER, "cancel((shard, token), run, cause, out);", ""),
+            statement(
+                SHARD_RUNNER,
+                "self.cancel_where(cause, |_, _, _| true);",
+                "",
+            ),
             BLIND_GUARD,
             DEAF_GUARD,
         ],

@@ -41,8 +41,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "let from_seq = state.seq + 1;",
             "if MUTANT && state.trusted_until.is_some_and(|until| at.now < until) { \
                  let term = state.term; \
-                 actions.push(Action::Confirmed { request, term }); \
-                 return self.beat(at, actions); \
+                 self.actions.push(Action::Confirmed { request, term }); \
+                 return self.beat(at); \
              } \
              let from_seq = state.seq + 1;",
         )],

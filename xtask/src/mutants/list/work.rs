@@ -28,14 +28,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         caught_by: &["RELEASED-AFTER-STOP"],
         edits: &[text(
             LEASE,
-            "        actions.push(Action::Lose { cause });",
-            "        actions.push(Action::Lose { cause }); \
+            "        self.actions.push(Action::Lose { cause });",
+            "        self.actions.push(Action::Lose { cause }); \
              if MUTANT && cause == LostCause::Overran \
                  && let Phase::Ended { token, .. } = self.phase \
-                 && let Some(Action::Lose { .. }) = actions.last() { \
+                 && let Some(Action::Lose { .. }) = self.actions.last() { \
                  let request = self.next_request(); \
                  let deadline = Moment::ZERO + Duration::MAX / 4; \
-                 actions.push(Action::Release { request, token, next: None, deadline }); \
+                 self.actions.push(Action::Release { request, token, next: None, deadline }); \
              }",
         )],
     },
