@@ -18,7 +18,7 @@ use coordinator_backend_kit::{
     RequestError as _, SubscriberQueue, check_batch, check_topic, lenient_timeout,
 };
 use coordinator_core::{
-    BusError, Capabilities, ClusterBus, ErrorKind, Feed, FeedEvent, Frame, FrameKind, Start, Topic,
+    BusError, Capabilities, ClusterBus, ErrorKind, Feed, Frame, FrameKind, Start, Topic,
     async_trait,
 };
 
@@ -26,13 +26,12 @@ use crate::config::{Cursors, Spill};
 use crate::connections::Connections;
 use crate::error::ConnectError;
 use crate::store_error::StoreError;
-use best_effort::BestEffortFeed;
 use janitor::BusJanitor;
 use log::{Log, LogFeed, ReadState};
 use outbox::CommitWatcher;
 pub use outbox::Outbox;
 use packet::{Charset, Reference};
-use publisher::{Encoding, NewLogRow, Publisher};
+use publisher::{Encoding, JobContent, NewLogRow, Publisher};
 use router::Router;
 
 /// The largest payload that one NOTIFY carries, for text with names of ordinary length. Longer
@@ -50,10 +49,12 @@ pub(crate) struct PostgresBus {
     publisher: Arc<Publisher>,
     router: Arc<Router>,
     log: Arc<Log>,
-    commit_watcher: CommitWatcher,
+    commit_watcher: Arc<CommitWatcher>,
     janitor: BusJanitor,
     spill: Spill,
-    listen_mutex: channels::ListenMutex,
+    /// Serializes LISTEN and UNLISTEN: otherwise a subscriber that leaves could silence one that has
+    /// just arrived.
+    listen_mutex: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl PostgresBus {
@@ -65,7 +66,7 @@ impl PostgresBus {
             log::record_use(&connections).await?;
         }
         let pool = connections.pool.clone();
-        let router = Router::new(large_payloads::fetcher(&connections.schema, pool.clone()));
+        let router = Router::new(large_payloads::fetcher(pool.clone()));
         let event_router = router.clone();
         connections
             .notifier
@@ -79,11 +80,11 @@ impl PostgresBus {
         Ok(Self {
             publisher: Arc::new(Publisher::new(connections.clone(), uses_counter)),
             router,
-            log: Arc::new(Log::new(&connections.schema, pool.clone(), cursors)),
-            commit_watcher: CommitWatcher::new(pool.clone()),
-            janitor: BusJanitor::start(config, &connections.schema, pool),
+            log: Arc::new(Log::new(pool.clone(), cursors)),
+            commit_watcher: CommitWatcher::new(pool),
+            janitor: BusJanitor::start(&connections),
             spill: config.spill,
-            listen_mutex: channels::ListenMutex::default(),
+            listen_mutex: Arc::default(),
             connections,
         })
     }
@@ -123,23 +124,19 @@ impl PostgresBus {
         let charset = self.publisher.charset().await.map_err(failed)?;
         let encodings = self.encodings(charset, batch).await?;
         let frames = batch.iter().cloned().zip(encodings).collect();
-        self.publisher.send(frames).await.map_err(failed)
+        let sent = self.publisher.submit(JobContent::Frames(frames)).await;
+        sent.map_err(failed)
     }
 
     /// Stores the frames in the log, and notifies its readers.
-    async fn store(&self, batch: &[Frame]) -> Result<(), BusError> {
+    async fn store(&self, batch: &[Frame], topic: &Topic) -> Result<(), BusError> {
         let mut rows = Vec::with_capacity(batch.len());
         for frame in batch {
             let row = NewLogRow::new(frame);
             rows.push(row.map_err(|bad| BusError::rejected("publish", &frame.topic, bad))?);
         }
-        let stored = self.publisher.store(rows);
-        let topic = batch
-            .first()
-            .map_or(Topic::new("*"), |frame| frame.topic.clone());
-        stored
-            .await
-            .map_err(|error| error.into_bus_error("publish", &topic))
+        let stored = self.publisher.submit(JobContent::Rows(rows)).await;
+        stored.map_err(|error| error.into_bus_error("publish", topic))
     }
 
     /// Opens a feed of the log that also receives what best-effort publishers send.
@@ -147,17 +144,10 @@ impl PostgresBus {
         &self,
         topics: &[Topic],
         start: &Start,
-        any: &Topic,
-    ) -> Result<LogFeed, BusError> {
-        let live = self.open_live_feed(topics).await;
-        let (live, ..) = live.map_err(|error| error.into_bus_error("subscribe to", any))?;
+    ) -> Result<Box<dyn Feed>, StoreError> {
+        let (live, ..) = self.open_live_feed(topics).await?;
         let state = self.log.start_state(topics, start).await?;
-        Ok(LogFeed::new(
-            self.log.clone(),
-            state,
-            live,
-            &self.connections,
-        ))
+        Ok(Box::new(LogFeed::new(self.log.clone(), state, live)))
     }
 
     /// Opens a live feed. Also returns the state of the log at its start, and whether anybody
@@ -189,7 +179,7 @@ impl PostgresBus {
         let queue = self.router.add(topics.iter().cloned().collect());
         let feed = LiveFeed {
             queue: queue.ok_or_else(down)?,
-            _connections: self.connections.clone(),
+            connections: self.connections.clone(),
         };
         Ok((feed, state, is_used))
     }
@@ -234,7 +224,7 @@ impl ClusterBus for PostgresBus {
         let room = self.publisher.room(bytes).await;
         let _room = room.map_err(|error| error.into_bus_error("publish", &first.topic))?;
         match self.spill {
-            Spill::Always => self.store(batch).await,
+            Spill::Always => self.store(batch, &first.topic).await,
             Spill::Overflow | Spill::Never => self.send(batch, &first.topic).await,
         }
     }
@@ -246,16 +236,15 @@ impl ClusterBus for PostgresBus {
         let any = topics.first().cloned().unwrap_or(Topic::new("*"));
         if topics.iter().any(Topic::is_channel) {
             start.must_be_now()?;
-            return self.subscribe_to_channels(topics).await;
+            return self.subscribe_to_channels(topics, &any).await;
         }
-        if self.spill == Spill::Always {
-            return Ok(Box::new(self.open_log_feed(topics, &start, &any).await?));
-        }
-        start.must_be_now()?;
-        let feed = BestEffortFeed::open(self, topics).await;
-        Ok(Box::new(feed.map_err(|error| {
-            error.into_bus_error("subscribe to", &any)
-        })?))
+        let feed = if self.spill == Spill::Always {
+            self.open_log_feed(topics, &start).await
+        } else {
+            start.must_be_now()?;
+            best_effort::open(self, topics).await
+        };
+        feed.map_err(|error| error.into_bus_error("subscribe to", &any))
     }
 
     fn capabilities(&self) -> Capabilities {
@@ -270,20 +259,9 @@ impl ClusterBus for PostgresBus {
 }
 
 /// A subscription to messages as they are sent, without the stored ones.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct LiveFeed {
     queue: Arc<SubscriberQueue<Topic>>,
     /// Keeps the sessions open as long as the feed lives.
-    _connections: Arc<Connections>,
-}
-
-impl LiveFeed {
-    fn pop(&self) -> Option<FeedEvent> {
-        self.queue.pop()
-    }
-
-    /// Cancel safe.
-    async fn arrived(&self) {
-        self.queue.arrived().await;
-    }
+    connections: Arc<Connections>,
 }

@@ -10,11 +10,12 @@ use coordinator_core::{KnownMembers, StoreId};
 use tokio::sync::watch;
 use tokio::time::interval;
 use tokio_postgres::Row;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::{Leases, PostgresConfig, Takeover};
 use crate::error::ConnectError;
 use crate::guarantees::{self, Settings};
-use crate::janitor::Janitor;
+use crate::janitor;
 use crate::liveness_reports::LivenessReports;
 use crate::names::Schema;
 use crate::notifier::{NotificationKind, Notifier};
@@ -55,7 +56,7 @@ pub(crate) struct Connections {
     pub(crate) known_members: KnownMembers,
     /// For bulk reads and cleaning.
     pub(crate) pool: Arc<Pool>,
-    _janitor: Janitor,
+    _janitor: AbortOnDropHandle<()>,
 }
 
 /// Facts about the server, renewed with each session.
@@ -89,9 +90,9 @@ impl Connections {
         let pool_timeouts = listener
             .is_some()
             .then(|| timeouts_without_idle_limit(&config));
-        let pool = Arc::new(Pool::new(&config, &target, pool_timeouts));
+        let pool = Arc::new(Pool::new(&config, schema.clone(), &target, pool_timeouts));
         Ok(Arc::new(Self {
-            _janitor: Janitor::start(&config, &schema, pool.clone()),
+            _janitor: janitor::start(&config, &schema, pool.clone()),
             pool,
             config,
             schema,

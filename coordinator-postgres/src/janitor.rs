@@ -14,80 +14,50 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::config::PostgresConfig;
 use crate::names::Schema;
 use crate::pool::Pool;
-use crate::store_error::StoreError;
+use crate::store_error::{StoreError, milliseconds};
 
 /// The bounds of the interval.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_INTERVAL: Duration = Duration::from_hours(30 * 24);
 
-/// The cleanup task. Dropping this stops it.
-#[derive(Debug)]
-pub(crate) struct Janitor {
-    _task: AbortOnDropHandle<()>,
-}
+const SWEEP: &str = "select gone, more from {schema}.sweep($1, $2)";
 
-impl Janitor {
-    pub(crate) fn start(config: &PostgresConfig, schema: &Schema, pool: Arc<Pool>) -> Self {
-        let task = CleanupTask {
-            lock_key: schema.advisory_key("janitor", "rows"),
-            interval: config.clean_every.clamp(MIN_INTERVAL, MAX_INTERVAL),
-            statement: schema.sql("select gone, more from {schema}.sweep($1, $2)"),
-            pool,
-        };
-        Self {
-            _task: AbortOnDropHandle::new(tokio::spawn(task.run())),
-        }
-    }
-}
-
-struct CleanupTask {
-    lock_key: i64,
-    interval: Duration,
-    statement: String,
+/// Starts the cleanup task. Dropping the handle stops it.
+pub(crate) fn start(
+    config: &PostgresConfig,
+    schema: &Schema,
     pool: Arc<Pool>,
+) -> AbortOnDropHandle<()> {
+    let lock_key = schema.advisory_key("janitor", "rows");
+    let interval = config.clean_every.clamp(MIN_INTERVAL, MAX_INTERVAL);
+    AbortOnDropHandle::new(tokio::spawn(run(pool, lock_key, interval)))
 }
 
-impl CleanupTask {
-    async fn run(self) {
-        // A random part of the interval, so that some rounds take place even if no process lives
-        // for a whole one.
-        let first = self.interval.mul_f64(rand::rng().random::<f64>());
-        sleep(first).await;
-        loop {
-            self.run_round().await;
-            sleep_with_jitter(self.interval).await;
+async fn run(pool: Arc<Pool>, lock_key: i64, interval: Duration) {
+    // A random part of the interval, so that some rounds take place even if no process lives for a
+    // whole one.
+    let first = interval.mul_f64(rand::rng().random::<f64>());
+    sleep(first).await;
+    loop {
+        if let Err(error) = sweep(&pool, lock_key, milliseconds(interval)).await {
+            tracing::warn!(%error, "cannot clean up: the store keeps what nobody needs any more");
         }
+        sleep_with_jitter(interval).await;
     }
+}
 
-    async fn run_round(&self) {
-        loop {
-            match self.clean_batch().await {
-                Ok(true) => {}
-                Ok(false) => return,
-                Err(error) => {
-                    tracing::warn!(%error, "cannot clean up: the store keeps what nobody needs any more");
-                    return;
-                }
-            }
-        }
-    }
-
-    /// Deletes one batch. Returns whether there is more to delete.
-    async fn clean_batch(&self) -> Result<bool, StoreError> {
-        let interval = i64::try_from(self.interval.as_millis()).unwrap_or(i64::MAX);
-        let rows = self
-            .pool
-            .rows(&self.statement, &[&self.lock_key, &interval])
-            .await?;
-        let Some(row) = rows.first() else {
-            return Ok(false);
-        };
-        let gone: i64 = row.try_get(0)?;
+/// Deletes batch after batch, while there is more to delete.
+async fn sweep(pool: &Pool, lock_key: i64, interval_ms: i64) -> Result<(), StoreError> {
+    while let Some(row) = pool.rows(SWEEP, &[&lock_key, &interval_ms]).await?.pop() {
+        let (gone, has_more): (i64, bool) = (row.try_get(0)?, row.try_get(1)?);
         if gone > 0 {
             tracing::debug!(gone, "rows that nobody needs are deleted");
         }
-        row.try_get(1).map_err(StoreError::from)
+        if !has_more {
+            break;
+        }
     }
+    Ok(())
 }
 
 /// Sleeps for up to a quarter longer than `span`, so that processes do not work at the same time.

@@ -5,6 +5,7 @@ mod own;
 use std::time::Duration;
 
 use crate::config::PostgresConfig;
+use crate::names::Schema;
 use crate::query::{PortableParam, Row};
 use crate::session::{Target, Timeouts};
 use crate::store_error::StoreError;
@@ -18,7 +19,13 @@ const BEGIN: &str = "begin isolation level read committed read write";
 
 /// Runs bulk reads. Liveness never depends on it: an application may have used up its pool.
 #[derive(Debug)]
-pub(crate) enum Pool {
+pub(crate) struct Pool {
+    schema: Schema,
+    source: Source,
+}
+
+#[derive(Debug)]
+enum Source {
     Own(Box<OwnPool>),
     #[cfg(feature = "sqlx")]
     Given(sqlx::PgPool),
@@ -32,27 +39,31 @@ impl Pool {
     )]
     pub(crate) fn new(
         config: &PostgresConfig,
+        schema: Schema,
         target: &Target,
         timeouts: Option<Timeouts>,
     ) -> Self {
         #[cfg(feature = "sqlx")]
         if let Some(pool) = &config.pool {
-            return Self::Given(pool.clone());
+            let source = Source::Given(pool.clone());
+            return Self { schema, source };
         }
-        Self::Own(Box::new(OwnPool::new(target, timeouts)))
+        let source = Source::Own(Box::new(OwnPool::new(target, timeouts)));
+        Self { schema, source }
     }
 
-    /// Runs a statement and returns its rows. The statement must be read-only or repeatable: an
-    /// error does not say whether it took effect.
+    /// Runs a statement, with the name of the schema for `{schema}`, and returns its rows. The
+    /// statement must be read-only or repeatable: an error does not say whether it took effect.
     pub(crate) async fn rows(
         &self,
         statement: &str,
         params: &[&dyn PortableParam],
     ) -> Result<Vec<Row>, StoreError> {
-        match self {
-            Self::Own(pool) => pool.rows(statement, params).await,
+        let statement = self.schema.sql(statement);
+        match &self.source {
+            Source::Own(pool) => pool.rows(&statement, params).await,
             #[cfg(feature = "sqlx")]
-            Self::Given(pool) => rows_of_given(pool, statement, params).await,
+            Source::Given(pool) => rows_of_given(pool, &statement, params).await,
         }
     }
 }

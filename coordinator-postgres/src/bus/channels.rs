@@ -19,11 +19,6 @@ const MAX_NOTIFY_PAYLOAD: usize = 7_999;
 
 const NOTIFY: &str = "select pg_catalog.pg_notify($1, $2)";
 
-/// Serializes LISTEN and UNLISTEN: otherwise a subscriber that leaves could silence one that has
-/// just arrived.
-#[derive(Debug, Default)]
-pub(super) struct ListenMutex(Arc<Mutex<()>>);
-
 /// A subscription to channels.
 struct ChannelFeed {
     live: LiveFeed,
@@ -34,10 +29,10 @@ struct ChannelFeed {
 impl Feed for ChannelFeed {
     async fn next(&mut self) -> Option<FeedEvent> {
         loop {
-            if let Some(event) = self.live.pop() {
+            if let Some(event) = self.live.queue.pop() {
                 return Some(event);
             }
-            self.live.arrived().await;
+            self.live.queue.arrived().await;
         }
     }
 }
@@ -50,25 +45,16 @@ struct ChannelSubscription {
 }
 
 impl ChannelSubscription {
-    async fn open(
-        connections: &Arc<Connections>,
-        listen_mutex: &ListenMutex,
-        channel: &str,
-    ) -> Result<Self, StoreError> {
-        let listen_mutex = listen_mutex.0.clone();
-        let _alone = listen_mutex.lock().await;
+    async fn open(bus: &PostgresBus, channel: &str) -> Result<Self, StoreError> {
+        let _alone = bus.listen_mutex.lock().await;
         // Sessions that are opened from now on listen on it as well.
-        connections.notifier.add_channel(channel);
+        bus.connections.notifier.add_channel(channel);
         let subscription = Self {
             channel: channel.to_owned(),
-            connections: connections.clone(),
-            listen_mutex: listen_mutex.clone(),
+            connections: bus.connections.clone(),
+            listen_mutex: bus.listen_mutex.clone(),
         };
-        execute_on_listener(
-            connections,
-            &format!("listen {}", quote_identifier(channel)),
-        )
-        .await?;
+        execute_on_listener(&bus.connections, "listen", channel).await?;
         Ok(subscription)
     }
 }
@@ -76,11 +62,8 @@ impl ChannelSubscription {
 impl Drop for ChannelSubscription {
     fn drop(&mut self) {
         self.connections.notifier.remove_channel(&self.channel);
-        let (connections, listen_mutex, channel) = (
-            self.connections.clone(),
-            self.listen_mutex.clone(),
-            std::mem::take(&mut self.channel),
-        );
+        let (connections, listen_mutex) = (self.connections.clone(), self.listen_mutex.clone());
+        let channel = std::mem::take(&mut self.channel);
         // Without a runtime the session has ended, too.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
             return;
@@ -88,11 +71,7 @@ impl Drop for ChannelSubscription {
         runtime.spawn(async move {
             let _alone = listen_mutex.lock().await;
             if !connections.notifier.channels().contains(&channel)
-                && let Err(error) = execute_on_listener(
-                    &connections,
-                    &format!("unlisten {}", quote_identifier(&channel)),
-                )
-                .await
+                && let Err(error) = execute_on_listener(&connections, "unlisten", &channel).await
             {
                 tracing::debug!(%error, channel, "a channel that nobody needs is still heard");
             }
@@ -100,11 +79,16 @@ impl Drop for ChannelSubscription {
     }
 }
 
-/// Executes a statement in the listening session.
-async fn execute_on_listener(connections: &Connections, statement: &str) -> Result<(), StoreError> {
+/// Executes `listen` or `unlisten` in the listening session.
+async fn execute_on_listener(
+    connections: &Connections,
+    command: &str,
+    channel: &str,
+) -> Result<(), StoreError> {
+    let statement = format!("{command} {}", quote_identifier(channel));
     let session = connections.listening_session().await?;
     tokio::select! {
-        done = session.client().batch_execute(statement) => done.map_err(|error| session.call_error(error)),
+        done = session.client().batch_execute(&statement) => done.map_err(|error| session.call_error(error)),
         // The session may have been abandoned while its socket is still open.
         () = session.end_signal() => Err(session.closed_error()),
     }
@@ -115,15 +99,13 @@ impl PostgresBus {
     pub(super) async fn subscribe_to_channels(
         &self,
         topics: &[Topic],
+        any: &Topic,
     ) -> Result<Box<dyn Feed>, BusError> {
-        let any = topics.first().cloned().unwrap_or(Topic::new("*"));
-        let failed = |error: StoreError| error.into_bus_error("subscribe to", &any);
+        let failed = |error: StoreError| error.into_bus_error("subscribe to", any);
         let mut subscriptions = Vec::with_capacity(topics.len());
         for topic in topics {
             self.check_name("subscribe to", topic)?;
-            let opened =
-                ChannelSubscription::open(&self.connections, &self.listen_mutex, topic.name())
-                    .await;
+            let opened = ChannelSubscription::open(self, topic.name()).await;
             subscriptions.push(opened.map_err(failed)?);
         }
         let (live, ..) = self.open_live_feed(topics).await.map_err(failed)?;

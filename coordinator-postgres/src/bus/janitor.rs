@@ -9,11 +9,11 @@ use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::{Cursors, PostgresConfig, Spill};
+use crate::connections::Connections;
 use crate::janitor::sleep_with_jitter;
-use crate::names::Schema;
 use crate::pool::Pool;
-use crate::query::PortableParam;
-use crate::store_error::StoreError;
+use crate::query::{PortableParam, Row};
+use crate::store_error::{StoreError, milliseconds};
 
 /// The bounds of the interval for the log, which depends on its retention.
 const MAX_LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -25,6 +25,10 @@ const SPILLED_INTERVAL: Duration = Duration::from_secs(15);
 /// About the most rows that one call deletes. A full batch is followed by another.
 const BATCH_SIZE: i64 = 1_000;
 
+const CLEAN_LOG: &str = "select {schema}.log_keep($1, $2, $3)";
+const CLEAN_ABANDONED_LOG: &str = "select {schema}.log_clean_left($1)";
+const CLEAN_SPILLED: &str = "select {schema}.spill_clean($1)";
+
 /// The cleanup task. Dropping this stops it.
 #[derive(Debug)]
 pub(super) struct BusJanitor {
@@ -33,22 +37,19 @@ pub(super) struct BusJanitor {
 }
 
 impl BusJanitor {
-    pub(super) fn start(config: &PostgresConfig, schema: &Schema, pool: Arc<Pool>) -> Self {
+    pub(super) fn start(connections: &Connections) -> Self {
         let payload_stored = Arc::new(Notify::new());
         // Other processes may have left payloads behind.
         payload_stored.notify_one();
         let cleaner = LogCleaner {
-            lock_key: schema.advisory_key("janitor", ""),
-            schema: schema.clone(),
-            pool,
-            retention: config.retention,
-            clean_every: config.clean_every,
-            uses_counter: config.cursors == Cursors::Counter,
+            lock_key: connections.schema.advisory_key("janitor", ""),
+            config: connections.config.clone(),
+            pool: connections.pool.clone(),
             payload_stored: payload_stored.clone(),
         };
         Self {
             payload_stored,
-            _task: AbortOnDropHandle::new(tokio::spawn(cleaner.run(config.spill))),
+            _task: AbortOnDropHandle::new(tokio::spawn(cleaner.run())),
         }
     }
 
@@ -60,17 +61,14 @@ impl BusJanitor {
 
 struct LogCleaner {
     lock_key: i64,
-    schema: Schema,
+    config: PostgresConfig,
     pool: Arc<Pool>,
-    retention: Duration,
-    clean_every: Duration,
-    uses_counter: bool,
     payload_stored: Arc<Notify>,
 }
 
 impl LogCleaner {
-    async fn run(self, spill: Spill) {
-        match spill {
+    async fn run(self) {
+        match self.config.spill {
             Spill::Always => self.clean_log().await,
             Spill::Overflow => {
                 tokio::join!(self.clean_spilled(), self.clean_abandoned_log());
@@ -81,9 +79,12 @@ impl LogCleaner {
 
     /// The first call is made at once, because it also records how long the rows are kept.
     async fn clean_log(&self) {
-        let interval = (self.retention / 4).clamp(MIN_LOG_INTERVAL, MAX_LOG_INTERVAL);
+        let interval = (self.config.retention / 4).clamp(MIN_LOG_INTERVAL, MAX_LOG_INTERVAL);
+        let retention = milliseconds(self.config.retention);
+        let uses_counter = self.config.cursors == Cursors::Counter;
+        let params: [&dyn PortableParam; _] = [&self.lock_key, &retention, &uses_counter];
         loop {
-            self.clean(CleanupKind::Log).await;
+            self.clean(CLEAN_LOG, &params).await;
             sleep_with_jitter(interval).await;
         }
     }
@@ -91,8 +92,8 @@ impl LogCleaner {
     /// Deletes the log of a fleet that was durable once.
     async fn clean_abandoned_log(&self) {
         loop {
-            sleep_with_jitter(self.clean_every).await;
-            self.clean(CleanupKind::AbandonedLog).await;
+            sleep_with_jitter(self.config.clean_every).await;
+            self.clean(CLEAN_ABANDONED_LOG, &[&self.lock_key]).await;
         }
     }
 
@@ -101,44 +102,23 @@ impl LogCleaner {
         loop {
             self.payload_stored.notified().await;
             sleep_with_jitter(SPILLED_TTL + SPILLED_INTERVAL).await;
-            self.clean(CleanupKind::SpilledPayloads).await;
+            self.clean(CLEAN_SPILLED, &[&self.lock_key]).await;
         }
     }
 
-    async fn clean(&self, kind: CleanupKind) {
+    /// Repeats a statement, which returns how many rows it has deleted, while its batches are full.
+    async fn clean(&self, statement: &str, params: &[&dyn PortableParam]) {
         loop {
-            match self.clean_batch(kind).await {
-                Ok(deleted) if deleted >= BATCH_SIZE => {}
+            let rows = self.pool.rows(statement, params).await;
+            match rows.and_then(|rows| deleted(&rows)) {
+                Ok(BATCH_SIZE..) => {}
                 Ok(_) => return,
-                Err(error) => {
-                    tracing::debug!(%error, "cannot clean up");
-                    return;
-                }
+                Err(error) => return tracing::debug!(%error, "cannot clean up"),
             }
         }
     }
-
-    /// Deletes one batch, and returns the number of rows.
-    async fn clean_batch(&self, kind: CleanupKind) -> Result<i64, StoreError> {
-        let retention = i64::try_from(self.retention.as_millis()).unwrap_or(i64::MAX);
-        let (statement, params): (_, &[&dyn PortableParam]) = match kind {
-            CleanupKind::Log => (
-                "select {schema}.log_keep($1, $2, $3)",
-                &[&self.lock_key, &retention, &self.uses_counter],
-            ),
-            CleanupKind::AbandonedLog => ("select {schema}.log_clean_left($1)", &[&self.lock_key]),
-            CleanupKind::SpilledPayloads => ("select {schema}.spill_clean($1)", &[&self.lock_key]),
-        };
-        let rows = self.pool.rows(&self.schema.sql(statement), params).await?;
-        let count = rows.first().map(|row| row.try_get(0)).transpose();
-        Ok(count?.unwrap_or(0))
-    }
 }
 
-/// The rows to delete.
-#[derive(Debug, Clone, Copy)]
-enum CleanupKind {
-    Log,
-    AbandonedLog,
-    SpilledPayloads,
+fn deleted(rows: &[Row]) -> Result<i64, StoreError> {
+    Ok(rows.first().map_or(Ok(0), |row| row.try_get(0))?)
 }

@@ -10,22 +10,20 @@ mod statements;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_backend_kit::RequestError as _;
-use coordinator_core::{BusError, Start, Topic};
+use coordinator_backend_kit::Mutex;
+use coordinator_core::{Start, Topic};
 use tokio_postgres::Row;
 
 use crate::config::Cursors;
 use crate::connections::Connections;
 use crate::error::ConnectError;
-use crate::names::Schema;
 use crate::notifier::NotificationKind;
 use crate::pool::Pool;
-use crate::store_error::{StoreError, unsigned};
+use crate::store_error::{StoreError, milliseconds, unsigned};
 use cursor::LogIdentity;
 pub(super) use feed::{LogFeed, ReadState};
 use position::{LogPosition, LogTopics};
-use reads::SharedReads;
-use statements::Statements;
+use reads::ReadCache;
 
 /// Whether anybody stores messages. Programs of an older version record this only some time after
 /// their first message.
@@ -41,22 +39,22 @@ pub(super) const LOG_HEAD: &str = concat!(
     is_used!(),
     ", pg_catalog.pg_current_snapshot()::text, {schema}.wall(), {schema}.log_identity()"
 );
+const IS_AHEAD: &str = "select {schema}.log_is_ahead()";
 
 /// The log, read through the pool.
 #[derive(Debug)]
 pub(super) struct Log {
-    statements: Arc<Statements>,
-    reads: SharedReads,
+    pool: Arc<Pool>,
     cursors: Cursors,
+    reads: Mutex<ReadCache>,
 }
 
 impl Log {
-    pub(super) fn new(schema: &Schema, pool: Arc<Pool>, cursors: Cursors) -> Self {
-        let statements = Arc::new(Statements::new(schema, pool, cursors));
+    pub(super) fn new(pool: Arc<Pool>, cursors: Cursors) -> Self {
         Self {
-            reads: SharedReads::new(statements.clone()),
-            statements,
+            pool,
             cursors,
+            reads: Mutex::default(),
         }
     }
 
@@ -65,45 +63,24 @@ impl Log {
         &self,
         topics: &[Topic],
         start: &Start,
-    ) -> Result<ReadState, BusError> {
+    ) -> Result<ReadState, StoreError> {
         let log_topics = LogTopics::new(topics);
-        match start {
-            Start::Now => {
-                let any = topics.first().cloned().unwrap_or(Topic::new("*"));
-                let head = self.start_now(topics).await;
-                head.map_err(|error| error.into_bus_error("subscribe to", &any))
-            }
-            Start::Oldest => Ok(ReadState {
-                position: LogPosition::oldest(self.cursors, &log_topics),
-                identity: None,
-                at: 0,
-                already_committed: None,
-                log_topics,
-            }),
+        let (position, identity, at) = match start {
+            Start::Now => return self.head(topics).await,
+            Start::Oldest => (LogPosition::oldest(self.cursors, &log_topics), None, 0),
             Start::After(cursor) => {
-                let read = cursor::read(cursor, self.cursors, &log_topics);
-                let any = topics.first().cloned().unwrap_or(Topic::new("*"));
-                let parsed =
-                    read.map_err(|error| BusError::rejected("subscribe to", any, error))?;
-                Ok(ReadState {
-                    position: parsed.position,
-                    identity: Some(parsed.identity),
-                    at: parsed.at,
-                    already_committed: None,
-                    log_topics,
-                })
+                let parsed = cursor::read(cursor, self.cursors, &log_topics);
+                let parsed = parsed.map_err(StoreError::rejected)?;
+                (parsed.position, Some(parsed.identity), parsed.at)
             }
-        }
-    }
-
-    /// Starts after everything that is committed now.
-    async fn start_now(&self, topics: &[Topic]) -> Result<ReadState, StoreError> {
-        let head = self.statements.head(&LogTopics::new(topics)).await?;
-        let mut state = ReadState::after_snapshot(topics, &head.snapshot, head.at, head.identity);
-        if self.cursors == Cursors::Counter {
-            (state.position, state.already_committed) = (LogPosition::Numbers(head.numbers), None);
-        }
-        Ok(state)
+        };
+        Ok(ReadState {
+            log_topics,
+            position,
+            identity,
+            at,
+            already_committed: None,
+        })
     }
 }
 
@@ -115,9 +92,7 @@ pub(super) fn state_from_row(topics: &[Topic], row: &Row) -> ReadState {
 /// Refuses a log that was restored from a dump: its rows would stay invisible until this server's
 /// transaction ids have reached theirs (U15).
 pub(super) async fn refuse_restored(connections: &Connections) -> Result<(), ConnectError> {
-    let asked = connections
-        .call("select {schema}.log_is_ahead()", &[])
-        .await;
+    let asked = connections.call(IS_AHEAD, &[]).await;
     let rows = asked.map_err(|error| ConnectError::Failed {
         doing: "look at the log of messages",
         source: error.into(),
@@ -134,7 +109,7 @@ pub(super) async fn refuse_restored(connections: &Connections) -> Result<(), Con
 /// messages published from SQL are stored as well (U21). Warns if other processes have configured
 /// another retention.
 pub(super) async fn record_use(connections: &Connections) -> Result<(), ConnectError> {
-    let retention = i64::try_from(connections.config.retention.as_millis()).unwrap_or(i64::MAX);
+    let retention = milliseconds(connections.config.retention);
     let uses_counter = connections.config.cursors == Cursors::Counter;
     let note = format!(
         "with noted as (

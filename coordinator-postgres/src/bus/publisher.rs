@@ -54,11 +54,14 @@ struct Job {
     answer: oneshot::Sender<Result<(), StoreError>>,
 }
 
+/// The content of a request to send.
 #[derive(Debug)]
-enum JobContent {
+pub(super) enum JobContent {
     Frames(Vec<(Frame, Encoding)>),
+    /// Stores rows, and notifies their readers soon (U13).
     Rows(Vec<NewLogRow>),
-    /// Notifies the readers of these topics, and sends nothing else.
+    /// Notifies the readers of rows that others have stored on these topics. With a counter, the
+    /// rows are numbered first.
     Notifications(Vec<Uuid>),
 }
 
@@ -112,34 +115,13 @@ impl Publisher {
         room.map_err(StoreError::unavailable)
     }
 
-    pub(super) async fn send(
-        self: &Arc<Self>,
-        frames: Vec<(Frame, Encoding)>,
-    ) -> Result<(), StoreError> {
-        self.submit(JobContent::Frames(frames)).await
-    }
-
-    /// Stores rows, and notifies their readers soon (U13).
-    pub(super) async fn store(self: &Arc<Self>, rows: Vec<NewLogRow>) -> Result<(), StoreError> {
-        self.submit(JobContent::Rows(rows)).await
-    }
-
-    /// Notifies the readers of rows that others have stored. With a counter, the rows are numbered
-    /// first.
-    pub(super) async fn notify_stored(
-        self: &Arc<Self>,
-        topics: Vec<Uuid>,
-    ) -> Result<(), StoreError> {
-        self.submit(JobContent::Notifications(topics)).await
-    }
-
     /// Stores a large payload, and returns the id of its row (U7).
     pub(super) async fn store_payload(&self, payload: &[u8]) -> Result<i64, StoreError> {
         self.connection().await?.store_payload(payload).await
     }
 
     /// If this call is dropped, its content is not sent later: it would be stale by then (E16).
-    async fn submit(self: &Arc<Self>, content: JobContent) -> Result<(), StoreError> {
+    pub(super) async fn submit(self: &Arc<Self>, content: JobContent) -> Result<(), StoreError> {
         let (sender, mut answer) = oneshot::channel();
         self.waiting.lock().push(Job {
             content,
@@ -205,7 +187,7 @@ impl Publisher {
 
     async fn notify_deferred(self: &Arc<Self>) {
         self.throttle.timer_fired();
-        if let Err(error) = self.notify_stored(Vec::new()).await {
+        if let Err(error) = self.submit(JobContent::Notifications(Vec::new())).await {
             // Readers also poll.
             tracing::debug!(%error, "stored, but subscribers were not notified");
         }

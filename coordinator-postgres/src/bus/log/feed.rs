@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use coordinator_backend_kit::NotificationWaiter;
 use coordinator_core::relay::Repeats;
-use coordinator_core::{Feed, FeedEvent, Gap, GapCause, Topic, async_trait};
+use coordinator_core::{Cursor, Feed, FeedEvent, Gap, GapCause, Topic, async_trait};
 use futures_util::future::select_all;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::sleep_until;
 
 use super::Log;
 use super::batch::{Floor, LogBatch, LogRow};
 use super::cursor::{self, LogIdentity};
 use super::position::{LogPosition, LogTopics, Snapshot};
-use super::reads::{PendingRead, ReadResult};
+use super::reads::PendingRead;
 use super::statements::{MAX_BYTES, MAX_ROWS};
 use crate::bus::LiveFeed;
 use crate::bus::publisher::topic_id;
@@ -33,7 +33,7 @@ const REWIND_MS: i64 = 60_000;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of a reader: its topics and its position.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(in crate::bus) struct ReadState {
     pub(super) log_topics: Arc<LogTopics>,
     pub(super) position: LogPosition,
@@ -64,6 +64,17 @@ impl ReadState {
             at,
             already_committed: Some(already_committed),
         }
+    }
+
+    /// Whether this transaction was committed before the subscription.
+    fn skips(&self, xid: u64) -> bool {
+        let snapshot = self.already_committed.as_ref();
+        snapshot.is_some_and(|snapshot| snapshot.shows(xid))
+    }
+
+    fn cursor(&self, position: &LogPosition) -> Cursor {
+        let identity = self.identity.unwrap_or(LogIdentity(0));
+        cursor::write(identity, self.at, position, &self.log_topics)
     }
 }
 
@@ -96,15 +107,10 @@ type Rewinding = tokio::task::JoinHandle<Result<LogPosition, StoreError>>;
 
 impl LogFeed {
     /// Subscribes to notifications for the topics.
-    pub(in crate::bus) fn new(
-        log: Arc<Log>,
-        state: ReadState,
-        live: LiveFeed,
-        connections: &Connections,
-    ) -> Self {
+    pub(in crate::bus) fn new(log: Arc<Log>, state: ReadState, live: LiveFeed) -> Self {
         let topics: Vec<Topic> = state.log_topics.topics.values().cloned().collect();
         Self {
-            notifications: Self::subscribe(connections, &topics),
+            notifications: Self::subscribe(&live.connections, &topics),
             log,
             state,
             reported_floor: None,
@@ -123,12 +129,8 @@ impl LogFeed {
         topics: &[Topic],
     ) -> Vec<NotificationWaiter> {
         let ids = topics.iter().map(|topic| topic_id(topic.name()).simple());
-        ids.map(|id| {
-            connections
-                .notifier
-                .listen(NotificationKind::Log, &id.to_string())
-        })
-        .collect()
+        ids.map(|id| connections.listen(NotificationKind::Log, id))
+            .collect()
     }
 
     /// Waits for any of the notifications. Cancel safe.
@@ -136,44 +138,41 @@ impl LogFeed {
         if notifications.is_empty() {
             return std::future::pending().await;
         }
-        select_all(
-            notifications
-                .iter_mut()
-                .map(|notification| Box::pin(notification.notified())),
-        )
-        .await;
+        let waiters = notifications.iter_mut();
+        select_all(waiters.map(|waiter| Box::pin(waiter.notified()))).await;
     }
 
-    /// Waits until there may be an event. Cancel safe: a read that is under way continues.
-    async fn wait(&mut self) {
-        tokio::select! {
-            biased;
-            () = self.live.arrived() => {}
-            done = done(&mut self.next, &mut self.notifications, self.schedule.next_poll()) => self.handle(done),
-        }
-    }
-
-    fn handle(&mut self, done: StepResult) {
-        let is_shared = match std::mem::replace(&mut self.next, NextStep::Poll) {
-            NextStep::Poll | NextStep::Rewind(..) => false,
-            NextStep::Batch(read) => read.is_shared,
-        };
-        match done {
-            StepResult::Poll => self.poll_log(),
-            StepResult::Batch(Ok(batch)) => self.process_batch(&batch, is_shared),
-            StepResult::Batch(Err(error)) => self.failed(&error),
-            StepResult::Rewind(identity, Ok(position)) => {
-                self.state.identity = Some(identity);
-                self.state.position = position;
-                self.schedule.poll_now();
+    /// Completes the next step. Cancel safe: a read that is under way continues.
+    async fn step(&mut self) {
+        match &mut self.next {
+            NextStep::Poll => {
+                tokio::select! {
+                    () = Self::any_notified(&mut self.notifications) => {}
+                    () = sleep_until(self.schedule.next_poll()) => {}
+                }
+                let numbers = self.schedule.numbers_first();
+                self.next = NextStep::Batch(self.log.read(&self.state, numbers));
             }
-            StepResult::Rewind(_, Err(error)) => self.failed(&error),
+            NextStep::Batch(read) => {
+                let (batch, is_shared) = (read.done().await, read.is_shared);
+                self.next = NextStep::Poll;
+                match batch {
+                    Ok(batch) => self.process_batch(&batch, is_shared),
+                    Err(error) => self.failed(&error),
+                }
+            }
+            NextStep::Rewind(identity, rewinding) => {
+                let (identity, position) = (*identity, rewinding.await);
+                self.next = NextStep::Poll;
+                match position.map_err(StoreError::unavailable).flatten() {
+                    Ok(position) => {
+                        (self.state.identity, self.state.position) = (Some(identity), position);
+                        self.schedule.poll_now();
+                    }
+                    Err(error) => self.failed(&error),
+                }
+            }
         }
-    }
-
-    fn poll_log(&mut self) {
-        let numbers = self.schedule.numbers_first();
-        self.next = NextStep::Batch(self.log.reads.read(&self.state, numbers));
     }
 
     fn failed(&mut self, error: &StoreError) {
@@ -194,13 +193,12 @@ impl LogFeed {
         let full = batch.rows.len() >= usize::try_from(MAX_ROWS).unwrap_or(usize::MAX)
             || batch.bytes >= usize::try_from(MAX_BYTES).unwrap_or(usize::MAX);
         let xmin = batch.snapshot.xmin();
-        self.stall_detector
-            .observe(&self.log.statements, xmin, batch.waiting && !counted);
+        let (is_held_back, moved) = (batch.waiting && !counted, !batch.rows.is_empty());
+        self.stall_detector.observe(&self.log, xmin, is_held_back);
         if full || is_shared {
             self.schedule.poll_now();
         } else {
-            self.schedule
-                .polled(batch.waiting, counted, !batch.rows.is_empty());
+            self.schedule.polled(batch.waiting, counted, moved);
         }
     }
 
@@ -215,42 +213,21 @@ impl LogFeed {
             (LogPosition::Numbers(_), None) => return,
         }
         self.state.at = row.at;
-        let old = |already_committed: &Snapshot| already_committed.shows(row.xid);
-        if self.state.already_committed.as_ref().is_some_and(old)
-            || !self.repeats.is_new(&row.frame)
-        {
+        if self.state.skips(row.xid) || !self.repeats.is_new(&row.frame) {
             return;
         }
         let frame = row.frame.clone();
-        let cursor = Some(self.cursor());
+        let cursor = Some(self.state.cursor(&self.state.position));
         self.ready.push_back(FeedEvent::Frame { frame, cursor });
-    }
-
-    fn cursor(&self) -> coordinator_core::Cursor {
-        let identity = self.state.identity.unwrap_or(LogIdentity(0));
-        cursor::write(
-            identity,
-            self.state.at,
-            &self.state.position,
-            &self.state.log_topics,
-        )
     }
 
     /// Reports a gap if rows were deleted before they were read (U14).
     fn report_floor(&mut self, floor: Option<Floor>) {
-        let Some(floor) = floor.filter(|floor| {
-            self.reported_floor
-                .is_none_or(|reported_floor| reported_floor < *floor)
-        }) else {
+        let Some(floor) = floor.filter(|floor| self.reported_floor < Some(*floor)) else {
             return;
         };
         self.reported_floor = Some(floor);
-        if self
-            .state
-            .already_committed
-            .as_ref()
-            .is_some_and(|already_committed| already_committed.shows(floor.xid))
-        {
+        if self.state.skips(floor.xid) {
             return;
         }
         let mut gap = Gap::new(GapCause::Retention);
@@ -273,14 +250,11 @@ impl LogFeed {
                 }
             }
         }
-        let identity = self.state.identity.unwrap_or(LogIdentity(0));
-        let to = cursor::write(identity, self.state.at, &up_to, &self.state.log_topics);
-        gap.range = Some((self.cursor(), to));
-        if let (1, Some(topic)) = (
-            self.state.log_topics.topics.len(),
-            self.state.log_topics.topics.values().next(),
-        ) {
-            gap.topic = Some(topic.clone());
+        let from = self.state.cursor(&self.state.position);
+        gap.range = Some((from, self.state.cursor(&up_to)));
+        let topics = &self.state.log_topics.topics;
+        if topics.len() == 1 {
+            gap.topic = topics.values().next().cloned();
         }
         self.ready.push_back(FeedEvent::Gap(gap));
     }
@@ -293,38 +267,10 @@ impl LogFeed {
             .push_back(FeedEvent::Gap(Gap::new(GapCause::LogReset)));
         self.state.already_committed = None;
         self.reported_floor = None;
-        let (statements, log_topics) = (self.log.statements.clone(), self.state.log_topics.clone());
+        let (log, log_topics) = (self.log.clone(), self.state.log_topics.clone());
         let since = self.state.at.saturating_sub(REWIND_MS);
-        let rewinding = tokio::spawn(async move { statements.rewind(&log_topics, since).await });
+        let rewinding = tokio::spawn(async move { log.rewind(&log_topics, since).await });
         self.next = NextStep::Rewind(identity, rewinding);
-    }
-}
-
-/// The result of a step.
-enum StepResult {
-    Poll,
-    Batch(ReadResult),
-    Rewind(LogIdentity, Result<LogPosition, StoreError>),
-}
-
-async fn done(
-    next: &mut NextStep,
-    notifications: &mut [NotificationWaiter],
-    next_poll: Instant,
-) -> StepResult {
-    match next {
-        NextStep::Batch(read) => StepResult::Batch(read.done().await),
-        NextStep::Rewind(identity, rewinding) => {
-            let gone = |error| Err(StoreError::unavailable(error));
-            StepResult::Rewind(*identity, rewinding.await.unwrap_or_else(gone))
-        }
-        NextStep::Poll => {
-            tokio::select! {
-                () = LogFeed::any_notified(notifications) => {}
-                () = sleep_until(next_poll) => {}
-            }
-            StepResult::Poll
-        }
     }
 }
 
@@ -332,10 +278,15 @@ async fn done(
 impl Feed for LogFeed {
     async fn next(&mut self) -> Option<FeedEvent> {
         loop {
-            if let Some(event) = self.ready.pop_front().or_else(|| self.live.pop()) {
+            if let Some(event) = self.ready.pop_front().or_else(|| self.live.queue.pop()) {
                 return Some(event);
             }
-            self.wait().await;
+            let live = self.live.queue.clone();
+            tokio::select! {
+                biased;
+                () = live.arrived() => {}
+                () = self.step() => {}
+            }
         }
     }
 }

@@ -3,14 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use coordinator_backend_kit::Mutex;
 use tokio::sync::watch;
 
+use super::Log;
 use super::batch::LogBatch;
 use super::cursor::LogIdentity;
 use super::feed::ReadState;
 use super::position::{LogPosition, LogTopics};
-use super::statements::Statements;
 use crate::store_error::StoreError;
 
 /// The number and the size of the batches that are cached for slower subscribers.
@@ -40,33 +39,20 @@ impl PendingRead {
     }
 }
 
-/// All reads of a process.
-#[derive(Debug)]
-pub(super) struct SharedReads {
-    statements: Arc<Statements>,
-    cache: Arc<Mutex<ReadCache>>,
-}
-
+/// The reads of a process: those under way, and the last that completed.
 #[derive(Debug, Default)]
-struct ReadCache {
+pub(super) struct ReadCache {
     in_flight: BTreeMap<ReadKey, watch::Receiver<Option<ReadResult>>>,
     recent: VecDeque<(ReadKey, Arc<LogBatch>)>,
 }
 
-impl SharedReads {
-    pub(super) fn new(statements: Arc<Statements>) -> Self {
-        Self {
-            statements,
-            cache: Arc::default(),
-        }
-    }
-
+impl Log {
     /// Reads what follows a subscription's position. `numbers_first`: number the waiting rows
     /// before (U12).
-    pub(super) fn read(&self, state: &ReadState, numbers_first: bool) -> PendingRead {
+    pub(super) fn read(self: &Arc<Self>, state: &ReadState, numbers_first: bool) -> PendingRead {
         let (log_topics, position) = (state.log_topics.clone(), state.position.clone());
         let key = (log_topics, position, state.identity);
-        let mut cache = self.cache.lock();
+        let mut cache = self.reads.lock();
         if let Some(answer) = cache.find(&key) {
             return PendingRead {
                 answer,
@@ -76,11 +62,12 @@ impl SharedReads {
         let (sender, answer) = watch::channel(None);
         cache.in_flight.insert(key.clone(), answer.clone());
         drop(cache);
-        let (statements, cache) = (self.statements.clone(), self.cache.clone());
+        let log = self.clone();
         tokio::spawn(async move {
-            let read = fetch(&statements, &key, numbers_first).await;
+            let (log_topics, position, _) = &key;
+            let read = log.fetch(log_topics, position, numbers_first).await;
             let read = read.map(Arc::new).map_err(Arc::new);
-            cache.lock().completed(key, &read);
+            log.reads.lock().completed(key, &read);
             sender.send_replace(Some(read));
         });
         PendingRead {
@@ -88,18 +75,6 @@ impl SharedReads {
             is_shared: false,
         }
     }
-}
-
-async fn fetch(
-    statements: &Statements,
-    key: &ReadKey,
-    numbers: bool,
-) -> Result<LogBatch, StoreError> {
-    let (log_topics, position, _) = key;
-    if numbers {
-        statements.number(log_topics).await?;
-    }
-    statements.read(log_topics, position).await
 }
 
 impl ReadCache {

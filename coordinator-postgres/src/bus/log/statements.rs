@@ -1,13 +1,13 @@
 //! The statements on the log. They use the pool.
 
-use std::sync::Arc;
+use coordinator_core::Topic;
 
+use super::Log;
 use super::batch::LogBatch;
 use super::cursor::LogIdentity;
+use super::feed::ReadState;
 use super::position::{LogPosition, LogTopics};
 use crate::config::Cursors;
-use crate::names::Schema;
-use crate::pool::Pool;
 use crate::query::{PortableParam, QueryError, Row};
 use crate::store_error::StoreError;
 
@@ -19,72 +19,53 @@ const COLUMNS: &str = "identity, snapshot, floor_xid, floor_id, floor_number, wa
     pg_catalog.uuid_send(topic), xid, id, number, at, origin, pg_catalog.uuid_send(instance), \
     stream, sequence, age, beacon, payload";
 
-/// The statements, with the schema's name inserted.
-#[derive(Debug)]
-pub(super) struct Statements {
-    pool: Arc<Pool>,
-    cursors: Cursors,
-    read: String,
-    head: String,
-    rewind: String,
-    number: String,
-    blocker: String,
-}
+const READ: &str = "{schema}.log_read($1::text[]::uuid[], $2, $3::text::xid8, $4, $5, $6)";
+const READ_NUMBERS: &str = "{schema}.log_read_numbers($1::text[]::uuid[], $2, $3, $4, $5)";
+const HEAD: &str = "select identity, snapshot, numbers, {schema}.wall() \
+    from {schema}.log_here($1::text[]::uuid[], $2)";
+const REWIND: &str = "select xid, id, numbers from {schema}.log_rewind($1::text[]::uuid[], $2)";
+const NUMBER: &str = "select {schema}.log_number($1::text[]::uuid[])";
+const BLOCKER: &str = "select {schema}.log_blocker()";
 
-/// The state of the log at the start of a subscription.
-#[derive(Debug)]
-pub(super) struct LogHead {
-    pub(super) identity: LogIdentity,
-    pub(super) snapshot: String,
-    pub(super) numbers: Vec<i64>,
-    /// The server's time, in milliseconds.
-    pub(super) at: i64,
-}
-
-impl Statements {
-    pub(super) fn new(schema: &Schema, pool: Arc<Pool>, cursors: Cursors) -> Self {
-        let read = match cursors {
-            Cursors::Watermark => {
-                "{schema}.log_read($1::text[]::uuid[], $2, $3::text::xid8, $4, $5, $6)"
-            }
-            Cursors::Counter => "{schema}.log_read_numbers($1::text[]::uuid[], $2, $3, $4, $5)",
-        };
-        Self {
-            pool,
-            cursors,
-            read: schema.sql(&format!("select {COLUMNS} from {read}")),
-            head: schema.sql(
-                "select identity, snapshot, numbers, {schema}.wall() \
-                 from {schema}.log_here($1::text[]::uuid[], $2)",
-            ),
-            rewind: schema
-                .sql("select xid, id, numbers from {schema}.log_rewind($1::text[]::uuid[], $2)"),
-            number: schema.sql("select {schema}.log_number($1::text[]::uuid[])"),
-            blocker: schema.sql("select {schema}.log_blocker()"),
-        }
-    }
-
-    /// Reads the rows after a position.
-    pub(super) async fn read(
+impl Log {
+    /// Reads the rows after a position. `numbers_first`: before that, number the rows that have no
+    /// number yet (U12).
+    pub(super) async fn fetch(
         &self,
         log_topics: &LogTopics,
         position: &LogPosition,
+        numbers_first: bool,
     ) -> Result<LogBatch, StoreError> {
         let (ids, names) = (log_topics.ids(), log_topics.names());
-        let params: &[&dyn PortableParam] = match position {
-            LogPosition::Watermark { xid, id } => {
-                &[&ids, &names, &xid.to_string(), id, &MAX_ROWS, &MAX_BYTES]
-            }
-            LogPosition::Numbers(numbers) => &[&ids, &names, numbers, &MAX_ROWS, &MAX_BYTES],
+        if numbers_first {
+            self.pool.rows(NUMBER, &[&ids]).await?;
+        }
+        let (function, params): (_, &[&dyn PortableParam]) = match position {
+            LogPosition::Watermark { xid, id } => (
+                READ,
+                &[&ids, &names, &xid.to_string(), id, &MAX_ROWS, &MAX_BYTES],
+            ),
+            LogPosition::Numbers(numbers) => (
+                READ_NUMBERS,
+                &[&ids, &names, numbers, &MAX_ROWS, &MAX_BYTES],
+            ),
         };
-        let rows = self.pool.rows(&self.read, params).await?;
+        let statement = format!("select {COLUMNS} from {function}");
+        let rows = self.pool.rows(&statement, params).await?;
         LogBatch::of(&rows, log_topics)?.ok_or_else(nothing)
     }
 
-    pub(super) async fn head(&self, log_topics: &LogTopics) -> Result<LogHead, StoreError> {
-        let (ids, uses_counter) = (log_topics.ids(), self.cursors == Cursors::Counter);
-        let rows = self.pool.rows(&self.head, &[&ids, &uses_counter]).await?;
-        head_of(rows.first().ok_or_else(nothing)?).map_err(StoreError::from)
+    /// Returns the state after everything that is committed now.
+    pub(super) async fn head(&self, topics: &[Topic]) -> Result<ReadState, StoreError> {
+        let ids = LogTopics::new(topics).ids();
+        let uses_counter = self.cursors == Cursors::Counter;
+        let row = self.row(HEAD, &[&ids, &uses_counter]).await?;
+        let (identity, at) = (LogIdentity::of(row.try_get(0)?), row.try_get(3)?);
+        let mut state = ReadState::after_snapshot(topics, row.try_get(1)?, at, identity);
+        if uses_counter {
+            (state.position, state.already_committed) = (numbers(&row)?, None);
+        }
+        Ok(state)
     }
 
     /// Returns the position before the first row since that time (U15).
@@ -93,43 +74,31 @@ impl Statements {
         log_topics: &LogTopics,
         since: i64,
     ) -> Result<LogPosition, StoreError> {
-        let ids = log_topics.ids();
-        let rows = self.pool.rows(&self.rewind, &[&ids, &since]).await?;
-        let row = rows.first().ok_or_else(nothing)?;
-        position_of(row, self.cursors).map_err(StoreError::from)
-    }
-
-    /// Numbers the rows that have no number yet (U12).
-    pub(super) async fn number(&self, log_topics: &LogTopics) -> Result<(), StoreError> {
-        let ids = log_topics.ids();
-        self.pool.rows(&self.number, &[&ids]).await.map(drop)
+        let row = self.row(REWIND, &[&log_topics.ids(), &since]).await?;
+        Ok(match self.cursors {
+            Cursors::Watermark => LogPosition::Watermark {
+                xid: row.try_get::<&str>(0)?.parse().unwrap_or(0),
+                id: row.try_get(1)?,
+            },
+            Cursors::Counter => numbers(&row)?,
+        })
     }
 
     /// Describes the transaction that holds back the watermark (U16).
     pub(super) async fn blocker(&self) -> Result<String, StoreError> {
-        let rows = self.pool.rows(&self.blocker, &[]).await?;
-        let row = rows.first().ok_or_else(nothing)?;
-        row.try_get(0).map_err(StoreError::from)
+        Ok(self.row(BLOCKER, &[]).await?.try_get(0)?)
+    }
+
+    async fn row(&self, statement: &str, params: &[&dyn PortableParam]) -> Result<Row, StoreError> {
+        let rows = self.pool.rows(statement, params).await?;
+        rows.into_iter().next().ok_or_else(nothing)
     }
 }
 
-fn head_of(row: &Row) -> Result<LogHead, QueryError> {
-    Ok(LogHead {
-        identity: LogIdentity::of(row.try_get(0)?),
-        snapshot: row.try_get(1)?,
-        numbers: row.try_get::<Option<_>>(2)?.unwrap_or_default(),
-        at: row.try_get(3)?,
-    })
-}
-
-fn position_of(row: &Row, cursors: Cursors) -> Result<LogPosition, QueryError> {
-    Ok(match cursors {
-        Cursors::Watermark => LogPosition::Watermark {
-            xid: row.try_get::<&str>(0)?.parse().unwrap_or(0),
-            id: row.try_get(1)?,
-        },
-        Cursors::Counter => LogPosition::Numbers(row.try_get::<Option<_>>(2)?.unwrap_or_default()),
-    })
+/// The last number of each topic, from a row of [`HEAD`] or [`REWIND`].
+fn numbers(row: &Row) -> Result<LogPosition, QueryError> {
+    let numbers: Option<Vec<i64>> = row.try_get(2)?;
+    Ok(LogPosition::Numbers(numbers.unwrap_or_default()))
 }
 
 fn nothing() -> StoreError {

@@ -9,7 +9,7 @@ use coordinator_backend_kit::Mutex;
 use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 
-use crate::bus::publisher::Publisher;
+use crate::bus::publisher::{JobContent, Publisher};
 use crate::pool::Pool;
 use crate::store_error::StoreError;
 
@@ -26,7 +26,7 @@ const STATUS: &str = "select one, pg_catalog.pg_xact_status(one::text::xid8) \
 #[derive(Debug)]
 pub(in crate::bus) struct CommitWatcher {
     pool: Arc<Pool>,
-    open: Arc<Mutex<OpenTransactions>>,
+    open: Mutex<OpenTransactions>,
 }
 
 #[derive(Debug, Default)]
@@ -44,60 +44,33 @@ struct WatchedTransaction {
 }
 
 impl CommitWatcher {
-    pub(in crate::bus) fn new(pool: Arc<Pool>) -> Self {
-        Self {
-            pool,
-            open: Arc::default(),
-        }
+    pub(in crate::bus) fn new(pool: Arc<Pool>) -> Arc<Self> {
+        let open = Mutex::default();
+        Arc::new(Self { pool, open })
     }
 
     /// Watches a transaction that wrote a message on a topic.
-    pub(in crate::bus) fn add(&self, publisher: &Arc<Publisher>, xid: u64, topic: Uuid) {
+    pub(in crate::bus) fn add(self: &Arc<Self>, publisher: &Arc<Publisher>, xid: u64, topic: Uuid) {
         let mut open = self.open.lock();
-        let known = open.transactions.len();
-        if let Some(watched) = open.transactions.get_mut(&xid) {
-            watched.written_again(topic);
-        } else if known < MAX_WATCHED {
-            open.transactions
-                .insert(xid, WatchedTransaction::new(topic));
+        if open.transactions.len() < MAX_WATCHED || open.transactions.contains_key(&xid) {
+            let soon = Instant::now() + MIN_PAUSE;
+            let watched = open.transactions.entry(xid).or_insert(WatchedTransaction {
+                topics: BTreeSet::new(),
+                next_check: soon,
+                pause: MIN_PAUSE,
+            });
+            watched.topics.insert(topic);
+            // The transaction is active, so it may commit soon: check it often again.
+            watched.pause = MIN_PAUSE;
+            watched.next_check = watched.next_check.min(soon);
         }
         if !std::mem::replace(&mut open.has_task, true) {
-            let task = WatchTask {
-                pool: self.pool.clone(),
-                open: self.open.clone(),
-                publisher: Arc::downgrade(publisher),
-            };
-            tokio::spawn(task.run());
-        }
-    }
-}
-
-impl WatchedTransaction {
-    fn new(topic: Uuid) -> Self {
-        Self {
-            topics: BTreeSet::from([topic]),
-            next_check: Instant::now() + MIN_PAUSE,
-            pause: MIN_PAUSE,
+            tokio::spawn(self.clone().run(Arc::downgrade(publisher)));
         }
     }
 
-    /// The transaction is active, so it may commit soon: check it often again.
-    fn written_again(&mut self, topic: Uuid) {
-        self.topics.insert(topic);
-        self.pause = MIN_PAUSE;
-        self.next_check = self.next_check.min(Instant::now() + MIN_PAUSE);
-    }
-}
-
-/// Checks the transactions, until there are none.
-struct WatchTask {
-    pool: Arc<Pool>,
-    open: Arc<Mutex<OpenTransactions>>,
-    publisher: Weak<Publisher>,
-}
-
-impl WatchTask {
-    async fn run(self) {
+    /// Checks the transactions, until there are none.
+    async fn run(self: Arc<Self>, publisher: Weak<Publisher>) {
         while let Some(next_check) = self.next() {
             sleep_until(next_check).await;
             let due = self.due();
@@ -105,14 +78,14 @@ impl WatchTask {
                 tracing::debug!(%error, "cannot look after the outbox's transactions");
                 BTreeMap::new()
             });
-            let Some(publisher) = self.publisher.upgrade() else {
+            let Some(publisher) = publisher.upgrade() else {
                 return;
             };
             let topics = self.remove_ended(&ended);
             if topics.is_empty() {
                 continue;
             }
-            if let Err(error) = publisher.notify_stored(topics).await {
+            if let Err(error) = publisher.submit(JobContent::Notifications(topics)).await {
                 // Readers also poll.
                 tracing::debug!(%error, "committed, but subscribers were not notified");
             }
@@ -122,11 +95,8 @@ impl WatchTask {
     /// The time of the next check. `None`: nothing is left, and the next `add` starts a new task.
     fn next(&self) -> Option<Instant> {
         let mut open = self.open.lock();
-        let next = open
-            .transactions
-            .values()
-            .map(|watched| watched.next_check)
-            .min();
+        let watched = open.transactions.values();
+        let next = watched.map(|watched| watched.next_check).min();
         open.has_task = next.is_some();
         next
     }

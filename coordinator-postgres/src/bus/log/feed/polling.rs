@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::POLL_INTERVAL;
-use crate::bus::log::statements::Statements;
+use crate::bus::log::Log;
 
 /// The pauses between polls while there are rows that may not be delivered yet.
 const MIN_PAUSE: Duration = Duration::from_millis(2);
@@ -84,7 +84,7 @@ pub(super) struct StallDetector {
 }
 
 impl StallDetector {
-    pub(super) fn observe(&mut self, statements: &Arc<Statements>, watermark: u64, waiting: bool) {
+    pub(super) fn observe(&mut self, log: &Arc<Log>, watermark: u64, waiting: bool) {
         if !waiting || watermark != self.watermark {
             self.watermark = watermark;
             self.since = waiting.then(Instant::now);
@@ -95,13 +95,13 @@ impl StallDetector {
         let since = *self.since.get_or_insert_with(Instant::now);
         if since.elapsed() >= STALL_WARNING_AFTER && !self.warned {
             self.warned = true;
-            tokio::spawn(warn_of_stall(statements.clone()));
+            tokio::spawn(warn_of_stall(log.clone()));
         }
     }
 }
 
-async fn warn_of_stall(statements: Arc<Statements>) {
-    let blocker = match statements.blocker().await {
+async fn warn_of_stall(log: Arc<Log>) {
+    let blocker = match log.blocker().await {
         Ok(blocker) => blocker,
         Err(error) => format!("unknown: {error}"),
     };
