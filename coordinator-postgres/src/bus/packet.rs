@@ -19,6 +19,8 @@ mod reader;
 #[cfg(test)]
 mod tests;
 
+use std::fmt::Write as _;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use coordinator_core::{Frame, FrameKind};
@@ -286,21 +288,10 @@ fn put_numbers(out: &mut String, numbers: &[u64]) {
     out.push(';');
 }
 
-fn put_number(out: &mut String, mut number: u64) {
-    let mut digits = ['0'; 20];
-    let mut from = digits.len();
-    loop {
-        from -= 1;
-        digits[from] = DIGITS[usize::try_from(number % 10).unwrap_or(0)];
-        number /= 10;
-        if number == 0 {
-            break;
-        }
-    }
-    out.extend(&digits[from..]);
+fn put_number(out: &mut String, number: u64) {
+    // Writing to a string cannot fail.
+    _ = write!(out, "{number}");
 }
-
-const DIGITS: [char; 10] = ['0', '1', '2', '3', '4', '5', '6', '7', '8', '9'];
 
 fn put_blob(out: &mut String, charset: Charset, bytes: &[u8]) {
     if let Some(text) = charset.text(bytes) {

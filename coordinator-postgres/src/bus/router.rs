@@ -47,10 +47,9 @@ impl Router {
         match event {
             ListenerEvent::Packet(packet) => self.packet(packet),
             ListenerEvent::ChannelMessage { channel, payload } => {
-                let frame = Frame::of_channel(Topic::channel_named(channel.as_str()), payload);
-                self.subscribers
-                    .lock()
-                    .deliver(&frame.topic.clone(), vec![frame]);
+                let topic = Topic::channel_named(channel.as_str());
+                let frame = Frame::of_channel(topic.clone(), payload);
+                self.subscribers.lock().deliver(&topic, vec![frame]);
             }
             ListenerEvent::Connected => self.set_connected(true),
             ListenerEvent::Disconnected => self.set_connected(false),
@@ -85,9 +84,11 @@ impl Router {
         let mut delivery = Delivery {
             subscribers: &mut subscribers,
             partials: &mut self.partials.lock(),
+            current: None,
             pending: Vec::new(),
         };
         let read = delivery.packet(packet);
+        delivery.flush();
         let pending = delivery.pending;
         if let Err(error) = read {
             let error = error.to_string();
@@ -128,8 +129,8 @@ impl CurrentStream {
         let (topic, origin) = (self.topic.clone(), self.origin.clone());
         let mut frame = Frame::new(topic, origin, self.head.instance, payload);
         frame.stream = self.head.stream;
-        frame.sequence = reader.sequence();
-        frame.age = reader.age();
+        frame.sequence = reader.sequence;
+        frame.age = reader.age;
         frame.kind = kind;
         frame
     }
@@ -139,34 +140,23 @@ impl CurrentStream {
 struct Delivery<'a> {
     subscribers: &'a mut Subscribers<Topic>,
     partials: &'a mut PartialMessages,
+    current: Option<CurrentStream>,
     pending: Vec<PendingFetch>,
 }
 
 impl Delivery<'_> {
-    /// Delivers the frames of a packet, up to the first error.
+    /// Reads a packet, up to the first error. The frames of its last stream wait for a flush.
     fn packet(&mut self, packet: Bytes) -> Result<(), PacketError> {
         let mut reader = PacketReader::new(packet)?;
-        let mut current: Option<CurrentStream> = None;
-        loop {
-            let item = match reader.next() {
-                Ok(Some(item)) => item,
-                ended => {
-                    self.flush(current);
-                    return ended.map(drop);
-                }
-            };
+        while let Some(item) = reader.next()? {
             if let Item::Stream(head) = item {
-                self.flush(current.take());
-                current = self.current_stream(head);
-            } else if let Some(current) = &mut current {
-                let read = self.item(&reader, current, item);
-                if let Err(error) = read {
-                    let frames = std::mem::take(&mut current.frames);
-                    self.subscribers.deliver(&current.topic, frames);
-                    return Err(error);
-                }
+                self.flush();
+                self.current = self.current_stream(head);
+            } else {
+                self.item(&reader, item)?;
             }
         }
+        Ok(())
     }
 
     fn current_stream(&self, head: StreamHead) -> Option<CurrentStream> {
@@ -179,25 +169,23 @@ impl Delivery<'_> {
         })
     }
 
-    fn flush(&mut self, current: Option<CurrentStream>) {
-        if let Some(current) = current {
+    fn flush(&mut self) {
+        if let Some(current) = self.current.take() {
             self.subscribers.deliver(&current.topic, current.frames);
         }
     }
 
-    fn item(
-        &mut self,
-        reader: &PacketReader,
-        current: &mut CurrentStream,
-        item: Item,
-    ) -> Result<(), PacketError> {
+    fn item(&mut self, reader: &PacketReader, item: Item) -> Result<(), PacketError> {
+        let Some(current) = &mut self.current else {
+            return Ok(());
+        };
         let frame = match item {
             Item::Stream(_) => return Ok(()),
             Item::Message(blob) => current.frame(reader, FrameKind::Message, reader.bytes(&blob)?),
             Item::Beacon(blob) => current.frame(reader, FrameKind::Beacon, reader.bytes(&blob)?),
             Item::Fragment { index, count, blob } => {
                 let fragment = partial::Fragment {
-                    sequence: reader.sequence(),
+                    sequence: reader.sequence,
                     index,
                     count,
                     bytes: reader.bytes(&blob)?,

@@ -76,15 +76,12 @@ pub(in crate::bus) enum Item {
 pub(in crate::bus) struct PacketReader {
     packet: Bytes,
     at: usize,
-    position: Option<StreamPosition>,
-}
-
-/// The position of the last item in its stream.
-#[derive(Debug, Clone, Copy)]
-struct StreamPosition {
-    sequence: u64,
-    next: u64,
-    age: Duration,
+    /// The sequence number of the last item.
+    pub(in crate::bus) sequence: u64,
+    /// The sequence number of the next item. `None` before the first stream.
+    next: Option<u64>,
+    /// The age of the last item's stream.
+    pub(in crate::bus) age: Duration,
 }
 
 impl PacketReader {
@@ -102,21 +99,12 @@ impl PacketReader {
         let mut reader = Self {
             packet,
             at: 2,
-            position: None,
+            sequence: 0,
+            next: None,
+            age: Duration::ZERO,
         };
         reader.number("number", b';')?;
         Ok(reader)
-    }
-
-    /// The sequence number of the last item.
-    pub(in crate::bus) fn sequence(&self) -> u64 {
-        self.position.map_or(0, |position| position.sequence)
-    }
-
-    /// The age of the last item's stream.
-    pub(in crate::bus) fn age(&self) -> Duration {
-        self.position
-            .map_or(Duration::ZERO, |position| position.age)
     }
 
     /// Parses the next item. `None` at the end.
@@ -177,22 +165,17 @@ impl PacketReader {
     }
 
     fn change_position(&mut self) -> Result<(), PacketError> {
-        let next = self.positive_number("sequence", b',')?;
-        let age = Duration::from_micros(self.number("age", b';')?);
-        self.position = Some(StreamPosition {
-            sequence: next,
-            next,
-            age,
-        });
+        self.sequence = self.positive_number("sequence", b',')?;
+        self.age = Duration::from_micros(self.number("age", b';')?);
+        self.next = Some(self.sequence);
         Ok(())
     }
 
     /// Advances to the next item of the stream.
     fn step(&mut self, uses_number: bool) -> Result<(), PacketError> {
-        let position = self.position.as_mut().ok_or(PacketError::NoStream)?;
-        position.sequence = position.next;
+        self.sequence = self.next.ok_or(PacketError::NoStream)?;
         if uses_number {
-            position.next = position.next.saturating_add(1);
+            self.next = Some(self.sequence.saturating_add(1));
         }
         Ok(())
     }
@@ -261,13 +244,12 @@ impl PacketReader {
     /// Parses a number, and returns it with the byte behind it.
     fn number_until(&mut self, field: &'static str) -> Result<(u64, u8), PacketError> {
         let start = self.at;
-        let wrong = PacketError::NoNumber { field, at: start };
         let mut number: u64 = 0;
         while let Some(&byte) = self.packet.get(self.at) {
             self.at += 1;
             if !byte.is_ascii_digit() {
                 return if self.at == start + 1 {
-                    Err(wrong)
+                    Err(PacketError::NoNumber { field, at: start })
                 } else {
                     Ok((number, byte))
                 };

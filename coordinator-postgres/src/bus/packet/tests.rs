@@ -23,8 +23,8 @@ fn read(packet: &str) -> Result<Vec<Decoded>, PacketError> {
             let head = head.clone().unwrap();
             let (topic, origin) = (Topic::named(head.topic), MemberId::from(head.origin));
             let mut frame = Frame::new(topic, origin, head.instance, payload);
-            (frame.stream, frame.sequence) = (head.stream, reader.sequence());
-            frame.age = reader.age();
+            (frame.stream, frame.sequence) = (head.stream, reader.sequence);
+            frame.age = reader.age;
             frame
         };
         match item {
@@ -39,7 +39,7 @@ fn read(packet: &str) -> Result<Vec<Decoded>, PacketError> {
                 let frame = frame(&head, reader.bytes(&blob)?);
                 decoded.push(Decoded::Fragment(index, count, frame));
             }
-            Item::Reference(to) => decoded.push(Decoded::Reference(to, reader.sequence())),
+            Item::Reference(to) => decoded.push(Decoded::Reference(to, reader.sequence)),
         }
     }
     Ok(decoded)
