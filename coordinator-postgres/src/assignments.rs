@@ -44,10 +44,7 @@ impl Assignments {
 
     async fn epoch(&self, id: &Uuid) -> Result<Option<Epoch>, StoreError> {
         let rows = self.connections.call(EPOCH, &[id]).await?;
-        let epoch: Option<i64> = match rows.first() {
-            Some(row) => row.try_get(0)?,
-            None => None,
-        };
+        let epoch: Option<i64> = rows.first().map_or(Ok(None), |row| row.try_get(0))?;
         Ok(epoch.map(|epoch| Epoch::new(unsigned(epoch))))
     }
 }
@@ -135,10 +132,8 @@ impl AssignmentRequests for Assignments {
     async fn keyspaces(&self, group: &Group) -> Result<Option<BTreeSet<Keyspace>>, StoreError> {
         let id = group_id(group);
         let rows = self.connections.call(KEYSPACES, &[&id]).await?;
-        let names = rows
-            .iter()
-            .map(|row| row.try_get::<_, &str>(0).map(Keyspace::from));
-        Ok(Some(names.collect::<Result<_, _>>()?))
+        let name = |row: &Row| row.try_get::<_, &str>(0).map(Keyspace::from);
+        Ok(Some(rows.iter().map(name).collect::<Result<_, _>>()?))
     }
 }
 

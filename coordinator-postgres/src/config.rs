@@ -195,9 +195,7 @@ impl PostgresConfig {
             connect_timeout: Duration::from_secs(10),
         }
     }
-}
 
-impl PostgresConfig {
     /// Reads the configuration from a URL. Besides the driver's own parameters it may contain
     /// these, after `?` and separated by `&`:
     ///
@@ -225,20 +223,12 @@ impl PostgresConfig {
         // The driver has always accepted these two, and a value that the program set takes
         // precedence.
         let unset = Self::new("");
-        let is_set = [
-            (
-                "connect_timeout",
-                self.connect_timeout != unset.connect_timeout,
-            ),
-            (
-                "application_name",
-                self.application_name != unset.application_name,
-            ),
-        ];
-        let mut takes = |name: &str, value: &str| {
-            Ok::<_, ConnectError>(
-                !is_set.contains(&(name, true)) && self.set_parameter(name, value)?,
-            )
+        let has_timeout = self.connect_timeout != unset.connect_timeout;
+        let has_name = self.application_name != unset.application_name;
+        let mut takes = |name: &str, value: &str| match name {
+            "connect_timeout" if has_timeout => Ok(false),
+            "application_name" if has_name => Ok(false),
+            _ => self.set_parameter(name, value),
         };
         let Some(rest) = url.find("://").map(|at| at + 3) else {
             // An error in the text is reported when it is dialled.
@@ -283,7 +273,7 @@ impl PostgresConfig {
 
     /// Returns whether the parameter is one of ours.
     fn set_parameter(&mut self, name: &str, value: &str) -> Result<bool, ConnectError> {
-        let boolean = ["true", "false"];
+        let boolean = |setting| choose(setting, value, &[("true", true), ("false", false)]);
         match name {
             "schema" => value.clone_into(&mut self.schema),
             "application_name" => value.clone_into(&mut self.application_name),
@@ -314,15 +304,10 @@ impl PostgresConfig {
                 ];
                 self.cursors = choose("cursors", value, &all)?;
             }
-            "migrate" => self.migrate = choose("migrate", value, &boolean.map(boolean_word))?,
-            "trust_empty_store" => {
-                self.trust_empty_store =
-                    choose("trust_empty_store", value, &boolean.map(boolean_word))?;
-            }
-            "fast_death" => {
-                self.fast_death = choose("fast_death", value, &boolean.map(boolean_word))?;
-            }
-            "direct" => self.direct = Some(choose("direct", value, &boolean.map(boolean_word))?),
+            "migrate" => self.migrate = boolean("migrate")?,
+            "trust_empty_store" => self.trust_empty_store = boolean("trust_empty_store")?,
+            "fast_death" => self.fast_death = boolean("fast_death")?,
+            "direct" => self.direct = Some(boolean("direct")?),
             "max_ttl_seconds" => self.max_ttl = seconds("max_ttl_seconds", value)?,
             "connect_timeout" => {
                 let within = seconds("connect_timeout", value)?;
@@ -345,10 +330,6 @@ fn seconds(setting: &'static str, given: &str) -> Result<Duration, ConnectError>
         wanted: "a whole number of seconds".to_owned(),
     });
     seconds.map(Duration::from_secs)
-}
-
-fn boolean_word(word: &'static str) -> (&'static str, bool) {
-    (word, word == "true")
 }
 
 fn choose<T: Copy>(

@@ -114,12 +114,7 @@ pub trait Fence: LeaseGuard {
     /// If dropped, the transaction may or may not be fenced: roll it back.
     fn fence(&self, tx: &mut impl PgTx) -> impl Future<Output = Result<(), FenceError>> + Send {
         let lease = self.lease().cloned();
-        async move {
-            let lease = lease?;
-            let location = StoreLocation::of(&lease.store)?;
-            let fence = location.sql("{schema}.fence($3, $4)");
-            call(tx, &lease, &location, fence, None).await.map(|_| ())
-        }
+        async move { call(tx, &lease?, "fence($3, $4)", None).await.map(drop) }
     }
 }
 
@@ -169,9 +164,7 @@ pub trait SaveIn: ShardGuard {
         let lease = self.lease().cloned();
         async move {
             let lease = lease?;
-            let location = StoreLocation::of(&lease.store)?;
-            let load = location.sql("{schema}.load_in($3, $4)");
-            let saved = call(tx, &lease, &location, load, None).await?;
+            let saved = call(tx, &lease, "load_in($3, $4)", None).await?;
             let parsed = saved.map(|text| {
                 text.parse::<P>().map_err(|error| FenceError::Malformed {
                     key: lease.key.clone(),
@@ -199,70 +192,45 @@ pub trait SaveIn: ShardGuard {
         position: impl fmt::Display,
     ) -> impl Future<Output = Result<(), FenceError>> + Send {
         let lease = self.lease().cloned();
-        let position = coordinator_core::Position::new(position.to_string());
+        let position = position.to_string();
         async move {
-            let lease = lease?;
-            let location = StoreLocation::of(&lease.store)?;
-            let save = location.sql("{schema}.save_in($3, $4, $5)");
-            if let Err(error) = check_position(position.as_str()) {
-                return Err(FenceError::Rejected {
-                    key: lease.key,
-                    source: error.into(),
-                });
-            }
-            let saved = call(tx, &lease, &location, save, Some(position.as_str())).await;
-            saved.map(|_| ())
+            let saved = call(tx, &lease?, "save_in($3, $4, $5)", Some(&position)).await;
+            saved.map(drop)
         }
     }
 }
 
 impl<H: ShardGuard + ?Sized> SaveIn for H {}
 
-/// The store that granted a lease, parsed from its id `postgres:cluster/database/schema`.
-struct StoreLocation {
-    cluster: String,
-    database: String,
-    schema: Schema,
+/// The cluster, database and schema of a store with the id `postgres:cluster/database/schema`.
+fn location(store: &StoreId) -> Option<(&str, &str, Schema)> {
+    let (cluster, rest) = store.as_str().strip_prefix("postgres:")?.split_once('/')?;
+    let (database, schema) = rest.rsplit_once('/')?;
+    Some((cluster, database, Schema::new(schema).ok()?))
 }
 
-impl StoreLocation {
-    fn of(store: &StoreId) -> Result<Self, FenceError> {
-        let name = store.as_str().strip_prefix("postgres:");
-        let parts = name.and_then(|name| {
-            let (cluster, rest) = name.split_once('/')?;
-            let (database, schema) = rest.rsplit_once('/')?;
-            Some((cluster, database, Schema::new(schema).ok()?))
-        });
-        let (cluster, database, schema) = parts.ok_or_else(|| FenceError::OtherStore {
-            lease: store.clone(),
-            found: "the lease was not granted by Postgres".to_owned(),
-        })?;
-        Ok(Self {
-            cluster: cluster.to_owned(),
-            database: database.to_owned(),
-            schema,
-        })
-    }
-
-    /// A statement that checks that this is the store, and then makes the call.
-    fn sql(&self, call: &str) -> String {
-        self.schema.sql(&format!(
-            "select {{schema}}.check_store($1, $2)::text, {call}::text"
-        ))
-    }
-}
-
+/// Checks that the transaction is of the lease's store, and then calls a function of its schema.
 async fn call(
     tx: &mut impl PgTx,
     lease: &Lease,
-    location: &StoreLocation,
-    statement: String,
+    function: &str,
     position: Option<&str>,
 ) -> Result<Option<String>, FenceError> {
+    let (cluster, database, schema) =
+        location(&lease.store).ok_or_else(|| FenceError::OtherStore {
+            lease: lease.store.clone(),
+            found: "the lease was not granted by Postgres".to_owned(),
+        })?;
+    let statement = schema.sql(&format!(
+        "select {{schema}}.check_store($1, $2)::text, {{schema}}.{function}::text"
+    ));
     let (key, token) = (lease.key.as_str(), i64::from(lease.token));
-    let mut params: Vec<&dyn PortableParam> =
-        vec![&location.cluster, &location.database, &key, &token];
+    let mut params: Vec<&dyn PortableParam> = vec![&cluster, &database, &key, &token];
     if let Some(position) = &position {
+        check_position(position).map_err(|error| FenceError::Rejected {
+            key: lease.key.clone(),
+            source: error.into(),
+        })?;
         params.push(position);
     }
     let row = query_one(tx, &statement, &params).await;

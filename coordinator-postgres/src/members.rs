@@ -72,9 +72,8 @@ struct KnownVersions {
 
 impl KnownVersions {
     fn new(of: Option<KnownSince>) -> Self {
-        let versions = of
-            .as_ref()
-            .map_or_else(Versions::default, |(_, versions)| *versions);
+        let versions = of.as_ref().map(|(_, versions)| *versions);
+        let versions = versions.unwrap_or_default();
         Self {
             memory: of.as_ref().map(|(memory, _)| memory.to_string()),
             members: i64::from(versions.members),
@@ -107,15 +106,12 @@ impl Members {
         let Some(news) = news else {
             return Ok(Snapshot::default());
         };
-        if let Some(snapshot) = self
-            .connections
-            .known_members
-            .learn(group, since.of.as_ref(), news)
-        {
+        let known = &self.connections.known_members;
+        if let Some(snapshot) = known.learn(group, since.of.as_ref(), news) {
             return Ok(snapshot);
         }
         let all = self.ask_snapshot(group, &KnownVersions::new(None)).await?;
-        let all = all.and_then(|all| self.connections.known_members.learn(group, None, all));
+        let all = all.and_then(|all| known.learn(group, None, all));
         Ok(all.unwrap_or_default())
     }
 
@@ -132,15 +128,6 @@ impl Members {
             return Ok(None);
         }
         Ok(MembersAnswer::read(&rows)?.news)
-    }
-
-    async fn ask(
-        &self,
-        statement: &str,
-        parameters: &[&dyn Param],
-    ) -> Result<MembersAnswer, StoreError> {
-        let rows = self.connections.call(statement, parameters).await?;
-        MembersAnswer::read(&rows)
     }
 
     async fn versions(&self, group: &Group) -> Result<Versions, StoreError> {
@@ -179,7 +166,7 @@ impl MemberRequests for Members {
             &profile.format,
         ];
         let parameters = [&own[..], &since.parameters()].concat();
-        let answer = self.ask(JOIN, &parameters).await?;
+        let answer = MembersAnswer::read(&self.connections.call(JOIN, &parameters).await?)?;
         match answer.verdict.as_str() {
             "member" => {
                 let (memory, incarnation) = (answer.memory()?, answer.begun()?);
@@ -242,7 +229,7 @@ impl MemberRequests for Members {
             &report.draining,
         ];
         let parameters = [&own[..], &since.parameters()].concat();
-        let answer = self.ask(HEARTBEAT, &parameters).await?;
+        let answer = MembersAnswer::read(&self.connections.call(HEARTBEAT, &parameters).await?)?;
         let ended = match answer.verdict.as_str() {
             "alive" => {
                 let memory = answer.memory()?;
@@ -254,12 +241,12 @@ impl MemberRequests for Members {
                 };
                 return Ok(HeartbeatOutcome::Alive { memory, news });
             }
-            "expired" => Ok(HeartbeatOutcome::Expired),
-            "evicted" => Ok(HeartbeatOutcome::Evicted),
+            "expired" => HeartbeatOutcome::Expired,
+            "evicted" => HeartbeatOutcome::Evicted,
             other => return Err(StoreError::unreadable(other)),
         };
         self.instances.lock().remove(&life);
-        ended
+        Ok(ended)
     }
 
     async fn leave(

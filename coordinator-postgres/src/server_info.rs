@@ -13,6 +13,7 @@ use crate::error::ConnectError;
 use crate::names::Schema;
 use crate::query::{Param, typed};
 use crate::session::{Session, SocketAddrs, Target};
+use crate::store_error::unsigned;
 
 /// The oldest version that has `idle_session_timeout` and `client_connection_check_interval`.
 const MIN_VERSION: i32 = 140_000;
@@ -179,7 +180,7 @@ pub(crate) async fn read_identity(
             object: "an empty table `identity`".to_owned(),
         });
     };
-    let stored = Duration::from_millis(u64::try_from(row.get::<_, i64>(2)).unwrap_or_default());
+    let stored = Duration::from_millis(unsigned(row.get(2)));
     if stored != config.max_ttl {
         return Err(ConnectError::OtherMaxTtl {
             schema: schema.as_str().to_owned(),
@@ -187,7 +188,7 @@ pub(crate) async fn read_identity(
             ours: config.max_ttl,
         });
     }
-    let quarantine = Duration::from_millis(u64::try_from(row.get::<_, i64>(4)).unwrap_or_default());
+    let quarantine = Duration::from_millis(unsigned(row.get(4)));
     if !quarantine.is_zero() {
         warn!(
             schema = schema.as_str(),

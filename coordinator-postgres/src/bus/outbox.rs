@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use coordinator_backend_kit::RequestError as _;
 use coordinator_core::{BusError, Frame, Group, Instance, MemberId, Payload, Topic, scoped};
-use rand::Rng as _;
 
 use super::PostgresBus;
 use super::publisher::NewLogRow;
@@ -76,14 +75,14 @@ impl Outbox {
     ) -> Result<(), BusError> {
         let rejected = |error| BusError::rejected("publish", topic.untyped(), error);
         if self.bus.spill != Spill::Always {
-            return Err(rejected(NotDurable.into()));
+            return Err(rejected(NOT_DURABLE.into()));
         }
         topic.check().map_err(|bad| rejected(bad.into()))?;
         let payload = message.encode().map_err(rejected)?;
         let scoped_topic = Topic::named(scoped(&self.group, "topic", topic.name()));
         // Each message has its own stream: transactions may commit in any order or not at all, and
         // must leave no gap that looks like a loss (U11).
-        let instance = Instance::from_random(random());
+        let instance = Instance::from_random(rand::random());
         let frame = Frame::new(scoped_topic, self.origin.clone(), instance, payload);
         let row = NewLogRow::new(&frame).map_err(|bad| rejected(bad.into()))?;
         let xid = self.insert(tx, &row).await;
@@ -122,11 +121,4 @@ impl fmt::Debug for Outbox {
 }
 
 /// Without durable messages there are no rows that could be part of a transaction.
-#[derive(Debug, Clone, Copy, thiserror::Error)]
-#[error("the outbox needs messages that have rows: choose `Spill::Always`")]
-struct NotDurable;
-
-fn random() -> u128 {
-    let mut random = rand::rng();
-    (u128::from(random.next_u64()) << 64) | u128::from(random.next_u64())
-}
+const NOT_DURABLE: &str = "the outbox needs messages that have rows: choose `Spill::Always`";

@@ -11,6 +11,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::FromSql;
 use uuid::Uuid;
 
+use crate::query::column;
 use crate::store_error::{StoreError, unsigned};
 
 /// A profile, as parameters.
@@ -50,17 +51,11 @@ pub(super) struct FlatReport<'a> {
 
 impl<'a> FlatReport<'a> {
     pub(super) fn of(report: &'a Report) -> Self {
-        let draining = |keyspace_report: &KeyspaceReport| {
-            let shards = keyspace_report.draining.iter().map(ToString::to_string);
-            shards.collect::<Vec<_>>().join(",")
-        };
+        let draining = |part: &KeyspaceReport| column(&part.draining, ShardId::to_string).join(",");
         Self {
-            keyspaces: report.keys().map(Keyspace::as_str).collect(),
-            seen: report
-                .values()
-                .map(|keyspace_report| i64::from(keyspace_report.seen))
-                .collect(),
-            draining: report.values().map(draining).collect(),
+            keyspaces: column(report.keys(), Keyspace::as_str),
+            seen: column(report.values(), |part| i64::from(part.seen)),
+            draining: column(report.values(), draining),
         }
     }
 }
@@ -110,8 +105,8 @@ fn news(rows: &[Row], memory: Option<&str>) -> Result<Option<GroupNews>, StoreEr
     let (Some(first), Some(memory)) = (rows.first(), memory) else {
         return Ok(None);
     };
-    let number = |column| -> Result<u64, StoreError> {
-        let number: Option<i64> = first.try_get(column)?;
+    let number = |index| -> Result<u64, StoreError> {
+        let number: Option<i64> = first.try_get(index)?;
         Ok(unsigned(number.unwrap_or_default()))
     };
     let Some(is_whole) = first.try_get(6)? else {
@@ -143,9 +138,8 @@ struct Columns<'a> {
 
 impl<'a> Columns<'a> {
     fn take<T: FromSql<'a>>(&mut self) -> Result<T, StoreError> {
-        let column = self.next;
         self.next += 1;
-        Ok(self.row.try_get(column)?)
+        Ok(self.row.try_get(self.next - 1)?)
     }
 }
 

@@ -81,11 +81,8 @@ impl OwnPool {
     async fn acquire(&self) -> Result<(SemaphorePermit<'_>, PooledSession), StoreError> {
         let mut last_error = None;
         let acquired = async {
-            let permit = self
-                .permits
-                .acquire()
-                .await
-                .map_err(StoreError::unavailable)?;
+            let permit = self.permits.acquire().await;
+            let permit = permit.map_err(StoreError::unavailable)?;
             let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
             loop {
                 if let Some(pooled) = self.take_idle() {

@@ -170,12 +170,7 @@ impl ParamsReader {
             }
             // We need a primary, whatever is asked for.
             "target_session_attrs" => {
-                let all = [
-                    ("any", ()),
-                    ("read-write", ()),
-                    ("primary", ()),
-                    ("read-only", ()),
-                ];
+                let all = ["any", "read-write", "primary", "read-only"].map(|word| (word, ()));
                 one_of(name, value, &all)?;
             }
             known if IGNORED.contains(&known) => {}
