@@ -86,8 +86,8 @@ impl AssignmentRequests for Assignments {
     }
 
     async fn swap(&self, swap: &Swap) -> Result<Swapped, StoreError> {
-        // The tombstones of the lives that a document names must be kept (G7). A document in another
-        // format counts as naming nobody.
+        // The tombstones of the lives that a document names must be kept (G7). A document in
+        // another format counts as naming nobody.
         let named = Document::decode(Epoch::new(0), &swap.document).map(|read| read.members);
         let named = named.unwrap_or_default();
         let parameters: [&dyn Param; _] = [

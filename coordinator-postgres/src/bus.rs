@@ -52,8 +52,8 @@ pub(crate) struct PostgresBus {
     commit_watcher: Arc<CommitWatcher>,
     janitor: BusJanitor,
     spill: Spill,
-    /// Serializes LISTEN and UNLISTEN: otherwise a subscriber that leaves could silence one that has
-    /// just arrived.
+    /// Serializes LISTEN and UNLISTEN: otherwise a subscriber that leaves could silence one that
+    /// has just arrived.
     listen_mutex: Arc<tokio::sync::Mutex<()>>,
 }
 
