@@ -116,11 +116,12 @@ impl Document {
             return Err(BadDocument::TooLarge { bytes: bytes.len() });
         }
         let mut input = Reader::new(bytes, NUMBER_BITS);
-        let version = u16::from(input.byte("version").map_err(unreadable)?);
+        let bad = |error| unreadable(&error);
+        let version = u16::from(input.byte("version").map_err(bad)?);
         if version != DOCUMENT_FORMAT {
             return Err(BadDocument::Format { found: version });
         }
-        let document = read_document(input).map_err(unreadable)?.stamped(epoch);
+        let document = read_document(input).map_err(bad)?.stamped(epoch);
         document.check()?;
         Ok(document)
     }
@@ -226,8 +227,8 @@ fn write_runs<T: PartialEq + Copy>(
     }
 }
 
-fn unreadable(error: WireError) -> BadDocument {
-    match error {
+fn unreadable(error: &WireError) -> BadDocument {
+    match *error {
         WireError::Truncated { field } => BadDocument::Truncated { what: field },
         WireError::Trailing { count } => BadDocument::Trailing { bytes: count },
         WireError::Malformed { field } | WireError::Foreign { field } => {

@@ -166,7 +166,6 @@ enum Phase {
 struct Outside {
     ask_at: Moment,
     asking: Option<(u64, Moment)>,
-
     /// The incarnation that has our name, and its last heartbeat, as of when we began to wait for
     /// its end.
     incumbent: Option<(Incarnation, u64)>,
@@ -184,7 +183,6 @@ struct Inside {
     beat_at: Moment,
     sent_at: Moment,
     urged: Option<Moment>,
-
     /// The pending heartbeats, and when each was sent.
     asked: BTreeMap<u64, Moment>,
     /// A new memory identity of the store, and the end of trust that takes effect when the
@@ -243,13 +241,13 @@ impl Membership {
         }
         match event {
             MembershipEvent::JoinAnswered { request, answer } => {
-                self.join_answered(now, request, answer)
+                self.join_answered(now, request, answer);
             }
             MembershipEvent::BeatAnswered { request, answer } => {
-                self.beat_answered(now, request, answer)
+                self.beat_answered(now, request, answer);
             }
             MembershipEvent::LeaveAnswered { request, confirmed } => {
-                self.leave_answered(now, request, confirmed)
+                self.leave_answered(now, request, confirmed);
             }
             MembershipEvent::Urge => {
                 if let Phase::In(inside) = &mut self.phase {
@@ -397,7 +395,6 @@ impl Membership {
             beat_at: now + self.trust.renew_every().min(until.since(now) / 2),
             sent_at: now,
             urged: None,
-
             asked: BTreeMap::new(),
             unverified: None,
         });

@@ -336,7 +336,7 @@ impl Planner {
         let ttl = self.config.ttl;
         match (event, term.as_deref_mut()) {
             (PlannerEvent::Leading { token }, _) => {
-                *term = Some(Box::new(PlannerTerm::new(token, now)))
+                *term = Some(Box::new(PlannerTerm::new(token, now)));
             }
             (PlannerEvent::Lost, _) => *term = None,
             (PlannerEvent::Beat { memory }, term) => self.beat(now, term, memory),
@@ -358,13 +358,13 @@ impl Planner {
                 Err(error) => term.request_failed(now, error, ttl)?,
             },
             (PlannerEvent::SnapshotAnswered { request, answer }, Some(term)) => {
-                term.members_read(now, request, answer)
+                term.members_read(now, request, answer);
             }
             (PlannerEvent::SwapAnswered { request, answer }, Some(term)) => {
-                self.swap_answered(now, term, request, &answer)?
+                self.swap_answered(now, term, request, &answer)?;
             }
             (PlannerEvent::EvictAnswered { life, answer }, Some(term)) => {
-                term.evict_answered(&life, &answer)
+                term.evict_answered(&life, &answer);
             }
         }
         Ok(())

@@ -301,27 +301,23 @@ impl PlannerTerm {
         let Some((_, asked)) = self.viewing.take_if(|(awaited, _)| *awaited == request) else {
             return;
         };
-        match answer {
-            Ok(snapshot) => {
-                self.read_failures = 0;
-                self.read_at = now;
-                // A hint arrived while the read was pending, so the answer may be older than the
-                // change.
-                self.refresh_at = self.refresh_at.map(|_| now + MIN_REFRESH_INTERVAL);
-                self.reply = Some(SnapshotReply {
-                    snapshot,
-                    asked,
-                    arrived: now,
-                });
-                self.dirty = true;
-            }
+        let Ok(snapshot) = answer else {
             // The cap is a constant. Even at the shortest TTL it is well below the limit of S9.
-            Err(_) => {
-                let wait = backoff(self.read_failures + 1, Duration::from_millis(600));
-                self.refresh_at = Some(now + wait);
-                self.read_failures = self.read_failures.saturating_add(1);
-            }
-        }
+            let wait = backoff(self.read_failures + 1, Duration::from_millis(600));
+            self.refresh_at = Some(now + wait);
+            self.read_failures = self.read_failures.saturating_add(1);
+            return;
+        };
+        self.read_failures = 0;
+        self.read_at = now;
+        // A hint arrived while the read was pending, so the answer may be older than the change.
+        self.refresh_at = self.refresh_at.map(|_| now + MIN_REFRESH_INTERVAL);
+        self.reply = Some(SnapshotReply {
+            snapshot,
+            asked,
+            arrived: now,
+        });
+        self.dirty = true;
     }
 
     pub(super) fn evict_answered(
@@ -333,7 +329,7 @@ impl PlannerTerm {
             // Tries again with the next plan.
             self.evicting.remove(life);
         }
-        // Otherwise the record of the member has changed.
+        // The record of the member may have changed.
         self.members_changed();
     }
 

@@ -121,7 +121,6 @@ impl<'a> PlanningView<'a> {
             refresh_at: input.reply.arrived + input.config.ttl,
         };
         view.add_participants(&records, &found, next_deadline);
-
         view.set_refresh_at(&records, &found);
         view
     }
