@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 
@@ -26,7 +27,65 @@ const STATUS: &str = "select one, pg_catalog.pg_xact_status(one::text::xid8) \
 #[derive(Debug)]
 pub(in crate::bus) struct CommitWatcher {
     pool: Arc<Pool>,
+    schedule: Schedule,
+}
+
+impl CommitWatcher {
+    pub(in crate::bus) fn new(pool: Arc<Pool>) -> Arc<Self> {
+        let schedule = Schedule::default();
+        Arc::new(Self { pool, schedule })
+    }
+
+    /// Watches a transaction that wrote a message on a topic.
+    pub(in crate::bus) fn add(self: &Arc<Self>, publisher: &Arc<Publisher>, xid: u64, topic: Uuid) {
+        if self.schedule.add(xid, topic) {
+            tokio::spawn(self.clone().run(Arc::downgrade(publisher)));
+        }
+    }
+
+    /// Checks the transactions, until there are none.
+    async fn run(self: Arc<Self>, publisher: Weak<Publisher>) {
+        while let Some(due) = self.schedule.until_due().await {
+            let ended = self.ended(due).await.unwrap_or_else(|error| {
+                tracing::debug!(%error, "cannot look after the outbox's transactions");
+                BTreeMap::new()
+            });
+            let Some(publisher) = publisher.upgrade() else {
+                return;
+            };
+            let topics = self.schedule.remove_ended(&ended);
+            if topics.is_empty() {
+                continue;
+            }
+            if let Err(error) = publisher.submit(JobContent::Notifications(topics)).await {
+                // Readers also poll.
+                tracing::debug!(%error, "committed, but subscribers were not notified");
+            }
+        }
+    }
+
+    /// Returns those that have ended, and whether they were committed.
+    async fn ended(&self, due: Vec<String>) -> Result<BTreeMap<u64, bool>, StoreError> {
+        let mut ended = BTreeMap::new();
+        for row in self.pool.rows(STATUS, &[&due]).await? {
+            let xid = row.try_get::<&str>(0)?.parse().unwrap_or(0);
+            match row.try_get(1)? {
+                Some("in progress") => {}
+                // `None`: it ended so long ago that the server has forgotten it. Readers have
+                // polled since.
+                Some("committed") | None => drop(ended.insert(xid, true)),
+                Some(_) => drop(ended.insert(xid, false)),
+            }
+        }
+        Ok(ended)
+    }
+}
+
+/// When each transaction is checked next.
+#[derive(Debug, Default)]
+struct Schedule {
     open: Mutex<OpenTransactions>,
+    added: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -43,14 +102,9 @@ struct WatchedTransaction {
     pause: Duration,
 }
 
-impl CommitWatcher {
-    pub(in crate::bus) fn new(pool: Arc<Pool>) -> Arc<Self> {
-        let open = Mutex::default();
-        Arc::new(Self { pool, open })
-    }
-
-    /// Watches a transaction that wrote a message on a topic.
-    pub(in crate::bus) fn add(self: &Arc<Self>, publisher: &Arc<Publisher>, xid: u64, topic: Uuid) {
+impl Schedule {
+    /// Returns whether the caller must start the task.
+    fn add(&self, xid: u64, topic: Uuid) -> bool {
         let mut open = self.open.lock();
         if open.transactions.len() < MAX_WATCHED || open.transactions.contains_key(&xid) {
             let soon = Instant::now() + MIN_PAUSE;
@@ -64,30 +118,17 @@ impl CommitWatcher {
             watched.pause = MIN_PAUSE;
             watched.next_check = watched.next_check.min(soon);
         }
-        if !std::mem::replace(&mut open.has_task, true) {
-            tokio::spawn(self.clone().run(Arc::downgrade(publisher)));
-        }
+        self.added.notify_one();
+        !std::mem::replace(&mut open.has_task, true)
     }
 
-    /// Checks the transactions, until there are none.
-    async fn run(self: Arc<Self>, publisher: Weak<Publisher>) {
-        while let Some(next_check) = self.next() {
-            sleep_until(next_check).await;
-            let due = self.due();
-            let ended = self.ended(due).await.unwrap_or_else(|error| {
-                tracing::debug!(%error, "cannot look after the outbox's transactions");
-                BTreeMap::new()
-            });
-            let Some(publisher) = publisher.upgrade() else {
-                return;
-            };
-            let topics = self.remove_ended(&ended);
-            if topics.is_empty() {
-                continue;
-            }
-            if let Err(error) = publisher.submit(JobContent::Notifications(topics)).await {
-                // Readers also poll.
-                tracing::debug!(%error, "committed, but subscribers were not notified");
+    /// Waits for the next check, which a new transaction brings forward. `None`: nothing is left.
+    async fn until_due(&self) -> Option<Vec<String>> {
+        loop {
+            tokio::select! {
+                biased;
+                () = sleep_until(self.next()?) => return Some(self.due()),
+                () = self.added.notified() => {}
             }
         }
     }
@@ -115,22 +156,6 @@ impl CommitWatcher {
         .collect()
     }
 
-    /// Returns those that have ended, and whether they were committed.
-    async fn ended(&self, due: Vec<String>) -> Result<BTreeMap<u64, bool>, StoreError> {
-        let mut ended = BTreeMap::new();
-        for row in self.pool.rows(STATUS, &[&due]).await? {
-            let xid = row.try_get::<&str>(0)?.parse().unwrap_or(0);
-            match row.try_get(1)? {
-                Some("in progress") => {}
-                // `None`: it ended so long ago that the server has forgotten it. Readers have
-                // polled since.
-                Some("committed") | None => drop(ended.insert(xid, true)),
-                Some(_) => drop(ended.insert(xid, false)),
-            }
-        }
-        Ok(ended)
-    }
-
     /// Removes ended transactions. Returns the topics of those that were committed.
     fn remove_ended(&self, ended: &BTreeMap<u64, bool>) -> Vec<Uuid> {
         let mut open = self.open.lock();
@@ -143,5 +168,28 @@ impl CommitWatcher {
             }
         }
         topics.into_iter().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_transaction_does_not_delay_the_check_of_a_new_one() {
+        let schedule = Schedule::default();
+        schedule.add(1, Uuid::nil());
+        let long = Instant::now() + MAX_PAUSE * 5;
+        while Instant::now() < long {
+            schedule.until_due().await;
+        }
+        let add = async {
+            tokio::time::sleep(MAX_PAUSE / 10).await;
+            schedule.add(2, Uuid::nil());
+            Instant::now()
+        };
+        let (due, added) = tokio::join!(schedule.until_due(), add);
+        assert_eq!(due.unwrap(), ["2"]);
+        assert_eq!(added.elapsed(), MIN_PAUSE);
     }
 }
