@@ -20,9 +20,9 @@ const GRANTS: &str = "\
 /// later migrations by the same owner are granted as well.
 ///
 /// # Errors
-/// [`ConnectError::BadSchema`].
+/// [`ConnectError::BadSchema`], or [`ConnectError::BadSetting`] for a parameter of the URL.
 pub fn role_sql(config: &PostgresConfig, role: &str) -> Result<String, ConnectError> {
-    let schema = Schema::new(&config.schema)?;
+    let schema = Schema::new(&config.clone().read()?.schema)?;
     let quoted = format!("\"{}\"", role.replace('"', "\"\""));
     // The role's name is replaced last: it may contain anything.
     Ok(schema.sql(GRANTS).replace("{role}", &quoted))
@@ -39,6 +39,15 @@ mod tests {
         assert!(text.starts_with(
             "grant usage on schema \"billing\" to \"a\"\"; drop table {schema}.x; --\";"
         ));
+        Ok(())
+    }
+
+    #[test]
+    fn the_statements_follow_the_url_as_a_connection_does() -> Result<(), ConnectError> {
+        let url = "postgres://h/db?schema=billing&max_ttl_seconds=7";
+        let (unread, read) = (PostgresConfig::new(url), PostgresConfig::from_url(url)?);
+        assert_eq!(role_sql(&unread, "app")?, role_sql(&read, "app")?);
+        assert!(crate::migration_sql(&unread)? == crate::migration_sql(&read)?);
         Ok(())
     }
 }
