@@ -25,7 +25,7 @@ use crate::reconnecting_session::{Dialler, ReconnectingSession};
 use crate::schema;
 use crate::server_info::{self, LastWalPosition, ServerInfo, StoreIdentity};
 use crate::session::{DEMOTED, Session, Target, Timeouts};
-use crate::store_error::StoreError;
+use crate::store_error::{StoreError, milliseconds, unsigned};
 
 /// How often the listening session is probed, and how long the answer may take (U5).
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
@@ -278,6 +278,10 @@ pub(crate) fn resolve(
     check(&config)?;
     // Accepts `Duration::MAX` as "no limit", and keeps later arithmetic from overflowing.
     config.connect_timeout = config.connect_timeout.min(Duration::from_hours(24));
+    let (shortest, longest) = (Duration::from_millis(100), Duration::from_hours(30 * 24));
+    config.clean_every = config.clean_every.clamp(shortest, longest);
+    // The schema stores it in milliseconds, and every process compares its own with that.
+    config.max_ttl = Duration::from_millis(unsigned(milliseconds(config.max_ttl)));
     let schema = Schema::new(&config.schema)?;
     let target = Target::new(
         &config.url,
@@ -484,5 +488,21 @@ async fn probe(session: Weak<Session>, schema: Schema, wal_position: Arc<LastWal
         };
         session.abandon(why);
         return;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spans_are_brought_to_what_the_store_can_do() -> Result<(), ConnectError> {
+        let config = PostgresConfig::new("postgres://me@h/db")
+            .clean_every(Duration::ZERO)
+            .max_ttl(Duration::from_secs(10) / 3);
+        let (config, ..) = resolve(config)?;
+        assert_eq!(config.clean_every, Duration::from_millis(100));
+        assert_eq!(config.max_ttl, Duration::from_millis(3_333));
+        Ok(())
     }
 }

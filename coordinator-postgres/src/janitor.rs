@@ -16,10 +16,6 @@ use crate::names::Schema;
 use crate::pool::Pool;
 use crate::store_error::{StoreError, milliseconds};
 
-/// The bounds of the interval.
-const MIN_INTERVAL: Duration = Duration::from_millis(100);
-const MAX_INTERVAL: Duration = Duration::from_hours(30 * 24);
-
 const SWEEP: &str = "select gone, more from {schema}.sweep($1, $2)";
 
 /// Starts the cleanup task. Dropping the handle stops it.
@@ -29,8 +25,7 @@ pub(crate) fn start(
     pool: Arc<Pool>,
 ) -> AbortOnDropHandle<()> {
     let lock_key = schema.advisory_key("janitor", "rows");
-    let interval = config.clean_every.clamp(MIN_INTERVAL, MAX_INTERVAL);
-    AbortOnDropHandle::new(tokio::spawn(run(pool, lock_key, interval)))
+    AbortOnDropHandle::new(tokio::spawn(run(pool, lock_key, config.clean_every)))
 }
 
 async fn run(pool: Arc<Pool>, lock_key: i64, interval: Duration) {
