@@ -4,7 +4,6 @@
 //! several servers work together (a primary and its replicas, a cluster), are implemented once for
 //! all libraries.
 
-mod acl_hint;
 mod cluster;
 mod error_codes;
 mod event_queue;
@@ -20,13 +19,13 @@ mod redis;
 mod refresher;
 mod sentinel;
 mod server;
+mod store_client;
 mod subscription_router;
 #[cfg(test)]
 pub(crate) mod tests;
 #[cfg(feature = "tls")]
 mod tls;
 
-use std::fmt;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -39,10 +38,10 @@ use crate::reply::Value;
 use crate::script::Script;
 use crate::store_error::StoreError;
 
-pub(crate) use acl_hint::AclHintClient;
 pub(crate) use event_queue::{EventReceiver, EventSender, event_queue};
 pub(crate) use listener_command::SubscriptionControl;
 pub(crate) use pubsub::{PubSubMode, PubSubModeReceiver};
+pub(crate) use store_client::StoreClient;
 
 /// The factory for the configured client library.
 #[cfg_attr(
@@ -77,7 +76,7 @@ pub(crate) use fred::FredClientFactory;
 pub(crate) use redis::from_application;
 
 /// Makes clients, each of one server.
-pub(crate) trait ClientFactory: fmt::Debug + Send + Sync {
+pub(crate) trait ClientFactory: Send + Sync {
     /// A client of the server at this address. It connects on first use, and reconnects when
     /// necessary.
     fn client(&self, at: &Host, kind: ServerKind) -> Result<Arc<dyn Client>, ConnectError>;
@@ -135,7 +134,7 @@ pub(crate) async fn connect(
 /// A client of one server, or of several that form one store. Cancel safe, but a dropped call may
 /// have taken effect.
 #[async_trait]
-pub(crate) trait Client: fmt::Debug + Send + Sync {
+pub(crate) trait Client: Send + Sync {
     /// The address, for logs and errors.
     fn address(&self) -> String;
 
@@ -234,32 +233,6 @@ pub(crate) enum ListenEvent {
 /// A connection that receives messages. Dropping it closes the connection.
 #[derive(Debug)]
 pub(crate) struct Listener {
-    control: SubscriptionControl,
-    events: EventReceiver,
-}
-
-impl Listener {
-    pub(crate) fn new(control: SubscriptionControl, events: EventReceiver) -> Self {
-        Self { control, events }
-    }
-
-    /// The handle that changes the subscriptions, for use while another task takes the events.
-    pub(crate) fn control(&self) -> SubscriptionControl {
-        self.control.clone()
-    }
-
-    /// Subscribes to a channel. Its messages arrive from when this returns.
-    pub(crate) async fn subscribe(&self, channel: Bytes) -> Result<(), StoreError> {
-        self.control.subscribe(channel).await
-    }
-
-    /// Unsubscribes from a channel.
-    pub(crate) async fn unsubscribe(&self, channel: Bytes) -> Result<(), StoreError> {
-        self.control.unsubscribe(channel).await
-    }
-
-    /// The next event, in order of arrival. `None`: the client is gone. Cancel safe.
-    pub(crate) async fn next(&mut self) -> Option<ListenEvent> {
-        self.events.next().await
-    }
+    pub(crate) control: SubscriptionControl,
+    pub(crate) events: EventReceiver,
 }

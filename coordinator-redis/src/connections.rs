@@ -12,7 +12,7 @@ use coordinator_core::{Guarantees, KnownMembers, StoreId};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch::Sender;
 
-use crate::client::{self, AclHintClient, Client, ClientFactory, Listener, PubSubMode};
+use crate::client::{self, Client, ClientFactory, Listener, PubSubMode, StoreClient};
 use crate::config::RedisConfig;
 use crate::endpoint::Endpoint;
 use crate::error::ConnectError;
@@ -50,12 +50,11 @@ pub(crate) struct Connections {
     pub(crate) database: i64,
     /// The name that the store gave itself.
     store_name: String,
-    pub(crate) client: Arc<dyn Client>,
+    pub(crate) client: StoreClient,
     /// A second client for large requests, so that a renewal does not wait behind one. Opened on
     /// first use.
-    bulk_client: DialOnce<Arc<dyn Client>, ConnectError>,
+    bulk_client: DialOnce<StoreClient, ConnectError>,
     open_client: ClientOpener,
-    acl_hint: Arc<str>,
     pub(crate) notifier: Notifier,
     /// The members of groups, as the store has reported them.
     pub(crate) known_members: KnownMembers,
@@ -102,24 +101,13 @@ impl Connections {
         let names = Names::new(&config.namespace)?;
         let client = open_client().await?;
         client.ensure_connected().await?;
-        let host = client.address();
-        let user = if user.is_empty() { "default" } else { user };
-        let acl_hint: Arc<str> = names.rights(user).into();
-        let client: Arc<dyn Client> = Arc::new(AclHintClient::new(client, acl_hint.clone()));
-        let settings = guarantees::probe(client.as_ref(), &host, &config).await?;
+        let client = StoreClient::new(client, names.rights(user).into());
+        let settings = guarantees::probe(&client, &config).await?;
         let own_channel = names.own_channel(rand::random());
-        let info = server_info::handshake(
-            client.as_ref(),
-            &names,
-            &config,
-            &settings,
-            &own_channel,
-            &acl_hint,
-        )
-        .await?;
+        let info =
+            server_info::handshake(&client, &names, &config, &settings, &own_channel).await?;
         pubsub_mode::check(info.pubsub_mode, &settings, &config)?;
-        let listener = listen(client.clone(), &names, &own_channel).await;
-        let listener = listener.map_err(|error| unusable(&host, error))?;
+        let listener = listen(&client, &names, &own_channel).await?;
         let notifier = Notifier::start(listener, own_channel);
         log_quarantine(&config.namespace, &info);
         let store = StoreId::new(format!("redis:{}#{}", config.namespace, info.store));
@@ -133,7 +121,6 @@ impl Connections {
             client,
             bulk_client: DialOnce::default(),
             open_client,
-            acl_hint,
             notifier,
             known_members: KnownMembers::default(),
             pubsub_mode: Sender::new(info.pubsub_mode),
@@ -162,8 +149,8 @@ impl Connections {
 
     /// Queries the server's settings and memory identity again, and logs what has changed.
     pub(crate) async fn refresh_facts(&self) -> Result<(), ConnectError> {
-        let (client, host) = (self.client.as_ref(), self.client.address());
-        let settings = guarantees::read(client, &host).await?;
+        let (client, host) = (&self.client, self.client.address());
+        let settings = guarantees::read(client).await?;
         let refusal = guarantees::refusal(&settings, &host, &self.config);
         let refusal: Option<Arc<str>> = refusal.map(|error| error.to_string().into());
         let now = *self.pubsub_mode.borrow();
@@ -220,13 +207,13 @@ impl Connections {
     }
 
     /// The client for a request or answer of this size.
-    pub(crate) async fn client_for(&self, bytes: usize) -> Result<&Arc<dyn Client>, StoreError> {
+    pub(crate) async fn client_for(&self, bytes: usize) -> Result<&StoreClient, StoreError> {
         if bytes <= SMALL {
             return Ok(&self.client);
         }
         let open = || {
-            let (client, hint) = ((self.open_client)(), self.acl_hint.clone());
-            async { Ok(Arc::new(AclHintClient::new(client.await?, hint)) as Arc<dyn Client>) }
+            let (client, hint) = ((self.open_client)(), self.client.acl_hint.clone());
+            async { Ok(StoreClient::new(client.await?, hint)) }
         };
         let opened = self.bulk_client.get(open).await;
         opened.map_err(StoreError::unavailable)
@@ -247,7 +234,7 @@ impl Connections {
     /// Runs a script with the given client.
     pub(crate) async fn run_with(
         &self,
-        client: &Arc<dyn Client>,
+        client: &StoreClient,
         script: &'static Script,
         tag: &Tag,
         keys: &[Bytes],
@@ -339,16 +326,18 @@ impl fmt::Debug for Connections {
 /// Opens the listening connection and subscribes to this process's channel. Also tries the
 /// namespace's channel, so that missing rights show now.
 pub(crate) async fn listen(
-    client: Arc<dyn Client>,
+    client: &StoreClient,
     names: &Names,
     own_channel: &Bytes,
-) -> Result<Listener, StoreError> {
-    let listener = client.listen(PubSubMode::Plain.fixed()).await?;
+) -> Result<Listener, ConnectError> {
+    let failed = |error| unusable(&client.address(), error);
+    let listener = client.listen(PubSubMode::Plain.fixed()).await;
+    let listener = listener.map_err(failed)?;
     let group = names.own_tag().channel();
-    for channel in [own_channel, &group] {
-        listener.subscribe(channel.clone()).await?;
+    for channel in [own_channel.clone(), group.clone()] {
+        listener.control.subscribe(channel).await.map_err(failed)?;
     }
-    listener.unsubscribe(group).await?;
+    listener.control.unsubscribe(group).await.map_err(failed)?;
     Ok(listener)
 }
 

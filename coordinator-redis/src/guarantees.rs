@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use coordinator_core::{Guarantee, Guarantees};
 
-use crate::client::{Client, ServerReply};
+use crate::client::{ServerReply, StoreClient};
 use crate::config::RedisConfig;
 use crate::error::ConnectError;
 use crate::reply::Value;
@@ -131,34 +131,30 @@ impl Settings {
 
 /// Reads the settings, and rejects a server that cannot be used.
 pub(crate) async fn probe(
-    client: &dyn Client,
-    host: &str,
+    client: &StoreClient,
     config: &RedisConfig,
 ) -> Result<Settings, ConnectError> {
     let mut all = Settings::default();
-    for (host, settings) in read_each(client, host).await? {
+    for (host, settings) in read_each(client).await? {
         check(&settings, &host, config)?;
         all = all.merge(settings);
     }
     if all.is_cluster() && !client.is_cluster() {
-        return Err(unusable(host, StoreError::cluster_node()));
+        return Err(unusable(&client.address(), StoreError::cluster_node()));
     }
     Ok(all)
 }
 
 /// Reads the merged settings of all primaries.
-pub(crate) async fn read(client: &dyn Client, host: &str) -> Result<Settings, ConnectError> {
-    let each = read_each(client, host).await?.into_iter();
+pub(crate) async fn read(client: &StoreClient) -> Result<Settings, ConnectError> {
+    let each = read_each(client).await?.into_iter();
     Ok(each.fold(Settings::default(), |all, (_, settings)| {
         all.merge(settings)
     }))
 }
 
 /// Reads the settings of each primary.
-async fn read_each(
-    client: &dyn Client,
-    host: &str,
-) -> Result<Vec<(String, Settings)>, ConnectError> {
+async fn read_each(client: &StoreClient) -> Result<Vec<(String, Settings)>, ConnectError> {
     let words = [
         &["INFO", "server"][..],
         &["INFO", "replication"],
@@ -170,7 +166,7 @@ async fn read_each(
     ];
     let commands = words.map(|words| words.iter().copied().map(Bytes::from).collect());
     let told = client.run_on_primaries(commands.into()).await;
-    let told = told.map_err(|error| unusable(host, error))?;
+    let told = told.map_err(|error| unusable(&client.address(), error))?;
     let mut each = Vec::with_capacity(told.len());
     for ServerReply { host, answers } in told {
         let mut settings = Settings::default();

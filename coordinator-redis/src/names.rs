@@ -53,9 +53,10 @@ impl Names {
     }
 
     /// The command that grants a user all rights that the backend needs. The keys of the
-    /// application's fenced writes come on top.
+    /// application's fenced writes come on top. An empty `user` is the default user.
     pub(crate) fn rights(&self, user: &str) -> String {
         let namespace = &self.namespace;
+        let user = if user.is_empty() { "default" } else { user };
         format!(
             "ACL SETUSER {user} ~{{{namespace}:* &{{{namespace}:* &{namespace}:wake:* +@all -@dangerous +info \
              +config|get +cluster +role"

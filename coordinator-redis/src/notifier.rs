@@ -207,7 +207,7 @@ impl NotifierTask {
     async fn run(mut self, mut queue: mpsc::UnboundedReceiver<SubscribeCommand>) {
         loop {
             tokio::select! {
-                event = self.listener.next() => match event {
+                event = self.listener.events.next() => match event {
                     Some(event) => self.handle_event(event),
                     None => break,
                 },
@@ -248,14 +248,15 @@ impl NotifierTask {
     }
 
     async fn handle_command(&self, command: SubscribeCommand) {
-        let subscribed = self.listener.subscribe(command.channel.clone()).await;
+        let control = &self.listener.control;
+        let subscribed = control.subscribe(command.channel.clone()).await;
         if subscribed.is_ok() {
             self.state.lock().subscribed.insert(command.channel);
         }
         command.confirmed.send(subscribed).ok();
         let unused = self.state.lock().take_unused(&self.own_channel);
         for channel in unused {
-            if let Err(error) = self.listener.unsubscribe(channel).await {
+            if let Err(error) = control.unsubscribe(channel).await {
                 tracing::debug!(?error, "a channel that nobody needs is still heard");
             }
         }

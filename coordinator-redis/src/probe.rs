@@ -1,12 +1,11 @@
 //! A client for `coordinator doctor`, which also works where a backend cannot start.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator_core::{Group, Guarantees, KnownMembers, Snapshot};
 
-use crate::client::{self, AclHintClient, Client, PubSubMode};
+use crate::client::{self, PubSubMode, StoreClient};
 use crate::config::RedisConfig;
 use crate::endpoint::Endpoint;
 use crate::error::ConnectError;
@@ -30,8 +29,7 @@ static SNAPSHOT: Script = script!(
 pub struct Probe {
     config: RedisConfig,
     names: Names,
-    client: Arc<dyn Client>,
-    acl_hint: Arc<str>,
+    client: StoreClient,
     settings: Settings,
 }
 
@@ -40,21 +38,17 @@ impl Probe {
     pub async fn connect(config: RedisConfig) -> Result<Self, ConnectError> {
         let config = config.with_url_parameters()?;
         connections::check(&config)?;
-        let (endpoint, names) = (
-            Endpoint::parse(&config.url)?,
-            Names::new(&config.namespace)?,
-        );
+        let endpoint = Endpoint::parse(&config.url)?;
+        let names = Names::new(&config.namespace)?;
         let factory = client::factory(&endpoint, &config)?;
         let client = client::connect(&endpoint, factory, config.listen_bytes).await?;
-        let user = endpoint.login.user.filter(|user| !user.is_empty());
-        let acl_hint: Arc<str> = names.rights(user.as_deref().unwrap_or("default")).into();
-        let client = Arc::new(AclHintClient::new(client, acl_hint.clone()));
-        let settings = guarantees::read(client.as_ref(), &client.address()).await?;
+        let user = endpoint.login.user.unwrap_or_default();
+        let client = StoreClient::new(client, names.rights(&user).into());
+        let settings = guarantees::read(&client).await?;
         Ok(Self {
             config,
             names,
             client,
-            acl_hint,
             settings,
         })
     }
@@ -76,23 +70,20 @@ impl Probe {
 
     /// Refuses the servers and settings that a backend refuses.
     pub async fn check_server(&self) -> Result<(), ConnectError> {
-        let host = self.client.address();
-        guarantees::probe(self.client.as_ref(), &host, &self.config)
-            .await
-            .map(drop)
+        guarantees::probe(&self.client, &self.config).await?;
+        Ok(())
     }
 
     /// Rehearses the start of a backend. Returns how long the group would wait for a grant.
     pub async fn handshake(&self, group: &Group) -> Result<Duration, ConnectError> {
         let (tag, own_channel) = (self.names.own_tag(), self.names.own_channel(rand::random()));
-        let mode = pubsub_mode::preferred(self.client.as_ref(), &self.config, &self.settings);
+        let mode = pubsub_mode::preferred(&self.client, &self.config, &self.settings);
         let mode = mode.map(PubSubMode::name).unwrap_or_default().into();
         let mut info = self
             .open(&tag, vec![mode, tag.channel(), own_channel.clone()])
             .await?;
         pubsub_mode::check(info.pubsub_mode, &self.settings, &self.config)?;
-        let listener = connections::listen(self.client.clone(), &self.names, &own_channel).await;
-        listener.map_err(|error| self.unusable(error))?;
+        connections::listen(&self.client, &self.names, &own_channel).await?;
         if self.settings.is_cluster() {
             info = self
                 .open(&self.names.tag(group.as_str()), vec![Bytes::new()])
@@ -145,7 +136,7 @@ impl Probe {
         let keys = vec![tag.identity(), tag.key("rights", "")];
         let answer = self.client.eval(&OPEN, keys, args).await;
         let info = answer.and_then(|answer| server_info::parse(&answer));
-        server_info::check(info, &self.client.address(), &self.config, &self.acl_hint)
+        server_info::check(info, &self.client, &self.config)
     }
 
     fn unusable(&self, error: StoreError) -> ConnectError {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::client::{Client, PubSubMode};
+use crate::client::{PubSubMode, StoreClient};
 use crate::config::RedisConfig;
 use crate::error::ConnectError;
 use crate::guarantees::Settings;
@@ -24,7 +24,7 @@ const SETTLED_AFTER: Duration = Duration::from_mins(2);
 
 /// The mode that this process would choose. `None` outside of a cluster, where there is no choice.
 pub(crate) fn preferred(
-    client: &dyn Client,
+    client: &StoreClient,
     config: &RedisConfig,
     settings: &Settings,
 ) -> Option<PubSubMode> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::client::{Client, PubSubMode};
+use crate::client::{PubSubMode, StoreClient};
 use crate::config::RedisConfig;
 use crate::error::ConnectError;
 use crate::guarantees::Settings;
@@ -49,7 +49,7 @@ pub(crate) fn identity_args(config: &RedisConfig, settings: &Settings, store: &s
 /// Queries the store. `preferred` is the pub/sub mode that becomes the decision if there is none;
 /// `None` where there is no choice.
 pub(crate) async fn query(
-    client: &dyn Client,
+    client: &StoreClient,
     names: &Names,
     preferred: Option<PubSubMode>,
     identity_args: [Bytes; 4],
@@ -64,29 +64,27 @@ pub(crate) async fn query(
 }
 
 /// The first query, which also checks the user's rights. `own_channel` is the channel of this
-/// process, and `acl_hint` the command that grants the rights.
+/// process.
 pub(crate) async fn handshake(
-    client: &dyn Client,
+    client: &StoreClient,
     names: &Names,
     config: &RedisConfig,
     settings: &Settings,
     own_channel: &Bytes,
-    acl_hint: &str,
 ) -> Result<ServerInfo, ConnectError> {
     let name = format!("{:016x}", rand::random::<u64>());
     let channels = [names.own_tag().channel(), own_channel.clone()];
     let identity_args = identity_args(config, settings, &name);
     let preferred = pubsub_mode::preferred(client, config, settings);
     let answer = query(client, names, preferred, identity_args, &channels).await;
-    check(answer, &client.address(), config, acl_hint)
+    check(answer, client, config)
 }
 
 /// Refuses another `max_ttl`, and a user who lacks rights.
 pub(crate) fn check(
     answer: Result<ServerInfo, StoreError>,
-    host: &str,
+    client: &StoreClient,
     config: &RedisConfig,
-    acl_hint: &str,
 ) -> Result<ServerInfo, ConnectError> {
     let info = match answer {
         Ok(info) => info,
@@ -97,15 +95,15 @@ pub(crate) fn check(
                 ours: config.max_ttl,
             });
         }
-        Err(error) => return Err(unusable(host, error)),
+        Err(error) => return Err(unusable(&client.address(), error)),
     };
     if info.missing.is_empty() {
         return Ok(info);
     }
     let missing = info.missing.join(", ");
     let text = format!("it may not run {missing} on keys or to channels of the namespace");
-    let denied = StoreError::Denied(text.into());
-    Err(unusable(host, denied.with_acl_hint(None, acl_hint)))
+    let denied = StoreError::Denied(text.into()).with_acl_hint(None, &client.acl_hint);
+    Err(unusable(&client.address(), denied))
 }
 
 pub(crate) fn parse(answer: &Value) -> Result<ServerInfo, StoreError> {

@@ -17,7 +17,7 @@ use futures_util::future::join_all;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::subscribe_barrier::{OnReady, SubscribeBarrier, marker};
-use crate::client::{Client, ListenEvent, Listener, PubSubModeReceiver, SubscriptionControl};
+use crate::client::{ListenEvent, Listener, PubSubModeReceiver, StoreClient, SubscriptionControl};
 use crate::names::Names;
 use crate::store_error::StoreError;
 
@@ -36,7 +36,7 @@ pub(super) trait MessageHandler: Send + Sync {
 
 /// The connection. It closes when the last handle is dropped.
 pub(super) struct PubSubConnection {
-    client: Arc<dyn Client>,
+    client: StoreClient,
     mode: PubSubModeReceiver,
     commands: mpsc::UnboundedSender<Command>,
     barrier: Arc<SubscribeBarrier>,
@@ -76,21 +76,21 @@ impl Drop for ChannelSubscription {
 impl PubSubConnection {
     /// Opens the connection.
     pub(super) async fn open(
-        client: Arc<dyn Client>,
+        client: StoreClient,
         names: Names,
         mode: PubSubModeReceiver,
         handler: Arc<dyn MessageHandler>,
     ) -> Result<Self, StoreError> {
-        let listener = client.clone().listen(mode.clone()).await?;
+        let listener = client.listen(mode.clone()).await?;
         let barrier = Arc::new(SubscribeBarrier::new(&names, client.is_cluster()));
         if let Some(own) = barrier.shared_channel() {
-            listener.subscribe(own.clone()).await?;
+            listener.control.subscribe(own.clone()).await?;
         }
         let (commands, queue) = mpsc::unbounded_channel();
         let (state, states) = watch::channel(State::Up);
         let denied = Arc::new(Mutex::default());
         let refs = ChannelRefs {
-            channels: listener.control(),
+            channels: listener.control.clone(),
             ref_counts: BTreeMap::new(),
             denied: Arc::clone(&denied),
             commands: commands.downgrade(),
@@ -209,7 +209,7 @@ impl EventTask {
     /// neither messages nor the report of a disconnection.
     async fn run(mut self, refs: ChannelRefs, queue: mpsc::UnboundedReceiver<Command>) {
         let received = async {
-            while let Some(event) = self.listener.next().await {
+            while let Some(event) = self.listener.events.next().await {
                 self.handle_event(event);
             }
         };

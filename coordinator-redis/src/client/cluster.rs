@@ -10,7 +10,6 @@ mod slot_map;
 mod slots;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -298,13 +297,5 @@ impl ChannelRoutes for Cluster {
         if let (Some(host), false) = (&to.host, to.once) {
             map.slot_moved(to.slot, host);
         }
-    }
-}
-
-impl fmt::Debug for Cluster {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Cluster")
-            .field("seeds", &self.seeds)
-            .finish_non_exhaustive()
     }
 }

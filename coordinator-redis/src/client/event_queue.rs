@@ -92,7 +92,7 @@ impl Drop for EventSender {
 pub(crate) struct EventReceiver(Arc<Shared>);
 
 impl EventReceiver {
-    /// The next event. `None`: the sender was dropped. Cancel safe.
+    /// The next event, in order of arrival. `None`: the sender was dropped. Cancel safe.
     pub(crate) async fn next(&mut self) -> Option<ListenEvent> {
         loop {
             {

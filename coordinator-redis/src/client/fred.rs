@@ -5,7 +5,6 @@ mod connection;
 mod listen_connection;
 mod value;
 
-use std::fmt;
 use std::sync::Arc;
 
 use fred::interfaces::ClientLike as _;
@@ -36,18 +35,7 @@ enum Template {
     Application(Box<Config>),
 }
 
-impl fmt::Debug for Template {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Url(endpoint) => endpoint.fmt(f),
-            // The library's own output contains the password.
-            Self::Application(_) => f.write_str("Application"),
-        }
-    }
-}
-
 /// Makes clients that use the `fred` crate.
-#[derive(Debug)]
 pub(crate) struct FredClientFactory {
     template: Template,
     limits: Limits,

@@ -1,7 +1,6 @@
 //! The traits that a client library implements. They cover single connections only: sharing,
 //! reconnecting, loading scripts and restoring subscriptions are implemented once, above them.
 
-use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -34,7 +33,7 @@ impl From<&RedisConfig> for Limits {
 }
 
 /// Opens connections to one server.
-pub(super) trait Connector: fmt::Debug + Clone + Send + Sync + 'static {
+pub(super) trait Connector: Clone + Send + Sync + 'static {
     type Connection: CallConnection;
     type Sink: SubscriptionSink;
     type Stream: MessageStream;
@@ -58,7 +57,7 @@ pub(super) trait Connector: fmt::Debug + Clone + Send + Sync + 'static {
 }
 
 /// A connection that many calls use at once. Dropping it closes it.
-pub(super) trait CallConnection: fmt::Debug + Send + Sync {
+pub(super) trait CallConnection: Send + Sync {
     /// Whether the connection has failed, or leads to a server that is no longer the primary.
     fn is_broken(&self) -> bool;
 

@@ -32,7 +32,7 @@ pub(super) async fn open(
     mode: PubSubMode,
 ) -> Result<Listener, StoreError> {
     let connection = connector.listen(mode).await?;
-    let (events, event_receiver) = event_queue(connector.limits().listen_bytes);
+    let (event_sender, events) = event_queue(connector.limits().listen_bytes);
     let (control, commands) = command_queue();
     let task = ListenerTask {
         connector,
@@ -40,10 +40,10 @@ pub(super) async fn open(
         channels: BTreeSet::new(),
         denied: BTreeSet::new(),
         commands,
-        events,
+        events: event_sender,
     };
     tokio::spawn(task.run(connection));
-    Ok(Listener::new(control, event_receiver))
+    Ok(Listener { control, events })
 }
 
 struct ListenerTask<C> {

@@ -2,7 +2,6 @@
 //! primary, or each server is asked for its role. All calls go to the known primary. When another
 //! server takes over, listeners report a disconnection.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,21 +42,20 @@ pub(super) struct PrimaryClient {
 }
 
 /// How to find the primary.
-#[derive(Debug)]
 enum PrimaryDiscovery {
     /// Ask each of these servers for its role.
     Servers(Vec<Host>),
     Sentinels(Sentinels),
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Current {
     /// Counts the changes of the primary.
     number: u64,
     primary: Option<Primary>,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 struct Primary {
     host: Host,
     client: Arc<dyn Client>,
@@ -293,14 +291,5 @@ impl ChannelRoutes for PrimaryClient {
 
     fn request_recheck(&self) {
         self.refresher.request();
-    }
-}
-
-impl fmt::Debug for PrimaryClient {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PrimaryClient")
-            .field("discovery", &self.discovery)
-            .field("current", &self.current)
-            .finish_non_exhaustive()
     }
 }

@@ -40,7 +40,6 @@ fn with_user_timeout(tcp: TcpSettings) -> TcpSettings {
 }
 
 /// Makes clients that use the `redis` crate.
-#[derive(Debug)]
 pub(crate) struct RedisClientFactory {
     endpoint: Endpoint,
     limits: Limits,

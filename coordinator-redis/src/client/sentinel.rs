@@ -19,7 +19,6 @@ use crate::store_error::StoreError;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The Sentinels that watch one primary.
-#[derive(Debug)]
 pub(super) struct Sentinels {
     /// The Sentinels' name for the primary.
     name: String,

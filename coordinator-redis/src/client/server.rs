@@ -19,7 +19,6 @@ use crate::store_error::StoreError;
 const FAIL_FAST_FOR: Duration = Duration::from_millis(50);
 
 /// A client of one server, with one connection that all calls share.
-#[derive(Debug)]
 pub(super) struct ServerClient<C: Connector> {
     connector: C,
     kind: ServerKind,

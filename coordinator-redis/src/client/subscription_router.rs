@@ -3,7 +3,6 @@
 //! is reported as a disconnection.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,7 +29,7 @@ const RETRY_DENIED_INTERVAL: Duration = Duration::from_secs(5);
 type ServerId = (u64, PubSubMode);
 
 /// Knows which server has which channel.
-pub(super) trait ChannelRoutes: fmt::Debug + Send + Sync {
+pub(super) trait ChannelRoutes: Send + Sync {
     /// The server that has a channel, if it is known. Equal numbers mean the same server.
     fn route(&self, channel: &[u8]) -> Option<(u64, Arc<dyn Client>)>;
 
@@ -49,7 +48,7 @@ pub(super) fn open(
     mode: PubSubModeReceiver,
     bytes: usize,
 ) -> Listener {
-    let (event_sender, event_receiver) = event_queue(bytes);
+    let (event_sender, events) = event_queue(bytes);
     let (control, commands) = command_queue();
     let router = SubscriptionRouter {
         routes,
@@ -65,7 +64,7 @@ pub(super) fn open(
         retry_at: None,
     };
     tokio::spawn(router.run(commands, changed));
-    Listener::new(control, event_receiver)
+    Listener { control, events }
 }
 
 /// A channel that somebody has subscribed to.
@@ -394,7 +393,7 @@ impl SubscriptionRouter {
                     .filter(|server| server.connection.is_none());
                 if let Some(server) = server {
                     let (open, closed) = oneshot::channel();
-                    let control = listener.control();
+                    let control = listener.control.clone();
                     server.connection = Some(OpenConnection {
                         control,
                         _open: open,
@@ -575,7 +574,7 @@ impl SubscriptionRouter {
 fn event_stream(id: ServerId, listener: Listener, closed: oneshot::Receiver<()>) -> EventStream {
     let events = unfold(Some(listener), move |listener| async move {
         let mut listener = listener?;
-        match listener.next().await {
+        match listener.events.next().await {
             Some(event) => Some(((id, Some(event)), Some(listener))),
             None => Some(((id, None), None)),
         }

@@ -14,6 +14,7 @@ const SLOW: Bytes = Bytes::from_static(b"slow");
 /// Opens a connection to a server that has only confirmed the marker channel.
 async fn open() -> (Arc<PubSubConnection>, FakeConnection, Arc<Router>) {
     let (client, mut connections) = FakeClient::new();
+    let client = StoreClient::new(client, "ACL SETUSER".into());
     let names = Names::new("ns").unwrap();
     let router = Router::new(Box::new(|_, _| {}), DatabaseHeader::new(0));
     let handler = router.clone();

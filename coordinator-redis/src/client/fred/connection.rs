@@ -3,7 +3,6 @@
 //! after the end of a connection without an answer. Here, all calls end with their connection, and
 //! the caller opens another one.
 
-use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -36,7 +35,7 @@ use crate::store_error::StoreError;
 /// Boxed, because the library's futures take kilobytes each.
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
-/// How to connect. `Debug` omits the password.
+/// How to connect.
 #[derive(Clone)]
 pub(super) struct ConnectOptions {
     pub(super) config: Config,
@@ -58,15 +57,6 @@ impl ConnectOptions {
     }
 }
 
-impl fmt::Debug for ConnectOptions {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ConnectOptions")
-            .field("host", &self.host)
-            .field("user", &self.config.username)
-            .finish_non_exhaustive()
-    }
-}
-
 /// A connection. Dropping it closes it.
 pub(super) struct Connection {
     client: Client,
@@ -77,14 +67,6 @@ pub(super) struct Connection {
     send_lock: Mutex<()>,
     ended: watch::Receiver<bool>,
     _driver: Driver,
-}
-
-impl fmt::Debug for Connection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Connection")
-            .field("id", &self.client.id())
-            .finish_non_exhaustive()
-    }
 }
 
 /// The library's task that reads and writes. Aborted on drop, because it would outlive its client.

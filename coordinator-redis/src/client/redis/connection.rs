@@ -12,7 +12,6 @@ use crate::client::{Answers, PubSubMode, is_replica};
 use crate::reply::Value;
 use crate::store_error::StoreError;
 
-#[derive(Debug)]
 pub(super) struct Connection {
     multiplexed: MultiplexedConnection,
     is_broken: AtomicBool,

@@ -21,7 +21,7 @@ use crate::error::ConnectError;
 use crate::store_error::StoreError;
 
 /// How to connect.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(super) struct RedisConnector {
     client: Client,
     limits: Limits,

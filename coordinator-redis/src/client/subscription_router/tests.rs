@@ -49,12 +49,12 @@ impl Scene {
     }
 
     fn subscribe(&self) -> tokio::task::JoinHandle<Result<(), StoreError>> {
-        let control = self.listener.control();
+        let control = self.listener.control.clone();
         tokio::spawn(async move { control.subscribe(CHANNEL).await })
     }
 
     async fn next(&mut self) -> String {
-        let next = timeout(Duration::from_secs(60), self.listener.next()).await;
+        let next = timeout(Duration::from_secs(60), self.listener.events.next()).await;
         match next.expect("it is told").expect("it goes on") {
             ListenEvent::Message { .. } => "message",
             ListenEvent::Disconnected(_) => "disconnected",

@@ -103,7 +103,7 @@ impl Client for FakeClient {
     }
 
     async fn listen(self: Arc<Self>, _: PubSubModeReceiver) -> Result<Listener, StoreError> {
-        let (event_sender, event_receiver) = event_queue(1_000_000);
+        let (event_sender, events) = event_queue(1_000_000);
         let (control, commands) = command_queue();
         let event_sender = Arc::new(event_sender);
         *self.last.lock().unwrap() = Some(event_sender.clone());
@@ -113,6 +113,6 @@ impl Client for FakeClient {
                 commands,
             })
             .ok();
-        Ok(Listener::new(control, event_receiver))
+        Ok(Listener { control, events })
     }
 }

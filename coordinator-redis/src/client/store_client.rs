@@ -1,0 +1,84 @@
+//! The client that the rest of the crate uses. It adds to a denial how to grant the missing right.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::{Client, Listener, PubSubMode, PubSubModeReceiver, ServerReply};
+use crate::reply::Value;
+use crate::script::Script;
+use crate::store_error::StoreError;
+
+/// A client of the whole store. Its methods are those of [`Client`].
+#[derive(Clone)]
+pub(crate) struct StoreClient {
+    client: Arc<dyn Client>,
+    /// The command that grants all necessary rights.
+    pub(crate) acl_hint: Arc<str>,
+}
+
+impl StoreClient {
+    pub(crate) fn new(client: Arc<dyn Client>, acl_hint: Arc<str>) -> Self {
+        Self { client, acl_hint }
+    }
+
+    pub(crate) fn address(&self) -> String {
+        self.client.address()
+    }
+
+    pub(crate) fn is_cluster(&self) -> bool {
+        self.client.is_cluster()
+    }
+
+    pub(crate) async fn eval(
+        &self,
+        script: &'static Script,
+        keys: Vec<Bytes>,
+        args: Vec<Bytes>,
+    ) -> Result<Value, StoreError> {
+        self.with_hint(self.client.eval(script, keys, args).await)
+    }
+
+    pub(crate) async fn command(&self, words: Vec<Bytes>) -> Result<Value, StoreError> {
+        self.with_hint(self.client.command(words).await)
+    }
+
+    pub(crate) async fn publish(
+        &self,
+        mode: PubSubMode,
+        batch: Vec<(Bytes, Bytes)>,
+    ) -> Vec<Result<(), StoreError>> {
+        let sent = self.client.publish(mode, batch).await.into_iter();
+        sent.map(|sent| self.with_hint(sent)).collect()
+    }
+
+    pub(crate) async fn run_on_primaries(
+        &self,
+        commands: Vec<Vec<Bytes>>,
+    ) -> Result<Vec<ServerReply>, StoreError> {
+        let mut replies = self.with_hint(self.client.run_on_primaries(commands).await)?;
+        for ServerReply { answers, .. } in &mut replies {
+            let hinted = answers.drain(..).map(|answer| self.with_hint(answer));
+            *answers = hinted.collect();
+        }
+        Ok(replies)
+    }
+
+    pub(crate) async fn listen(&self, mode: PubSubModeReceiver) -> Result<Listener, StoreError> {
+        let mut listener = self.with_hint(self.client.clone().listen(mode).await)?;
+        listener.control.acl_hint = Some(self.acl_hint.clone());
+        Ok(listener)
+    }
+
+    fn with_hint<T>(&self, answer: Result<T, StoreError>) -> Result<T, StoreError> {
+        answer.map_err(|error| error.with_acl_hint(None, &self.acl_hint))
+    }
+}
+
+/// Shows only the address, because the options of client libraries contain the password.
+impl fmt::Debug for StoreClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("StoreClient").field(&self.address()).finish()
+    }
+}
