@@ -15,6 +15,8 @@
 
 use std::sync::OnceLock;
 
+use bytes::Bytes;
+
 /// The clock and helper functions, which precede every script.
 const PREAMBLE: &str = include_str!("../lua/preamble.lua");
 /// The check of the store's memory identity, for the scripts that need it.
@@ -72,15 +74,29 @@ impl Script {
         self.checks_identity
     }
 
-    /// The whole source text.
-    pub(crate) fn text(&self) -> String {
+    /// The command that runs the script by its SHA-1 hash, if the server knows it.
+    pub(crate) fn by_hash(&'static self, keys: &[Bytes], args: &[Bytes]) -> Vec<Bytes> {
+        let sha = || sha1_smol::Sha1::from(self.text()).digest().to_string();
+        command(
+            "EVALSHA",
+            self.sha.get_or_init(sha).as_str().into(),
+            keys,
+            args,
+        )
+    }
+
+    /// The command that sends the whole script, and runs it.
+    pub(crate) fn by_text(&self, keys: &[Bytes], args: &[Bytes]) -> Vec<Bytes> {
+        command("EVAL", self.text().into(), keys, args)
+    }
+
+    fn text(&self) -> String {
         let identity = if self.checks_identity { IDENTITY } else { "" };
         [PREAMBLE, identity, self.body].concat()
     }
+}
 
-    /// The SHA-1 hash by which the server knows the script.
-    pub(crate) fn sha(&self) -> &str {
-        let sha = || sha1_smol::Sha1::from(self.text()).digest().to_string();
-        self.sha.get_or_init(sha)
-    }
+fn command(name: &'static str, script: Bytes, keys: &[Bytes], args: &[Bytes]) -> Vec<Bytes> {
+    let count = keys.len().to_string().into();
+    [&[name.into(), script, count], keys, args].concat()
 }

@@ -237,10 +237,8 @@ impl Client for Cluster {
             answer => return self.refresher.observe(answer),
         };
         // Send the whole script, because the other node may not know its hash.
-        let mut command: Vec<Bytes> = vec!["EVAL".into(), script.text().into()];
-        command.push(keys.len().to_string().into());
-        command.extend(keys.into_iter().chain(args));
-        self.follow_redirect(to, &command).await
+        self.follow_redirect(to, &script.by_text(&keys, &args))
+            .await
     }
 
     async fn publish(

@@ -61,14 +61,11 @@ pub(super) trait CallConnection: Send + Sync {
     /// Whether the connection has failed, or leads to a server that is no longer the primary.
     fn is_broken(&self) -> bool;
 
-    /// Sends `EVAL` with a script's text, or `EVALSHA` with its hash. `None`: the server does not
-    /// know the script, and the call had no effect.
+    /// Sends an `EVAL` or `EVALSHA` command. `None`: the server does not know the script, and the
+    /// call had no effect.
     fn eval(
         &self,
-        name: &'static str,
-        script: &str,
-        keys: &[Bytes],
-        args: &[Bytes],
+        words: Vec<Bytes>,
     ) -> impl Future<Output = Result<Option<Value>, StoreError>> + Send;
 
     /// Publishes (channel, payload) pairs in order, with nothing between them.

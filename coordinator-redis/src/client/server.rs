@@ -121,15 +121,14 @@ impl<C: Connector> Client for ServerClient<C> {
     ) -> Result<Value, StoreError> {
         let (keys, args) = (&keys, &args);
         loop {
-            let known =
-                self.call(|to| async move { to.eval("EVALSHA", script.sha(), keys, args).await });
+            let known = self.call(|to| async move { to.eval(script.by_hash(keys, args)).await });
             if let Some(answer) = known.await? {
                 return Ok(answer);
             }
             if let Ok(_loading) = self.load_lock.try_lock() {
                 tracing::debug!(script = script.name(), "loaded into the server");
-                let whole = self
-                    .call(|to| async move { to.eval("EVAL", &script.text(), keys, args).await });
+                let whole =
+                    self.call(|to| async move { to.eval(script.by_text(keys, args)).await });
                 let forgotten = || StoreError::unavailable("the server has forgotten the script");
                 return whole.await?.ok_or_else(forgotten);
             }

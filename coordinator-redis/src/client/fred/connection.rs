@@ -263,16 +263,7 @@ impl CallConnection for Connection {
         self.is_broken.load(Ordering::Relaxed) || self.has_ended()
     }
 
-    async fn eval(
-        &self,
-        name: &'static str,
-        script: &str,
-        keys: &[Bytes],
-        args: &[Bytes],
-    ) -> Result<Option<Value>, StoreError> {
-        let (script, count) = (script.to_owned(), keys.len().to_string());
-        let mut words = vec![name.into(), script.into(), count.into()];
-        words.extend(keys.iter().chain(args).cloned());
+    async fn eval(&self, words: Vec<Bytes>) -> Result<Option<Value>, StoreError> {
         let answer = self.together(vec![self.command(words)]).await?.pop();
         let answer = answer.ok_or_else(|| StoreError::unreadable("nothing"))?;
         match answer.as_ref().ok().and_then(error_text) {

@@ -48,19 +48,8 @@ impl CallConnection for Connection {
         self.is_broken.load(Ordering::Relaxed)
     }
 
-    async fn eval(
-        &self,
-        name: &'static str,
-        script: &str,
-        keys: &[Bytes],
-        args: &[Bytes],
-    ) -> Result<Option<Value>, StoreError> {
-        let mut command = redis::cmd(name);
-        command.arg(script).arg(keys.len());
-        for text in keys.iter().chain(args) {
-            command.arg(text.as_ref());
-        }
-        match request(&mut self.multiplexed.clone(), &command).await {
+    async fn eval(&self, words: Vec<Bytes>) -> Result<Option<Value>, StoreError> {
+        match request(&mut self.multiplexed.clone(), &command(&words)).await {
             Ok(value) => read(value).map(Some),
             Err(error) if error.code() == Some("NOSCRIPT") => Ok(None),
             Err(error) => Err(self.handle_error(error)),
@@ -75,10 +64,7 @@ impl CallConnection for Connection {
     async fn pipeline(&self, commands: Vec<Vec<Bytes>>) -> Answers<Value> {
         let mut pipeline = Pipeline::with_capacity(commands.len());
         for words in &commands {
-            pipeline.add_command(Cmd::new());
-            for word in words {
-                pipeline.arg(word.as_ref());
-            }
+            pipeline.add_command(command(words));
         }
         let mut connection = self.multiplexed.clone();
         let sent = connection.req_packed_commands(&pipeline, 0, commands.len());
@@ -89,6 +75,14 @@ impl CallConnection for Connection {
         });
         Ok(answers.collect())
     }
+}
+
+fn command(words: &[Bytes]) -> Cmd {
+    let mut command = Cmd::new();
+    for word in words {
+        command.arg(word.as_ref());
+    }
+    command
 }
 
 /// Sends a command. Returns a server's error as `Err`, although the library may return it as a
@@ -104,10 +98,6 @@ pub(super) async fn request(
 }
 
 fn read(value: redis::Value) -> Result<Value, StoreError> {
-    let list = |list: Vec<redis::Value>| -> Result<Value, StoreError> {
-        let list: Result<_, _> = list.into_iter().map(read).collect();
-        list.map(Value::Array)
-    };
     Ok(match value {
         redis::Value::Nil => Value::Nil,
         redis::Value::Int(number) => Value::Int(number),
@@ -118,13 +108,13 @@ fn read(value: redis::Value) -> Result<Value, StoreError> {
         redis::Value::SimpleString(word) => Value::Status(word),
         redis::Value::Okay => Value::Status("OK".to_owned()),
         redis::Value::Array(values) | redis::Value::Set(values) => list(values)?,
-        redis::Value::Map(pairs) => list(
-            pairs
-                .into_iter()
-                .flat_map(|(key, value)| [key, value])
-                .collect(),
-        )?,
+        redis::Value::Map(pairs) => list(pairs.into_iter().flat_map(<[_; 2]>::from))?,
         redis::Value::ServerError(error) => return Err(failed(error.into()).0),
         other => return Err(StoreError::unreadable(&format!("{other:?}"))),
     })
+}
+
+fn list(values: impl IntoIterator<Item = redis::Value>) -> Result<Value, StoreError> {
+    let list: Result<_, _> = values.into_iter().map(read).collect();
+    list.map(Value::Array)
 }
