@@ -78,6 +78,7 @@
 mod active_work;
 mod builder;
 mod bus;
+mod call_slot;
 mod clock;
 mod connect;
 mod context;

@@ -1,17 +1,13 @@
 //! A subscription that reopens its feed whenever the feed ends, even if the bus panics.
 
-use std::any::Any;
-use std::future::Future;
-use std::panic::AssertUnwindSafe;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::{ClusterBus, Feed, FeedEvent, Start, Topic};
-use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 
-use crate::tasks::panic_message;
+use crate::tasks::catch_panic;
 
 /// A subscription that is not live after this time is retried: the answer may have been lost, and
 /// without a retry nothing would ever be received.
@@ -28,11 +24,9 @@ pub(crate) enum SubscriptionEvent {
     Closed(String),
 }
 
-type Opening = Pin<Box<dyn Future<Output = Result<Box<dyn Feed>, String>> + Send>>;
-
 enum State {
     Closed,
-    Opening(Opening),
+    Opening(BoxFuture<'static, Result<Box<dyn Feed>, String>>),
     Open(Box<dyn Feed>),
 }
 
@@ -59,10 +53,10 @@ impl ResilientSubscription {
         let (bus, topics) = (self.bus.clone(), self.topics.clone());
         self.state = State::Opening(Box::pin(async move {
             sleep(pause).await;
-            let open = AssertUnwindSafe(bus.subscribe(&topics, Start::Now)).catch_unwind();
+            let open = catch_panic(bus.subscribe(&topics, Start::Now));
             match timeout(SUBSCRIBE_TIMEOUT, open).await {
                 Ok(Ok(feed)) => feed.map_err(|error| error.to_string()),
-                Ok(Err(panic)) => Err(panicked(&*panic)),
+                Ok(Err(panic)) => Err(format!("the bus panicked: {panic}")),
                 Err(_) => Err(format!("not subscribed within {SUBSCRIBE_TIMEOUT:?}")),
             }
         }));
@@ -79,17 +73,13 @@ impl ResilientSubscription {
                 }
                 Err(error) => error,
             },
-            State::Open(feed) => match AssertUnwindSafe(feed.next()).catch_unwind().await {
+            State::Open(feed) => match catch_panic(feed.next()).await {
                 Ok(Some(event)) => return SubscriptionEvent::Event(event),
                 Ok(None) => "the feed ended".to_owned(),
-                Err(panic) => panicked(&*panic),
+                Err(panic) => format!("the bus panicked: {panic}"),
             },
         };
         self.state = State::Closed;
         SubscriptionEvent::Closed(error)
     }
-}
-
-fn panicked(panic: &(dyn Any + Send)) -> String {
-    format!("the bus panicked: {}", panic_message(panic))
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use coordinator_core::{Executor, Task};
-use futures_util::FutureExt;
+use futures_util::{FutureExt, TryFutureExt};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -55,11 +55,10 @@ impl Tasks {
         let cancel = CancellationToken::new();
         let cancelled = cancel.clone();
         let task = async move {
-            let work = AssertUnwindSafe(cancelled.run_until_cancelled_owned(future)).catch_unwind();
-            let ended = match work.await {
+            let ended = match catch_panic(cancelled.run_until_cancelled_owned(future)).await {
                 Ok(Some(output)) => Ended::Done(output),
                 Ok(None) => Ended::Cancelled,
-                Err(panic) => Ended::Panicked(panic_message(&*panic)),
+                Err(message) => Ended::Panicked(message),
             };
             // The handle may have been dropped: then the outcome is not needed.
             drop(send.send(ended));
@@ -109,8 +108,13 @@ impl<T> Future for Handle<T> {
     }
 }
 
-/// The message of a panic.
-pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> String {
+/// Awaits `future`. If it panics, the error is the message of the panic.
+pub(crate) fn catch_panic<F: Future>(future: F) -> impl Future<Output = Result<F::Output, String>> {
+    let caught = AssertUnwindSafe(future).catch_unwind();
+    caught.map_err(|panic| panic_message(&*panic))
+}
+
+fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(ToString::to_string);
     text.or_else(|| panic.downcast_ref::<String>().cloned())
         .unwrap_or_else(|| "no message".into())

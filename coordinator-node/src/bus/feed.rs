@@ -1,7 +1,6 @@
 //! One subscription to the backend, shared by all local subscribers of its topic.
 
 use std::future::Future;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +19,7 @@ use tracing::{debug, info, trace, warn};
 use super::outgoing::Failure;
 use super::queue::{Chunk, Event, Queue};
 use crate::context::Context;
-use crate::tasks::panic_message;
+use crate::tasks::catch_panic;
 use crate::telemetry;
 use crate::watch;
 
@@ -214,11 +213,10 @@ impl Reader {
     async fn read(&mut self) {
         loop {
             // A panic of the backend is treated like the end of its feed.
-            match AssertUnwindSafe(self.read_once()).catch_unwind().await {
+            match catch_panic(self.read_once()).await {
                 Ok(Some(Refused)) => return,
                 Ok(None) => {}
-                Err(panic) => {
-                    let error = panic_message(&*panic);
+                Err(error) => {
                     warn!(topic = %self.shared.topic, error, "the backend panicked in a feed");
                 }
             }

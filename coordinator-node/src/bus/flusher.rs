@@ -1,13 +1,11 @@
 //! The only task that publishes. It sends strictly one batch after another, so that messages stay
 //! in order (U2).
 
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::machine::stream::{After, Publisher, Retry};
 use coordinator_core::{BusError, ClusterBus, ErrorKind, Frame, FrameKind, Moment, Topic};
-use futures_util::FutureExt;
 use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::time::timeout;
@@ -15,7 +13,7 @@ use tracing::{debug, trace, warn};
 
 use super::outgoing::{Batch, Entry, Failure, Next, Outcome, Outgoing, QUEUE_TIMEOUT, QueueFull};
 use crate::context::Context;
-use crate::tasks::panic_message;
+use crate::tasks::catch_panic;
 use crate::telemetry;
 
 /// The pause before a failed beacon is sent again.
@@ -224,11 +222,9 @@ impl Flusher {
         };
         let left = deadline.since(self.context.steady.now());
         let within = (left / 2).max(SHORTEST_ATTEMPT);
-        let call = AssertUnwindSafe(self.bus.publish(frames)).catch_unwind();
-        match timeout(within, call).await {
+        match timeout(within, catch_panic(self.bus.publish(frames))).await {
             Ok(Ok(answer)) => answer,
-            Ok(Err(panic)) => {
-                let message = panic_message(&*panic);
+            Ok(Err(message)) => {
                 warn!(group = %self.context.group, error = message, "the backend panicked in publish");
                 Err(unknown(format!("the backend panicked: {message}")))
             }

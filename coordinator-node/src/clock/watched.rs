@@ -59,6 +59,19 @@ impl WatchedClock {
         self.sleep(deadline, || self.steady()).await;
     }
 
+    /// Awaits `call` until the clock shows `deadline`. An answer that is ready counts even then.
+    pub(crate) async fn timeout_at<F: Future>(
+        &self,
+        deadline: Moment,
+        call: F,
+    ) -> Option<F::Output> {
+        tokio::select! {
+            biased;
+            answer = call => Some(answer),
+            () = self.sleep_until(Some(deadline)) => None,
+        }
+    }
+
     async fn sleep(&self, deadline: Option<Moment>, now: impl Fn() -> Moment) {
         let Some(deadline) = deadline else {
             return pending().await;

@@ -5,8 +5,6 @@ mod document;
 mod runs;
 
 use std::collections::BTreeMap;
-use std::future::{Future, pending};
-use std::pin::Pin;
 use std::sync::Arc;
 
 use coordinator_core::machine::planner::PlannerConfig;
@@ -22,13 +20,11 @@ use document::{FIRST_PAUSE, Read};
 use super::Handoff;
 use super::served::{ServeRequest, ServedKeyspace, Stop};
 use super::shard_lease::GrantId;
+use crate::call_slot::CallSlot;
 use crate::lease::LeaseState;
 use crate::members::MembershipState;
 use crate::planner::{self, Planning};
 use crate::watch;
-
-type Reading = Pin<Box<dyn Future<Output = (MemoryId, Read)> + Send>>;
-type Hint = Pin<Box<dyn Future<Output = bool> + Send>>;
 
 /// One run of a shard.
 struct Run {
@@ -53,12 +49,12 @@ pub(super) struct Driver {
     /// A node that serves a keyspace takes part in planning it.
     planning: Option<Planning>,
     runs: BTreeMap<GrantId, Run>,
-    reading: Option<Reading>,
+    reading: CallSlot<(MemoryId, Read)>,
     /// Read again as soon as the read under way is done, because that one may have begun too early.
     read_again: bool,
     read_at: Moment,
     known_epoch: Option<Epoch>,
-    hint: Option<Hint>,
+    hint: CallSlot<bool>,
     /// Whether the present or next read was caused by a hint.
     read_after_hint: bool,
     backoff: Backoff,
@@ -78,16 +74,6 @@ enum Shutdown {
     KeepShards,
 }
 
-enum Woken {
-    Membership(bool),
-    Read(MemoryId, Read),
-    Deadline,
-    Commands,
-    Hint(bool),
-    Drain,
-    Stop,
-}
-
 impl Driver {
     pub(super) fn new(served: Arc<ServedKeyspace>) -> Self {
         let context = &served.context;
@@ -103,11 +89,11 @@ impl Driver {
             serving: None,
             planning: None,
             runs: BTreeMap::new(),
-            reading: None,
+            reading: CallSlot::new(),
             read_again: false,
             read_at: now,
             known_epoch: None,
-            hint: None,
+            hint: CallSlot::new(),
             read_after_hint: false,
             backoff: Backoff::new(FIRST_PAUSE, context.trust.renew_every()),
             random: context.fork_random(),
@@ -119,16 +105,24 @@ impl Driver {
 
     /// Runs until the node stops, even if nothing is served: the machine must ack for as long as a
     /// document may name this member.
+    ///
+    /// Biased, in order of importance: the end of trust, events that may extend it, then everything
+    /// else.
     pub(super) async fn run(mut self) {
         loop {
-            match self.wake().await {
-                Woken::Membership(true) => self.follow_membership(),
-                Woken::Read(under, answer) => self.read(under, answer),
-                Woken::Deadline => self.tick(),
-                Woken::Commands => self.handle_commands(),
-                Woken::Hint(may_have_changed) => self.on_hint(may_have_changed),
-                Woken::Drain => self.drain_for_shutdown(),
-                Woken::Membership(false) | Woken::Stop => break,
+            let context = &self.served.context;
+            let deadlines = [self.machine.deadline(), self.next_read()];
+            let deadline = deadlines.into_iter().flatten().min();
+            let running = self.shutdown == Shutdown::NotBegun;
+            tokio::select! {
+                biased;
+                () = context.stopping.cancelled() => break,
+                Ok(()) = self.membership.changed() => self.follow_membership(),
+                () = context.clock.sleep_until(deadline) => self.tick(),
+                () = context.draining.cancelled(), if running => self.drain_for_shutdown(),
+                () = self.served.commands_added.notified() => self.handle_commands(),
+                (under, answer) = self.reading.answer() => self.read(under, answer),
+                may_have_changed = self.hint.answer() => self.on_hint(may_have_changed),
             }
             self.announce();
             self.publish_state();
@@ -138,30 +132,6 @@ impl Driver {
         }
         self.serving = None;
         self.served.state.send_modify(|state| state.serving = false);
-    }
-
-    /// Biased, in order of importance: the end of trust, events that may extend it, then everything
-    /// else.
-    async fn wake(&mut self) -> Woken {
-        let context = &self.served.context;
-        let read_at = self.reading.is_none().then_some(self.read_at);
-        let deadlines = [
-            self.machine.deadline(),
-            read_at.filter(|_| self.incarnation.is_some()),
-        ];
-        let deadline = deadlines.into_iter().flatten().min();
-        let reading = or_never(&mut self.reading);
-        let hint = or_never(&mut self.hint);
-        tokio::select! {
-            biased;
-            () = context.stopping.cancelled() => Woken::Stop,
-            changed = self.membership.changed() => Woken::Membership(changed.is_ok()),
-            () = context.clock.sleep_until(deadline) => Woken::Deadline,
-            () = context.draining.cancelled(), if self.shutdown == Shutdown::NotBegun => Woken::Drain,
-            () = self.served.commands_added.notified() => Woken::Commands,
-            (under, answer) = reading => Woken::Read(under, answer),
-            may_have_changed = hint => Woken::Hint(may_have_changed),
-        }
     }
 
     fn now(&self) -> Moment {
@@ -180,7 +150,7 @@ impl Driver {
     fn perform(&mut self, now: Moment, action: Action) {
         match action {
             Action::Read => {
-                self.read_again = self.reading.is_some();
+                self.read_again = !self.reading.is_idle();
                 self.read_at = now;
             }
             Action::Start {
@@ -389,12 +359,5 @@ impl ServeRequest {
             coordinator_core::Layout::Fixed { .. } => Handoff::Barrier,
             coordinator_core::Layout::Dense => self.config.handoff,
         }
-    }
-}
-
-async fn or_never<T>(future: &mut Option<Pin<Box<dyn Future<Output = T> + Send>>>) -> T {
-    match future {
-        Some(future) => future.await,
-        None => pending().await,
     }
 }

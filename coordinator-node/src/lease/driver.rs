@@ -12,12 +12,13 @@ use coordinator_core::{
     BoxError, Claim, ErrorKind, FencingToken, Key, Lease, LockBackend, LockError, LostCause,
     MemberId, Moment,
 };
+use futures_util::StreamExt;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, info, trace, warn};
 
 use super::held::{DrainRequest, HeldLease};
-use super::requests::{BackendEvent, Reply, Requests};
+use super::requests::{Reply, Requests};
 use super::term_record::TermRecord;
 use super::{LeaseState, LeaseStateParts};
 use crate::active_work::WorkTicket;
@@ -107,16 +108,6 @@ struct Driver {
     done: bool,
 }
 
-/// The event that woke the driver.
-enum Woken {
-    Backend(BackendEvent),
-    Deadline,
-    WorkStopped,
-    Withdraw,
-    Drain(Option<MemberId>),
-    Stop,
-}
-
 impl Driver {
     fn new(
         context: &Arc<Context>,
@@ -174,50 +165,45 @@ impl Driver {
         }
     }
 
+    /// Biased: answers come before deadlines, so that a renewal that arrived in time counts. A late
+    /// one extends nothing, because the machine checks the clock first. Deadlines come before the
+    /// requests of users, because they must be kept however many of those arrive.
     async fn run(mut self) {
         let (mut withdrawn, mut stopped, mut draining) = (false, false, false);
         self.dispatch(Event::Tick);
         while !self.done {
-            match self.wake(withdrawn, stopped, draining).await {
-                Woken::Backend(BackendEvent::Reply(reply)) => self.handle_reply(reply),
-                Woken::Deadline => self.tick(),
-                Woken::WorkStopped => {
+            let deadline = self.machine.deadline();
+            tokio::select! {
+                biased;
+                () = self.context.stopping.cancelled() => self.abandon(),
+                Some(reply) = self.requests.in_flight.next() => self.handle_reply(reply),
+                hint = self.requests.turn.answer() => {
+                    // Without a hint, the machine retries by its own timer.
+                    if hint.is_ok() {
+                        self.dispatch(Event::Turn);
+                    }
+                }
+                alarm = self.requests.alarm.answer() => self.handle_alarm(&alarm),
+                () = self.context.clock.sleep_until(deadline) => self.tick(),
+                () = self.work_stopped.cancelled(), if !stopped => {
                     stopped = true;
                     self.dispatch(Event::WorkStopped);
                     self.work = None;
                 }
-                Woken::Withdraw => {
+                () = self.withdraw.cancelled(), if !withdrawn && self.state.is_none() => {
                     withdrawn = true;
-                    self.requests.stop_waiting();
+                    self.requests.turn.cancel();
                     self.dispatch(Event::Withdraw);
                 }
-                Woken::Drain(next) => {
-                    draining |= self.context.draining.is_cancelled();
-                    self.drain(next);
+                () = self.context.draining.cancelled(), if !draining => {
+                    draining = true;
+                    self.drain(None);
                 }
-                // Without a hint, the machine retries by its own timer.
-                Woken::Backend(BackendEvent::Hint(Err(_))) => {}
-                Woken::Backend(BackendEvent::Alarm(alarm)) => self.handle_alarm(&alarm),
-                Woken::Backend(BackendEvent::Hint(Ok(()))) => self.dispatch(Event::Turn),
-                Woken::Stop => self.abandon(),
+                Some(request) = self.drain.recv() => {
+                    draining |= self.context.draining.is_cancelled();
+                    self.drain(request.next);
+                }
             }
-        }
-    }
-
-    /// Biased: answers come before deadlines, so that a renewal that arrived in time counts. A late
-    /// one extends nothing, because the machine checks the clock first. Deadlines come before the
-    /// requests of users, because they must be kept however many of those arrive.
-    async fn wake(&mut self, withdrawn: bool, stopped: bool, draining: bool) -> Woken {
-        let deadline = self.machine.deadline();
-        tokio::select! {
-            biased;
-            () = self.context.stopping.cancelled() => Woken::Stop,
-            answer = self.requests.next() => Woken::Backend(answer),
-            () = self.context.clock.sleep_until(deadline) => Woken::Deadline,
-            () = self.work_stopped.cancelled(), if !stopped => Woken::WorkStopped,
-            () = self.withdraw.cancelled(), if !withdrawn && self.state.is_none() => Woken::Withdraw,
-            () = self.context.draining.cancelled(), if !draining => Woken::Drain(None),
-            Some(request) = self.drain.recv() => Woken::Drain(request.next),
         }
     }
 
@@ -434,13 +420,13 @@ impl Driver {
                 key.clone(),
                 self.context.member_id.clone(),
                 token,
-                self.requests.store(),
+                self.requests.locks.store(),
             ),
             clock: self.context.clock.clone(),
             stall_limit: *stall_limit,
             until,
         });
-        self.requests.stop_waiting();
+        self.requests.turn.cancel();
         self.requests.listen(token);
         self.work = Some(
             self.context
@@ -461,7 +447,7 @@ impl Driver {
             drain: self.drain_sender.clone(),
             work_stopped: Arc::new(self.work_stopped.clone().drop_guard()),
             ttl: self.config.trust.ttl(),
-            _backend: self.requests.backend(),
+            _backend: self.requests.locks.clone(),
         })));
         if self.context.draining.is_cancelled() {
             self.drain(None);
@@ -474,7 +460,7 @@ impl Driver {
         if std::mem::replace(&mut self.lost, true) {
             return;
         }
-        self.requests.stop_listening();
+        self.requests.alarm.cancel();
         let cause = state.lose(cause);
         if let Some(record) = self.record.take() {
             record.end(&self.context, cause);

@@ -2,21 +2,20 @@
 //! event.
 
 use std::future::Future;
-use std::panic::AssertUnwindSafe;
-use std::pin::Pin;
 use std::sync::Arc;
 
 use coordinator_core::machine::lease::Event;
 use coordinator_core::{
     Acquisition, Claim, Clock, ErrorKind, FencingToken, Key, LockBackend, LockError, MemberId,
-    Moment, Renewal, StoreId,
+    Moment, Renewal,
 };
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
 use tokio::sync::RwLock;
 
+use crate::call_slot::CallSlot;
 use crate::context::Context;
-use crate::tasks::panic_message;
+use crate::tasks::catch_panic;
 use crate::telemetry;
 
 /// The outcome of one request.
@@ -25,28 +24,18 @@ pub(super) struct Reply {
     pub(super) error: Option<LockError>,
 }
 
-/// An event from the backend.
-pub(super) enum BackendEvent {
-    /// The answer to a request.
-    Reply(Reply),
-    /// The hint that the lease may be free for this claim, or an error instead of it.
-    Hint(Result<(), LockError>),
-    /// The hint that the grant may have ended, or an error instead of it.
-    Alarm(Result<(), LockError>),
-}
-
-type Request = Pin<Box<dyn Future<Output = Reply> + Send>>;
-type Hint = Pin<Box<dyn Future<Output = Result<(), LockError>> + Send>>;
-
 /// The requests in flight of one campaign.
 pub(super) struct Requests {
     context: Arc<Context>,
-    locks: Arc<dyn LockBackend>,
+    pub(super) locks: Arc<dyn LockBackend>,
     claim: Claim,
     label: String,
-    in_flight: FuturesUnordered<Request>,
-    turn: Option<Hint>,
-    alarm: Option<Hint>,
+    pub(super) in_flight: FuturesUnordered<BoxFuture<'static, Reply>>,
+    /// Waits for the hint that the lease may be free for this claim. Cancelling it gives up the
+    /// place in the queue.
+    pub(super) turn: CallSlot<Result<(), LockError>>,
+    /// Waits for the hint that the grant may have ended.
+    pub(super) alarm: CallSlot<Result<(), LockError>>,
     /// Renewals hold this lock for reading, and a release holds it for writing, so that no release
     /// is sent while a renewal is unanswered (W6). Renewals do not wait for each other: after an
     /// alarm, the answer to an older one may never come.
@@ -66,51 +55,10 @@ impl Requests {
             claim,
             label,
             in_flight: FuturesUnordered::new(),
-            turn: None,
-            alarm: None,
+            turn: CallSlot::new(),
+            alarm: CallSlot::new(),
             renewing: Arc::default(),
         }
-    }
-
-    /// The backend that receives the requests.
-    pub(super) fn backend(&self) -> Arc<dyn LockBackend> {
-        self.locks.clone()
-    }
-
-    /// The id of the store that receives the requests.
-    pub(super) fn store(&self) -> StoreId {
-        self.locks.store()
-    }
-
-    /// Returns the next answer or hint. Never returns if none is awaited. Cancel safe.
-    pub(super) async fn next(&mut self) -> BackendEvent {
-        let Self {
-            in_flight,
-            turn,
-            alarm,
-            ..
-        } = self;
-        let hint = async |hint: &mut Option<Hint>| match hint {
-            Some(hint) => hint.await,
-            None => std::future::pending().await,
-        };
-        tokio::select! {
-            biased;
-            Some(reply) = in_flight.next() => BackendEvent::Reply(reply),
-            hint = hint(turn) => {
-                self.turn = None;
-                BackendEvent::Hint(hint)
-            }
-            hint = hint(alarm) => {
-                self.alarm = None;
-                BackendEvent::Alarm(hint)
-            }
-        }
-    }
-
-    /// Gives up the place in the queue.
-    pub(super) fn stop_waiting(&mut self) {
-        self.turn = None;
     }
 
     pub(super) fn acquire(&mut self, request: u64, floor: Option<FencingToken>, deadline: Moment) {
@@ -134,27 +82,22 @@ impl Requests {
     /// Waits for a hint that the lease may be free. A wait under way continues, because it has a
     /// place in the queue.
     pub(super) fn wait_turn(&mut self) {
-        if self.turn.is_none() {
+        if self.turn.is_idle() {
             let (locks, claim) = (self.locks.clone(), self.claim.clone());
             let key = claim.key.clone();
             let turn = unless_it_panics(key, async move { locks.wait_turn(&claim).await });
-            self.turn = Some(Box::pin(turn));
+            self.turn.start(turn);
         }
     }
 
     /// Listens for the alarm of this grant, unless that is under way already.
     pub(super) fn listen(&mut self, token: FencingToken) {
-        if self.alarm.is_none() {
+        if self.alarm.is_idle() {
             let (locks, claim) = (self.locks.clone(), self.claim.clone());
             let key = claim.key.clone();
             let alarm = unless_it_panics(key, async move { locks.alarm(&claim, token).await });
-            self.alarm = Some(Box::pin(alarm));
+            self.alarm.start(alarm);
         }
-    }
-
-    /// Stops listening for the alarm: the term is over.
-    pub(super) fn stop_listening(&mut self) {
-        self.alarm = None;
     }
 
     /// Sends a renewal. `trusted` is false for a grant whose window is over, or which may have
@@ -213,23 +156,19 @@ impl Requests {
         let context = self.context.clone();
         let call = unless_it_panics(self.claim.key.clone(), call);
         self.in_flight.push(Box::pin(async move {
-            tokio::select! {
-                biased;
-                answer = call => match answer {
-                    Ok(event) => Reply { event, error: None },
-                    Err(error) => {
-                        let kind = error.kind();
-                        if let ErrorKind::Quarantined { ends_within } = kind {
-                            context.note_quarantine(ends_within);
-                        }
-                        Reply { event: Event::Failed { request, kind }, error: Some(error) }
-                    }
-                },
-                () = context.clock.sleep_until(Some(deadline)) => {
-                    let kind = ErrorKind::Indeterminate;
-                    Reply { event: Event::Failed { request, kind }, error: None }
-                }
+            let error = match context.clock.timeout_at(deadline, call).await {
+                Some(Ok(event)) => return Reply { event, error: None },
+                Some(Err(error)) => Some(error),
+                None => None,
+            };
+            let kind = error
+                .as_ref()
+                .map_or(ErrorKind::Indeterminate, LockError::kind);
+            if let ErrorKind::Quarantined { ends_within } = kind {
+                context.note_quarantine(ends_within);
             }
+            let event = Event::Failed { request, kind };
+            Reply { event, error }
         }));
     }
 }
@@ -239,9 +178,8 @@ async fn unless_it_panics<T>(
     key: Key,
     call: impl Future<Output = Result<T, LockError>>,
 ) -> Result<T, LockError> {
-    let answer = AssertUnwindSafe(call).catch_unwind().await;
-    answer.unwrap_or_else(|panic| {
-        let error = format!("the backend panicked: {}", panic_message(&*panic));
+    catch_panic(call).await.unwrap_or_else(|panic| {
+        let error = format!("the backend panicked: {panic}");
         Err(LockError::indeterminate("call for", &key, error))
     })
 }

@@ -50,14 +50,6 @@ pub(super) struct BusMembership {
     leaving: bool,
 }
 
-enum Woken {
-    Stop,
-    Sent(Result<(), String>),
-    Received(SubscriptionEvent),
-    Deadline,
-    Requested,
-}
-
 /// By how many bytes the heartbeat with this profile exceeds the limit of the bus; 0 if it fits.
 pub(super) fn excess(shared: &Inner, profile: &Profile) -> usize {
     let bus = shared.context.backend.bus.as_ref();
@@ -107,15 +99,21 @@ impl BusMembership {
     }
 
     /// Runs until the last message of this node was sent, or the node stops.
+    ///
+    /// Biased: our own heartbeats come first, because a flood of others must not delay them.
+    /// Received events come before deadlines, because a deadline may wait for just such an event;
+    /// and each step of the machine checks the deadlines anyway.
     pub(super) async fn run(mut self) {
         self.handle_requests();
         while !self.has_left() {
-            match self.wake().await {
-                Woken::Stop => break,
-                Woken::Sent(sent) => self.sent(sent),
-                Woken::Received(event) => self.received(event).await,
-                Woken::Deadline => self.dispatch(Event::Tick),
-                Woken::Requested => self.handle_requests(),
+            let (context, deadline) = (&self.shared.context, self.machine.deadline());
+            tokio::select! {
+                biased;
+                () = context.stopping.cancelled() => break,
+                sent = self.publisher.sent() => self.sent(sent),
+                event = self.subscription.next() => self.received(event).await,
+                () = context.clock.sleep_until(deadline) => self.dispatch(Event::Tick),
+                () = self.shared.requested.notified() => self.handle_requests(),
             }
         }
         let left = self.has_left();
@@ -123,22 +121,6 @@ impl BusMembership {
             state.left = left;
             state.cause.get_or_insert(LostCause::Released);
         });
-    }
-
-    /// Biased: our own heartbeats come first, because a flood of others must not delay them.
-    /// Received events come before deadlines, because a deadline may wait for just such an event;
-    /// and each step of the machine checks the deadlines anyway.
-    async fn wake(&mut self) -> Woken {
-        let context = &self.shared.context;
-        let deadline = self.machine.deadline();
-        tokio::select! {
-            biased;
-            () = context.stopping.cancelled() => Woken::Stop,
-            sent = self.publisher.sent() => Woken::Sent(sent),
-            event = self.subscription.next() => Woken::Received(event),
-            () = context.clock.sleep_until(deadline) => Woken::Deadline,
-            () = self.shared.requested.notified() => Woken::Requested,
-        }
     }
 
     fn has_left(&self) -> bool {

@@ -2,8 +2,6 @@
 
 mod requests;
 
-use std::future::{Future, pending};
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,28 +10,28 @@ use coordinator_core::machine::membership::{
     MembershipEvent as Event,
 };
 use coordinator_core::{
-    ErrorKind, HeartbeatOutcome, Incarnation, Joined, LostCause, MemberState, MembershipError,
-    MembershipStore, MemoryId, Moment, Snapshot, Versions,
+    ErrorKind, HeartbeatOutcome, Incarnation, Joined, Leave, LostCause, MemberState,
+    MembershipError, MembershipStore, MemoryId, Moment, Snapshot, Versions,
 };
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::oneshot;
 use tracing::{debug, info, trace, warn};
 
-use requests::{Reply, Request};
+use requests::Reply;
 
 use super::roster::next_expiry_check;
 use super::{Inner, MembershipRequest, MembershipState};
+use crate::call_slot::CallSlot;
 use crate::errors::StartError;
 use crate::telemetry;
-
-type Hint = Pin<Box<dyn Future<Output = bool> + Send>>;
 
 pub(super) struct Driver {
     shared: Arc<Inner>,
     store: Arc<dyn MembershipStore>,
     machine: Machine,
-    requests: FuturesUnordered<Request>,
+    requests: FuturesUnordered<BoxFuture<'static, Reply>>,
     started: Option<oneshot::Sender<Result<(), StartError>>>,
     began: Moment,
     /// When the store last confirmed that this member is alive, or when it first asked: a process
@@ -47,7 +45,7 @@ pub(super) struct Driver {
     known: Versions,
     /// The store's memory under which the keyspaces' documents must be read again.
     unread_memory: Option<MemoryId>,
-    hint: Option<Hint>,
+    hint: CallSlot<bool>,
     /// When to listen for hints again, and how many hints in a row brought nothing. For a node that
     /// does not plan, a change of reports is such a hint, and is repeated until something else
     /// changes.
@@ -65,14 +63,6 @@ pub(super) struct Driver {
 /// take turns, and pause between two changes. A planner does not wait, because it assigns shards by
 /// this information. A change that a member misses arrives with its next heartbeat at the latest.
 const UNDELAYED_MEMBERS: u32 = 30;
-
-enum Woken {
-    Reply(Reply),
-    Deadline,
-    Requested,
-    Hint(bool),
-    Stop,
-}
 
 impl Driver {
     pub(super) fn new(
@@ -93,7 +83,7 @@ impl Driver {
             stored_profile: None,
             known: Versions::default(),
             unread_memory: None,
-            hint: None,
+            hint: CallSlot::new(),
             listen_at: now,
             idle_hints: 0,
             hint_delay: Duration::ZERO,
@@ -104,15 +94,19 @@ impl Driver {
         }
     }
 
+    /// Biased: answers come first, because one may extend our trust; then deadlines, which must
+    /// never wait.
     pub(super) async fn run(mut self) {
         self.dispatch(Event::Tick);
         while !self.done {
-            match self.wake().await {
-                Woken::Reply(reply) => self.answer(reply),
-                Woken::Deadline => self.tick(),
-                Woken::Requested => self.handle_requests(),
-                Woken::Hint(may_have_changed) => self.on_hint(may_have_changed),
-                Woken::Stop => break,
+            let (context, deadline) = (&self.shared.context, self.deadline());
+            tokio::select! {
+                biased;
+                () = context.stopping.cancelled() => break,
+                Some(reply) = self.requests.next() => reply(&mut self),
+                () = context.clock.sleep_until(deadline) => self.tick(),
+                () = self.shared.requested.notified() => self.handle_requests(),
+                may_have_changed = self.hint.answer() => self.on_hint(may_have_changed),
             }
         }
         self.update_state(|state| {
@@ -121,33 +115,16 @@ impl Driver {
         });
     }
 
-    /// Biased: answers come first, because one may extend our trust; then deadlines, which must
-    /// never wait.
-    async fn wake(&mut self) -> Woken {
-        let context = &self.shared.context;
-        let listen = self.hint.is_none().then_some(self.listen_at);
+    fn deadline(&self) -> Option<Moment> {
+        let listen = self.hint.is_idle().then_some(self.listen_at);
         let expiry_check = self.expiry_check_at.filter(|_| !self.reading_snapshot);
         let deadlines = [self.machine.deadline(), listen, expiry_check];
-        let deadline = deadlines.into_iter().flatten().min();
-        let hint = async {
-            match &mut self.hint {
-                Some(hint) => hint.await,
-                None => pending().await,
-            }
-        };
-        tokio::select! {
-            biased;
-            () = context.stopping.cancelled() => Woken::Stop,
-            Some(reply) = self.requests.next() => Woken::Reply(reply),
-            () = context.clock.sleep_until(deadline) => Woken::Deadline,
-            () = self.shared.requested.notified() => Woken::Requested,
-            may_have_changed = hint => Woken::Hint(may_have_changed),
-        }
+        deadlines.into_iter().flatten().min()
     }
 
     fn tick(&mut self) {
         let now = self.shared.context.now();
-        if self.hint.is_none() && now >= self.listen_at {
+        if self.hint.is_idle() && now >= self.listen_at {
             self.listen();
         }
         if self.expiry_check_at.is_some_and(|at| now >= at) && !self.reading_snapshot {
@@ -232,37 +209,22 @@ impl Driver {
         }
     }
 
-    fn answer(&mut self, reply: Reply) {
-        match reply {
-            Reply::Joined {
-                request,
-                profile_version,
-                answer,
-            } => self.joined(request, profile_version, answer),
-            Reply::Heartbeat {
-                request,
-                incarnation,
-                sent_profile_version,
-                answer,
-            } => self.heartbeat_answered(request, incarnation, sent_profile_version, answer),
-            Reply::Left { request, answer } => {
-                if let Err(error) = &answer {
-                    debug!(error = %error, "no answer to leave");
-                }
-                // Left now, or ended before: either way, nothing of that incarnation is left.
-                let confirmed = answer.is_ok();
-                self.dispatch(Event::LeaveAnswered { request, confirmed });
-            }
-            Reply::SnapshotRead(answer) => {
-                self.reading_snapshot = false;
-                match answer {
-                    Ok(snapshot) => self.apply_snapshot(snapshot),
-                    Err(error) => {
-                        debug!(error = %error, "members not read");
-                        self.expiry_check_at =
-                            Some(self.shared.context.now() + self.heartbeat_interval());
-                    }
-                }
+    fn leave_answered(&mut self, request: u64, answer: &Result<Leave, MembershipError>) {
+        if let Err(error) = answer {
+            debug!(error = %error, "no answer to leave");
+        }
+        // Left now, or ended before: either way, nothing of that incarnation is left.
+        let confirmed = answer.is_ok();
+        self.dispatch(Event::LeaveAnswered { request, confirmed });
+    }
+
+    fn snapshot_read(&mut self, answer: Result<Snapshot, MembershipError>) {
+        self.reading_snapshot = false;
+        match answer {
+            Ok(snapshot) => self.apply_snapshot(snapshot),
+            Err(error) => {
+                debug!(error = %error, "members not read");
+                self.expiry_check_at = Some(self.shared.context.now() + self.heartbeat_interval());
             }
         }
     }
@@ -587,7 +549,7 @@ impl Driver {
         if pause.is_zero() {
             self.listen();
         } else {
-            self.hint = None;
+            self.hint.cancel();
             self.listen_at = now + pause;
         }
     }
@@ -613,28 +575,21 @@ impl Driver {
 
     /// Waits for the store's hint that something may have changed.
     fn listen(&mut self) {
-        let (group, store, known) = (
-            self.shared.context.group.clone(),
-            self.store.clone(),
-            self.known,
-        );
-        let (context, hint_delay) = (self.shared.context.clone(), self.hint_delay);
-        self.hint = Some(Box::pin(async move {
-            let may_have_changed = store.changed(&group, known).await.is_ok();
+        let (context, store) = (self.shared.context.clone(), self.store.clone());
+        let (known, hint_delay) = (self.known, self.hint_delay);
+        self.hint.start(async move {
+            let may_have_changed = store.changed(&context.group, known).await.is_ok();
             if !hint_delay.is_zero() {
-                context
-                    .clock
-                    .sleep_until(Some(context.now() + hint_delay))
-                    .await;
+                let ask_at = context.now() + hint_delay;
+                context.clock.sleep_until(Some(ask_at)).await;
             }
             may_have_changed
-        }));
+        });
     }
 
     /// Handles a hint: asks the store for changes. If there are none for this member, it listens
     /// again after a growing pause. Plain heartbeats bring changes as well, only later.
     fn on_hint(&mut self, may_have_changed: bool) {
-        self.hint = None;
         let pause =
             self.shared.context.trust.clock_check_interval() * 2_u32.pow(self.idle_hints.min(9));
         self.listen_at = self.shared.context.now() + pause;

@@ -1,7 +1,5 @@
 //! Drives one planner machine: campaigns, sends its requests to the stores, and reports its plans.
 
-use std::future::{Future, pending};
-use std::pin::Pin;
 use std::sync::Arc;
 
 use coordinator_core::machine::lease::Patience;
@@ -12,6 +10,8 @@ use coordinator_core::machine::planner::{
 use coordinator_core::{
     Epoch, FencingToken, Key, Keyspace, MemberLife, MemoryId, Moment, Strategy, Swapped,
 };
+use futures_util::StreamExt;
+use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, trace, warn};
@@ -20,18 +20,16 @@ use super::moves::MoveTracker;
 use super::requests::{Requests, Stores};
 use crate::context::Context;
 use crate::errors::AcquireError;
-use crate::lease::{Campaign, CampaignConfig, HeldLease};
+use crate::lease::{Campaign, CampaignConfig, HeldLease, LeaseState};
 use crate::members::{Membership, MembershipState, WantsReports};
 use crate::telemetry;
 use crate::watch;
-
-type Elected = Pin<Box<dyn Future<Output = Result<Option<HeldLease>, AcquireError>> + Send>>;
 
 /// The driver's state with regard to the planner's lease.
 enum PlannerLease {
     /// The driver does not campaign before this moment.
     CoolingDown(Moment),
-    Campaigning(Elected),
+    Campaigning(BoxFuture<'static, Result<Option<HeldLease>, AcquireError>>),
     Leading {
         held: HeldLease,
         _wants_reports: WantsReports,
@@ -47,7 +45,6 @@ struct Pending {
 pub(super) struct Driver {
     context: Arc<Context>,
     membership: Membership,
-    stores: Stores,
     keyspace: Keyspace,
     machine: Planner,
     requests: Requests,
@@ -65,16 +62,6 @@ pub(super) struct Driver {
     ending: bool,
 }
 
-enum Woken {
-    Event(Event),
-    Deadline,
-    Lost,
-    Elected(Result<Option<HeldLease>, AcquireError>),
-    Membership(bool),
-    End,
-    Stop,
-}
-
 impl Driver {
     pub(super) fn new(
         context: &Arc<Context>,
@@ -89,13 +76,12 @@ impl Driver {
         let keyspace = config.keyspace.clone();
         let track = |recorder| Box::new(MoveTracker::new(recorder, keyspace.clone()));
         Self {
-            requests: Requests::new(context, stores.clone(), keyspace.clone()),
+            requests: Requests::new(context, stores, keyspace.clone()),
             moves: context.history.clone().map(track),
             machine: Planner::new(config, strategy),
             lease: PlannerLease::CoolingDown(context.now()),
             context: context.clone(),
             membership: membership.clone(),
-            stores,
             keyspace,
             floor: None,
             membership_state,
@@ -108,74 +94,46 @@ impl Driver {
     }
 
     /// Runs until planning should end and the last swap is answered. Then the lease is released.
+    ///
+    /// Biased, in order of importance: the loss of the lease, answers, deadlines, then everything
+    /// else.
     pub(super) async fn run(mut self) {
-        while !(self.ending && self.requests.is_idle()) {
-            match self.wake().await {
-                Woken::Event(event) => self.answered(event),
-                Woken::Deadline => self.tick(),
-                Woken::Lost => self.lose(),
-                Woken::Elected(answer) => self.elected(answer),
-                Woken::Membership(true) => self.follow_membership(),
-                Woken::End => self.stop_planning(),
-                Woken::Membership(false) | Woken::Stop => break,
+        while !(self.ending && self.requests.in_flight.is_empty()) {
+            let context = &self.context;
+            let deadlines = [self.machine.deadline(), self.campaign_at()];
+            let deadline = deadlines.into_iter().flatten().min();
+            let (elected, state) = match &mut self.lease {
+                PlannerLease::CoolingDown(_) => (None, None),
+                PlannerLease::Campaigning(elected) => (Some(elected), None),
+                PlannerLease::Leading { held, .. } => (None, Some(held.state().clone())),
+            };
+            let lost = state.as_deref().map(LeaseState::lost);
+            tokio::select! {
+                biased;
+                () = context.stopping.cancelled() => break,
+                Some(_) = OptionFuture::from(lost) => self.lose(),
+                () = self.end.cancelled(), if !self.ending => self.stop_planning(),
+                () = context.draining.cancelled(), if !self.ending => self.stop_planning(),
+                Some(event) = self.requests.in_flight.next() => self.answered(event),
+                () = self.requests.hint.answer() => self.answered(Event::Changed),
+                () = context.clock.sleep_until(deadline) => self.tick(),
+                Some(answer) = OptionFuture::from(elected) => self.elected(answer),
+                Ok(()) = self.membership_state.changed() => self.follow_membership(),
             }
         }
     }
 
-    /// Biased, in order of importance: the loss of the lease, answers, deadlines, then everything
-    /// else.
-    async fn wake(&mut self) -> Woken {
-        let context = &self.context;
-        let cool_down_end = match &self.lease {
-            PlannerLease::CoolingDown(until) if self.trusted_until.is_some() && !self.ending => {
-                Some(*until)
-            }
-            PlannerLease::CoolingDown(_)
-            | PlannerLease::Campaigning(_)
-            | PlannerLease::Leading { .. } => None,
+    /// When the next campaign begins. Only a member campaigns.
+    fn campaign_at(&self) -> Option<Moment> {
+        let PlannerLease::CoolingDown(until) = self.lease else {
+            return None;
         };
-        let deadline = self
-            .machine
-            .deadline()
-            .into_iter()
-            .chain(cool_down_end)
-            .min();
-        let (elected, state) = match &mut self.lease {
-            PlannerLease::CoolingDown(_) => (None, None),
-            PlannerLease::Campaigning(elected) => (Some(elected), None),
-            PlannerLease::Leading { held, .. } => (None, Some(held.state().clone())),
-        };
-        let elected = async {
-            match elected {
-                Some(elected) => elected.await,
-                None => pending().await,
-            }
-        };
-        let lost = async {
-            match state {
-                Some(state) => state.lost().await,
-                None => pending().await,
-            }
-        };
-        tokio::select! {
-            biased;
-            () = context.stopping.cancelled() => Woken::Stop,
-            _ = lost => Woken::Lost,
-            () = self.end.cancelled(), if !self.ending => Woken::End,
-            () = context.draining.cancelled(), if !self.ending => Woken::End,
-            event = self.requests.next() => Woken::Event(event),
-            () = context.clock.sleep_until(deadline) => Woken::Deadline,
-            answer = elected => Woken::Elected(answer),
-            changed = self.membership_state.changed() => Woken::Membership(changed.is_ok()),
-        }
+        (self.trusted_until.is_some() && !self.ending).then_some(until)
     }
 
     fn tick(&mut self) {
-        if let PlannerLease::CoolingDown(until) = self.lease
-            && self.trusted_until.is_some()
-            && self.context.now() >= until
-            && !self.ending
-        {
+        let campaign_at = self.campaign_at();
+        if campaign_at.is_some_and(|at| self.context.now() >= at) {
             self.campaign();
         }
         self.dispatch(Event::Tick);
@@ -214,7 +172,7 @@ impl Driver {
             floor: self.floor,
             changed: Arc::new(Notify::new()),
         };
-        let campaign = Campaign::start(&self.context, &self.stores.locks, config);
+        let campaign = Campaign::start(&self.context, &self.requests.stores.locks, config);
         self.lease =
             PlannerLease::Campaigning(Box::pin(async move { campaign.elected(&name).await }));
     }

@@ -1,13 +1,11 @@
 //! `run_shards` and `run_dense`: one task for each owned shard.
 
 use std::future::Future;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{Backoff, BoxError, Layout, LostCause, with_causes};
-use futures_util::FutureExt;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
@@ -16,7 +14,7 @@ use crate::active_work::FailingShard;
 use crate::errors::{AcquireError, RunError};
 use crate::keyspace::{GrantId, OnError, Service, ShardConfig, ShardHandler, ShardLease, Stop};
 use crate::node_inner::NodeInner;
-use crate::tasks::panic_message;
+use crate::tasks::catch_panic;
 use crate::telemetry;
 
 /// Restarted work that has run this long has recovered. It is longer than the usual timeouts of
@@ -159,10 +157,10 @@ where
     async fn run_once(&self, lease: &ShardLease, guard: G) -> Result<(), BoxError> {
         // The closure is called inside the future, so that a panic of the call itself is caught,
         // too.
-        let work = AssertUnwindSafe(async { (self.work)(guard).await }).catch_unwind();
+        let work = catch_panic(async { (self.work)(guard).await });
         match lease.state.run(work).await {
             Ok(Ok(outcome)) => outcome,
-            Ok(Err(panic)) => Err(format!("panicked: {}", panic_message(&*panic)).into()),
+            Ok(Err(panic)) => Err(format!("panicked: {panic}").into()),
             Err(lost) => {
                 if lost.cause == LostCause::Overran && lease.served.context.draining.is_cancelled()
                 {

@@ -2,24 +2,19 @@
 //! through.
 
 use std::collections::VecDeque;
-use std::future::{Future, pending};
-use std::panic::AssertUnwindSafe;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::{Bytes, ClusterBus, Frame, Instance, MemberId, Topic};
-use futures_util::FutureExt;
 use tokio::sync::oneshot;
 use tracing::debug;
 
-use crate::tasks::panic_message;
+use crate::call_slot::CallSlot;
+use crate::tasks::catch_panic;
 
 /// The largest number of queued messages. Beyond it the oldest are dropped, because they matter
 /// least.
 const LIMIT: usize = 1_024;
-
-type Sending = Pin<Box<dyn Future<Output = Vec<oneshot::Sender<()>>> + Send>>;
 
 /// The outgoing messages of a voter, which bypass the queue of the node's other messages. Nothing
 /// is retried, and messages that wait through an outage are dropped, so that no outdated claim is
@@ -32,7 +27,7 @@ pub(super) struct VoteOutbox {
     waiting: VecDeque<Frame>,
     /// Notified when all messages that are queued now were sent or given up.
     sent_waiters: Vec<oneshot::Sender<()>>,
-    sending: Option<Sending>,
+    sending: CallSlot<Vec<oneshot::Sender<()>>>,
     sent: u64,
 }
 
@@ -51,7 +46,7 @@ impl VoteOutbox {
             send_timeout,
             waiting: VecDeque::new(),
             sent_waiters: Vec::new(),
-            sending: None,
+            sending: CallSlot::new(),
             sent: 0,
         }
     }
@@ -85,12 +80,7 @@ impl VoteOutbox {
     /// Waits until the batch under way was sent, and starts the next. Never returns while none is
     /// under way. Cancel safe.
     pub(super) async fn sent(&mut self) {
-        let Some(sending) = &mut self.sending else {
-            return pending().await;
-        };
-        let sent_waiters = sending.await;
-        self.sending = None;
-        for sent in sent_waiters {
+        for sent in self.sending.answer().await {
             // The caller may have stopped waiting.
             sent.send(()).ok();
         }
@@ -99,29 +89,26 @@ impl VoteOutbox {
 
     /// Sends one batch at a time, so that messages stay in order.
     fn send_next_batch(&mut self) {
-        if self.sending.is_some() || (self.waiting.is_empty() && self.sent_waiters.is_empty()) {
+        if !self.sending.is_idle() || (self.waiting.is_empty() && self.sent_waiters.is_empty()) {
             return;
         }
         let batch: Vec<_> = self.waiting.drain(..).collect();
         let sent_waiters = std::mem::take(&mut self.sent_waiters);
         let (bus, send_timeout) = (self.bus.clone(), self.send_timeout);
-        self.sending = Some(Box::pin(async move {
+        self.sending.start(async move {
             if !batch.is_empty() {
                 // Sent once: if an answer is still needed, the next request asks for it again. A
                 // bus that panics must not end the voter.
-                let publish = AssertUnwindSafe(bus.publish(&batch)).catch_unwind();
+                let publish = catch_panic(bus.publish(&batch));
                 match tokio::time::timeout(send_timeout, publish).await {
                     Ok(Ok(Ok(()))) => {}
                     Ok(Ok(Err(error))) => debug!(%error, "votes were not sent"),
-                    Ok(Err(panic)) => {
-                        let error = panic_message(&*panic);
-                        debug!(error, "votes were not sent: the bus panicked");
-                    }
+                    Ok(Err(error)) => debug!(error, "votes were not sent: the bus panicked"),
                     Err(_) => debug!(patience = ?send_timeout, "votes were not sent in time"),
                 }
             }
             sent_waiters
-        }));
+        });
     }
 }
 

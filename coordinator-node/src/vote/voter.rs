@@ -1,7 +1,6 @@
 //! Drives one voter: one task, from the first use of an election by vote to the end of the node.
 
 use std::collections::BTreeMap;
-use std::future::pending;
 use std::sync::Arc;
 
 use coordinator_core::machine::vote::{
@@ -12,6 +11,7 @@ use coordinator_core::{
     Backoff, BoxError, Bytes, Clock, ClusterBus, FeedEvent, FencingToken, Instance, MemberId,
     NUMBER_LIMIT, Topic, scoped,
 };
+use futures_util::future::OptionFuture;
 use rand::rngs::StdRng;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, info, trace, warn};
@@ -208,16 +208,6 @@ impl MemberTopics {
     }
 }
 
-enum Woken {
-    Deadline,
-    Sent,
-    Received(SubscriptionEvent),
-    Members,
-    LocalCampaigns,
-    Request(VoterRequest),
-    Stop,
-}
-
 impl Driver {
     fn new(
         context: &Arc<Context>,
@@ -286,53 +276,37 @@ impl Driver {
         }
     }
 
+    /// Biased: deadlines come first, because they are promises. Received messages come last: their
+    /// number is up to the other members, and a flood of them must not keep a leader from renewing
+    /// or resigning.
     async fn run(mut self) {
         loop {
             // A feed that is always ready must not block the other tasks of its thread.
             tokio::task::coop::consume_budget().await;
-            match self.wake().await {
-                Woken::Deadline => self.dispatch(Event::Tick),
-                Woken::Sent => {}
-                Woken::Received(SubscriptionEvent::Event(event)) => self.received(event),
-                Woken::Received(SubscriptionEvent::Open) => self.backoff.reset(),
-                Woken::Received(SubscriptionEvent::Closed(error)) => {
-                    debug!(election = self.label, error, "votes are not heard");
-                    self.subscription
-                        .reopen(self.backoff.next(&mut self.random));
-                }
-                Woken::Members => self.update_voters(),
-                Woken::LocalCampaigns => self.update_campaign(),
-                Woken::Request(request) => self.handle_request(request),
-                Woken::Stop => return,
+            let (context, deadline) = (&self.context, self.machine.deadline());
+            let members_changed = self.members.as_mut().map(Members::changed);
+            tokio::select! {
+                biased;
+                () = context.stopping.cancelled() => return,
+                () = context.clock.sleep_until(deadline) => self.dispatch(Event::Tick),
+                () = self.outbox.sent() => {}
+                Ok(()) = self.local_campaigns.changed() => self.update_campaign(),
+                Some(request) = self.request_receiver.recv() => self.handle_request(request),
+                Some(true) = OptionFuture::from(members_changed) => self.update_voters(),
+                event = self.subscription.next() => self.follow_subscription(event),
             }
         }
     }
 
-    /// Biased: deadlines come first, because they are promises. Received messages come last: their
-    /// number is up to the other members, and a flood of them must not keep a leader from renewing
-    /// or resigning.
-    async fn wake(&mut self) -> Woken {
-        let deadline = self.machine.deadline();
-        let clock = self.context.clock.clone();
-        let members = async {
-            match &mut self.members {
-                Some(members) => {
-                    if !members.changed().await {
-                        pending::<()>().await;
-                    }
-                }
-                None => pending().await,
+    fn follow_subscription(&mut self, event: SubscriptionEvent) {
+        match event {
+            SubscriptionEvent::Event(event) => self.received(event),
+            SubscriptionEvent::Open => self.backoff.reset(),
+            SubscriptionEvent::Closed(error) => {
+                debug!(election = self.label, error, "votes are not heard");
+                let pause = self.backoff.next(&mut self.random);
+                self.subscription.reopen(pause);
             }
-        };
-        tokio::select! {
-            biased;
-            () = self.context.stopping.cancelled() => Woken::Stop,
-            () = clock.sleep_until(deadline) => Woken::Deadline,
-            () = self.outbox.sent() => Woken::Sent,
-            Ok(()) = self.local_campaigns.changed() => Woken::LocalCampaigns,
-            Some(request) = self.request_receiver.recv() => Woken::Request(request),
-            () = members => Woken::Members,
-            event = self.subscription.next() => Woken::Received(event),
         }
     }
 

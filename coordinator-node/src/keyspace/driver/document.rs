@@ -14,10 +14,15 @@ pub(super) const FIRST_PAUSE: std::time::Duration = std::time::Duration::from_mi
 pub(super) type Read = Result<Option<StoredDocument>, AssignmentError>;
 
 impl Driver {
+    /// When the next read begins. Only a member reads, and one read at a time.
+    pub(super) fn next_read(&self) -> Option<Moment> {
+        (self.reading.is_idle() && self.incarnation.is_some()).then_some(self.read_at)
+    }
+
     pub(super) fn tick(&mut self) {
         let now = self.now();
         self.step(Event::Tick);
-        if self.reading.is_none() && self.incarnation.is_some() && now >= self.read_at {
+        if self.next_read().is_some_and(|at| now >= at) {
             self.begin_reading(now);
         }
     }
@@ -30,23 +35,20 @@ impl Driver {
         };
         self.read_again = false;
         let served = self.served.clone();
-        self.reading = Some(Box::pin(async move {
-            let context = &served.context;
+        self.reading.start(async move {
+            let (context, keyspace) = (&served.context, &served.keyspace);
             let deadline = context.trust.until(now);
-            let read = tokio::select! {
-                biased;
-                read = served.store.load(&context.group, &served.keyspace) => read,
-                () = context.clock.sleep_until(Some(deadline)) => {
-                    let silence = "no answer within the trust window";
-                    Err(AssignmentError::unavailable("load", &served.keyspace, silence))
-                }
+            let load = served.store.load(&context.group, keyspace);
+            let Some(read) = context.clock.timeout_at(deadline, load).await else {
+                let silence = "no answer within the trust window";
+                let error = AssignmentError::unavailable("load", keyspace, silence);
+                return (under, Err(error));
             };
             (under, read)
-        }));
+        });
     }
 
     pub(super) fn read(&mut self, under: MemoryId, answer: Read) {
-        self.reading = None;
         let now = self.now();
         match answer {
             Ok(stored) => {
@@ -100,18 +102,13 @@ impl Driver {
     /// Waits for the store's hint that the document may have changed.
     pub(super) fn listen(&mut self) {
         let (served, known) = (self.served.clone(), self.known_epoch);
-        self.hint = Some(Box::pin(async move {
-            let group = &served.context.group;
-            served
-                .store
-                .changed(group, &served.keyspace, known)
-                .await
-                .is_ok()
-        }));
+        self.hint.start(async move {
+            let (group, keyspace) = (&served.context.group, &served.keyspace);
+            served.store.changed(group, keyspace, known).await.is_ok()
+        });
     }
 
     pub(super) fn on_hint(&mut self, may_have_changed: bool) {
-        self.hint = None;
         if may_have_changed {
             self.read_after_hint = true;
             self.reload();
@@ -119,7 +116,7 @@ impl Driver {
     }
 
     pub(super) fn reload(&mut self) {
-        self.read_again = self.reading.is_some();
+        self.read_again = !self.reading.is_idle();
         self.read_at = self.now();
     }
 }

@@ -1,33 +1,23 @@
 //! Publishes heartbeats one at a time.
 
-use std::any::Any;
-use std::future::{Future, pending};
-use std::panic::AssertUnwindSafe;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::{ClusterBus, Frame};
-use futures_util::FutureExt;
 use tokio::time::timeout;
 
-use crate::tasks::panic_message;
+use crate::call_slot::CallSlot;
+use crate::tasks::catch_panic;
 
 /// The time limit of the last message, because a shutdown waits for it.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
-
-type InFlight = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
-
-fn panicked(panic: &(dyn Any + Send)) -> String {
-    format!("the backend panicked: {}", panic_message(panic))
-}
 
 /// Publishes one frame at a time. Of the frames that wait, only the newest is kept: it contains all
 /// that the older ones say.
 pub(super) struct LatestPublisher {
     bus: Arc<dyn ClusterBus>,
     send_timeout: Duration,
-    in_flight: Option<InFlight>,
+    in_flight: CallSlot<Result<(), String>>,
     queued: Option<Frame>,
 }
 
@@ -37,16 +27,16 @@ impl LatestPublisher {
         Self {
             bus,
             send_timeout,
-            in_flight: None,
+            in_flight: CallSlot::new(),
             queued: None,
         }
     }
 
     pub(super) fn send(&mut self, frame: Frame) {
-        if self.in_flight.is_some() {
-            self.queued = Some(frame);
-        } else {
+        if self.is_idle() {
             self.start(frame);
+        } else {
+            self.queued = Some(frame);
         }
     }
 
@@ -59,17 +49,13 @@ impl LatestPublisher {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.in_flight.is_none()
+        self.in_flight.is_idle()
     }
 
     /// Waits for the frame under way, and returns its outcome. Never returns if there is none.
     /// Cancel safe.
     pub(super) async fn sent(&mut self) -> Result<(), String> {
-        let Some(in_flight) = &mut self.in_flight else {
-            return pending().await;
-        };
-        let outcome = in_flight.await;
-        self.in_flight = None;
+        let outcome = self.in_flight.answer().await;
         if let Some(frame) = self.queued.take() {
             self.start(frame);
         }
@@ -78,14 +64,13 @@ impl LatestPublisher {
 
     fn start(&mut self, frame: Frame) {
         let (bus, send_timeout) = (self.bus.clone(), self.send_timeout);
-        self.in_flight = Some(Box::pin(async move {
+        self.in_flight.start(async move {
             let batch = [frame];
-            let publish = AssertUnwindSafe(bus.publish(&batch)).catch_unwind();
-            match timeout(send_timeout, publish).await {
+            match timeout(send_timeout, catch_panic(bus.publish(&batch))).await {
                 Ok(Ok(answer)) => answer.map_err(|error| error.to_string()),
-                Ok(Err(panic)) => Err(panicked(&*panic)),
+                Ok(Err(panic)) => Err(format!("the backend panicked: {panic}")),
                 Err(_) => Err(format!("no answer within {send_timeout:?}")),
             }
-        }));
+        });
     }
 }

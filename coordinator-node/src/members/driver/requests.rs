@@ -1,37 +1,13 @@
 //! The requests of the membership to its store.
 
 use std::future::Future;
-use std::pin::Pin;
 
-use coordinator_core::{
-    Heartbeat, HeartbeatOutcome, Incarnation, Join, Joined, Leave, MembershipError, Moment,
-    Snapshot,
-};
+use coordinator_core::{Heartbeat, Incarnation, Join, MembershipError, Moment};
 
 use super::Driver;
 
-/// The answer to a request.
-pub(super) enum Reply {
-    Joined {
-        request: u64,
-        profile_version: u64,
-        answer: Result<Joined, MembershipError>,
-    },
-    Heartbeat {
-        request: u64,
-        incarnation: Incarnation,
-        /// The version of the profile that the heartbeat carried, if it carried one.
-        sent_profile_version: Option<u64>,
-        answer: Result<HeartbeatOutcome, MembershipError>,
-    },
-    Left {
-        request: u64,
-        answer: Result<Leave, MembershipError>,
-    },
-    SnapshotRead(Result<Snapshot, MembershipError>),
-}
-
-pub(super) type Request = Pin<Box<dyn Future<Output = Reply> + Send>>;
+/// Passes the answer to a request to the method of the driver that handles it.
+pub(super) type Reply = Box<dyn FnOnce(&mut Driver) + Send>;
 
 impl Driver {
     pub(super) fn join(&mut self, now: Moment, request: u64, floor: Option<Incarnation>) {
@@ -46,12 +22,9 @@ impl Driver {
             pending.profile_version
         };
         let store = self.store.clone();
-        self.request(now, "join", async move { store.join(&join).await }, {
-            move |answer| Reply::Joined {
-                request,
-                profile_version,
-                answer,
-            }
+        let call = async move { store.join(&join).await };
+        self.request(now, "join", call, move |driver, answer| {
+            driver.joined(request, profile_version, answer);
         });
     }
 
@@ -78,31 +51,20 @@ impl Driver {
             is_new.then_some(pending.profile_version)
         };
         let store = self.store.clone();
-        self.request(
-            now,
-            "heartbeat",
-            async move { store.heartbeat(&heartbeat).await },
-            {
-                move |answer| Reply::Heartbeat {
-                    request,
-                    incarnation,
-                    sent_profile_version,
-                    answer,
-                }
-            },
-        );
+        let call = async move { store.heartbeat(&heartbeat).await };
+        self.request(now, "heartbeat", call, move |driver, answer| {
+            driver.heartbeat_answered(request, incarnation, sent_profile_version, answer);
+        });
     }
 
     pub(super) fn leave(&mut self, now: Moment, request: u64, incarnation: Incarnation) {
         let context = &self.shared.context;
         let (group, member_id) = (context.group.clone(), context.member_id.clone());
         let store = self.store.clone();
-        self.request(
-            now,
-            "leave",
-            async move { store.leave(&group, &member_id, incarnation).await },
-            move |answer| Reply::Left { request, answer },
-        );
+        let call = async move { store.leave(&group, &member_id, incarnation).await };
+        self.request(now, "leave", call, move |driver, answer| {
+            driver.leave_answered(request, &answer);
+        });
     }
 
     pub(super) fn read_snapshot(&mut self) {
@@ -110,30 +72,27 @@ impl Driver {
         let (group, store) = (self.shared.context.group.clone(), self.store.clone());
         let now = self.shared.context.now();
         let read = async move { store.snapshot(&group).await };
-        self.request(now, "read", read, Reply::SnapshotRead);
+        self.request(now, "read", read, Self::snapshot_read);
     }
 
     /// Sends a request. Without an answer by the end of its trust window, its outcome is unknown
     /// (T6).
-    pub(super) fn request<T: Send + 'static>(
+    fn request<T: Send + 'static>(
         &self,
         sent_at: Moment,
         operation: &'static str,
         call: impl Future<Output = Result<T, MembershipError>> + Send + 'static,
-        reply: impl FnOnce(Result<T, MembershipError>) -> Reply + Send + 'static,
+        handle: impl FnOnce(&mut Self, Result<T, MembershipError>) + Send + 'static,
     ) {
         let context = self.shared.context.clone();
         self.requests.push(Box::pin(async move {
             let deadline = context.trust.until(sent_at);
-            tokio::select! {
-                biased;
-                answer = call => reply(answer),
-                () = context.clock.sleep_until(Some(deadline)) => {
-                    let group = context.group.clone();
-                    let silence = "no answer within the trust window";
-                    reply(Err(MembershipError::indeterminate(operation, group, silence)))
-                }
-            }
+            let answer = context.clock.timeout_at(deadline, call).await;
+            let answer = answer.unwrap_or_else(|| {
+                let (group, silence) = (&context.group, "no answer within the trust window");
+                Err(MembershipError::indeterminate(operation, group, silence))
+            });
+            Box::new(move |driver: &mut Self| handle(driver, answer)) as Reply
         }));
     }
 }
