@@ -170,11 +170,8 @@ impl RedisConfig {
             let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
             match name {
                 "client" => {
-                    config.client = value.parse().map_err(|()| ConnectError::BadSetting {
-                        setting: "client",
-                        given: value.to_owned(),
-                        wanted: "`redis` or `fred`".to_owned(),
-                    })?;
+                    let bad = |()| ConnectError::bad_setting("client", value, "`redis` or `fred`");
+                    config.client = value.parse().map_err(bad)?;
                 }
                 "namespace" => value.clone_into(&mut config.namespace),
                 "accept_eviction" => config.accept_eviction = Some(value.to_owned()),
@@ -290,11 +287,9 @@ impl From<&str> for RedisConfig {
 }
 
 fn parsed<T: std::str::FromStr>(setting: &'static str, given: &str) -> Result<T, ConnectError> {
-    given.parse().map_err(|_| ConnectError::BadSetting {
-        setting,
-        given: given.to_owned(),
-        wanted: format!("a {}", std::any::type_name::<T>()),
-    })
+    let wanted = || format!("a {}", std::any::type_name::<T>());
+    let bad = |_| ConnectError::bad_setting(setting, given, wanted());
+    given.parse().map_err(bad)
 }
 
 #[cfg(test)]

@@ -353,13 +353,7 @@ fn log_quarantine(namespace: &str, info: &ServerInfo) {
 }
 
 pub(crate) fn check(config: &RedisConfig) -> Result<(), ConnectError> {
-    let bad = |setting, given, wanted| {
-        Err(ConnectError::BadSetting {
-            setting,
-            given,
-            wanted,
-        })
-    };
+    let bad = |setting, given, wanted| Err(ConnectError::bad_setting(setting, given, wanted));
     if !(MIN_MAX_TTL..=MAX_MAX_TTL).contains(&config.max_ttl) {
         let wanted = format!("between {MIN_MAX_TTL:?} and {MAX_MAX_TTL:?}");
         return bad("max_ttl", format!("{:?}", config.max_ttl), wanted);

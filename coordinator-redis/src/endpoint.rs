@@ -126,13 +126,9 @@ impl Endpoint {
         let path = decoded(path)?;
         // Valkey speaks the same protocol, and has its own URL schemes.
         let like_redis = scheme.replacen("valkey", "redis", 1);
-        let (tls, kind) = match like_redis.strip_prefix("rediss") {
-            Some(kind) => (true, kind),
-            None => (
-                false,
-                like_redis.strip_prefix("redis").unwrap_or(&like_redis),
-            ),
-        };
+        let tls = like_redis.starts_with("rediss");
+        let prefix = if tls { "rediss" } else { "redis" };
+        let kind = like_redis.strip_prefix(prefix).unwrap_or(&like_redis);
         let mut port = SERVER_PORT;
         let (topology, database) = match kind {
             "" | "+tls" => (Topology::Server, path),
@@ -215,15 +211,13 @@ struct Query<'a>(Vec<(&'a str, String)>);
 
 impl<'a> Query<'a> {
     fn parse(text: &'a str) -> Result<Self, ConnectError> {
-        let mut found = Vec::new();
+        let (mut found, mut has_password) = (Vec::new(), false);
         for parameter in text.split('&').filter(|text| !text.is_empty()) {
             let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
-            let follows_password = found
-                .iter()
-                .any(|(name, _): &(&str, _)| name.contains("pass"));
             if !PARAMETERS.contains(&name) {
-                return Err(unknown(name, follows_password));
+                return Err(unknown(name, has_password));
             }
+            has_password |= name.contains("pass");
             found.push((name, decoded(value)?));
         }
         Ok(Self(found))
@@ -241,9 +235,7 @@ impl<'a> Query<'a> {
             self.get(password).map(str::to_owned),
         )
     }
-}
 
-impl Query<'_> {
     fn tls_files(&self, tls: bool) -> Result<Option<TlsFiles>, ConnectError> {
         let file = |name| self.get(name).map(PathBuf::from);
         let client_certificate = match (file("cert"), file("key")) {
@@ -266,9 +258,7 @@ impl Query<'_> {
 }
 
 fn bad(reason: &str) -> ConnectError {
-    ConnectError::BadUrl {
-        reason: reason.to_owned(),
-    }
+    ConnectError::bad_url(reason)
 }
 
 /// The error for an unknown parameter.

@@ -1,5 +1,6 @@
 //! The errors of connecting.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use coordinator_core::BoxError;
@@ -207,6 +208,32 @@ pub enum ConnectError {
 }
 
 impl ConnectError {
+    pub(crate) fn bad_url(reason: &str) -> Self {
+        let reason = reason.to_owned();
+        Self::BadUrl { reason }
+    }
+
+    pub(crate) fn bad_setting(
+        setting: &'static str,
+        given: impl Display,
+        wanted: impl Display,
+    ) -> Self {
+        Self::BadSetting {
+            setting,
+            given: given.to_string(),
+            wanted: wanted.to_string(),
+        }
+    }
+
+    /// A cluster node, where a single server is expected.
+    pub(crate) fn cluster_node(host: String) -> Self {
+        Self::OtherKind {
+            host,
+            found: "a node of a cluster",
+            wanted: "redis-cluster://",
+        }
+    }
+
     /// A Sentinel, where a server or cluster node is expected.
     pub(crate) fn sentinel(host: &str) -> Self {
         Self::OtherKind {

@@ -11,7 +11,7 @@ use crate::client::{ServerReply, StoreClient};
 use crate::config::RedisConfig;
 use crate::error::ConnectError;
 use crate::reply::Value;
-use crate::store_error::{StoreError, unusable};
+use crate::store_error::unusable;
 
 /// Inaccuracy of a replica's lag: the server counts it in whole seconds, and checks it once a
 /// second.
@@ -140,7 +140,7 @@ pub(crate) async fn probe(
         all = all.merge(settings);
     }
     if all.is_cluster() && !client.is_cluster() {
-        return Err(unusable(&client.address(), StoreError::cluster_node()));
+        return Err(ConnectError::cluster_node(client.address()));
     }
     Ok(all)
 }

@@ -28,11 +28,8 @@ impl Names {
                 namespace: namespace.into(),
             });
         }
-        Err(ConnectError::BadSetting {
-            setting: "namespace",
-            given: namespace.to_owned(),
-            wanted: format!("1 to {MAX_NAMESPACE_BYTES} of a-z, A-Z, 0-9, `-`, `_` and `.`"),
-        })
+        let wanted = format!("1 to {MAX_NAMESPACE_BYTES} of a-z, A-Z, 0-9, `-`, `_` and `.`");
+        Err(ConnectError::bad_setting("namespace", namespace, wanted))
     }
 
     /// The hash tag of a group: in a cluster, all its keys lie on one node.

@@ -1,7 +1,6 @@
 //! Why a request has no answer: the call failed, or the store refused it. Converts into the errors
 //! of the backend traits.
 
-use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,24 +11,29 @@ use crate::endpoint::Host;
 use crate::error::ConnectError;
 
 /// Why a request has no answer.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum StoreError {
     /// The request had no effect.
+    #[error("{0}")]
     Unavailable(BoxError),
     /// The request may have taken effect.
+    #[error("{0}")]
     Indeterminate(BoxError),
     /// The store may have lost its memory, and grants nothing for this long (I2).
+    #[error("the store may have lost its memory: nothing is granted for {0:?}")]
     Quarantined(Duration),
     /// The request is malformed, or exceeds a limit.
+    #[error("{0}")]
     Rejected(BoxError),
     /// The user lacks a right.
+    #[error("{0}")]
     Denied(BoxError),
     /// The namespace uses another longest TTL, in milliseconds (I4).
-    OtherMaxTtl {
-        /// The longest TTL that the store knows.
-        stored: String,
-    },
-    /// The keys are on another server of a cluster. The request had no effect.
+    #[error("the longest TTL of the namespace is {stored} ms: name the same in every process")]
+    OtherMaxTtl { stored: String },
+    /// The keys are on another server of a cluster. The request had no effect. The client of a
+    /// cluster follows it, so the message shows only where no cluster is expected.
+    #[error("the server is a node of a cluster: write `redis-cluster://` in the URL")]
     Redirected(Redirect),
 }
 
@@ -54,10 +58,6 @@ impl Redirect {
         self
     }
 }
-
-/// The message for a redirect where no cluster is expected.
-pub(crate) const USE_CLUSTER_URL: &str =
-    "the server is a node of a cluster: write `redis-cluster://` in the URL";
 
 impl StoreError {
     pub(crate) fn unavailable(error: impl Into<BoxError>) -> Self {
@@ -115,40 +115,9 @@ impl StoreError {
         }
     }
 
-    /// The server is a cluster node, and none was expected.
-    pub(crate) fn cluster_node() -> Self {
-        Self::Redirected(Redirect {
-            slot: 0,
-            host: None,
-            once: false,
-        })
-    }
-
     /// The task that sends the requests has ended.
     pub(crate) fn closed() -> Self {
         Self::unavailable("the connection is closed for good")
-    }
-}
-
-impl fmt::Display for StoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unavailable(error)
-            | Self::Indeterminate(error)
-            | Self::Rejected(error)
-            | Self::Denied(error) => error.fmt(f),
-            Self::Quarantined(ends_within) => {
-                write!(
-                    f,
-                    "the store may have lost its memory: nothing is granted for {ends_within:?}"
-                )
-            }
-            Self::OtherMaxTtl { stored } => write!(
-                f,
-                "the longest TTL of the namespace is {stored} ms: name the same in every process"
-            ),
-            Self::Redirected(_) => f.write_str(USE_CLUSTER_URL),
-        }
     }
 }
 
@@ -163,7 +132,7 @@ impl RequestError for StoreError {
                 (kind, self.to_string().into())
             }
             Self::OtherMaxTtl { .. } => (ErrorKind::Rejected, self.to_string().into()),
-            Self::Redirected(_) => (ErrorKind::Unavailable, USE_CLUSTER_URL.into()),
+            Self::Redirected(_) => (ErrorKind::Unavailable, self.to_string().into()),
         }
     }
 }
@@ -177,16 +146,10 @@ pub(crate) fn unusable(host: &str, error: StoreError) -> ConnectError {
         StoreError::Unavailable(source) | StoreError::Indeterminate(source) => {
             ConnectError::Unusable { host, source }
         }
-        StoreError::Redirected(_) => ConnectError::OtherKind {
-            host,
-            found: "a node of a cluster",
-            wanted: "redis-cluster://",
-        },
-        other @ (StoreError::Quarantined(_) | StoreError::OtherMaxTtl { .. }) => {
-            ConnectError::Unusable {
-                host,
-                source: other.to_string().into(),
-            }
+        StoreError::Redirected(_) => ConnectError::cluster_node(host),
+        StoreError::Quarantined(_) | StoreError::OtherMaxTtl { .. } => {
+            let source = error.to_string().into();
+            ConnectError::Unusable { host, source }
         }
     }
 }

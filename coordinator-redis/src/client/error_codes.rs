@@ -132,28 +132,25 @@ pub(super) fn connect_error(
     host: String,
     code: &str,
     detail: &str,
-    error: BoxError,
+    source: BoxError,
 ) -> ConnectError {
-    if let Some((StoreError::Unavailable(source), _)) = classify(code, detail, &error) {
+    if let Some((StoreError::Unavailable(source), _)) = classify(code, detail, &source) {
         return ConnectError::Unusable { host, source };
     }
     if is_refusal(code) {
-        let source = error;
         return ConnectError::Refused { host, source };
     }
     if !code.is_empty() {
         return declined(host, code, detail);
     }
     #[cfg(feature = "tls")]
-    if let Some(advice) = super::tls::advice(&error.to_string()) {
-        let source = error;
+    if let Some(advice) = super::tls::advice(&source.to_string()) {
         return ConnectError::Tls {
             host,
             advice,
             source,
         };
     }
-    let source = error;
     ConnectError::Unreachable { host, source }
 }
 
@@ -165,11 +162,7 @@ fn declined(host: String, code: &str, detail: &str) -> ConnectError {
         return without_hello();
     }
     if plain.contains("not allowed in cluster mode") {
-        return ConnectError::OtherKind {
-            host,
-            found: "a node of a cluster",
-            wanted: "redis-cluster://",
-        };
+        return ConnectError::cluster_node(host);
     }
     let known = CONNECT_ADVICE.iter().find(|(part, _)| plain.contains(part));
     // A server in protected mode goes on with advice for its operator.

@@ -9,10 +9,6 @@ use std::sync::Arc;
 
 use fred::interfaces::ClientLike as _;
 use fred::types::config::Config;
-#[cfg(feature = "tls")]
-use fred::types::config::TlsConfig;
-#[cfg(feature = "tls")]
-use tokio_rustls::TlsConnector;
 
 use super::library::{Connector, Limits};
 use super::server::ServerClient;
@@ -21,26 +17,20 @@ use crate::config::RedisConfig;
 use crate::endpoint::{Endpoint, Host};
 use crate::error::ConnectError;
 use crate::store_error::StoreError;
-use connection::{ConnectOptions, Connection};
+use connect_options::ConnectOptions;
+use connection::Connection;
 use listen_connection::{Sink, Stream};
 
 /// The message buffer of a connection without subscriptions.
 const NO_MESSAGES: usize = 8;
 
-/// The source of the options of new connections.
-enum Template {
-    /// A URL.
-    Url(Box<Endpoint>),
-    /// The configuration of the application's client.
-    Application(Box<Config>),
-}
-
 /// Makes clients that use the `fred` crate.
 pub(crate) struct FredClientFactory {
-    template: Template,
+    /// The settings that all servers share: the application's, or those of TLS alone.
+    template: Config,
+    /// The endpoint of a URL, which has the logins. `None`: the template has them.
+    endpoint: Option<Endpoint>,
     limits: Limits,
-    #[cfg(feature = "tls")]
-    tls: Option<TlsConfig>,
 }
 
 impl FredClientFactory {
@@ -49,17 +39,16 @@ impl FredClientFactory {
         allow(clippy::unnecessary_wraps, reason = "files are read for TLS alone")
     )]
     pub(crate) fn new(endpoint: &Endpoint, config: &RedisConfig) -> Result<Self, ConnectError> {
+        #[cfg(feature = "tls")]
+        let tls = endpoint.tls.as_ref().map(super::tls::config).transpose()?;
         Ok(Self {
-            template: Template::Url(Box::new(endpoint.clone())),
-            limits: config.into(),
-            #[cfg(feature = "tls")]
-            tls: match &endpoint.tls {
-                Some(files) => {
-                    let config = super::tls::config(files)?;
-                    Some(TlsConfig::from(TlsConnector::from(config)))
-                }
-                None => None,
+            template: Config {
+                #[cfg(feature = "tls")]
+                tls: tls.map(|tls| tokio_rustls::TlsConnector::from(tls).into()),
+                ..Config::default()
             },
+            endpoint: Some(endpoint.clone()),
+            limits: config.into(),
         })
     }
 
@@ -68,30 +57,26 @@ impl FredClientFactory {
         client: &fred::clients::Client,
         config: &RedisConfig,
     ) -> Result<(Endpoint, Self), ConnectError> {
-        let theirs = client.client_config();
-        let endpoint = connect_options::endpoint(&theirs)?;
         let factory = Self {
+            template: client.client_config(),
+            endpoint: None,
             limits: config.into(),
-            #[cfg(feature = "tls")]
-            tls: theirs.tls.clone(),
-            template: Template::Application(Box::new(theirs)),
         };
-        Ok((endpoint, factory))
+        Ok((connect_options::endpoint(&factory.template)?, factory))
     }
 }
 
 impl ClientFactory for FredClientFactory {
     fn client(&self, at: &Host, kind: ServerKind) -> Result<Arc<dyn Client>, ConnectError> {
-        let options = match &self.template {
-            Template::Url(endpoint) => {
-                connect_options::from_endpoint(endpoint, at, kind, self.limits)?
-            }
-            Template::Application(config) => {
-                connect_options::from_application(config, at, kind, self.limits)?
-            }
+        let config = match &self.endpoint {
+            Some(endpoint) => connect_options::from_endpoint(&self.template, endpoint, at, kind)?,
+            None => connect_options::from_application(&self.template, at, kind)?,
         };
-        #[cfg(feature = "tls")]
-        let options = options.encrypted(self.tls.clone());
+        let options = ConnectOptions {
+            config,
+            host: at.clone(),
+            limits: self.limits,
+        };
         Ok(Arc::new(ServerClient::new(options, kind)))
     }
 }

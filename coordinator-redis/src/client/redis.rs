@@ -23,21 +23,11 @@ use crate::config::RedisConfig;
 use crate::endpoint::{Endpoint, Host};
 use crate::error::ConnectError;
 use connector::RedisConnector;
-#[cfg(feature = "tls")]
-use tls_connector::TlsConnector;
 
-/// Makes the operating system close a connection whose other end has not responded for ten seconds.
+/// The operating system closes a connection whose other end has not responded for this long. Other
+/// systems have no such option: the timeout of each call, and the probes of a listener, must suffice.
 #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
-fn with_user_timeout(tcp: TcpSettings) -> TcpSettings {
-    tcp.set_user_timeout(std::time::Duration::from_secs(10))
-}
-
-/// Other systems have no such option: the timeout of each call, and the probes of a listener, must
-/// suffice.
-#[cfg(not(any(target_os = "android", target_os = "fuchsia", target_os = "linux")))]
-fn with_user_timeout(tcp: TcpSettings) -> TcpSettings {
-    tcp
-}
+const USER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Makes clients that use the `redis` crate.
 pub(crate) struct RedisClientFactory {
@@ -60,38 +50,22 @@ impl RedisClientFactory {
             tls: endpoint.tls.as_ref().map(tls::config).transpose()?,
         })
     }
-
-    fn connector(&self, at: &Host, client: redis::Client) -> RedisConnector {
-        let connector = RedisConnector::new(client, self.limits);
-        #[cfg(feature = "tls")]
-        if let (Some(config), Host::Tcp(name, port)) = (&self.tls, at) {
-            let tls_connector = TlsConnector::new(config.clone(), name.clone(), *port);
-            return connector.with_tls(tls_connector);
-        }
-        #[cfg(not(feature = "tls"))]
-        let _: &Host = at;
-        connector
-    }
-}
-
-fn connection_addr(at: &Host) -> ConnectionAddr {
-    match at {
-        Host::Tcp(name, port) => ConnectionAddr::Tcp(name.clone(), *port),
-        Host::Unix(path) => ConnectionAddr::Unix(path.clone()),
-    }
 }
 
 /// Wraps a client of the application, for a single server.
 pub(crate) fn from_application(client: redis::Client, config: &RedisConfig) -> Arc<dyn Client> {
-    let connector = RedisConnector::new(client, config.into());
+    let connector = RedisConnector {
+        client,
+        limits: config.into(),
+        #[cfg(feature = "tls")]
+        tls: None,
+    };
     Arc::new(ServerClient::new(connector, ServerKind::Primary))
 }
 
 impl ClientFactory for RedisClientFactory {
     fn client(&self, at: &Host, kind: ServerKind) -> Result<Arc<dyn Client>, ConnectError> {
-        let bad = |error: redis::RedisError| ConnectError::BadUrl {
-            reason: error.to_string(),
-        };
+        let bad = |error: redis::RedisError| ConnectError::bad_url(&error.to_string());
         let (login, database) = kind.login(&self.endpoint);
         let mut settings = RedisConnectionInfo::default()
             .set_protocol(ProtocolVersion::RESP3)
@@ -102,11 +76,21 @@ impl ClientFactory for RedisClientFactory {
         if let Some(password) = &login.password {
             settings = settings.set_password(password);
         }
-        let info = connection_addr(at).into_connection_info().map_err(bad)?;
-        let tcp = with_user_timeout(TcpSettings::default().set_nodelay(true));
+        let address = match at {
+            Host::Tcp(name, port) => ConnectionAddr::Tcp(name.clone(), *port),
+            Host::Unix(path) => ConnectionAddr::Unix(path.clone()),
+        };
+        let info = address.into_connection_info().map_err(bad)?;
+        let tcp = TcpSettings::default().set_nodelay(true);
+        #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
+        let tcp = tcp.set_user_timeout(USER_TIMEOUT);
         let info = info.set_tcp_settings(tcp).set_redis_settings(settings);
-        let client = redis::Client::open(info).map_err(bad)?;
-        let connector = self.connector(at, client);
+        let connector = RedisConnector {
+            client: redis::Client::open(info).map_err(bad)?,
+            limits: self.limits,
+            #[cfg(feature = "tls")]
+            tls: self.tls.clone(),
+        };
         Ok(Arc::new(ServerClient::new(connector, kind)))
     }
 }

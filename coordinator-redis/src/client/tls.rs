@@ -3,18 +3,15 @@
 //! The crypto provider is passed explicitly, not installed: the application's own choice stays
 //! untouched, and it need not make one. Files are read once, when the backend connects.
 
+use std::fmt::Display;
 use std::fs;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 
 use crate::endpoint::TlsFiles;
 use crate::error::ConnectError;
@@ -24,13 +21,14 @@ pub(super) fn config(files: &TlsFiles) -> Result<Arc<ClientConfig>, ConnectError
     let roots = roots(files.ca.as_deref())?;
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
-        .map_err(|error| bad("rediss", &"TLS", &error.to_string()))?
+        .map_err(|error| ConnectError::bad_setting("rediss", "TLS", error))?
         .with_root_certificates(roots);
     let config = match &files.client_certificate {
         None => builder.with_no_client_auth(),
         Some((certificate, key)) => {
             let chain = certificates("cert", certificate)?;
-            let wrong = |error: &dyn ToString| bad("key", &key.display(), &error.to_string());
+            let wrong =
+                |error: &dyn Display| ConnectError::bad_setting("key", key.display(), error);
             let secret = PrivateKeyDer::from_pem_file(key).map_err(|error| wrong(&error))?;
             let config = builder.with_client_auth_cert(chain, secret);
             config.map_err(|error| wrong(&error))?
@@ -45,14 +43,14 @@ fn roots(file: Option<&Path>) -> Result<RootCertStore, ConnectError> {
     if let Some(file) = file {
         for certificate in certificates("ca", file)? {
             let added = store.add(certificate);
-            added.map_err(|error| bad("ca", &file.display(), &error.to_string()))?;
+            added.map_err(|error| ConnectError::bad_setting("ca", file.display(), error))?;
         }
         return Ok(store);
     }
     store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     if store.is_empty() {
         let reason = "this system trusts nobody, so a file must say whom to trust";
-        return Err(bad("ca", &"left out", reason));
+        return Err(ConnectError::bad_setting("ca", "left out", reason));
     }
     Ok(store)
 }
@@ -61,34 +59,14 @@ fn certificates(
     setting: &'static str,
     file: &Path,
 ) -> Result<Vec<CertificateDer<'static>>, ConnectError> {
-    let wrong = |reason: &str| bad(setting, &file.display(), reason);
-    let bytes = fs::read(file).map_err(|error| wrong(&error.to_string()))?;
+    let wrong = |reason: &dyn Display| ConnectError::bad_setting(setting, file.display(), reason);
+    let bytes = fs::read(file).map_err(|error| wrong(&error))?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
-    let found = found.map_err(|error| wrong(&error.to_string()))?;
+    let found = found.map_err(|error| wrong(&error))?;
     if found.is_empty() {
-        return Err(wrong("there is no certificate in it"));
+        return Err(wrong(&"there is no certificate in it"));
     }
     Ok(found)
-}
-
-fn bad(setting: &'static str, given: &dyn ToString, reason: &str) -> ConnectError {
-    ConnectError::BadSetting {
-        setting,
-        given: given.to_string(),
-        wanted: reason.to_owned(),
-    }
-}
-
-/// Starts TLS on a connection to the host of this name.
-pub(super) async fn handshake(
-    stream: TcpStream,
-    config: &Arc<ClientConfig>,
-    name: &str,
-) -> io::Result<TlsStream<TcpStream>> {
-    let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
-    TlsConnector::from(config.clone())
-        .connect(name, stream)
-        .await
 }
 
 /// Fragments of TLS errors, and what to do about them. The libraries report these errors only as

@@ -8,7 +8,6 @@ use fred::socket2::TcpKeepalive;
 use fred::types::RespVersion;
 use fred::types::config::{Config, ConnectionConfig, Server, ServerConfig, TcpConfig};
 
-use super::connection::ConnectOptions;
 use super::value::code_of;
 use crate::client::library::Limits;
 use crate::client::{ServerKind, error_codes};
@@ -20,34 +19,68 @@ const PROBE_AFTER: Duration = Duration::from_secs(5);
 
 const NO_SOCKET: &str = "the client `fred` has no way to a socket: choose the client `redis`";
 
-/// Options from a URL's endpoint, without TLS.
+/// How to connect to one server.
+#[derive(Clone)]
+pub(super) struct ConnectOptions {
+    pub(super) config: Config,
+    pub(super) host: Host,
+    pub(super) limits: Limits,
+}
+
+impl ConnectOptions {
+    pub(super) fn connection(&self) -> ConnectionConfig {
+        ConnectionConfig {
+            // Our own timeout fires first, and has the better message.
+            connection_timeout: self.limits.connect.saturating_mul(2),
+            internal_command_timeout: self.limits.connect.saturating_mul(2),
+            // Do not send a command again, because it may have run.
+            max_command_attempts: 1,
+            tcp: TcpConfig {
+                nodelay: Some(true),
+                keepalive: Some(TcpKeepalive::new().with_time(PROBE_AFTER)),
+                ..TcpConfig::default()
+            },
+            ..ConnectionConfig::default()
+        }
+    }
+
+    /// The error message if the server does not answer in time.
+    #[cfg_attr(not(feature = "tls"), allow(clippy::unused_self, reason = "no TLS"))]
+    pub(super) fn timeout_message(&self) -> &'static str {
+        #[cfg(feature = "tls")]
+        if self.config.tls.is_some() {
+            return crate::client::tls::TIMEOUT_MESSAGE;
+        }
+        "no answer came in time"
+    }
+}
+
+/// The configuration for a server of a URL's endpoint.
 pub(super) fn from_endpoint(
+    template: &Config,
     endpoint: &Endpoint,
     at: &Host,
     kind: ServerKind,
-    limits: Limits,
-) -> Result<ConnectOptions, ConnectError> {
+) -> Result<Config, ConnectError> {
     let (login, database) = kind.login(endpoint);
-    let database = u8::try_from(database);
-    let database = database.map_err(|_| bad("the client `fred` knows databases up to 255"))?;
-    let config = Config {
+    let database = u8::try_from(database)
+        .map_err(|_| ConnectError::bad_url("the client `fred` knows databases up to 255"))?;
+    Ok(Config {
         username: login.user.as_deref().map(quoted),
         password: login.password.as_deref().map(quoted),
         server: server(at)?,
         version: RespVersion::RESP3,
         database: Some(database).filter(|number| *number > 0),
-        ..Config::default()
-    };
-    Ok(with_limits(config, at, limits))
+        ..template.clone()
+    })
 }
 
-/// Options from the configuration of an application's client, for another address.
+/// The configuration of an application's client, for another address.
 pub(super) fn from_application(
     theirs: &Config,
     at: &Host,
     kind: ServerKind,
-    limits: Limits,
-) -> Result<ConnectOptions, ConnectError> {
+) -> Result<Config, ConnectError> {
     let mut config = Config {
         server: match known(&theirs.server, at) {
             Some(server) => ServerConfig::Centralized { server },
@@ -57,18 +90,16 @@ pub(super) fn from_application(
         fail_fast: true,
         ..theirs.clone()
     };
-    if let (
-        ServerConfig::Sentinel {
+    if kind == ServerKind::Sentinel
+        && let ServerConfig::Sentinel {
             username, password, ..
-        },
-        ServerKind::Sentinel,
-    ) = (&theirs.server, kind)
+        } = &theirs.server
     {
         config.username.clone_from(username);
         config.password.clone_from(password);
         config.database = None;
     }
-    Ok(with_limits(config, at, limits))
+    Ok(config)
 }
 
 /// The server as the application has configured it, if it has: its certificate may be for another
@@ -96,7 +127,7 @@ pub(super) fn endpoint(theirs: &Config) -> Result<Endpoint, ConnectError> {
             unreachable_patterns,
             reason = "the application may have a feature of the library with one more"
         )]
-        _ => return Err(bad(NO_SOCKET)),
+        _ => return Err(ConnectError::bad_url(NO_SOCKET)),
     };
     Ok(Endpoint {
         topology,
@@ -110,36 +141,18 @@ pub(super) fn endpoint(theirs: &Config) -> Result<Endpoint, ConnectError> {
     })
 }
 
-fn with_limits(config: Config, at: &Host, limits: Limits) -> ConnectOptions {
-    let connection = ConnectionConfig {
-        // Our own timeout fires first, and has the better message.
-        connection_timeout: limits.connect.saturating_mul(2),
-        internal_command_timeout: limits.connect.saturating_mul(2),
-        // Do not send a command again, because it may have run.
-        max_command_attempts: 1,
-        tcp: TcpConfig {
-            nodelay: Some(true),
-            keepalive: Some(TcpKeepalive::new().with_time(PROBE_AFTER)),
-            ..TcpConfig::default()
-        },
-        ..ConnectionConfig::default()
-    };
-    ConnectOptions {
-        config,
-        connection,
-        host: at.clone(),
-        limits,
-        timeout_message: "no answer came in time",
-    }
-}
-
 fn server(at: &Host) -> Result<ServerConfig, ConnectError> {
-    match at {
-        Host::Tcp(name, port) => Ok(ServerConfig::Centralized {
-            server: named(Server::new(bracketed(name), *port), name),
-        }),
-        Host::Unix(_) => Err(bad(NO_SOCKET)),
-    }
+    let Host::Tcp(name, port) = at else {
+        return Err(ConnectError::bad_url(NO_SOCKET));
+    };
+    let server = Server::new(bracketed(name), *port);
+    // The host name that the certificate must be for.
+    #[cfg(feature = "tls")]
+    let server = Server {
+        tls_server_name: Some(name.as_str().into()),
+        ..server
+    };
+    Ok(ServerConfig::Centralized { server })
 }
 
 /// Quotes a word of the login if necessary: the library sends the login as a line of words without
@@ -153,29 +166,11 @@ fn quoted(word: &str) -> String {
     format!("\"{}\"", hexadecimal.collect::<String>())
 }
 
-/// Sets the host name that the certificate must be for.
-#[cfg(feature = "tls")]
-fn named(mut server: Server, name: &str) -> Server {
-    server.tls_server_name = Some(name.into());
-    server
-}
-
-#[cfg(not(feature = "tls"))]
-fn named(server: Server, _name: &str) -> Server {
-    server
-}
-
 /// Adds brackets to an IPv6 address, because the library appends a colon and the port.
 fn bracketed(name: &str) -> String {
     match name.parse::<Ipv6Addr>() {
         Ok(address) => format!("[{address}]"),
         Err(_) => name.to_owned(),
-    }
-}
-
-fn bad(reason: &str) -> ConnectError {
-    ConnectError::BadUrl {
-        reason: reason.to_owned(),
     }
 }
 

@@ -15,47 +15,23 @@ use fred::bytes_utils::Str;
 use fred::clients::Client;
 use fred::error::{Error, ErrorKind};
 use fred::interfaces::{ClientLike as _, EventInterface as _, PubsubInterface as _};
-#[cfg(feature = "tls")]
-use fred::types::config::TlsConfig;
-use fred::types::config::{Config, ConnectionConfig, PerformanceConfig};
+use fred::types::config::PerformanceConfig;
 use fred::types::{ClusterHash, CustomCommand, Message, Resp3Frame as Frame};
 use futures_util::future::maybe_done;
 use tokio::sync::{broadcast, watch};
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
+use super::connect_options::ConnectOptions;
 use super::value::{code_of, error_text, library_error, read, server_error};
-use crate::client::library::{CallConnection, Limits};
+use crate::client::library::CallConnection;
 use crate::client::{Answers, PubSubMode, error_codes, is_replica};
-use crate::endpoint::Host;
 use crate::error::ConnectError;
 use crate::reply::Value;
 use crate::store_error::StoreError;
 
 /// Boxed, because the library's futures take kilobytes each.
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
-
-/// How to connect.
-#[derive(Clone)]
-pub(super) struct ConnectOptions {
-    pub(super) config: Config,
-    pub(super) connection: ConnectionConfig,
-    pub(super) host: Host,
-    pub(super) limits: Limits,
-    /// The error message if the server does not answer in time.
-    pub(super) timeout_message: &'static str,
-}
-
-#[cfg(feature = "tls")]
-impl ConnectOptions {
-    pub(super) fn encrypted(mut self, tls: Option<TlsConfig>) -> Self {
-        if tls.is_some() {
-            self.timeout_message = crate::client::tls::TIMEOUT_MESSAGE;
-        }
-        self.config.tls = tls;
-        self
-    }
-}
 
 /// A connection. Dropping it closes it.
 pub(super) struct Connection {
@@ -91,13 +67,13 @@ impl Connection {
             ..PerformanceConfig::default()
         };
         let config = options.config.clone();
-        let connection = options.connection.clone();
+        let connection = options.connection();
         let client = Client::new(config, Some(performance), Some(connection), None);
         // Subscribe to the event before connecting, so as not to miss it.
         let mut up = client.reconnect_rx();
         let mut task = client.connect();
         let driver = Driver(task.abort_handle());
-        let timeout_message = |_| Error::new(ErrorKind::Timeout, options.timeout_message);
+        let timeout_message = |_| Error::new(ErrorKind::Timeout, options.timeout_message());
         let outcome = async {
             tokio::select! {
                 biased;

@@ -19,7 +19,8 @@ use bytes::Bytes;
 use fred::types::{Message, Resp3Frame as Frame, Value};
 use tokio::sync::broadcast::{self, error::RecvError};
 
-use super::connection::{ConnectOptions, Connection};
+use super::connect_options::ConnectOptions;
+use super::connection::Connection;
 use super::value::{error_text, read, server_error};
 use crate::client::library::{MessageStream, PROBE_INTERVAL, SubscribeError, SubscriptionSink};
 use crate::client::{EventSender, ListenEvent, PubSubMode};
@@ -190,17 +191,15 @@ impl Sink {
     /// goes unnoticed.
     async fn check_count(&self, channels: usize) -> Result<(), StoreError> {
         let answer = command(&self.connection, vec!["CLIENT".into(), "INFO".into()]).await?;
-        match error_text(&answer) {
-            None if parse_count(read(answer)?.text()?, self.mode)
-                .is_none_or(|count| count == channels) =>
-            {
-                Ok(())
-            }
-            None => Err(StoreError::unavailable(
+        if error_text(&answer).is_none()
+            && let Some(count) = parse_count(read(answer)?.text()?, self.mode)
+            && count != channels
+        {
+            return Err(StoreError::unavailable(
                 "the server does not send what comes on a channel: another one may have its slot now",
-            )),
-            Some(_) => Ok(()),
+            ));
         }
+        Ok(())
     }
 }
 

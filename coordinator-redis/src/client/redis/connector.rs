@@ -12,7 +12,7 @@ use super::connection::Connection;
 use super::errors::{connect_error, connect_failed, is_broken_off, without_arguments};
 use super::listen_connection::{PendingUnsubscribes, Sink, Stream};
 #[cfg(feature = "tls")]
-use super::tls_connector::TlsConnector;
+use super::tls_connector;
 use crate::client::library::{Connector, Limits};
 #[cfg(feature = "tls")]
 use crate::client::tls::TIMEOUT_MESSAGE;
@@ -23,28 +23,13 @@ use crate::store_error::StoreError;
 /// How to connect.
 #[derive(Clone)]
 pub(super) struct RedisConnector {
-    client: Client,
-    limits: Limits,
+    pub(super) client: Client,
+    pub(super) limits: Limits,
     #[cfg(feature = "tls")]
-    tls: Option<TlsConnector>,
+    pub(super) tls: Option<std::sync::Arc<rustls::ClientConfig>>,
 }
 
 impl RedisConnector {
-    pub(super) fn new(client: Client, limits: Limits) -> Self {
-        Self {
-            client,
-            limits,
-            #[cfg(feature = "tls")]
-            tls: None,
-        }
-    }
-
-    #[cfg(feature = "tls")]
-    pub(super) fn with_tls(mut self, tls: TlsConnector) -> Self {
-        self.tls = Some(tls);
-        self
-    }
-
     /// Replaces the error of a connection that was closed at once by what the server said before, if
     /// it did: that it has no connection left, or is in protected mode. The library sends several
     /// requests together, and forgets the first answer if another is missing. So this connects again
@@ -81,8 +66,8 @@ impl RedisConnector {
             .set_response_timeout(Some(answer));
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
-            let login = self.client.get_connection_info().redis_settings();
-            let connecting = tls.connect(login, settings);
+            let connecting =
+                tls_connector::connect(self.client.get_connection_info(), tls, settings);
             return self.with_timeout(connecting, TIMEOUT_MESSAGE).await;
         }
         let connecting = self
@@ -111,10 +96,8 @@ impl RedisConnector {
     async fn open_pubsub(&self) -> Result<PubSub, RedisError> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
-            let login = self.client.get_connection_info().redis_settings();
-            return self
-                .with_timeout(tls.connect_pubsub(login), TIMEOUT_MESSAGE)
-                .await;
+            let connecting = tls_connector::connect_pubsub(self.client.get_connection_info(), tls);
+            return self.with_timeout(connecting, TIMEOUT_MESSAGE).await;
         }
         let connecting = self.client.get_async_pubsub();
         self.with_timeout(connecting, "no answer came in time")

@@ -4,68 +4,44 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use redis::aio::{MultiplexedConnection, PubSub};
-use redis::{AsyncConnectionConfig, RedisConnectionInfo, RedisError};
+use redis::{AsyncConnectionConfig, ConnectionAddr, ConnectionInfo, RedisError};
 use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::client::tls;
-
-/// The operating system closes a connection whose other end has not responded for this long.
-const USER_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The server to connect to, and the TLS configuration.
-#[derive(Debug, Clone)]
-pub(super) struct TlsConnector {
-    config: Arc<ClientConfig>,
-    name: String,
-    port: u16,
+pub(super) async fn connect(
+    to: &ConnectionInfo,
+    tls: &Arc<ClientConfig>,
+    settings: AsyncConnectionConfig,
+) -> Result<MultiplexedConnection, RedisError> {
+    let stream = stream(to, tls).await?;
+    let made = MultiplexedConnection::new_with_config(to.redis_settings(), stream, settings).await;
+    let (connection, driver) = made?;
+    // The task ends with the last clone of the connection.
+    tokio::spawn(driver);
+    Ok(connection)
 }
 
-impl TlsConnector {
-    pub(super) fn new(config: Arc<ClientConfig>, name: String, port: u16) -> Self {
-        Self { config, name, port }
-    }
-
-    pub(super) async fn connect(
-        &self,
-        login: &RedisConnectionInfo,
-        settings: AsyncConnectionConfig,
-    ) -> Result<MultiplexedConnection, RedisError> {
-        let stream = self.stream().await?;
-        let made = MultiplexedConnection::new_with_config(login, stream, settings).await;
-        let (connection, driver) = made?;
-        // The task ends with the last clone of the connection.
-        tokio::spawn(driver);
-        Ok(connection)
-    }
-
-    pub(super) async fn connect_pubsub(
-        &self,
-        login: &RedisConnectionInfo,
-    ) -> Result<PubSub, RedisError> {
-        PubSub::new(login, self.stream().await?).await
-    }
-
-    async fn stream(&self) -> io::Result<TlsStream<TcpStream>> {
-        let stream = TcpStream::connect((self.name.as_str(), self.port)).await?;
-        stream.set_nodelay(true)?;
-        with_user_timeout(&stream)?;
-        tls::handshake(stream, &self.config, &self.name).await
-    }
+pub(super) async fn connect_pubsub(
+    to: &ConnectionInfo,
+    tls: &Arc<ClientConfig>,
+) -> Result<PubSub, RedisError> {
+    PubSub::new(to.redis_settings(), stream(to, tls).await?).await
 }
 
-#[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
-fn with_user_timeout(stream: &TcpStream) -> io::Result<()> {
-    socket2::SockRef::from(stream).set_tcp_user_timeout(Some(USER_TIMEOUT))
-}
-
-/// Other systems have no such option: the timeout of each call, and the probes of a listener, must
-/// suffice.
-#[cfg(not(any(target_os = "android", target_os = "fuchsia", target_os = "linux")))]
-fn with_user_timeout(_stream: &TcpStream) -> io::Result<()> {
-    Ok(())
+async fn stream(to: &ConnectionInfo, tls: &Arc<ClientConfig>) -> io::Result<TlsStream<TcpStream>> {
+    // A URL cannot name both TLS and a socket.
+    let ConnectionAddr::Tcp(name, port) = to.addr() else {
+        return Err(io::ErrorKind::Unsupported.into());
+    };
+    let stream = TcpStream::connect((name.as_str(), *port)).await?;
+    stream.set_nodelay(true)?;
+    #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
+    socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(super::USER_TIMEOUT))?;
+    let name = ServerName::try_from(name.clone()).map_err(io::Error::other)?;
+    TlsConnector::from(tls.clone()).connect(name, stream).await
 }
