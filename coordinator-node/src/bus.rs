@@ -15,7 +15,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_backend_kit::Mutex;
+use coordinator_backend_kit::{Mutex, RequestError, StoreError};
 use coordinator_core::{BoxError, BusError, Bytes, ClusterBus, Payload, Start, Topic, scoped};
 use tokio::time::timeout;
 use tracing::warn;
@@ -27,7 +27,7 @@ use flusher::Flusher;
 #[cfg(feature = "json")]
 pub use message::Json;
 pub use message::{Incoming, Malformed, Message};
-use outgoing::{Enqueued, Entry, Outgoing, PublishReceipt, QueueFull, ShutDown};
+use outgoing::{Entry, Outgoing, PublishReceipt, ShutDown};
 use queue::Queue;
 pub use subscribe::{Subscribe, Subscription};
 
@@ -36,57 +36,6 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The number of topics whose wire names are cached.
 const MAX_CACHED_TOPICS: usize = 4_096;
-
-/// A node's bus: one flusher, and one feed for each topic that is subscribed to.
-#[derive(Debug)]
-pub(crate) struct BusRuntime {
-    shared: Arc<Inner>,
-    flusher: Mutex<Option<Handle<()>>>,
-}
-
-impl BusRuntime {
-    /// Starts the flusher. `None`: the backend has no bus.
-    pub(crate) fn start(context: &Arc<Context>) -> Option<Self> {
-        let bus = context.backend.bus.clone()?;
-        let outgoing = Arc::new(Outgoing::new());
-        let flusher = Flusher::new(context.clone(), bus.clone(), outgoing.clone());
-        let flusher = context.tasks.spawn(flusher.run());
-        let shared = Inner {
-            context: context.clone(),
-            payload_limit: bus.capabilities().payload_limit,
-            bus,
-            outgoing,
-            wire_topics: Mutex::default(),
-            feeds: Mutex::default(),
-        };
-        Some(Self {
-            shared: Arc::new(shared),
-            flusher: Mutex::new(Some(flusher)),
-        })
-    }
-
-    /// Returns a handle for users.
-    pub(crate) fn bus(&self) -> Bus {
-        Bus {
-            shared: Ok(self.shared.clone()),
-        }
-    }
-
-    /// Sends the queued messages, for at most 5 seconds. Then every subscription yields `None`,
-    /// even if messages were still waiting in it (H17). Idempotent.
-    pub(crate) async fn close(&self) {
-        self.shared.outgoing.close();
-        let flusher = self.flusher.lock().take();
-        if let Some(mut flusher) = flusher
-            && timeout(FLUSH_TIMEOUT, &mut flusher).await.is_err()
-        {
-            warn!(group = %self.shared.context.group, "messages are left unsent");
-            flusher.abort();
-            self.shared.outgoing.abandon();
-        }
-        self.shared.close_feeds();
-    }
-}
 
 /// The bus of a node, as users see it. Cheap to clone.
 ///
@@ -141,11 +90,43 @@ pub struct PayloadTooLarge {
 }
 
 impl Bus {
-    /// Returns the bus of a node whose backend has none: it rejects every call, and says why.
-    pub(crate) fn missing() -> Self {
-        Self {
-            shared: Err(Missing),
+    /// Starts the flusher. If the backend has no bus, the handle rejects every call, and says why.
+    pub(crate) fn start(context: &Arc<Context>) -> Self {
+        let shared = context.backend.bus.clone().ok_or(Missing).map(|bus| {
+            let outgoing = Arc::new(Outgoing::new());
+            let flusher = Flusher::new(context.clone(), bus.clone(), outgoing.clone());
+            Arc::new(Inner {
+                flusher: Mutex::new(Some(context.tasks.spawn(flusher.run()))),
+                context: context.clone(),
+                payload_limit: bus.capabilities().payload_limit,
+                bus,
+                outgoing,
+                wire_topics: Mutex::default(),
+                feeds: Mutex::default(),
+            })
+        });
+        Self { shared }
+    }
+
+    /// Whether the backend has a bus.
+    pub(crate) fn exists(&self) -> bool {
+        self.shared.is_ok()
+    }
+
+    /// Sends the queued messages, for at most 5 seconds. Then every subscription yields `None`,
+    /// even if messages were still waiting in it (H17). Idempotent.
+    pub(crate) async fn close(&self) {
+        let Ok(shared) = &self.shared else { return };
+        shared.outgoing.close();
+        let flusher = shared.flusher.lock().take();
+        if let Some(mut flusher) = flusher
+            && timeout(FLUSH_TIMEOUT, &mut flusher).await.is_err()
+        {
+            warn!(group = %shared.context.group, "messages are left unsent");
+            flusher.abort();
+            shared.outgoing.abandon();
         }
+        shared.close_feeds();
     }
 
     /// Publishes a message to every subscriber of the topic, including this node's own.
@@ -223,28 +204,27 @@ enum Begun {
 
 /// The second, asynchronous half of a publish.
 async fn finish(begun: Result<Begun, BoxError>, topic: Topic) -> Result<(), BusError> {
+    let failed = |error: StoreError| error.into_bus_error("publish", &topic);
     let receipt = match begun {
         Ok(Begun::Queued(receipt)) => receipt,
         Ok(Begun::Waiting(shared, entry)) => {
-            let now = || shared.context.steady.now();
-            match shared.outgoing.wait_for_room(now, entry).await {
-                Enqueued::Queued(receipt) => receipt,
-                Enqueued::Full => return Err(BusError::unavailable("publish", topic, QueueFull)),
-                Enqueued::Closed => return Err(BusError::rejected("publish", topic, ShutDown)),
-            }
+            shared.outgoing.reserve(&entry).await.map_err(failed)?;
+            let queued = shared.outgoing.push(|| shared.context.steady(), entry);
+            queued.map_err(|error| BusError::rejected("publish", &topic, error))?
         }
         Err(error) => return Err(BusError::rejected("publish", topic, error)),
     };
-    let sent = receipt.await;
-    sent.map_err(|failure| failure.into_error("publish", topic))
+    receipt.await.map_err(failed)
 }
 
-/// The state that all handles, subscriptions and tasks of the bus share.
+/// The state that all handles, subscriptions and tasks of the bus share: one flusher, and one feed
+/// for each topic that is subscribed to.
 struct Inner {
     context: Arc<Context>,
     bus: Arc<dyn ClusterBus>,
     payload_limit: Option<usize>,
     outgoing: Arc<Outgoing>,
+    flusher: Mutex<Option<Handle<()>>>,
     /// The wire names of topics.
     wire_topics: Mutex<BTreeMap<String, Topic>>,
     feeds: Mutex<Feeds>,
@@ -258,14 +238,6 @@ struct Feeds {
     /// The feeds for subscribers that begin in the past. Each has its own.
     dedicated: Vec<Arc<TopicFeed>>,
     closed: bool,
-}
-
-impl fmt::Debug for Inner {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Inner")
-            .field("context", &self.context)
-            .finish_non_exhaustive()
-    }
 }
 
 impl Inner {
@@ -288,20 +260,17 @@ impl Inner {
         wire
     }
 
-    fn begin(self: &Arc<Self>, wire: Topic, payload: Bytes) -> Result<Begun, BoxError> {
+    fn begin(self: &Arc<Self>, topic: Topic, payload: Bytes) -> Result<Begun, BoxError> {
         let given = payload.len();
         if let Some(allowed) = self.payload_limit.filter(|limit| given > *limit) {
             return Err(PayloadTooLarge { given, allowed }.into());
         }
-        let topic = wire;
-        match self
-            .outgoing
-            .offer(|| self.context.steady.now(), Entry { topic, payload })
-        {
-            Ok(Enqueued::Queued(receipt)) => Ok(Begun::Queued(receipt)),
-            Ok(Enqueued::Closed | Enqueued::Full) => Err(ShutDown.into()),
-            Err(entry) => Ok(Begun::Waiting(self.clone(), entry)),
+        let entry = Entry { topic, payload };
+        if !self.outgoing.try_reserve(&entry)? {
+            return Ok(Begun::Waiting(self.clone(), entry));
         }
+        let receipt = self.outgoing.push(|| self.context.steady(), entry)?;
+        Ok(Begun::Queued(receipt))
     }
 
     /// Attaches a subscriber's queue to a feed, and opens the feed for the first subscriber.

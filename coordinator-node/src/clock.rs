@@ -2,7 +2,6 @@
 
 mod watched;
 
-use std::sync::Arc;
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 use std::time::Instant;
 use std::time::{Duration, SystemTime};
@@ -28,24 +27,6 @@ const NOISE: Duration = Duration::from_millis(5);
 pub(crate) struct SystemClock {
     origin: Base,
     last: Mutex<LastReading>,
-}
-
-/// A clock without forward jumps. It measures ages and waits that others rely on, which a jump
-/// would stretch.
-pub(crate) struct SteadyClock(pub(crate) Arc<dyn Clock>);
-
-impl Clock for SteadyClock {
-    fn now(&self) -> Moment {
-        self.0.steady()
-    }
-
-    fn steady(&self) -> Moment {
-        self.0.steady()
-    }
-
-    fn wall_millis(&self) -> u64 {
-        self.0.wall_millis()
-    }
 }
 
 /// The last reading of both clocks.

@@ -16,7 +16,7 @@ use rand::{Rng, RngExt, SeedableRng};
 use tokio_util::sync::CancellationToken;
 
 use crate::active_work::ActiveWork;
-use crate::clock::{SteadyClock, WatchedClock};
+use crate::clock::WatchedClock;
 use crate::history::Recorder;
 use crate::tasks::Tasks;
 
@@ -30,8 +30,6 @@ pub(crate) struct Context {
     pub(crate) instance: Instance,
     pub(crate) backend: Backend,
     pub(crate) clock: Arc<WatchedClock>,
-    /// The same clock without its forward jumps.
-    pub(crate) steady: Arc<dyn Clock>,
     pub(crate) tasks: Tasks,
     /// The ttl and margin of the membership; the defaults of elections and locks.
     pub(crate) trust: LeaseTiming,
@@ -79,7 +77,7 @@ impl Context {
         let member_id = parts
             .member_id
             .unwrap_or_else(|| MemberId::new(format!("member-{instance}")));
-        let clock = Arc::new(WatchedClock::new(parts.clock.clone()));
+        let clock = Arc::new(WatchedClock::new(parts.clock));
         clock.check_at_least_every(parts.trust.clock_check_interval());
         let stopping = CancellationToken::new();
         let (checked_clock, stopped) = (clock.clone(), stopping.clone());
@@ -95,7 +93,6 @@ impl Context {
             has_static_name,
             instance,
             backend: parts.backend,
-            steady: Arc::new(SteadyClock(parts.clock)),
             clock,
             tasks: parts.tasks,
             trust: parts.trust,
@@ -116,6 +113,12 @@ impl Context {
 
     pub(crate) fn now(&self) -> Moment {
         self.clock.now()
+    }
+
+    /// The same clock without its forward jumps. It measures ages and waits that others rely on,
+    /// which a jump would stretch.
+    pub(crate) fn steady(&self) -> Moment {
+        self.clock.steady()
     }
 
     /// Notes that the work of this name was still busy at its drain timeout. `shutdown` reports it

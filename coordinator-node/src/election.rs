@@ -182,7 +182,7 @@ impl Election {
     async fn until_elected(self) -> Result<Leadership, AcquireError> {
         let trust = self.check()?;
         let LeaseSource { locks, votes } = self.source(&trust)?;
-        if self.inner.config.priority > 0 && !self.node.handovers.has_bus() {
+        if self.inner.config.priority > 0 && !self.node.bus.exists() {
             return Err(AcquireError::MissingPart {
                 name: self.name(),
                 part: "bus",

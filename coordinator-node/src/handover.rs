@@ -105,7 +105,7 @@ impl ElectionMessage {
 /// The elections that this node leads, and the listener for requests to hand them over.
 pub(crate) struct Handovers {
     context: Arc<Context>,
-    bus: Option<Bus>,
+    bus: Bus,
     topic: Topic,
     state: Mutex<State>,
 }
@@ -132,7 +132,7 @@ struct Candidate {
 }
 
 impl Handovers {
-    pub(crate) fn new(context: &Arc<Context>, bus: Option<Bus>) -> Arc<Self> {
+    pub(crate) fn new(context: &Arc<Context>, bus: Bus) -> Arc<Self> {
         let topic = Topic::named(scoped(&context.group, "control", "handovers"));
         Arc::new(Self {
             context: context.clone(),
@@ -140,10 +140,6 @@ impl Handovers {
             topic,
             state: Mutex::default(),
         })
-    }
-
-    pub(crate) fn has_bus(&self) -> bool {
-        self.bus.is_some()
     }
 
     /// Registers a term of this node, which can then be asked to hand over.
@@ -175,7 +171,7 @@ impl Handovers {
     }
 
     pub(crate) fn start_listening(self: &Arc<Self>) {
-        if self.bus.is_some() && !std::mem::replace(&mut self.state().listening, true) {
+        if self.bus.exists() && !std::mem::replace(&mut self.state().listening, true) {
             let handovers = self.clone();
             // The task ends with `stopping`.
             drop(
@@ -191,10 +187,10 @@ impl Handovers {
         &self,
         message: ElectionMessage,
     ) -> Result<(), coordinator_core::BusError> {
-        match &self.bus {
-            Some(bus) => bus.publish_raw(&self.topic, message.encode()).await,
-            None => Ok(()),
+        if !self.bus.exists() {
+            return Ok(());
         }
+        self.bus.publish_raw(&self.topic, message.encode()).await
     }
 
     /// Does what a message asks for, if this node leads that election.
@@ -250,10 +246,9 @@ impl Handovers {
     }
 
     async fn read_messages(&self) {
-        let Some(bus) = &self.bus else { return };
         let mut pause = Duration::from_millis(100);
         loop {
-            if let Ok(mut messages) = bus.subscribe_raw(&self.topic).await {
+            if let Ok(mut messages) = self.bus.subscribe_raw(&self.topic).await {
                 while let Some(incoming) = messages.next().await {
                     match incoming {
                         Incoming::Message(message) => {

@@ -82,7 +82,7 @@ impl Node {
 
     /// Messages to and from every member of the group.
     pub fn bus(&self) -> Bus {
-        self.inner.bus()
+        self.inner.bus.clone()
     }
 
     /// The live members of the group, this one included. Keep the handle: it remembers which changes

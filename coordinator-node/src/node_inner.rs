@@ -10,7 +10,7 @@ use coordinator_core::trust::LeaseTiming;
 use tokio::sync::Mutex;
 use tracing::{info, warn};
 
-use crate::bus::{Bus, BusRuntime};
+use crate::bus::Bus;
 use crate::context::Context;
 use crate::errors::{ShutdownError, StartError};
 use crate::handover::Handovers;
@@ -38,7 +38,7 @@ pub(crate) struct NodeServices {
     pub(crate) membership: Membership,
     pub(crate) handovers: Arc<Handovers>,
     pub(crate) voters: Arc<Voters>,
-    bus: Option<Arc<BusRuntime>>,
+    pub(crate) bus: Bus,
     pub(crate) keyspaces: Keyspaces,
 }
 
@@ -57,8 +57,8 @@ impl NodeInner {
         let stop_unless_started = context.stopping.clone().drop_guard();
         let membership = Membership::start(&context, profile).await?;
         let keyspaces = Keyspaces::new(&context, &membership);
-        let bus = BusRuntime::start(&context).map(Arc::new);
-        let handovers = Handovers::new(&context, bus.as_ref().map(|runtime| runtime.bus()));
+        let bus = Bus::start(&context);
+        let handovers = Handovers::new(&context, bus.clone());
         let services = NodeServices {
             context,
             membership,
@@ -111,13 +111,6 @@ impl NodeInner {
 }
 
 impl NodeServices {
-    /// The bus. If the backend has none, the returned handle rejects every call.
-    pub(crate) fn bus(&self) -> Bus {
-        self.bus
-            .as_ref()
-            .map_or_else(Bus::missing, |runtime| runtime.bus())
-    }
-
     fn start_history(&self) {
         let context = self.context.clone();
         if let Some(history) = context.history.clone()
@@ -161,9 +154,7 @@ impl NodeServices {
             overran => overran,
         };
         self.flush_history().await;
-        if let Some(bus) = &self.bus {
-            bus.close().await;
-        }
+        self.bus.close().await;
         context.stopping.cancel();
         match &outcome {
             Ok(()) => info!(group = %context.group, member = %context.member_id, "shut down"),

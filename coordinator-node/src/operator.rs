@@ -6,7 +6,7 @@ use coordinator_core::{
     Backend, BusError, CheckpointError, FencingToken, Group, Instance, Key, MemberId, Topic,
 };
 
-use crate::bus::{Bus, BusRuntime, Missing};
+use crate::bus::{Bus, Missing};
 use crate::context::Context;
 use crate::handover::{ElectionMessage, Handovers};
 use crate::history::{self, HistoryEntry};
@@ -32,14 +32,14 @@ use crate::history::{self, HistoryEntry};
 #[derive(Debug)]
 pub struct Operator {
     context: Arc<Context>,
-    bus: Option<BusRuntime>,
+    bus: Bus,
     handovers: Arc<Handovers>,
 }
 
 impl Operator {
     pub(crate) fn new(context: Arc<Context>) -> Self {
-        let bus = BusRuntime::start(&context);
-        let handovers = Handovers::new(&context, bus.as_ref().map(BusRuntime::bus));
+        let bus = Bus::start(&context);
+        let handovers = Handovers::new(&context, bus.clone());
         Self {
             context,
             bus,
@@ -59,7 +59,7 @@ impl Operator {
 
     /// The bus of the group. It closes when the operator is dropped.
     pub fn bus(&self) -> Bus {
-        self.bus.as_ref().map_or_else(Bus::missing, BusRuntime::bus)
+        self.bus.clone()
     }
 
     /// The entries of the nodes that [keep a history](crate::NodeBuilder::keep_history), the oldest
@@ -88,12 +88,9 @@ impl Operator {
     }
 
     async fn send(&self, message: ElectionMessage) -> Result<(), BusError> {
-        if self.bus.is_none() {
-            return Err(BusError::rejected(
-                "publish",
-                Topic::new("handovers"),
-                Missing,
-            ));
+        if !self.bus.exists() {
+            let topic = Topic::new("handovers");
+            return Err(BusError::rejected("publish", topic, Missing));
         }
         self.handovers.send_to_leader(message).await
     }
@@ -101,11 +98,9 @@ impl Operator {
 
 impl Drop for Operator {
     fn drop(&mut self) {
-        let (bus, stopping) = (self.bus.take(), self.context.stopping.clone());
+        let (bus, stopping) = (self.bus.clone(), self.context.stopping.clone());
         drop(self.context.tasks.spawn(async move {
-            if let Some(bus) = bus {
-                bus.close().await;
-            }
+            bus.close().await;
             stopping.cancel();
         }));
     }

@@ -1,10 +1,9 @@
 //! One subscription to the backend, shared by all local subscribers of its topic.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_backend_kit::Mutex;
+use coordinator_backend_kit::{Mutex, StoreError};
 use coordinator_core::machine::stream::{Receipt, Receiver};
 use coordinator_core::{
     BusError, ClusterBus, Cursor, ErrorKind, Feed, FeedEvent, Frame, GapCause, Moment, Start, Topic,
@@ -16,7 +15,6 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, trace, warn};
 
-use super::outgoing::Failure;
 use super::queue::{Chunk, Event, Queue};
 use crate::context::Context;
 use crate::tasks::catch_panic;
@@ -38,10 +36,10 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone)]
 enum Status {
     /// The feed carries no messages now. Contains the last error, if there was one.
-    Down(Option<Failure>),
+    Down(Option<StoreError>),
     Live,
     /// The feed was refused, and will never carry messages.
-    Refused(Failure),
+    Refused(StoreError),
 }
 
 /// The feed of a topic, and its subscribers.
@@ -50,9 +48,6 @@ pub(super) struct TopicFeed {
     /// The topic's name on the wire.
     pub(super) topic: Topic,
     start: Start,
-    /// Whether the feed stops reading when its subscriber's queue is full, instead of dropping
-    /// messages. Durable subscriptions do (U8).
-    backpressure: bool,
     status: watch::Sender<Status>,
     queues: Mutex<Vec<Arc<Queue>>>,
     ended: CancellationToken,
@@ -62,7 +57,6 @@ impl TopicFeed {
     pub(super) fn new(topic: Topic, start: Start) -> Arc<Self> {
         Arc::new(Self {
             topic,
-            backpressure: start != Start::Now,
             start,
             status: watch::Sender::new(Status::Down(None)),
             queues: Mutex::default(),
@@ -95,7 +89,7 @@ impl TopicFeed {
     }
 
     /// Waits until the feed is live. Returns whether it had to wait.
-    pub(super) async fn live(&self) -> Result<bool, Failure> {
+    pub(super) async fn live(&self) -> Result<bool, StoreError> {
         let mut status = self.status.subscribe();
         let waited = !matches!(*status.borrow(), Status::Live);
         let completion = status.wait_for(|status| !matches!(status, Status::Down(_)));
@@ -107,22 +101,19 @@ impl TopicFeed {
         match completion {
             Status::Live => Ok(waited),
             Status::Refused(failure) | Status::Down(Some(failure)) => Err(failure),
-            Status::Down(None) => Err(Failure::unavailable(NotLive)),
+            Status::Down(None) => Err(StoreError::unavailable(NotLive)),
         }
     }
 
-    /// Whether all subscribers of the topic share the feed.
+    /// Whether all subscribers of the topic share the feed. If not, the feed stops reading when its
+    /// subscriber's queue is full, instead of dropping messages (U8).
     pub(super) fn is_shared(&self) -> bool {
-        !self.backpressure
-    }
-
-    fn is_refused(&self) -> bool {
-        matches!(*self.status.borrow(), Status::Refused(_))
+        self.start == Start::Now
     }
 
     /// Whether a new subscriber may share the feed.
     pub(super) fn is_usable(&self) -> bool {
-        !self.is_refused() && !self.ended.is_cancelled()
+        !matches!(*self.status.borrow(), Status::Refused(_)) && !self.ended.is_cancelled()
     }
 
     /// Delivers events to all subscribers without waiting for any of them.
@@ -150,7 +141,7 @@ impl TopicFeed {
 
     /// How many events may be read now. With backpressure, the feed waits for its only subscriber.
     async fn room(&self) -> usize {
-        if !self.backpressure {
+        if self.is_shared() {
             return CHUNK_EVENTS;
         }
         let queue = self.queues.lock().first().cloned();
@@ -184,7 +175,7 @@ impl Reader {
     ) -> Self {
         Self {
             gaps: GapDetector {
-                receiver: Receiver::new(context.steady.now()),
+                receiver: Receiver::new(context.steady()),
                 own_instance: context.instance,
                 // The store does not keep messages of its own channels.
                 durable: bus.capabilities().durable && !shared.topic.is_channel(),
@@ -232,7 +223,12 @@ impl Reader {
 
     /// Opens the feed and reads it to its end.
     async fn read_once(&mut self) -> Option<Refused> {
-        let mut feed = match self.open().await {
+        let start = match &self.gaps.cursor {
+            Some(cursor) => Start::After(cursor.clone()),
+            None => self.shared.start.clone(),
+        };
+        let topics = [self.shared.topic.clone()];
+        let mut feed = match self.bus.subscribe(&topics, start).await {
             Ok(feed) => feed,
             Err(error) => return self.refused(error),
         };
@@ -247,25 +243,15 @@ impl Reader {
         None
     }
 
-    fn open(&self) -> impl Future<Output = Result<Box<dyn Feed>, BusError>> + use<> {
-        let bus = self.bus.clone();
-        let topic = self.shared.topic.clone();
-        let start = match &self.gaps.cursor {
-            Some(cursor) => Start::After(cursor.clone()),
-            None => self.shared.start.clone(),
-        };
-        async move { bus.subscribe(&[topic], start).await }
-    }
-
     /// Handles a refused subscription. A feed that was live before is always retried: its
     /// subscribers would not learn of the refusal in any other way.
     fn refused(&self, error: BusError) -> Option<Refused> {
         let for_good = error.kind() == ErrorKind::Rejected && !self.gaps.was_live;
         debug!(group = %self.context.group, topic = %self.shared.topic, %error, for_good, "not subscribed");
         let status = if for_good {
-            Status::Refused(Failure::rejected(error))
+            Status::Refused(StoreError::rejected(error))
         } else {
-            Status::Down(Some(Failure::unavailable(error)))
+            Status::Down(Some(StoreError::unavailable(error)))
         };
         self.shared.status.send_replace(status);
         for_good.then_some(Refused)
@@ -274,7 +260,7 @@ impl Reader {
     /// Handles the opening of the feed: from here on, every message arrives or is reported as
     /// missing.
     fn live(&mut self) {
-        let gap = self.gaps.opened(self.context.steady.now());
+        let gap = self.gaps.opened(self.context.steady());
         self.deliver(gap.into_iter().collect());
         self.shared.status.send_replace(Status::Live);
     }
@@ -283,7 +269,7 @@ impl Reader {
     async fn read_chunk(&mut self, feed: &mut dyn Feed) -> bool {
         let room = self.shared.room().await;
         let mut next = feed.next().await;
-        let now = self.context.steady.now();
+        let now = self.context.steady();
         let mut events = Vec::with_capacity(room.min(8));
         let (mut counted, mut bytes, mut going) = (0, 0, true);
         loop {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::StoreError;
 use coordinator_core::machine::stream::{After, Publisher, Retry};
 use coordinator_core::{BusError, ClusterBus, ErrorKind, Frame, FrameKind, Moment, Topic};
 use rand::Rng;
@@ -11,7 +12,7 @@ use rand::rngs::StdRng;
 use tokio::time::timeout;
 use tracing::{debug, trace, warn};
 
-use super::outgoing::{Batch, Entry, Failure, Next, Outcome, Outgoing, QUEUE_TIMEOUT, QueueFull};
+use super::outgoing::{Batch, Entry, Next, Outcome, Outgoing, QUEUE_TIMEOUT, QueueFull};
 use crate::context::Context;
 use crate::tasks::catch_panic;
 use crate::telemetry;
@@ -75,7 +76,7 @@ impl Flusher {
             biased;
             () = self.outgoing.arrived() => {}
             () = context.clock.sleep_until_steady(deadline) => {
-                let beacons = self.due_beacons(context.steady.now());
+                let beacons = self.due_beacons(context.steady());
                 self.send_beacons(beacons).await;
             }
         }
@@ -91,13 +92,13 @@ impl Flusher {
     /// Sends a batch, unless its publishers no longer wait for it: after an outage, no old message
     /// may be taken for a new one (E16).
     async fn send_batch(&mut self, mut batch: Batch) {
-        let now = self.context.steady.now();
+        let now = self.context.steady();
         let waited = now.since(batch.created_at);
         let entries = batch.take_entries();
         let count = entries.len();
         self.note_queue(count);
         let outcome = if waited > QUEUE_TIMEOUT {
-            Outcome::all(count, &Failure::unavailable(QueueFull))
+            Outcome::all(count, &StoreError::unavailable(QueueFull))
         } else {
             let entries = entries.into_iter();
             let stamp = |entry: Entry| self.publisher.stamp(now, &entry.topic, entry.payload);
@@ -122,7 +123,7 @@ impl Flusher {
         if failed > 0 {
             telemetry::count(telemetry::BUS_PUBLISHED, failed, &[("outcome", "failed")]);
         }
-        let took = self.context.steady.now().since(began).as_secs_f64();
+        let took = self.context.steady().since(began).as_secs_f64();
         telemetry::observe(telemetry::BUS_PUBLISH_SECONDS, took, &[]);
         self.note_queue(0);
         trace!(group = %self.context.group, sent, failed, "published");
@@ -138,7 +139,7 @@ impl Flusher {
     /// the frames are sent again with the same sequence numbers.
     async fn send(&mut self, frames: &[Frame], messages: usize) -> Outcome {
         let bytes = frames.iter().map(|frame| frame.payload.len()).sum();
-        let retry = Retry::new(self.context.steady.now(), frames.len());
+        let retry = Retry::new(self.context.steady(), frames.len());
         let mut retry = retry.with_bytes(bytes);
         match self.attempts(frames, &mut retry).await {
             Ok(()) => Outcome::Sent,
@@ -165,7 +166,7 @@ impl Flusher {
             let failure = match sent {
                 Ok(()) => None,
                 Err(Ended::Failed(failure)) => Some(failure),
-                Err(Ended::Split) => Some(Failure::indeterminate("a single frame was split")),
+                Err(Ended::Split) => Some(StoreError::indeterminate("a single frame was split")),
             };
             if index < messages {
                 failures.push(failure);
@@ -177,10 +178,12 @@ impl Flusher {
 
     /// Reuses the numbers of messages that were certainly not sent, so that no subscriber misses
     /// them.
-    fn take_back(&mut self, frames: &[Frame], failures: &[Option<Failure>]) {
+    fn take_back(&mut self, frames: &[Frame], failures: &[Option<StoreError>]) {
         // In reverse, because only the last number of a stream can be reused.
         for (frame, failure) in frames.iter().zip(failures).rev() {
-            if failure.as_ref().is_some_and(Failure::is_certain) {
+            if let Some(failure) = failure
+                && failure.kind() != ErrorKind::Indeterminate
+            {
                 self.publisher.take_back(frame);
             }
         }
@@ -191,7 +194,7 @@ impl Flusher {
             let Err(error) = self.attempt(frames, retry.deadline()).await else {
                 return Ok(());
             };
-            let now = self.context.steady.now();
+            let now = self.context.steady();
             let after = retry.failed(now, error.kind(), self.random.next_u64());
             debug!(group = %self.context.group, frames = frames.len(), %error, ?after, "publish failed");
             let failure = match after {
@@ -200,9 +203,9 @@ impl Flusher {
                     continue;
                 }
                 After::Split => return Err(Ended::Split),
-                After::Unavailable => Failure::unavailable(error),
-                After::Indeterminate => Failure::indeterminate(error),
-                After::Rejected => Failure::rejected(error),
+                After::Unavailable => StoreError::unavailable(error),
+                After::Indeterminate => StoreError::indeterminate(error),
+                After::Rejected => StoreError::rejected(error),
             };
             // Subscribers must learn that a message may be missing (U2): a beacon tells them now
             // or, if it fails as well, later.
@@ -220,7 +223,7 @@ impl Flusher {
                 .map_or(Topic::new("*"), |frame| frame.topic.clone());
             BusError::indeterminate("publish", topic, why)
         };
-        let left = deadline.since(self.context.steady.now());
+        let left = deadline.since(self.context.steady());
         let within = (left / 2).max(SHORTEST_ATTEMPT);
         match timeout(within, catch_panic(self.bus.publish(frames))).await {
             Ok(Ok(answer)) => answer,
@@ -238,7 +241,7 @@ impl Flusher {
         if beacons.is_empty() {
             return;
         }
-        let now = self.context.steady.now();
+        let now = self.context.steady();
         let Err(error) = self.attempt(&beacons, now + BEACON_RETRY).await else {
             return;
         };
@@ -247,7 +250,7 @@ impl Flusher {
             // A later attempt would be refused as well.
             ErrorKind::Rejected => {}
             ErrorKind::Unavailable | ErrorKind::Indeterminate | ErrorKind::Quarantined { .. } => {
-                let again = self.context.steady.now() + BEACON_RETRY;
+                let again = self.context.steady() + BEACON_RETRY;
                 self.publisher.remind(again, &beacons);
             }
         }
@@ -257,7 +260,7 @@ impl Flusher {
     /// tail.
     async fn send_last_beacons(&mut self) {
         if self.beacons {
-            let last_beacons = self.publisher.retire(self.context.steady.now());
+            let last_beacons = self.publisher.retire(self.context.steady());
             self.send_beacons(last_beacons).await;
         }
     }
@@ -273,5 +276,5 @@ impl Drop for Flusher {
 /// The reasons why a batch was not sent as a whole.
 enum Ended {
     Split,
-    Failed(Failure),
+    Failed(StoreError),
 }

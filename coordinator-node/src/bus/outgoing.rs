@@ -2,16 +2,14 @@
 //! next one.
 
 use std::collections::VecDeque;
-use std::error::Error;
-use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use coordinator_backend_kit::Mutex;
-use coordinator_core::{BoxError, BusError, Bytes, Moment, Topic};
+use coordinator_backend_kit::{Mutex, StoreError};
+use coordinator_core::{Bytes, Moment, Topic};
 use tokio::sync::{Notify, Semaphore, TryAcquireError};
 use tokio::time::timeout;
 
@@ -79,44 +77,36 @@ impl Outgoing {
         }
     }
 
-    /// Queues a message at once, if there is room. `Err`: there is no room yet.
-    pub(super) fn offer(
-        &self,
-        now: impl FnOnce() -> Moment,
-        entry: Entry,
-    ) -> Result<Enqueued, Entry> {
+    /// Takes room for a message, if there is some now.
+    pub(super) fn try_reserve(&self, entry: &Entry) -> Result<bool, ShutDown> {
         match self.room.try_acquire_many(entry.cost()) {
             Ok(permit) => {
                 permit.forget();
-                Ok(self.push(now, entry))
+                Ok(true)
             }
-            Err(TryAcquireError::Closed) => Ok(Enqueued::Closed),
-            Err(TryAcquireError::NoPermits) => Err(entry),
+            Err(TryAcquireError::NoPermits) => Ok(false),
+            Err(TryAcquireError::Closed) => Err(ShutDown),
         }
     }
 
-    /// Waits for room in the order of the calls, and queues the message. If the future is dropped,
-    /// the message is withdrawn.
-    pub(super) async fn wait_for_room(
+    /// Waits for room for a message, in the order of the calls. Cancel safe.
+    pub(super) async fn reserve(&self, entry: &Entry) -> Result<(), StoreError> {
+        let room = timeout(QUEUE_TIMEOUT, self.room.acquire_many(entry.cost())).await;
+        let room = room.map_err(|_| StoreError::unavailable(QueueFull))?;
+        room.map_err(|_| StoreError::rejected(ShutDown))?.forget();
+        Ok(())
+    }
+
+    /// Queues a message for which room was reserved.
+    pub(super) fn push(
         &self,
         now: impl FnOnce() -> Moment,
         entry: Entry,
-    ) -> Enqueued {
-        match timeout(QUEUE_TIMEOUT, self.room.acquire_many(entry.cost())).await {
-            Ok(Ok(permit)) => {
-                permit.forget();
-                self.push(now, entry)
-            }
-            Ok(Err(_)) => Enqueued::Closed,
-            Err(_) => Enqueued::Full,
-        }
-    }
-
-    fn push(&self, now: impl FnOnce() -> Moment, entry: Entry) -> Enqueued {
+    ) -> Result<PublishReceipt, ShutDown> {
         let mut batches = self.batches.lock();
         if batches.closed {
             self.free(entry.cost());
-            return Enqueued::Closed;
+            return Err(ShutDown);
         }
         if batches.waiting.is_empty() {
             self.arrived.notify_one();
@@ -124,10 +114,7 @@ impl Outgoing {
         if batches.waiting.back().is_none_or(Batch::is_full) {
             batches.waiting.push_back(Batch::new(now()));
         }
-        match batches.waiting.back_mut() {
-            Some(batch) => Enqueued::Queued(batch.push(entry)),
-            None => Enqueued::Closed,
-        }
+        Ok(batches.waiting.back_mut().ok_or(ShutDown)?.push(entry))
     }
 
     /// Waits until something was queued, or the queue closed.
@@ -174,7 +161,7 @@ impl Outgoing {
             std::mem::take(&mut batches.waiting)
         };
         for batch in waiting {
-            let failed = Outcome::all(batch.len(), &Failure::unavailable(ShutDown));
+            let failed = Outcome::all(batch.entries.len(), &StoreError::unavailable(ShutDown));
             self.complete(&batch, failed);
         }
         self.room.close();
@@ -183,16 +170,6 @@ impl Outgoing {
     fn free(&self, cost: u32) {
         self.room.add_permits(cost as usize);
     }
-}
-
-/// The result of queueing a message.
-#[derive(Debug)]
-pub(super) enum Enqueued {
-    Queued(PublishReceipt),
-    /// There was no room in the queue for too long.
-    Full,
-    /// The bus is shut down, and did not accept the message.
-    Closed,
 }
 
 /// Messages that are sent together.
@@ -238,10 +215,6 @@ impl Batch {
     pub(super) fn take_entries(&mut self) -> Vec<Entry> {
         std::mem::take(&mut self.entries)
     }
-
-    pub(super) fn len(&self) -> usize {
-        self.entries.len()
-    }
 }
 
 /// Notifies the publishers of the batch, for whatever reason it ends.
@@ -257,86 +230,14 @@ pub(super) enum Outcome {
     /// The backend has accepted every message.
     Sent,
     /// One result for each message; `None`: accepted.
-    Mixed(Vec<Option<Failure>>),
+    Mixed(Vec<Option<StoreError>>),
     /// The flusher ended while the batch was in flight.
     Unknown,
 }
 
 impl Outcome {
-    pub(super) fn all(count: usize, failure: &Failure) -> Self {
+    pub(super) fn all(count: usize, failure: &StoreError) -> Self {
         Self::Mixed(vec![Some(failure.clone()); count])
-    }
-}
-
-/// The reason why a message was not published. Several callers may share it.
-#[derive(Debug, Clone)]
-pub(super) struct Failure {
-    kind: FailureKind,
-    source: Arc<dyn Error + Send + Sync>,
-}
-
-#[derive(Debug, Clone, Copy)]
-enum FailureKind {
-    Unavailable,
-    Indeterminate,
-    Rejected,
-}
-
-impl Failure {
-    pub(super) fn unavailable(source: impl Into<BoxError>) -> Self {
-        Self::new(FailureKind::Unavailable, source)
-    }
-
-    pub(super) fn indeterminate(source: impl Into<BoxError>) -> Self {
-        Self::new(FailureKind::Indeterminate, source)
-    }
-
-    pub(super) fn rejected(source: impl Into<BoxError>) -> Self {
-        Self::new(FailureKind::Rejected, source)
-    }
-
-    /// Whether the message was certainly not sent, and will not be.
-    pub(super) fn is_certain(&self) -> bool {
-        match self.kind {
-            FailureKind::Unavailable | FailureKind::Rejected => true,
-            FailureKind::Indeterminate => false,
-        }
-    }
-
-    fn new(kind: FailureKind, source: impl Into<BoxError>) -> Self {
-        let source = Arc::from(source.into());
-        Self { kind, source }
-    }
-
-    /// Converts the failure into an error for the caller, with the caller's name of the topic.
-    pub(super) fn into_error(self, operation: &'static str, topic: Topic) -> BusError {
-        let source = SharedError(self.source);
-        match self.kind {
-            FailureKind::Unavailable => BusError::unavailable(operation, topic, source),
-            FailureKind::Indeterminate => BusError::indeterminate(operation, topic, source),
-            FailureKind::Rejected => BusError::rejected(operation, topic, source),
-        }
-    }
-}
-
-/// An error that several callers share.
-struct SharedError(Arc<dyn Error + Send + Sync>);
-
-impl fmt::Debug for SharedError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl fmt::Display for SharedError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl Error for SharedError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        self.0.source()
     }
 }
 
@@ -379,10 +280,10 @@ pub(super) struct PublishReceipt {
 }
 
 impl PublishReceipt {
-    fn outcome(&self) -> Option<Result<(), Failure>> {
+    fn outcome(&self) -> Option<Result<(), StoreError>> {
         Some(match self.completion.outcome.get()? {
             Outcome::Sent => Ok(()),
-            Outcome::Unknown => Err(Failure::indeterminate(ShutDown)),
+            Outcome::Unknown => Err(StoreError::indeterminate(ShutDown)),
             Outcome::Mixed(each) => match each.get(self.index) {
                 Some(Some(failure)) => Err(failure.clone()),
                 Some(None) | None => Ok(()),
@@ -402,7 +303,7 @@ impl PublishReceipt {
 }
 
 impl Future for PublishReceipt {
-    type Output = Result<(), Failure>;
+    type Output = Result<(), StoreError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         if let Some(outcome) = self.outcome() {

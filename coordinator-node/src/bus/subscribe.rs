@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use coordinator_backend_kit::RequestError;
 use coordinator_core::{BoxError, BusError, Gap, GapCause, MemberId, Payload, Start, Topic};
 use futures_core::Stream;
 use tokio::task::coop::poll_proceed;
@@ -89,10 +90,7 @@ impl<T: Payload> Subscribe<T> {
     async fn subscribe(self) -> Result<Subscription<T>, BusError> {
         let rejected =
             |source: BoxError| BusError::rejected("subscribe", self.topic.untyped(), source);
-        let bus = self
-            .bus
-            .clone()
-            .map_err(|missing| rejected(missing.into()))?;
+        let bus = self.bus.map_err(|missing| rejected(missing.into()))?;
         self.topic.check().map_err(|bad| rejected(bad.into()))?;
         if self.topic.is_channel() {
             self.start.must_be_now()?;
@@ -122,7 +120,7 @@ impl<T: Payload> Subscribe<T> {
                 }
                 Ok(subscription)
             }
-            Err(failure) => Err(failure.into_error("subscribe", subscription.topic.untyped())),
+            Err(failure) => Err(failure.into_bus_error("subscribe", &subscription.topic.untyped())),
         }
     }
 }

@@ -222,7 +222,6 @@ impl Clock for VirtualClock {
 /// A node's bus, without the rest of the node.
 struct Member {
     context: Arc<Context>,
-    runtime: BusRuntime,
     bus: Bus,
 }
 
@@ -242,13 +241,8 @@ impl Member {
             required: Vec::new(),
             random: StdRng::seed_from_u64(bits),
         }));
-        let runtime = BusRuntime::start(&context).unwrap();
-        let bus = runtime.bus();
-        Self {
-            context,
-            runtime,
-            bus,
-        }
+        let bus = Bus::start(&context);
+        Self { context, bus }
     }
 
     async fn publish(&self, text: &str) {
@@ -638,7 +632,7 @@ async fn a_tail_lost_just_before_a_shutdown_is_reported() {
     let mut inbox = b.subscribe().await;
     broker.script(|_| Reply::Deliver(Box::new(|frame| frame.kind == FrameKind::Beacon)));
     a.publish("lost").await;
-    a.runtime.close().await;
+    a.bus.close().await;
     assert_eq!(
         next(&mut inbox).await,
         Received::Gap(GapCause::Lost, Some(1))
@@ -860,7 +854,9 @@ async fn an_empty_or_over_long_topic_is_rejected() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_without_a_bus_says_which_part_is_missing() {
-    let bus = Bus::missing();
+    let bus = Bus {
+        shared: Err(Missing),
+    };
     let error = bus.publish(&NEWS, &"x".to_owned()).await.unwrap_err();
     let BusError::Rejected { source, .. } = error else {
         panic!("rejected: {error}");
@@ -891,7 +887,7 @@ async fn a_closed_bus_sends_what_is_queued_and_delivers_nothing_more() {
         text("0"),
         "the rest of the chunk is at hand"
     );
-    a.runtime.close().await;
+    a.bus.close().await;
     assert!(own.next().await.is_none());
     assert!(held.next().await.is_none());
     assert!(join_all(sent).await.iter().all(Result::is_ok));
@@ -900,7 +896,7 @@ async fn a_closed_bus_sends_what_is_queued_and_delivers_nothing_more() {
     assert!(matches!(error, BusError::Rejected { .. }), "{error}");
     let error = a.bus.subscribe(&NEWS).await.unwrap_err();
     assert!(matches!(error, BusError::Rejected { .. }), "{error}");
-    a.runtime.close().await;
+    a.bus.close().await;
     a.context.stopping.cancel();
     a.context.tasks.idle().await;
 }
@@ -914,7 +910,7 @@ async fn closing_is_bounded_and_those_who_wait_are_told() {
     let waiting = a.bus.publish(&NEWS, &"x".to_owned());
     let mut inbox = a.subscribe().await;
     let began = Instant::now();
-    a.runtime.close().await;
+    a.bus.close().await;
     assert!(began.elapsed() <= Duration::from_secs(6));
     assert!(matches!(waiting.await, Err(BusError::Indeterminate { .. })));
     assert!(inbox.next().await.is_none());

@@ -70,7 +70,7 @@ impl Election {
     /// Asks the leader again and again. Returns only with an error.
     async fn ask_to_hand_over(&self, successor: &MemberId, leading: bool) -> TransferError {
         let handovers = &self.node.handovers;
-        if !leading && !handovers.has_bus() {
+        if !leading && !self.node.bus.exists() {
             return TransferError::MissingPart {
                 name: self.name(),
                 part: "bus",
