@@ -20,7 +20,7 @@ pub use self::config::ElectionConfig;
 pub use self::leadership::{Leadership, WorkResult};
 pub use self::observer::{Observer, Term};
 use crate::errors::{AcquireError, RunError};
-use crate::lease::{Campaign, CampaignConfig, Ended, LeaseHandle, start_work};
+use crate::lease::{CampaignConfig, Ended, LeaseHandle, campaign, start_work};
 use crate::node_inner::NodeInner;
 use crate::vote::{LiveLocks, Quorum, VoteConfig, Votes};
 
@@ -183,10 +183,7 @@ impl Election {
         let trust = self.check()?;
         let LeaseSource { locks, votes } = self.source(&trust)?;
         if self.inner.config.priority > 0 && !self.node.bus.exists() {
-            return Err(AcquireError::MissingPart {
-                name: self.name(),
-                part: "bus",
-            });
+            return Err(AcquireError::missing_part(self.name(), "bus"));
         }
         self.cool_down().await?;
         let config = CampaignConfig {
@@ -197,31 +194,24 @@ impl Election {
             patience: Patience::Wait,
             stall_limit: self.inner.config.stall_limit,
             drain_timeout: self.drain_timeout(),
-            floor: self.history().floor,
+            floor: self.inner.history.lock().floor,
             changed: self.inner.changed.clone(),
         };
         // The voter campaigns only while this call waits.
         let _candidacy = votes.map(|votes| votes.campaign(config.floor));
-        let campaign = Campaign::start(&self.node.context, &locks, config);
-        let name = self.name();
         let elected = tokio::select! {
             biased;
-            elected = campaign.elected(&name) => elected?,
+            elected = campaign(&self.node.context, &locks, config) => elected?,
             () = self.announce_candidacy() => None,
         };
-        match elected {
-            Some(held) => {
-                let (handovers, priority) = (&self.node.handovers, self.inner.config.priority);
-                let token = held.state().lease_info().token;
-                handovers.register(&self.inner.key, token, held.handle(), priority);
-                let mut history = self.history();
-                history.floor = history.floor.max(Some(token));
-                drop(history);
-                Ok(Leadership::new(self.node.clone(), held))
-            }
-            // A campaign that waits never ends like this.
-            None => Err(AcquireError::ShuttingDown { name: self.name() }),
-        }
+        // A campaign that waits never ends without a lease.
+        let held = elected.ok_or_else(|| AcquireError::ShuttingDown { name: self.name() })?;
+        let (handovers, priority) = (&self.node.handovers, self.inner.config.priority);
+        let token = held.state().lease_info().token;
+        handovers.register(&self.inner.key, token, held.handle(), priority);
+        let mut history = self.inner.history.lock();
+        history.floor = history.floor.max(Some(token));
+        Ok(Leadership::new(self.node.clone(), held))
     }
 
     /// Observes who leads, without taking part. Keep the observer: a new one knows no leader until it
@@ -239,7 +229,7 @@ impl Election {
         let context = &self.node.context;
         let pause = self.node.handovers.take_pause(&self.inner.key);
         let pause_ends = pause.map(|pause| context.now() + pause);
-        let Some(not_before) = self.history().not_before.max(pause_ends) else {
+        let Some(not_before) = self.inner.history.lock().not_before.max(pause_ends) else {
             return Ok(());
         };
         tokio::select! {
@@ -258,61 +248,42 @@ impl Election {
         let context = &self.node.context;
         handle.drain(None);
         let max_wait = (self.drain_timeout()).saturating_add(LeaseTiming::with_drift(self.ttl()));
-        if tokio::time::timeout(max_wait, handle.finished())
-            .await
-            .is_err()
-        {
+        let finished = tokio::time::timeout(max_wait, handle.finished()).await;
+        if finished.is_err() {
             warn!(key = %self.inner.key, "the guard outlives its term: the lease runs out by itself");
         }
         if lost {
-            self.history().not_before = Some(context.now() + self.inner.config.cool_down);
+            self.inner.history.lock().not_before =
+                Some(context.now() + self.inner.config.cool_down);
         }
     }
 
     fn check(&self) -> Result<LeaseTiming, AcquireError> {
-        let context = &self.node.context;
-        self.inner
-            .config
-            .check(context.trust.ttl())
-            .map_err(|source| AcquireError::Rejected {
-                name: self.name(),
-                source,
-            })
+        let trust = self.inner.config.check(self.node.context.trust.ttl());
+        trust.map_err(|source| AcquireError::rejected(self.name(), source))
     }
 
     /// Selects the backend that grants the lease: the store, the votes, or both together.
     fn source(&self, trust: &LeaseTiming) -> Result<LeaseSource, AcquireError> {
-        let missing = |part| AcquireError::MissingPart {
-            name: self.name(),
-            part,
-        };
-        let context = &self.node.context;
+        let (node, context) = (&self.node, &self.node.context);
+        let missing = |part| AcquireError::missing_part(self.name(), part);
         let store = context.backend.locks.clone();
-        let Some(quorum) = self.inner.config.by_vote.clone() else {
-            let locks = store.ok_or_else(|| missing("locks"))?;
-            return Ok(LeaseSource { locks, votes: None });
+        let store = store.ok_or_else(|| missing("locks"));
+        let Some(quorum) = &self.inner.config.by_vote else {
+            return store.map(|locks| LeaseSource { locks, votes: None });
         };
         if context.backend.bus.is_none() {
             return Err(missing("bus"));
         }
-        let live = quorum == Quorum::Live;
+        let store = (*quorum == Quorum::Live).then_some(store).transpose()?;
         let vote = VoteConfig {
             key: self.inner.key.clone(),
             name: self.inner.config.name.clone(),
-            quorum,
+            quorum: quorum.clone(),
             trust: *trust,
         };
-        let store = if live {
-            Some(store.ok_or_else(|| missing("locks"))?)
-        } else {
-            None
-        };
-        let (voters, membership) = (&self.node.voters, &self.node.membership);
-        let votes = voters.votes(context, membership, &vote);
-        let votes = votes.map_err(|source| AcquireError::Rejected {
-            name: self.name(),
-            source,
-        })?;
+        let votes = node.voters.votes(context, &node.membership, &vote);
+        let votes = votes.map_err(|source| AcquireError::rejected(self.name(), source))?;
         let locks: Arc<dyn LockBackend> = match store {
             Some(store) => Arc::new(LiveLocks::new(context, votes.clone(), store)),
             None => votes.clone(),
@@ -322,9 +293,7 @@ impl Election {
     }
 
     fn ttl(&self) -> Duration {
-        let config = &self.inner.config;
-        let default = config.default_ttl(self.node.context.trust.ttl());
-        config.ttl.unwrap_or(default)
+        self.inner.config.ttl_or(self.node.context.trust.ttl())
     }
 
     fn drain_timeout(&self) -> Duration {
@@ -336,10 +305,6 @@ impl Election {
 
     fn name(&self) -> String {
         format!("election/{}", self.inner.config.name)
-    }
-
-    fn history(&self) -> std::sync::MutexGuard<'_, ElectionHistory> {
-        self.inner.history.lock()
     }
 }
 

@@ -131,6 +131,18 @@ pub enum AcquireError {
     },
 }
 
+impl AcquireError {
+    pub(crate) fn rejected(name: impl Into<String>, source: impl Into<BoxError>) -> Self {
+        let (name, source) = (name.into(), source.into());
+        Self::Rejected { name, source }
+    }
+
+    pub(crate) fn missing_part(name: impl Into<String>, part: &'static str) -> Self {
+        let name = name.into();
+        Self::MissingPart { name, part }
+    }
+}
+
 /// The reasons why `run` failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]

@@ -9,9 +9,9 @@ mod requests;
 mod state;
 mod term_record;
 
-pub(crate) use driver::{Campaign, CampaignConfig};
+pub(crate) use driver::{CampaignConfig, CampaignResult, campaign};
 pub use guard::LeaseView;
-pub(crate) use guard::impl_lease_guard;
+pub(crate) use guard::{impl_lease_guard, impl_lease_view};
 pub(crate) use held::{HeldLease, LeaseHandle, start_work};
 pub(crate) use options::{check_spans, lease_timing};
-pub(crate) use state::{Ended, LeaseState, LeaseStateParts};
+pub(crate) use state::{Ended, LeaseState};

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::machine::lease::Patience;
+use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{BoxError, Key};
 use tokio::sync::Notify;
 
 use crate::errors::{AcquireError, ReleaseError, RunError};
 use crate::lease::{
-    Campaign, CampaignConfig, Ended, HeldLease, LeaseState, check_spans, impl_lease_guard,
+    CampaignConfig, Ended, HeldLease, LeaseState, campaign, check_spans, impl_lease_guard,
     lease_timing, start_work,
 };
 use crate::node_inner::NodeInner;
@@ -206,18 +207,11 @@ impl Lock {
 
     async fn campaign(&self, patience: Patience) -> Result<Option<LockGuard>, AcquireError> {
         let context = &self.node.context;
-        let rejected = |source| AcquireError::Rejected {
-            name: self.name(),
-            source,
+        let rejected = |source| AcquireError::rejected(self.name(), source);
+        let trust = self.check().map_err(rejected)?;
+        let Some(locks) = &context.backend.locks else {
+            return Err(AcquireError::missing_part(self.name(), "locks"));
         };
-        self.check().map_err(rejected)?;
-        let trust = lease_timing(self.config.ttl, self.config.margin, context.trust.ttl())
-            .map_err(rejected)?;
-        let locks = context.backend.locks.clone();
-        let locks = locks.ok_or_else(|| AcquireError::MissingPart {
-            name: self.name(),
-            part: "locks",
-        })?;
         let config = CampaignConfig {
             key: self.key.clone(),
             name: self.name(),
@@ -230,18 +224,18 @@ impl Lock {
             floor: None,
             changed: Arc::new(Notify::new()),
         };
-        let held = Campaign::start(context, &locks, config)
-            .elected(&self.name())
-            .await?;
+        let held = campaign(context, locks, config).await?;
         Ok(held.map(|held| LockGuard {
             held,
             node: self.node.clone(),
         }))
     }
 
-    fn check(&self) -> Result<(), BoxError> {
-        coordinator_core::check_name("lock", &self.config.name)?;
-        check_spans(self.config.drain_timeout, self.config.stall_limit)
+    fn check(&self) -> Result<LeaseTiming, BoxError> {
+        let config = &self.config;
+        coordinator_core::check_name("lock", &config.name)?;
+        check_spans(config.drain_timeout, config.stall_limit)?;
+        lease_timing(self.ttl(), config.margin)
     }
 
     fn ttl(&self) -> Duration {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
-use coordinator_core::check_name;
+use coordinator_core::{BoxError, check_name};
 
 use self::calendar::Calendar;
 pub use self::record::{LastRun, ScheduleState};
@@ -115,10 +115,7 @@ impl Schedule {
     fn scheduler(&self) -> Result<Scheduler, AcquireError> {
         let context = self.node.context.clone();
         let name = format!("{}{}", record::PREFIX, self.name);
-        let rejected = |source| AcquireError::Rejected {
-            name: name.clone(),
-            source,
-        };
+        let rejected = |source: BoxError| AcquireError::rejected(&name, source);
         check_name("schedule", &self.name).map_err(|error| rejected(error.into()))?;
         if self.skip_after < Duration::from_secs(1) {
             let text = "to skip after less than 1s would skip punctual runs: choose more";
@@ -126,8 +123,7 @@ impl Schedule {
         }
         let calendar = Calendar::new(&self.cron, &self.time_zone).map_err(rejected)?;
         let Some(store) = context.backend.checkpoints.clone() else {
-            let part = "checkpoints";
-            return Err(AcquireError::MissingPart { name, part });
+            return Err(AcquireError::missing_part(name, "checkpoints"));
         };
         Ok(Scheduler {
             context,

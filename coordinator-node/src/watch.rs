@@ -4,14 +4,13 @@
 //! Tokio wakes them in a random order, from a generator that no test can seed. Two runs of the same
 //! test would then differ, and the memory backend promises that they do not.
 
-use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use tokio::sync::Notify;
 
 /// Changes the value.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Sender<T>(Arc<Shared<T>>);
 
 /// Reads the value, and waits for changes.
@@ -26,10 +25,9 @@ pub(crate) struct Receiver<T> {
 pub(crate) struct Closed;
 
 /// The current value. It is a read lock: do not hold it across an await.
-#[derive(Debug)]
-pub(crate) struct Ref<'a, T>(RwLockReadGuard<'a, T>);
+pub(crate) type Ref<'a, T> = RwLockReadGuard<'a, T>;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Shared<T> {
     value: RwLock<T>,
     version: AtomicU64,
@@ -46,15 +44,7 @@ pub(crate) fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
 
 impl<T> Shared<T> {
     fn read(&self) -> Ref<'_, T> {
-        Ref(self.value.read().unwrap_or_else(PoisonError::into_inner))
-    }
-}
-
-impl<T> Deref for Ref<'_, T> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        &self.0
+        self.value.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -93,6 +83,14 @@ impl<T> Sender<T> {
         });
     }
 
+    /// Replaces the value. If it is the same as before, nobody is woken.
+    pub(crate) fn send_if_different(&self, value: T)
+    where
+        T: PartialEq,
+    {
+        self.send_if_modified(|kept| std::mem::replace(kept, value) != *kept);
+    }
+
     /// Changes the value. `change` returns whether it changed anything; if not, nobody is woken.
     pub(crate) fn send_if_modified(&self, change: impl FnOnce(&mut T) -> bool) -> bool {
         {
@@ -104,12 +102,6 @@ impl<T> Sender<T> {
         }
         self.0.changed.notify_waiters();
         true
-    }
-}
-
-impl<T: Default> Default for Sender<T> {
-    fn default() -> Self {
-        Self::new(T::default())
     }
 }
 

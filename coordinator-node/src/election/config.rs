@@ -114,15 +114,15 @@ impl ElectionConfig {
         if let Some(quorum) = &self.by_vote {
             quorum.check()?;
         }
-        lease_timing(self.ttl, self.margin, self.default_ttl(default_ttl))
+        lease_timing(self.ttl_or(default_ttl), self.margin)
     }
 
-    /// The ttl of an election that sets none.
-    pub(crate) fn default_ttl(&self, lease_ttl: Duration) -> Duration {
-        match &self.by_vote {
+    /// The ttl of the election, on a node whose leases have `lease_ttl`.
+    pub(crate) fn ttl_or(&self, lease_ttl: Duration) -> Duration {
+        self.ttl.unwrap_or(match self.by_vote {
             Some(_) => VOTE_WINDOW,
             None => lease_ttl,
-        }
+        })
     }
 }
 

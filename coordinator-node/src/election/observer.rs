@@ -84,11 +84,7 @@ impl Observer {
 
     /// Waits until a member leads. `None`: the node has shut down. Cancel safe.
     pub async fn leader(&mut self) -> Option<Term> {
-        self.terms
-            .wait_for(Option::is_some)
-            .await
-            .ok()
-            .and_then(|term| term.clone())
+        self.terms.wait_for(Option::is_some).await.ok()?.clone()
     }
 }
 
@@ -130,9 +126,8 @@ impl TermWatcher {
             // Created before the holder is read, so that a change in between is not missed.
             let (locks, key) = (self.locks.clone(), self.key.clone());
             let hint = async move {
-                match locks.changed(&key).await {
-                    Ok(()) => {}
-                    Err(_) => std::future::pending().await,
+                if locks.changed(&key).await.is_err() {
+                    std::future::pending::<()>().await;
                 }
             };
             let changed = self.changed.clone();
@@ -169,13 +164,7 @@ impl TermWatcher {
             leader: holder.owner,
             token: holder.token,
         });
-        self.terms.send_if_modified(|known| {
-            let modified = *known != term;
-            if modified {
-                *known = term;
-            }
-            modified
-        });
+        self.terms.send_if_different(term);
         free_in.map_or(SLOW_POLL, |span| span.min(SLOW_POLL)) + Duration::from_millis(1)
     }
 }

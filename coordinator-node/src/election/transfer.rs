@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use coordinator_core::MemberId;
 
-use super::{Election, Observer};
+use super::{Election, Observer, Term};
 use crate::errors::TransferError;
 use crate::handover::{CANDIDACY_INTERVAL, ElectionMessage};
 
@@ -26,11 +26,8 @@ impl Election {
         let mut observer = self.observe();
         let context = &self.node.context;
         let ttl = self.ttl();
-        let known = tokio::time::timeout(ttl, observer.leader())
-            .await
-            .ok()
-            .flatten();
-        let Some(term) = known else {
+        let known = tokio::time::timeout(ttl, observer.leader()).await;
+        let Ok(Some(term)) = known else {
             return Err(TransferError::NoLeader { name: self.name() });
         };
         if term.leader == *successor {
@@ -120,9 +117,7 @@ impl Election {
             tokio::time::sleep(CANDIDACY_INTERVAL).await;
         }
     }
-}
 
-impl Election {
     /// Whether this member could take the lease if it were handed over, as far as the membership
     /// shows. A candidate that reaches only the bus would make a leader step down for nothing.
     fn can_reach_the_store(&self) -> bool {
@@ -133,13 +128,8 @@ impl Election {
 
 /// Waits until this member leads. Never returns if the node shuts down before.
 async fn wait_until_leader(observer: &mut Observer, successor: &MemberId) {
-    loop {
-        if observer
-            .current()
-            .is_some_and(|term| term.leader == *successor)
-        {
-            return;
-        }
+    let is_successor = |term: Term| term.leader == *successor;
+    while !observer.current().is_some_and(is_successor) {
         if !observer.changed().await {
             return std::future::pending().await;
         }

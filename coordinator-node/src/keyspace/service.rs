@@ -77,15 +77,10 @@ impl Service {
         handler: Arc<dyn ShardHandler>,
         on_drop: Stop,
     ) -> Result<Self, AcquireError> {
-        let name = config.name.to_string();
-        let rejected = |source: BoxError| AcquireError::Rejected {
-            name: name.clone(),
-            source,
-        };
-        config
-            .check(layout)
-            .map_err(|error| rejected(error.into()))?;
-        let store = check_parts(&keyspaces.context, &name)?;
+        let name = config.name.as_str();
+        let rejected = |error: String| AcquireError::rejected(name, error);
+        config.check(layout).map_err(rejected)?;
+        let store = check_parts(&keyspaces.context, name)?;
         let served = keyspaces.served_keyspace(&config.name, store);
         if !served.reserve() {
             return Err(rejected("this node serves the keyspace already".into()));
@@ -113,20 +108,18 @@ impl Service {
         layout: Layout,
     ) -> Result<(), AcquireError> {
         let context = &self.served.context;
-        let (mut backoff, mut random) = (backoff(context), context.fork_random());
+        let mut backoff = Backoff::new(Duration::from_millis(100), context.trust.renew_every());
+        let mut random = context.fork_random();
+        let name = config.name.as_str();
+        let rejected = |source: BoxError| AcquireError::rejected(name, source);
         loop {
-            let name = config.name.to_string();
             let load = self.served.store.load(&context.group, &config.name);
             let stored = tokio::select! {
                 biased;
                 () = context.draining.cancelled() => {
-                    return Err(AcquireError::ShuttingDown { name: name.clone() });
+                    return Err(AcquireError::ShuttingDown { name: name.to_owned() });
                 }
                 stored = load => stored,
-            };
-            let rejected = |source: BoxError| AcquireError::Rejected {
-                name: name.clone(),
-                source,
             };
             match stored {
                 Ok(None) => return Ok(()),
@@ -149,25 +142,18 @@ impl Service {
 
     /// Waits until the service must end: the node shuts down, or the stored keyspace differs.
     pub(crate) async fn ended(&self) -> Result<(), AcquireError> {
-        let context = &self.served.context;
+        let (context, name) = (&self.served.context, self.served.keyspace.as_str());
         let mut state = self.state.clone();
-        let refused = async {
-            match state.wait_for(|state| state.refused.is_some()).await {
-                Ok(state) => state.refused,
-                Err(_) => None,
-            }
-        };
         tokio::select! {
             biased;
             () = context.draining.cancelled() => Ok(()),
             () = context.stopping.cancelled() => Ok(()),
-            mismatch = refused => match mismatch {
-                Some(mismatch) => Err(AcquireError::Rejected {
-                    name: self.served.keyspace.to_string(),
-                    source: mismatch.into(),
-                }),
-                None => Ok(()),
-            },
+            state = state.wait_for(|state| state.refused.is_some()) => {
+                match state.ok().and_then(|state| state.refused) {
+                    Some(mismatch) => Err(AcquireError::rejected(name, mismatch)),
+                    None => Ok(()),
+                }
+            }
         }
     }
 
@@ -204,30 +190,17 @@ impl std::fmt::Debug for Service {
 
 /// Checks that the backend has all parts that serving a keyspace needs.
 fn check_parts(context: &Context, name: &str) -> Result<Arc<dyn AssignmentStore>, AcquireError> {
-    let missing = |part| AcquireError::MissingPart {
-        name: name.to_owned(),
-        part,
-    };
     if context.draining.is_cancelled() {
-        return Err(AcquireError::ShuttingDown {
-            name: name.to_owned(),
-        });
+        let name = name.to_owned();
+        return Err(AcquireError::ShuttingDown { name });
     }
     let backend = &context.backend;
-    let assignments = backend
-        .assignments
-        .clone()
-        .ok_or_else(|| missing("assignments"))?;
-    if backend.members.is_none() {
-        return Err(missing("members"));
-    }
-    // The planner is elected by lease.
-    if backend.locks.is_none() {
-        return Err(missing("locks"));
-    }
-    Ok(assignments)
-}
-
-fn backoff(context: &Context) -> Backoff {
-    Backoff::new(Duration::from_millis(100), context.trust.renew_every())
+    let missing = match (&backend.assignments, &backend.members, &backend.locks) {
+        (Some(assignments), Some(_), Some(_)) => return Ok(assignments.clone()),
+        (None, _, _) => "assignments",
+        (_, None, _) => "members",
+        // The planner is elected by lease.
+        (_, _, None) => "locks",
+    };
+    Err(AcquireError::missing_part(name, missing))
 }

@@ -10,7 +10,7 @@ use coordinator_core::{
 
 use super::served::{KeepAlive, ServedKeyspace};
 use crate::active_work::WorkTicket;
-use crate::lease::{LeaseState, LeaseStateParts};
+use crate::lease::LeaseState;
 
 /// The id of a run.
 pub(crate) type GrantId = (ShardId, Epoch);
@@ -58,14 +58,10 @@ impl ShardLease {
         let name = format!("{}/{}", served.keyspace, grant.shard);
         let key = Key::scoped(&context.group, "shard", &name);
         let owner = context.member_id.clone();
-        let state = LeaseState::new(LeaseStateParts {
-            lease: Lease::new(key, owner, grant.fence, served.store_id.clone()),
-            clock: context.clock.clone(),
-            stall_limit: None,
-            until: grant.until,
-        });
+        let lease = Lease::new(key, owner, grant.fence, served.store_id.clone());
+        let state = LeaseState::new(lease, context.clock.clone(), None, grant.until);
         Arc::new(Self {
-            state,
+            state: Arc::new(state),
             shard: grant.shard,
             token: grant.token,
             count: grant.count,

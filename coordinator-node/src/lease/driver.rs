@@ -14,13 +14,13 @@ use coordinator_core::{
 };
 use futures_util::StreamExt;
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, trace, warn};
 
-use super::held::{DrainRequest, HeldLease};
+use super::LeaseState;
+use super::held::{HeldLease, LeaseHandle};
 use super::requests::{Reply, Requests};
 use super::term_record::TermRecord;
-use super::{LeaseState, LeaseStateParts};
 use crate::active_work::WorkTicket;
 use crate::context::Context;
 use crate::errors::AcquireError;
@@ -47,40 +47,24 @@ pub(crate) struct CampaignConfig {
 /// The outcome of a campaign. `None`: the single attempt found the lease held by another.
 pub(crate) type CampaignResult = Result<Option<HeldLease>, AcquireError>;
 
-/// A campaign under way. Dropping it withdraws from the queue; if a grant is under way, the driver
-/// releases it.
-#[must_use]
-pub(crate) struct Campaign {
-    elected: oneshot::Receiver<CampaignResult>,
-    _withdraw: DropGuard,
-}
-
-impl Campaign {
-    /// Starts the driver.
-    pub(crate) fn start(
-        context: &Arc<Context>,
-        locks: &Arc<dyn LockBackend>,
-        config: CampaignConfig,
-    ) -> Self {
-        let (send, elected) = oneshot::channel();
-        let withdraw = CancellationToken::new();
-        let driver = Driver::new(context, locks, config, withdraw.clone(), send);
-        // The driver ends by itself: its time is limited by the lease's own TTL and by `stopping`.
-        drop(context.tasks.spawn(driver.run()));
-        Self {
-            elected,
-            _withdraw: withdraw.drop_guard(),
-        }
-    }
-
-    /// Waits for the lease. Cancel safe: if dropped, the campaign withdraws.
-    pub(crate) async fn elected(mut self, name: &str) -> CampaignResult {
-        let answer = (&mut self.elected).await;
-        answer.unwrap_or_else(|_| {
-            Err(AcquireError::ShuttingDown {
-                name: name.to_owned(),
-            })
-        })
+/// Starts a campaign at once, and returns the wait for its lease. Dropping the future withdraws from
+/// the queue; if a grant is under way, the driver releases it.
+pub(crate) fn campaign(
+    context: &Arc<Context>,
+    locks: &Arc<dyn LockBackend>,
+    config: CampaignConfig,
+) -> impl Future<Output = CampaignResult> + use<> {
+    let name = config.name.clone();
+    let (send, elected) = oneshot::channel();
+    let withdraw = CancellationToken::new();
+    let driver = Driver::new(context, locks, config, withdraw.clone(), send);
+    // The driver ends by itself: its time is limited by the lease's own TTL and by `stopping`.
+    drop(context.tasks.spawn(driver.run()));
+    let withdraw = withdraw.drop_guard();
+    async move {
+        let answer = elected.await;
+        drop(withdraw);
+        answer.unwrap_or(Err(AcquireError::ShuttingDown { name }))
     }
 }
 
@@ -92,8 +76,8 @@ struct Driver {
     elected: Option<oneshot::Sender<CampaignResult>>,
     withdraw: CancellationToken,
     work_stopped: CancellationToken,
-    drain: mpsc::Receiver<DrainRequest>,
-    drain_sender: mpsc::Sender<DrainRequest>,
+    drain: mpsc::Receiver<Option<MemberId>>,
+    drain_sender: mpsc::Sender<Option<MemberId>>,
     finished: watch::Sender<Option<Outcome>>,
     state: Option<Arc<LeaseState>>,
     record: Option<Box<TermRecord>>,
@@ -135,11 +119,9 @@ impl Driver {
             context.now(),
             context.fork_random(),
         );
-        context
-            .clock
-            .check_at_least_every(config.trust.clock_check_interval());
-        let label = config.label.clone();
-        let requests = Requests::new(context, locks, claim, label);
+        let interval = config.trust.clock_check_interval();
+        context.clock.check_at_least_every(interval);
+        let requests = Requests::new(context, locks, claim, config.label.clone());
         let (drain_sender, drain) = mpsc::channel(4);
         Self {
             context: context.clone(),
@@ -199,9 +181,9 @@ impl Driver {
                     draining = true;
                     self.drain(None);
                 }
-                Some(request) = self.drain.recv() => {
+                Some(next) = self.drain.recv() => {
                     draining |= self.context.draining.is_cancelled();
-                    self.drain(request.next);
+                    self.drain(next);
                 }
             }
         }
@@ -210,8 +192,11 @@ impl Driver {
     fn handle_reply(&mut self, reply: Reply) {
         self.log_reply(&reply);
         self.error = reply.error.or(self.error.take());
+        // The caller is told if the store refused for good, or if the campaign makes only one
+        // attempt. The machine goes on, and releases what may have been granted.
         if let Event::Failed { kind, .. } = reply.event
             && self.state.is_none()
+            && (kind == ErrorKind::Rejected || self.config.patience == Patience::Once)
         {
             self.report_failure(kind);
         }
@@ -276,9 +261,7 @@ impl Driver {
     /// Ends the driver because the node stops. Work that did not end in time may still run, so the
     /// lease is not released: it expires by itself.
     fn abandon(&mut self) {
-        if let Some(state) = self.state.clone() {
-            self.lose(&state, LostCause::Overran);
-        }
+        self.lose(LostCause::Overran);
         let by = self.context.now() + LeaseTiming::with_drift(self.config.trust.ttl());
         self.finish(Outcome::Unconfirmed { by });
     }
@@ -299,9 +282,7 @@ impl Driver {
                 request,
                 floor,
                 deadline,
-            } => {
-                self.requests.acquire(request, floor, deadline);
-            }
+            } => self.requests.acquire(request, floor, deadline),
             Action::WaitTurn => self.requests.wait_turn(),
             Action::Renew {
                 request,
@@ -317,42 +298,33 @@ impl Driver {
                 token,
                 next,
                 deadline,
-            } => {
-                self.requests.release(request, token, next, deadline);
-            }
+            } => self.requests.release(request, token, next, deadline),
             Action::Elected { token, until } => self.lead(token, until),
-            Action::Trust { until } => {
-                let extended = self
-                    .state
-                    .as_ref()
-                    .map_or(Ok(()), |state| state.extend(until));
-                if let Err(lost) = extended {
-                    // The guard saw the end of trust between our reading of the clock and now.
-                    self.dispatch(Event::TrustEnded { cause: lost.cause });
-                } else if let Some(state) = &self.state {
-                    if state.is_paused() {
-                        state.resume();
-                        info!(key = %self.config.key, "resumed");
-                    }
-                    // Listens again only after a renewal was answered, so that a false alarm costs
-                    // at most one renewal.
-                    let token = state.lease_info().token;
-                    self.requests.listen(token);
-                }
-            }
+            Action::Trust { until } => self.extend_trust(until),
             Action::Drain { deadline } => {
                 debug!(key = %self.config.key, in_ = ?deadline.since(self.context.now()), "draining");
                 if let Some(state) = &self.state {
                     state.drain();
                 }
             }
-            Action::Lose { cause } => {
-                if let Some(state) = self.state.clone() {
-                    self.lose(&state, cause);
-                }
-            }
+            Action::Lose { cause } => self.lose(cause),
             Action::Finish(outcome) => self.finish(outcome),
         }
+    }
+
+    fn extend_trust(&mut self, until: Moment) {
+        let Some(state) = &self.state else { return };
+        if let Err(lost) = state.extend(until) {
+            // The guard saw the end of trust between our reading of the clock and now.
+            return self.dispatch(Event::TrustEnded { cause: lost.cause });
+        }
+        if state.is_paused() {
+            state.resume();
+            info!(key = %self.config.key, "resumed");
+        }
+        // Listens again only after a renewal was answered, so that a false alarm costs at most one
+        // renewal.
+        self.requests.listen(state.lease_info().token);
     }
 
     /// Logs and counts an answer.
@@ -373,24 +345,18 @@ impl Driver {
         }
     }
 
-    /// Reports the error to the caller if the store refused for good, or if the campaign makes only
-    /// one attempt. The machine goes on, and releases what may have been granted.
+    /// Reports the store's last error to a caller that still waits.
     fn report_failure(&mut self, kind: ErrorKind) {
         let name = self.config.name.clone();
-        if kind == ErrorKind::Rejected {
-            let source = self.take_error();
-            self.answer(Err(AcquireError::Rejected { name, source }));
-        } else if self.config.patience == Patience::Once {
-            let source = self.take_error();
-            self.answer(Err(AcquireError::Unavailable { name, source }));
-        }
-    }
-
-    fn take_error(&mut self) -> BoxError {
-        match self.error.take() {
+        let source: BoxError = match self.error.take() {
             Some(error) => Box::new(error),
             None => "the store did not answer in time".into(),
-        }
+        };
+        self.answer(Err(if kind == ErrorKind::Rejected {
+            AcquireError::Rejected { name, source }
+        } else {
+            AcquireError::Unavailable { name, source }
+        }));
     }
 
     fn answer(&mut self, answer: CampaignResult) {
@@ -401,52 +367,33 @@ impl Driver {
     }
 
     fn lead(&mut self, token: FencingToken, until: Moment) {
-        let CampaignConfig {
-            key,
-            name,
-            label,
-            trust,
-            stall_limit,
-            ..
-        } = &self.config;
-        let waited = self.context.now().since(self.started_at);
-        info!(group = %self.context.group, member = %self.context.member_id, %key, %token, ?waited, "elected");
-        let labels = [("key", label.as_str())];
+        let (context, config) = (&self.context, &self.config);
+        let (key, member) = (&config.key, &context.member_id);
+        let waited = context.now().since(self.started_at);
+        info!(group = %context.group, %member, %key, %token, ?waited, "elected");
+        let labels = [("key", config.label.as_str())];
         telemetry::count(telemetry::TERMS, 1, &labels);
         telemetry::gauge(telemetry::LEADING, 1.0, &labels);
         telemetry::observe(telemetry::ACQUIRE_SECONDS, waited.as_secs_f64(), &labels);
-        let state = LeaseState::new(LeaseStateParts {
-            lease: Lease::new(
-                key.clone(),
-                self.context.member_id.clone(),
-                token,
-                self.requests.locks.store(),
-            ),
-            clock: self.context.clock.clone(),
-            stall_limit: *stall_limit,
-            until,
-        });
+        let (store, clock) = (self.requests.locks.store(), context.clock.clone());
+        let lease = Lease::new(key.clone(), member.clone(), token, store);
+        let state = Arc::new(LeaseState::new(lease, clock, config.stall_limit, until));
         self.requests.turn.cancel();
         self.requests.listen(token);
-        self.work = Some(
-            self.context
-                .work
-                .begin(name.clone(), self.config.drain_timeout),
-        );
-        self.pending_release = Some(
-            self.context
-                .pending_releases
-                .begin(name.clone(), trust.ttl()),
-        );
-        self.record = TermRecord::begin(&self.context, state.lease_info());
+        let ttl = config.trust.ttl();
+        self.work = Some(context.work.begin(&config.name, config.drain_timeout));
+        self.pending_release = Some(context.pending_releases.begin(&config.name, ttl));
+        self.record = TermRecord::begin(context, state.lease_info());
         self.state = Some(state.clone());
         self.config.changed.notify_waiters();
         self.answer(Ok(Some(HeldLease {
             state,
-            finished: self.finished.subscribe(),
-            drain: self.drain_sender.clone(),
+            handle: LeaseHandle {
+                drain: self.drain_sender.clone(),
+                finished: self.finished.subscribe(),
+            },
             work_stopped: Arc::new(self.work_stopped.clone().drop_guard()),
-            ttl: self.config.trust.ttl(),
+            ttl,
             _backend: self.requests.locks.clone(),
         })));
         if self.context.draining.is_cancelled() {
@@ -456,7 +403,8 @@ impl Driver {
 
     /// Ends the term, once. The first cause counts (W6), even if the guard saw it before the
     /// driver.
-    fn lose(&mut self, state: &LeaseState, cause: LostCause) {
+    fn lose(&mut self, cause: LostCause) {
+        let Some(state) = &self.state else { return };
         if std::mem::replace(&mut self.lost, true) {
             return;
         }
@@ -475,42 +423,27 @@ impl Driver {
             info!(%group, %member, %key, %token, %cause, "lost");
         }
         let cause = cause.to_string();
-        telemetry::count(
-            telemetry::TERMS_LOST,
-            1,
-            &[("key", label), ("cause", &cause)],
-        );
+        let labels = [("key", label.as_str()), ("cause", &cause)];
+        telemetry::count(telemetry::TERMS_LOST, 1, &labels);
         telemetry::gauge(telemetry::LEADING, 0.0, &[("key", label)]);
         self.config.changed.notify_waiters();
     }
 
     fn finish(&mut self, outcome: Outcome) {
         debug!(key = %self.config.key, ?outcome, "campaign finished");
-        self.report_outcome(&outcome);
+        // A caller that still waits is told why the campaign ended.
+        match outcome {
+            Outcome::HeldBy(_) => self.answer(Ok(None)),
+            Outcome::NoAnswer(kind) => self.report_failure(kind),
+            Outcome::Withdrawn | Outcome::Released | Outcome::Unconfirmed { .. } => {
+                let name = self.config.name.clone();
+                self.answer(Err(AcquireError::ShuttingDown { name }));
+            }
+        }
         self.work = None;
         self.pending_release = None;
         self.config.changed.notify_waiters();
         self.finished.send_replace(Some(outcome));
         self.done = true;
-    }
-
-    /// Tells a caller that still waits why the campaign ended.
-    fn report_outcome(&mut self, outcome: &Outcome) {
-        let name = self.config.name.clone();
-        let answer = match outcome {
-            Outcome::HeldBy(_) => Ok(None),
-            Outcome::NoAnswer(ErrorKind::Rejected) => Err(AcquireError::Rejected {
-                name,
-                source: self.take_error(),
-            }),
-            Outcome::NoAnswer(_) => Err(AcquireError::Unavailable {
-                name,
-                source: self.take_error(),
-            }),
-            Outcome::Withdrawn | Outcome::Released | Outcome::Unconfirmed { .. } => {
-                Err(AcquireError::ShuttingDown { name })
-            }
-        };
-        self.answer(answer);
     }
 }

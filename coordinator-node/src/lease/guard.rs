@@ -1,17 +1,12 @@
 //! The methods that all guards share, with the same meaning.
 
-use std::fmt;
-use std::future::Future;
 use std::sync::Arc;
-use std::time::Duration;
-
-use coordinator_core::{FencingToken, Lease, LeaseGuard, Lost};
 
 use super::LeaseState;
 
-/// Implements the common methods of `Leadership`, `LockGuard`, `OwnedShard` and `DenseShard`. The
-/// type needs a method `state(&self) -> &Arc<LeaseState>`.
-macro_rules! impl_lease_guard {
+/// Implements the methods that guards and views have. The type needs a method
+/// `state(&self) -> &Arc<LeaseState>`.
+macro_rules! impl_lease_view {
     ($guard:ty) => {
         impl $guard {
             /// The fencing token to send with every effect. Returns an error from the instant at
@@ -63,6 +58,29 @@ macro_rules! impl_lease_guard {
                 self.state().until_drain(f).await
             }
 
+            /// Reports progress. With a stall limit, the lease is renewed only while progress is
+            /// reported.
+            pub fn progress(&self) {
+                self.state().progress();
+            }
+        }
+
+        impl coordinator_core::LeaseGuard for $guard {
+            fn lease(&self) -> Result<&coordinator_core::Lease, coordinator_core::Lost> {
+                self.state().lease()
+            }
+        }
+    };
+}
+pub(crate) use impl_lease_view;
+
+/// Implements the common methods of `Leadership`, `LockGuard`, `OwnedShard` and `DenseShard`: those
+/// of a view, and two more.
+macro_rules! impl_lease_guard {
+    ($guard:ty) => {
+        $crate::lease::impl_lease_view!($guard);
+
+        impl $guard {
             /// Returns `true` at once, then once every `period`; `false` means that the work should
             /// finish. Counts as progress. Missed ticks are not made up for. A guard has one timer,
             /// so use `tokio::time::interval` for a second period. Cancel safe.
@@ -71,22 +89,10 @@ macro_rules! impl_lease_guard {
                 self.state().tick(period).await
             }
 
-            /// Reports progress. With a stall limit, the lease is renewed only while progress is
-            /// reported.
-            pub fn progress(&self) {
-                self.state().progress();
-            }
-
             /// A view with the same read methods, for helper tasks. It does not keep the lease
             /// alive.
             pub fn view(&self) -> $crate::lease::LeaseView {
                 $crate::lease::LeaseView::new(self.state().clone())
-            }
-        }
-
-        impl coordinator_core::LeaseGuard for $guard {
-            fn lease(&self) -> Result<&coordinator_core::Lease, coordinator_core::Lost> {
-                self.state().lease()
             }
         }
     };
@@ -105,7 +111,7 @@ pub(crate) use impl_lease_guard;
 ///     tokio::spawn(async move { println!("{}", view.lost().await) });
 /// }
 /// ```
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 pub struct LeaseView(Arc<LeaseState>);
 
 impl LeaseView {
@@ -113,64 +119,9 @@ impl LeaseView {
         Self(state)
     }
 
-    /// The fencing token to send with every effect. Returns an error from the instant at which
-    /// trust ends, and for as long as the store may have granted the lease to another
-    /// ([`Unconfirmed`]).
-    ///
-    /// [`Unconfirmed`]: coordinator_core::LostCause::Unconfirmed
-    pub fn token(&self) -> Result<FencingToken, Lost> {
-        self.0.token()
-    }
-
-    /// How long the lease is trusted unless it is renewed. Zero once it is lost, and while it is
-    /// unconfirmed.
-    pub fn trust_left(&self) -> Duration {
-        self.0.trust_left()
-    }
-
-    /// Ends when the lease is lost: the work must stop. Does not end while the lease is only
-    /// unconfirmed. Cancel safe.
-    pub fn lost(&self) -> impl Future<Output = Lost> + Send + 'static + use<> {
-        let state = self.0.clone();
-        async move { state.lost().await }
-    }
-
-    /// Ends when the work is asked to finish. Cancel safe.
-    pub fn draining(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
-        let state = self.0.clone();
-        async move { state.draining().await }
-    }
-
-    /// Runs `f`, and drops it the moment the lease is lost. While the lease is unconfirmed, `f` is
-    /// not polled.
-    ///
-    /// # Errors
-    /// The cause of the loss.
-    pub async fn run<F: Future>(&self, f: F) -> Result<F::Output, Lost> {
-        self.0.run(f).await
-    }
-
-    /// Waits for `f`. Returns `None` when the work should finish. While the lease is unconfirmed,
-    /// `f` is not polled, and the call does not return. As cancel safe as `f`.
-    #[must_use = "`None` says: finish"]
-    pub async fn until_drain<F: Future>(&self, f: F) -> Option<F::Output> {
-        self.0.until_drain(f).await
-    }
-
-    /// Reports progress.
-    pub fn progress(&self) {
-        self.0.progress();
+    fn state(&self) -> &Arc<LeaseState> {
+        &self.0
     }
 }
 
-impl LeaseGuard for LeaseView {
-    fn lease(&self) -> Result<&Lease, Lost> {
-        self.0.lease()
-    }
-}
-
-impl fmt::Debug for LeaseView {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("LeaseView").field(&self.0).finish()
-    }
-}
+impl_lease_view!(LeaseView);

@@ -14,17 +14,10 @@ use crate::context::Context;
 use crate::errors::ReleaseError;
 use crate::watch;
 
-/// A request to drain one term.
-#[derive(Debug)]
-pub(super) struct DrainRequest {
-    pub(super) next: Option<MemberId>,
-}
-
 /// A lease that is held. Dropping it says that the work has stopped, and releases the lease.
 pub(crate) struct HeldLease {
     pub(super) state: Arc<LeaseState>,
-    pub(super) finished: watch::Receiver<Option<Outcome>>,
-    pub(super) drain: mpsc::Sender<DrainRequest>,
+    pub(super) handle: LeaseHandle,
     /// Dropped with the guard, also in a panic, unless [`start_work`] keeps it: this tells the driver
     /// that the work has stopped (W5).
     pub(super) work_stopped: Arc<DropGuard>,
@@ -42,10 +35,7 @@ impl HeldLease {
 
     /// A handle that can end the term from outside, and wait for its end.
     pub(crate) fn handle(&self) -> LeaseHandle {
-        LeaseHandle {
-            drain: self.drain.clone(),
-            finished: self.finished.clone(),
-        }
+        self.handle.clone()
     }
 
     /// Releases the lease, and waits until the store has confirmed it.
@@ -85,24 +75,19 @@ pub(crate) fn start_work<G, Fut>(
     (future, Arc::into_inner(work_stopped))
 }
 
-impl std::fmt::Debug for HeldLease {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.state.fmt(f)
-    }
-}
-
 /// Ends a term from outside its guard.
 #[derive(Clone)]
 pub(crate) struct LeaseHandle {
-    drain: mpsc::Sender<DrainRequest>,
-    finished: watch::Receiver<Option<Outcome>>,
+    /// Requests to drain, each with the successor, if there is one.
+    pub(super) drain: mpsc::Sender<Option<MemberId>>,
+    pub(super) finished: watch::Receiver<Option<Outcome>>,
 }
 
 impl LeaseHandle {
     /// Asks the work to finish. The released lease is then kept for `next`.
     pub(crate) fn drain(&self, next: Option<MemberId>) {
         // An error means that a request is pending already, or that the term has ended.
-        drop(self.drain.try_send(DrainRequest { next }));
+        drop(self.drain.try_send(next));
     }
 
     /// Whether the term has ended and the store has confirmed it, or the driver has given up
@@ -114,10 +99,6 @@ impl LeaseHandle {
     /// Waits until the store has confirmed the end, or the driver has given up trying. `None`: the
     /// driver was stopped before that.
     pub(crate) async fn finished(&mut self) -> Option<Outcome> {
-        self.finished
-            .wait_for(Option::is_some)
-            .await
-            .ok()
-            .and_then(|outcome| outcome.clone())
+        self.finished.wait_for(Option::is_some).await.ok()?.clone()
     }
 }

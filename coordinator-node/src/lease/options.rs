@@ -7,11 +7,9 @@ use coordinator_core::trust::LeaseTiming;
 
 /// The TTL and the margin that follow from a configuration.
 pub(crate) fn lease_timing(
-    ttl: Option<Duration>,
+    ttl: Duration,
     margin: Option<Duration>,
-    default_ttl: Duration,
 ) -> Result<LeaseTiming, BoxError> {
-    let ttl = ttl.unwrap_or(default_ttl);
     let trust = match margin {
         Some(margin) => LeaseTiming::with_margin(ttl, margin),
         None => LeaseTiming::new(ttl),

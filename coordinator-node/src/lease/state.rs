@@ -43,14 +43,6 @@ pub(crate) struct LeaseState {
     next_tick: Mutex<Option<Moment>>,
 }
 
-/// The parts of a [`LeaseState`].
-pub(crate) struct LeaseStateParts {
-    pub(crate) lease: Lease,
-    pub(crate) clock: Arc<WatchedClock>,
-    pub(crate) stall_limit: Option<Duration>,
-    pub(crate) until: Moment,
-}
-
 /// The end of work under a lease.
 pub(crate) enum Ended<T> {
     /// The work returned while the lease was held, or after it had released the lease itself.
@@ -61,34 +53,20 @@ pub(crate) enum Ended<T> {
 }
 
 impl LeaseState {
-    pub(crate) fn new(parts: LeaseStateParts) -> Arc<Self> {
-        Arc::new(Self::of(parts))
-    }
-
-    /// A state that is drained and lost with this one, and can also end by itself. It is for one
-    /// attempt of a shard's work: it knows neither pauses nor a stall limit, as shards do not.
-    pub(crate) fn child(self: &Arc<Self>) -> Arc<Self> {
-        Arc::new(Self {
-            parent: Some(self.clone()),
-            lost: self.lost.child_token(),
-            draining: self.draining.child_token(),
-            ..Self::of(LeaseStateParts {
-                lease: self.lease.clone(),
-                clock: self.clock.clone(),
-                stall_limit: None,
-                until: Moment::since_origin(Duration::ZERO),
-            })
-        })
-    }
-
-    fn of(parts: LeaseStateParts) -> Self {
-        let now = parts.clock.now();
+    /// A lease that is trusted until `until`.
+    pub(crate) fn new(
+        lease: Lease,
+        clock: Arc<WatchedClock>,
+        stall_limit: Option<Duration>,
+        until: Moment,
+    ) -> Self {
+        let now = clock.now();
         Self {
-            lease: parts.lease,
+            lease,
             parent: None,
-            clock: parts.clock,
-            stall_limit: parts.stall_limit,
-            until: AtomicU64::new(nanos(parts.until)),
+            clock,
+            stall_limit,
+            until: AtomicU64::new(nanos(until)),
             cause: OnceLock::new(),
             lost: CancellationToken::new(),
             paused: AtomicBool::new(false),
@@ -98,6 +76,18 @@ impl LeaseState {
             waiting: AtomicU32::new(0),
             next_tick: Mutex::new(None),
         }
+    }
+
+    /// A state that is drained and lost with this one, and can also end by itself. It is for one
+    /// attempt of a shard's work: it knows neither pauses nor a stall limit, as shards do not.
+    pub(crate) fn child(self: &Arc<Self>) -> Arc<Self> {
+        let until = Moment::since_origin(Duration::ZERO);
+        Arc::new(Self {
+            parent: Some(self.clone()),
+            lost: self.lost.child_token(),
+            draining: self.draining.child_token(),
+            ..Self::new(self.lease.clone(), self.clock.clone(), None, until)
+        })
     }
 
     // For the driver.
@@ -291,7 +281,8 @@ impl LeaseState {
     /// during a pause, because the caller's next step is done under the lease, even if it is the
     /// last one.
     pub(crate) async fn until_drain<F: Future>(&self, f: F) -> Option<F::Output> {
-        let _waiting = self.wait();
+        self.waiting.fetch_add(1, Ordering::AcqRel);
+        let _waiting = Waiting(self);
         let f = pin!(f);
         let wait = async {
             tokio::select! {
@@ -357,11 +348,6 @@ impl LeaseState {
 
     fn lost_by(&self, cause: LostCause) -> Lost {
         Lost::new(self.lease.key.clone(), cause)
-    }
-
-    fn wait(&self) -> Waiting<'_> {
-        self.waiting.fetch_add(1, Ordering::AcqRel);
-        Waiting(self)
     }
 }
 

@@ -19,8 +19,7 @@ use tracing::{debug, info, trace, warn};
 use super::moves::MoveTracker;
 use super::requests::{Requests, Stores};
 use crate::context::Context;
-use crate::errors::AcquireError;
-use crate::lease::{Campaign, CampaignConfig, HeldLease, LeaseState};
+use crate::lease::{CampaignConfig, CampaignResult, HeldLease, LeaseState, campaign};
 use crate::members::{Membership, MembershipState, WantsReports};
 use crate::telemetry;
 use crate::watch;
@@ -29,7 +28,7 @@ use crate::watch;
 enum PlannerLease {
     /// The driver does not campaign before this moment.
     CoolingDown(Moment),
-    Campaigning(BoxFuture<'static, Result<Option<HeldLease>, AcquireError>>),
+    Campaigning(BoxFuture<'static, CampaignResult>),
     Leading {
         held: HeldLease,
         _wants_reports: WantsReports,
@@ -164,7 +163,7 @@ impl Driver {
         let config = CampaignConfig {
             key: Key::scoped(&self.context.group, "planner", self.keyspace.as_str()),
             label: name.clone(),
-            name: name.clone(),
+            name,
             trust: self.context.trust,
             patience: Patience::Wait,
             stall_limit: None,
@@ -172,12 +171,11 @@ impl Driver {
             floor: self.floor,
             changed: Arc::new(Notify::new()),
         };
-        let campaign = Campaign::start(&self.context, &self.requests.stores.locks, config);
-        self.lease =
-            PlannerLease::Campaigning(Box::pin(async move { campaign.elected(&name).await }));
+        let elected = campaign(&self.context, &self.requests.stores.locks, config);
+        self.lease = PlannerLease::Campaigning(Box::pin(elected));
     }
 
-    fn elected(&mut self, answer: Result<Option<HeldLease>, AcquireError>) {
+    fn elected(&mut self, answer: CampaignResult) {
         match answer {
             Ok(Some(held)) => {
                 let token = held.state().lease_info().token;

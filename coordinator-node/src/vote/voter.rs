@@ -394,14 +394,9 @@ impl Driver {
             trace!(member = %self.context.member_id, ?action, "vote action");
             self.perform(action);
         }
-        let view = ElectionView {
+        self.view.send_if_different(ElectionView {
             standing: self.machine.status(at),
             leader: self.machine.leader(at.now).cloned(),
-        };
-        self.view.send_if_modified(|known| {
-            let modified = *known != view;
-            *known = view;
-            modified
         });
     }
 
