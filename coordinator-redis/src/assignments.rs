@@ -142,11 +142,8 @@ impl AssignmentRequests for Requests {
         let tag = self.connections.names.tag(group.as_str());
         let keys = [tag.key("named", "")];
         let answer = self.connections.run(&LIST, &tag, &keys, Vec::new()).await?;
-        let names = answer
-            .list()?
-            .iter()
-            .map(|name| name.text().map(Keyspace::from));
-        names.collect::<Result<_, _>>().map(Some)
+        let names = answer.texts()?.into_iter();
+        Ok(Some(names.map(Keyspace::from).collect()))
     }
 }
 

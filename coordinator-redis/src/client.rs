@@ -121,12 +121,10 @@ pub(crate) async fn connect(
             Ok(client)
         }
         (Topology::Server | Topology::Sentinel { .. }, _) => {
-            let client = primary::PrimaryClient::connect(endpoint, factory, listen_bytes).await?;
-            Ok(client)
+            Ok(primary::PrimaryClient::connect(endpoint, factory, listen_bytes).await?)
         }
         (Topology::Cluster, _) => {
-            let cluster = cluster::Cluster::connect(endpoint, factory, listen_bytes).await?;
-            Ok(cluster)
+            Ok(cluster::Cluster::connect(endpoint, factory, listen_bytes).await?)
         }
     }
 }
@@ -188,6 +186,17 @@ impl dyn Client + '_ {
         let answer = self.pipeline(vec![words]).await?.pop();
         answer.unwrap_or_else(|| Err(StoreError::unreadable("nothing")))
     }
+
+    /// Runs commands as one pipeline. Fails if any of them does.
+    async fn query(&self, commands: &[&[&str]]) -> Result<Vec<Value>, StoreError> {
+        let commands = commands.iter().copied().map(words).collect();
+        self.pipeline(commands).await?.into_iter().collect()
+    }
+}
+
+/// A command whose words are all texts.
+pub(crate) fn words(texts: &[&str]) -> Vec<Bytes> {
+    texts.iter().map(|&text| text.to_owned().into()).collect()
 }
 
 /// The answers to the commands of a pipeline, in order, or the error that has failed all of them.

@@ -322,10 +322,9 @@ fn read(lease: &Lease, answer: &Value) -> Result<Vec<String>, FenceError> {
 
 /// The ids of new stream entries. The answers of other commands are empty.
 fn ids(parts: &[Value]) -> Result<Vec<String>, StoreError> {
-    let answers = part(parts, 0)?.list()?.iter();
-    let texts = answers.map(|answer| answer.text().map(str::to_owned));
-    let texts: Result<Vec<String>, StoreError> = texts.collect();
-    Ok(texts?.into_iter().filter(|id| !id.is_empty()).collect())
+    let answers = part(parts, 0)?.texts()?.into_iter();
+    let ids = answers.filter(|id| !id.is_empty());
+    Ok(ids.map(str::to_owned).collect())
 }
 
 #[cfg(test)]

@@ -4,10 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
 use coordinator_core::{Guarantee, Guarantees};
 
-use crate::client::{ServerReply, StoreClient};
+use crate::client::{self, ServerReply, StoreClient};
 use crate::config::RedisConfig;
 use crate::error::ConnectError;
 use crate::reply::Value;
@@ -164,7 +163,7 @@ async fn read_each(client: &StoreClient) -> Result<Vec<(String, Settings)>, Conn
         &["CONFIG", "GET", "cluster-node-timeout"],
         SPUBLISH_QUERY,
     ];
-    let commands = words.map(|words| words.iter().copied().map(Bytes::from).collect());
+    let commands = words.map(client::words);
     let told = client.run_on_primaries(commands.into()).await;
     let told = told.map_err(|error| unusable(&client.address(), error))?;
     let mut each = Vec::with_capacity(told.len());
@@ -200,7 +199,7 @@ impl Settings {
     /// Records a server without `SPUBLISH`. If the server does not know the query, or refuses it,
     /// the command counts as missing.
     fn add_spublish(&mut self, answer: &Value, host: &str) {
-        if answer.list().is_ok_and(<[Value]>::is_empty) || answer.list().is_err() {
+        if answer.list().unwrap_or_default().is_empty() {
             self.0.insert(NO_SPUBLISH.to_owned(), host.to_owned());
         }
     }
@@ -210,13 +209,10 @@ impl Settings {
             let lines = text.lines().filter_map(|line| line.split_once(':'));
             let lines = lines.map(|(name, value)| (name.to_owned(), value.to_owned()));
             self.0.extend(lines);
-        } else if let Ok(list) = answer.list() {
-            for pair in list.chunks_exact(2) {
-                if let [name, value] = pair
-                    && let (Ok(name), Ok(value)) = (name.text(), value.text())
-                {
-                    self.0.insert(name.to_owned(), value.to_owned());
-                }
+        }
+        for [name, value] in answer.pairs().unwrap_or_default() {
+            if let (Ok(name), Ok(value)) = (name.text(), value.text()) {
+                self.0.insert(name.to_owned(), value.to_owned());
             }
         }
     }
@@ -322,6 +318,8 @@ fn report(guarantees: Guarantees, wanted: Guarantee, settings: &Settings) -> Gua
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
 
     fn settings(text: &'static str) -> Settings {

@@ -132,14 +132,12 @@ async fn clean_leases(connections: &Connections, tag: &Tag) -> Result<(), StoreE
         let found = connections
             .run(&CANDIDATES, tag, &index, vec![after.clone()])
             .await?;
-        let found = found.list()?;
-        for pair in found.chunks_exact(2) {
-            if let [key, token] = pair {
-                locks::sweep(connections, &key.text()?.into()).await?;
-                after = token.bytes()?.clone();
-            }
+        let found = found.pairs()?;
+        for [key, token] in found {
+            locks::sweep(connections, &key.text()?.into()).await?;
+            after = token.bytes()?.clone();
         }
-        if found.len() < BATCH * 2 {
+        if found.len() < BATCH {
             return Ok(());
         }
     }

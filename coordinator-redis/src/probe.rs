@@ -117,7 +117,7 @@ impl Probe {
 
     /// Runs a command on each primary. Returns its address, and the texts of its answer.
     pub async fn query(&self, words: &[&str]) -> Result<Vec<(String, Vec<String>)>, ConnectError> {
-        let words = words.iter().map(|&word| word.to_owned().into()).collect();
+        let words = client::words(words);
         let replies = self.client.run_on_primaries(vec![words]).await;
         let mut all = Vec::new();
         for reply in replies.map_err(|error| self.unusable(error))? {

@@ -31,6 +31,16 @@ impl Value {
         }
     }
 
+    /// A list of alternating keys and values.
+    pub(crate) fn pairs(&self) -> Result<&[[Value; 2]], StoreError> {
+        Ok(self.list()?.as_chunks().0)
+    }
+
+    /// A list of texts.
+    pub(crate) fn texts(&self) -> Result<Vec<&str>, StoreError> {
+        self.list()?.iter().map(Self::text).collect()
+    }
+
     pub(crate) fn bytes(&self) -> Result<&Bytes, StoreError> {
         match self {
             Self::Bytes(text) => Ok(text),

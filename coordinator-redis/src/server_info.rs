@@ -108,14 +108,12 @@ pub(crate) fn check(
 
 pub(crate) fn parse(answer: &Value) -> Result<ServerInfo, StoreError> {
     let parts = answer.list()?;
-    let missing = part(parts, 3)?.list()?.iter();
-    let missing: Result<_, StoreError> =
-        missing.map(|name| name.text().map(str::to_owned)).collect();
+    let missing = part(parts, 3)?.texts()?;
     Ok(ServerInfo {
         store: part(parts, 0)?.text()?.to_owned(),
         memory: part(parts, 1)?.text()?.to_owned(),
         quarantine: Duration::from_millis(part(parts, 2)?.number()?),
-        missing: missing?,
+        missing: missing.into_iter().map(str::to_owned).collect(),
         pubsub_mode: pubsub_mode::parse(part(parts, 4)?.text()?)?,
         pubsub_mode_age: Duration::from_millis(part(parts, 5)?.number()?),
     })

@@ -150,23 +150,16 @@ impl Cluster {
         }
         let commands = &commands;
         let asked = groups.into_values().map(async |(node, indexes)| {
-            let group = indexes
-                .iter()
-                .filter_map(|index| commands.get(*index).cloned());
+            let group = indexes.iter().map(|index| commands[*index].clone());
             let replies = self.refresher.observe(node.pipeline(group.collect()).await);
             let replies = replies.unwrap_or_else(|error| error.repeated(indexes.len()));
             indexes.into_iter().zip(replies).collect::<Vec<_>>()
         });
         for (index, answer) in join_all(asked).await.into_iter().flatten() {
-            let answer = match (answer, commands.get(index)) {
-                (Err(StoreError::Redirected(to)), Some(command)) => {
-                    self.follow_redirect(to, command).await
-                }
-                (answer, _) => self.refresher.observe(answer),
+            answers[index] = match answer {
+                Err(StoreError::Redirected(to)) => self.follow_redirect(to, &commands[index]).await,
+                answer => self.refresher.observe(answer),
             };
-            if let Some(known) = answers.get_mut(index) {
-                *known = answer;
-            }
         }
         answers
     }
@@ -174,9 +167,9 @@ impl Cluster {
     /// Asks several nodes for the slot map, and takes the latest one from a node that is in contact
     /// with the majority.
     async fn refresh(&self) -> Result<(), ConnectError> {
-        let nodes = self.map.lock().some_nodes(&self.seeds, MAX_ASKED);
-        let asked = nodes.into_iter().map(async |(host, node)| {
-            let node = node?;
+        let hosts = self.map.lock().some_hosts(&self.seeds, MAX_ASKED);
+        let asked = hosts.into_iter().map(async |host| {
+            let node = self.map.lock().client(&host)?;
             let silent = |_| ConnectError::Unreachable {
                 host: host.to_string(),
                 source: "no answer came in time".into(),
@@ -194,7 +187,7 @@ impl Cluster {
         }
         let best = views
             .iter()
-            .filter(|view| view.is_healthy())
+            .filter(|view| view.is_healthy)
             .max_by_key(|view| view.epoch);
         let has_changed = self.map.lock().set(best);
         if has_changed {
@@ -282,7 +275,7 @@ impl ChannelRoutes for Cluster {
     fn route(&self, channel: &[u8]) -> Option<(u64, Arc<dyn Client>)> {
         let mut map = self.map.lock();
         // Without contact to the majority it is unknown whether the slot has moved.
-        map.is_healthy().then(|| map.node(slot(channel)))?
+        map.is_healthy.then(|| map.node(slot(channel)))?
     }
 
     fn request_recheck(&self) {

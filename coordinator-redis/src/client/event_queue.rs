@@ -22,10 +22,7 @@ const MESSAGE_OVERHEAD: usize = 128;
 /// A queue for messages of up to this many bytes in total.
 pub(crate) fn event_queue(bytes: usize) -> (EventSender, EventReceiver) {
     let shared = Arc::new(Shared {
-        bounds: Bounds {
-            bytes,
-            count: MAX_MESSAGES,
-        },
+        max_bytes: bytes,
         buffer: Mutex::default(),
         changed: Notify::new(),
     });
@@ -34,15 +31,9 @@ pub(crate) fn event_queue(bytes: usize) -> (EventSender, EventReceiver) {
 
 #[derive(Debug)]
 struct Shared {
-    bounds: Bounds,
+    max_bytes: usize,
     buffer: Mutex<Buffer>,
     changed: Notify,
-}
-
-#[derive(Debug, Clone, Copy)]
-struct Bounds {
-    bytes: usize,
-    count: usize,
 }
 
 /// The end of the listening connection.
@@ -55,7 +46,7 @@ impl EventSender {
         let mut buffer = self.0.buffer.lock();
         match event {
             ListenEvent::Message { channel, payload } => {
-                buffer.message(self.0.bounds, channel, payload);
+                buffer.message(self.0.max_bytes, channel, payload);
             }
             other => buffer.event(other),
         }
@@ -66,11 +57,7 @@ impl EventSender {
     /// Reports that messages were lost before they reached the queue.
     #[cfg(feature = "client-fred")]
     pub(crate) fn report_overflow(&self) {
-        let mut buffer = self.0.buffer.lock();
-        if !buffer.has_overflowed {
-            buffer.overflow();
-        }
-        drop(buffer);
+        self.0.buffer.lock().overflow();
         self.0.changed.notify_one();
     }
 
@@ -137,26 +124,28 @@ fn weight(channel: &Bytes, payload: &Bytes) -> usize {
 }
 
 impl Buffer {
-    fn message(&mut self, bounds: Bounds, channel: Bytes, payload: Bytes) {
+    fn message(&mut self, max_bytes: usize, channel: Bytes, payload: Bytes) {
         if self.receiver_dropped {
             return;
         }
         let weight = weight(&channel, &payload);
         // A single message always fits, however large it is.
-        let fits = self.messages < bounds.count && self.bytes + weight <= bounds.bytes;
+        let fits = self.messages < MAX_MESSAGES && self.bytes + weight <= max_bytes;
         if fits || self.messages == 0 {
             self.has_overflowed = false;
             self.messages += 1;
             self.bytes += weight;
             let message = ListenEvent::Message { channel, payload };
             self.events.push_back(message);
-        } else if !self.has_overflowed {
+        } else {
             self.overflow();
         }
     }
 
     fn overflow(&mut self) {
-        self.has_overflowed = true;
+        if std::mem::replace(&mut self.has_overflowed, true) {
+            return;
+        }
         tracing::warn!(
             messages = self.messages,
             bytes = self.bytes,
@@ -171,7 +160,8 @@ impl Buffer {
         if self.receiver_dropped {
             return;
         }
-        let was_disconnected = self.was_disconnected_before_last();
+        let before_last = self.events.iter().nth_back(1);
+        let was_disconnected = matches!(before_last, Some(ListenEvent::Disconnected(_)));
         match (self.events.back_mut(), event) {
             // Keep only the newest reason.
             (Some(ListenEvent::Disconnected(why)), ListenEvent::Disconnected(newer)) => {
@@ -190,12 +180,6 @@ impl Buffer {
             (Some(ListenEvent::Connected), ListenEvent::Connected) => {}
             (_, event) => self.events.push_back(event),
         }
-    }
-
-    /// Whether the last event but one is a disconnection.
-    fn was_disconnected_before_last(&self) -> bool {
-        let before = self.events.len().checked_sub(2);
-        before.is_some_and(|at| matches!(self.events.get(at), Some(ListenEvent::Disconnected(_))))
     }
 
     fn pop(&mut self) -> Option<ListenEvent> {

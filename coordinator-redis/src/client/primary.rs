@@ -33,8 +33,8 @@ pub(super) struct PrimaryClient {
     /// The addresses of the servers or Sentinels, for logs and errors.
     address: String,
     discovery: PrimaryDiscovery,
-    current: Mutex<Current>,
-    /// Changes when another server is the primary, or none is known any more.
+    current: Mutex<Option<Primary>>,
+    /// Counts the changes of `current`, under its lock.
     changed: watch::Sender<u64>,
     refresher: Refresher,
     /// How many bytes of messages may wait for a listener.
@@ -46,13 +46,6 @@ enum PrimaryDiscovery {
     /// Ask each of these servers for its role.
     Servers(Vec<Host>),
     Sentinels(Sentinels),
-}
-
-#[derive(Default)]
-struct Current {
-    /// Counts the changes of the primary.
-    number: u64,
-    primary: Option<Primary>,
 }
 
 #[derive(Clone)]
@@ -78,11 +71,10 @@ impl PrimaryClient {
     ) -> Result<Arc<Self>, ConnectError> {
         let hosts: Vec<String> = endpoint.hosts.iter().map(Host::to_string).collect();
         let discovery = match &endpoint.topology {
-            Topology::Sentinel { name, .. } => PrimaryDiscovery::Sentinels(Sentinels::new(
-                name,
-                &endpoint.hosts,
-                factory.as_ref(),
-            )?),
+            Topology::Sentinel { name, .. } => {
+                let sentinels = Sentinels::new(name, &endpoint.hosts, factory.as_ref())?;
+                PrimaryDiscovery::Sentinels(sentinels)
+            }
             Topology::Server | Topology::Cluster => {
                 PrimaryDiscovery::Servers(endpoint.hosts.clone())
             }
@@ -104,7 +96,7 @@ impl PrimaryClient {
     }
 
     fn current_primary(&self) -> Option<Primary> {
-        self.current.lock().primary.clone()
+        self.current.lock().clone()
     }
 
     fn primary(&self) -> Result<Arc<dyn Client>, StoreError> {
@@ -124,13 +116,9 @@ impl PrimaryClient {
     }
 
     fn set(&self, primary: Option<Primary>) {
-        let number = {
-            let mut current = self.current.lock();
-            current.number += 1;
-            current.primary = primary;
-            current.number
-        };
-        self.changed.send_replace(number);
+        let mut current = self.current.lock();
+        *current = primary;
+        self.changed.send_modify(|number| *number += 1);
     }
 
     /// Finds the primary and connects to it.
@@ -285,8 +273,7 @@ impl Client for PrimaryClient {
 impl ChannelRoutes for PrimaryClient {
     fn route(&self, _channel: &[u8]) -> Option<(u64, Arc<dyn Client>)> {
         let current = self.current.lock();
-        let primary = current.primary.as_ref()?;
-        Some((current.number, primary.client.clone()))
+        Some((*self.changed.borrow(), current.as_ref()?.client.clone()))
     }
 
     fn request_recheck(&self) {

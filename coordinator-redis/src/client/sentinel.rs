@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
@@ -62,42 +61,28 @@ impl Sentinels {
                 Err(error) => errors.push(error),
             }
         }
+        let no_primary = |why: String| ConnectError::NoPrimary {
+            host: address.to_owned(),
+            source: why.into(),
+        };
         let latest_epoch = self.latest_epoch.load(Ordering::Relaxed);
         match latest(&answers, latest_epoch, self.all.len()) {
             Some(answer) => {
                 self.latest_epoch.store(answer.epoch, Ordering::Relaxed);
                 Ok(answer.primary.clone())
             }
-            None if answers.is_empty() => {
-                Err(combined_error(errors, |text| ConnectError::NoPrimary {
-                    host: address.to_owned(),
-                    source: text.into(),
-                }))
-            }
-            None => Err(ConnectError::NoPrimary {
-                host: address.to_owned(),
-                source: "those that answer have not heard of the latest promotion".into(),
-            }),
+            None if answers.is_empty() => Err(combined_error(errors, no_primary)),
+            None => Err(no_primary(
+                "those that answer have not heard of the latest promotion".to_owned(),
+            )),
         }
     }
 
     async fn ask(&self, sentinel: &dyn Client) -> Result<SentinelAnswer, ConnectError> {
         let asked = async {
             sentinel.ensure_connected().await?;
-            let words = [
-                vec!["SENTINEL", "GET-MASTER-ADDR-BY-NAME", &self.name],
-                vec!["SENTINEL", "MASTER", &self.name],
-            ];
-            let commands = words.map(|words| {
-                words
-                    .into_iter()
-                    .map(|word| Bytes::from(word.to_owned()))
-                    .collect()
-            });
-            let answers = sentinel.pipeline(commands.into()).await;
-            answers
-                .and_then(|answers| self.read(answers))
-                .map_err(|error| failed(sentinel, error))
+            let answer = self.query(sentinel).await;
+            answer.map_err(|error| failed(sentinel, error))
         };
         let silent = |_| failed(sentinel, StoreError::unavailable("no answer came in time"));
         match timeout(ANSWER_TIMEOUT, asked).await.map_err(silent)? {
@@ -108,17 +93,15 @@ impl Sentinels {
         }
     }
 
-    fn read(&self, answers: Vec<Result<Value, StoreError>>) -> Result<SentinelAnswer, StoreError> {
-        let answers: Vec<Value> =
-            answers
-                .into_iter()
-                .collect::<Result<_, _>>()
-                .map_err(|error| match error {
-                    StoreError::Rejected(error) if error.to_string().contains("No such master") => {
-                        self.unknown()
-                    }
-                    other => other,
-                })?;
+    async fn query(&self, sentinel: &dyn Client) -> Result<SentinelAnswer, StoreError> {
+        let address = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", &self.name];
+        let state = ["SENTINEL", "MASTER", &self.name];
+        let answers = match sentinel.query(&[&address, &state]).await {
+            Err(StoreError::Rejected(error)) if error.to_string().contains("No such master") => {
+                return Err(self.unknown());
+            }
+            answers => answers?,
+        };
         let at = part(&answers, 0)?;
         if *at == Value::Nil {
             return Err(self.unknown());
@@ -126,13 +109,10 @@ impl Sentinels {
         let at = at.list()?;
         let (name, port) = (part(at, 0)?.text()?, part(at, 1)?.number()?);
         let port = u16::try_from(port).map_err(|_| StoreError::unreadable("a port"))?;
-        let fields = part(&answers, 1)?.list()?;
-        let epoch = fields.chunks_exact(2).find_map(|pair| match pair {
-            [name, value] if name.text().is_ok_and(|name| name == "config-epoch") => {
-                value.number().ok()
-            }
-            _ => None,
-        });
+        let fields = part(&answers, 1)?.pairs()?.iter();
+        let epoch = fields
+            .filter(|[name, _]| name.text().is_ok_and(|name| name == "config-epoch"))
+            .find_map(|[_, value]| value.number().ok());
         Ok(SentinelAnswer {
             epoch: epoch.unwrap_or_default(),
             primary: Host::Tcp(name.to_owned(), port),

@@ -139,25 +139,20 @@ struct ServerSubscription {
     is_connected: bool,
 }
 
-impl ServerSubscription {
-    /// A connection that is being opened.
-    fn opening(connection_number: u64) -> Self {
-        Self {
-            connection_number,
-            connection: None,
-            is_connected: false,
-        }
-    }
-
-    /// Requests a subscription, if the connection is open.
-    fn subscribe(&self, id: ServerId, channel: Bytes) -> Option<BoxFuture<'static, Completion>> {
-        let control = self.connection.as_ref()?.control.clone();
-        let connection_number = self.connection_number;
-        Some(Box::pin(async move {
-            let result = control.subscribe(channel.clone()).await;
-            Completion::Subscribed(id, connection_number, channel, result)
-        }))
-    }
+/// Requests the subscription of a channel on its server, if the connection to that is open.
+fn request(
+    servers: &BTreeMap<ServerId, ServerSubscription>,
+    channel: &Bytes,
+    entry: &ChannelState,
+) -> Option<BoxFuture<'static, Completion>> {
+    let id = entry.server_id?;
+    let server = servers.get(&id)?;
+    let control = server.connection.as_ref()?.control.clone();
+    let (connection_number, channel) = (server.connection_number, channel.clone());
+    Some(Box::pin(async move {
+        let result = control.subscribe(channel.clone()).await;
+        Completion::Subscribed(id, connection_number, channel, result)
+    }))
 }
 
 #[derive(Debug)]
@@ -251,8 +246,7 @@ impl SubscriptionRouter {
             (Some(server), Some(ListenEvent::Connected)) => server.is_connected = true,
             (Some(_), None) => self.forget_server(id),
             (Some(_), Some(ListenEvent::SlotMoved(channel))) => {
-                let entry = self.channels.get_mut(&channel);
-                if let Some(entry) = entry.filter(|entry| entry.server_id == Some(id)) {
+                if let Some(entry) = self.channel_on(id, &channel) {
                     entry.reset();
                     self.schedule_retry();
                 }
@@ -269,6 +263,12 @@ impl SubscriptionRouter {
             }
         }
         true
+    }
+
+    /// The state of a channel, if this server has it.
+    fn channel_on(&mut self, id: ServerId, channel: &Bytes) -> Option<&mut ChannelState> {
+        let entry = self.channels.get_mut(channel);
+        entry.filter(|entry| entry.server_id == Some(id))
     }
 
     /// Reports that a channel is not subscribed, or a newer reason for it.
@@ -294,8 +294,7 @@ impl SubscriptionRouter {
     }
 
     fn note_denied(&mut self, id: ServerId, channel: Bytes, why: Arc<str>, source: Denial) {
-        let entry = self.channels.get_mut(&channel);
-        let Some(entry) = entry.filter(|entry| entry.server_id == Some(id)) else {
+        let Some(entry) = self.channel_on(id, &channel) else {
             return;
         };
         let is_new = !entry.is_denied();
@@ -310,27 +309,22 @@ impl SubscriptionRouter {
     /// Ends a denial. An answer may be older than the connection's latest report, so a denial that
     /// the connection has reported ends only when the connection says so.
     fn note_allowed(&mut self, id: ServerId, channel: Bytes, source: Denial) {
-        let entry = self.channels.get_mut(&channel);
-        let ends =
-            |entry: &&mut ChannelState| entry.denial == Denial::OnRequest || entry.denial == source;
-        let entry = entry.filter(|entry| entry.server_id == Some(id) && entry.is_denied());
-        if let Some(entry) = entry.filter(ends) {
+        if let Some(entry) = self.channel_on(id, &channel)
+            && (entry.denial == Denial::OnRequest || entry.denial == source)
+        {
             entry.denial = Denial::None;
             self.event_sender.send(ListenEvent::Allowed(channel));
         }
     }
 
     fn handle_command(&mut self, command: ListenerCommand) {
-        let ListenerCommand {
-            channel,
-            subscribe,
-            reply,
-        } = command;
-        if subscribe {
+        let (channel, reply) = (command.channel, command.reply);
+        if command.subscribe {
             let entry = self.channels.entry(channel.clone()).or_default();
             entry.waiters.push(reply);
             if entry.is_denied() && entry.is_answered() {
-                self.retry(channel);
+                self.in_flight
+                    .extend(request(&self.servers, &channel, entry));
             }
             return;
         }
@@ -339,42 +333,27 @@ impl SubscriptionRouter {
                 self.event_sender
                     .send(ListenEvent::Allowed(channel.clone()));
             }
-            if let Some(id) = entry.server_id {
-                self.unsubscribe(id, channel);
-            }
+            self.unsubscribe(entry.server_id, channel);
         }
         reply.send(Ok(())).ok();
     }
 
     /// Tries denied channels again, because the user may have got the right.
     fn retry_denied(&mut self) {
-        let entries = self.channels.iter();
-        let denied =
-            entries.filter(|(_, entry)| entry.denial == Denial::OnRequest && entry.is_answered());
-        let denied: Vec<Bytes> = denied.map(|(channel, _)| channel.clone()).collect();
-        for channel in denied {
-            self.retry(channel);
-        }
-    }
-
-    fn retry(&mut self, channel: Bytes) {
-        let id = self
-            .channels
-            .get(&channel)
-            .and_then(|entry| entry.server_id);
-        let server = id.and_then(|id| Some((id, self.servers.get(&id)?)));
-        if let Some(completion) = server.and_then(|(id, server)| server.subscribe(id, channel)) {
-            self.in_flight.push(completion);
+        for (channel, entry) in &self.channels {
+            if entry.denial == Denial::OnRequest && entry.is_answered() {
+                self.in_flight
+                    .extend(request(&self.servers, channel, entry));
+            }
         }
     }
 
     /// Unsubscribes in the background: messages that still arrive do no harm.
-    fn unsubscribe(&mut self, id: ServerId, channel: Bytes) {
-        let connection = self
-            .servers
-            .get(&id)
-            .and_then(|server| server.connection.as_ref());
-        if let Some(control) = connection.map(|connection| connection.control.clone()) {
+    fn unsubscribe(&mut self, id: Option<ServerId>, channel: Bytes) {
+        if let Some(server) = id.and_then(|id| self.servers.get(&id))
+            && let Some(connection) = &server.connection
+        {
+            let control = connection.control.clone();
             self.in_flight.push(Box::pin(async move {
                 if let Err(error) = control.unsubscribe(channel).await {
                     tracing::debug!(?error, "a channel that nobody needs is still heard");
@@ -387,11 +366,9 @@ impl SubscriptionRouter {
     fn handle_completion(&mut self, completion: Completion) {
         match completion {
             Completion::Opened(id, Ok(listener)) => {
-                let server = self
-                    .servers
-                    .get_mut(&id)
-                    .filter(|server| server.connection.is_none());
-                if let Some(server) = server {
+                if let Some(server) = self.servers.get_mut(&id)
+                    && server.connection.is_none()
+                {
                     let (open, closed) = oneshot::channel();
                     let control = listener.control.clone();
                     server.connection = Some(OpenConnection {
@@ -407,44 +384,42 @@ impl SubscriptionRouter {
                 self.handle_failure(&error);
             }
             Completion::Subscribed(id, connection_number, channel, result) => {
-                // The answer belongs to an earlier connection.
-                if self
-                    .servers
-                    .get(&id)
-                    .is_none_or(|server| server.connection_number != connection_number)
-                {
-                    return;
-                }
-                let entry = self.channels.get_mut(&channel);
-                let Some(entry) = entry.filter(|entry| entry.server_id == Some(id)) else {
-                    return;
-                };
-                match result {
-                    Ok(()) => {
-                        entry.state = SubscribeState::Subscribed;
-                        self.note_allowed(id, channel, Denial::OnRequest);
-                    }
-                    Err(denied @ StoreError::Denied(_)) if entry.was_subscribed => {
-                        // The other channels are still subscribed.
-                        entry.state = SubscribeState::Subscribed;
-                        entry.fail_waiters(&denied);
-                        let why = denied.to_string().into();
-                        self.note_denied(id, channel, why, Denial::OnRequest);
-                    }
-                    // The callers keep waiting: the server names the node to ask, or the next
-                    // refresh will.
-                    Err(StoreError::Redirected(to)) => {
-                        entry.reset();
-                        self.routes.slot_moved(&to);
-                        self.schedule_retry();
-                    }
-                    Err(error) => {
-                        entry.reset();
-                        self.handle_failure(&error);
-                    }
+                // The answer may belong to an earlier connection.
+                let server = self.servers.get(&id);
+                if server.is_some_and(|server| server.connection_number == connection_number) {
+                    self.handle_answer(id, channel, result);
                 }
             }
             Completion::Unsubscribed => {}
+        }
+    }
+
+    /// Handles a server's answer to the request for a subscription.
+    fn handle_answer(&mut self, id: ServerId, channel: Bytes, answer: Result<(), StoreError>) {
+        let Some(entry) = self.channel_on(id, &channel) else {
+            return;
+        };
+        match answer {
+            Ok(()) => {
+                entry.state = SubscribeState::Subscribed;
+                self.note_allowed(id, channel, Denial::OnRequest);
+            }
+            Err(denied @ StoreError::Denied(_)) if entry.was_subscribed => {
+                // The other channels are still subscribed.
+                entry.state = SubscribeState::Subscribed;
+                entry.fail_waiters(&denied);
+                self.note_denied(id, channel, denied.to_string().into(), Denial::OnRequest);
+            }
+            // The callers keep waiting: the server names the node to ask, or the next refresh will.
+            Err(StoreError::Redirected(to)) => {
+                entry.reset();
+                self.routes.slot_moved(&to);
+                self.schedule_retry();
+            }
+            Err(error) => {
+                entry.reset();
+                self.handle_failure(&error);
+            }
         }
     }
 
@@ -467,11 +442,8 @@ impl SubscriptionRouter {
             self.reroute();
         }
         self.subscribe_pending();
-        let used: BTreeSet<ServerId> = self
-            .channels
-            .values()
-            .filter_map(|entry| entry.server_id)
-            .collect();
+        let entries = self.channels.values();
+        let used: BTreeSet<_> = entries.filter_map(|entry| entry.server_id).collect();
         self.servers.retain(|id, _| used.contains(id));
         let mut is_connected = true;
         for entry in self.channels.values_mut() {
@@ -505,9 +477,7 @@ impl SubscriptionRouter {
         let unwanted = |_: &Bytes, entry: &mut ChannelState| !entry.is_wanted();
         let unwanted: Vec<_> = self.channels.extract_if(.., unwanted).collect();
         for (channel, entry) in unwanted {
-            if let Some(id) = entry.server_id {
-                self.unsubscribe(id, channel);
-            }
+            self.unsubscribe(entry.server_id, channel);
         }
     }
 
@@ -520,8 +490,8 @@ impl SubscriptionRouter {
             let route = route.map(|(number, client)| ((number, mode), client));
             let id = route.as_ref().map(|(id, _)| *id);
             if entry.server_id != id {
-                if let Some(was) = entry.server_id {
-                    left.push((was, channel.clone()));
+                if entry.server_id.is_some() {
+                    left.push((entry.server_id, channel.clone()));
                     self.why = Arc::from("another server has the channel now");
                 }
                 entry.reset();
@@ -535,7 +505,11 @@ impl SubscriptionRouter {
                         self.in_flight.push(Box::pin(async move {
                             Completion::Opened(id, client.listen(mode.fixed()).await)
                         }));
-                        ServerSubscription::opening(self.connection_count)
+                        ServerSubscription {
+                            connection_number: self.connection_count,
+                            connection: None,
+                            is_connected: false,
+                        }
                     });
                 }
             }
@@ -553,14 +527,8 @@ impl SubscriptionRouter {
     /// Subscribes to the channels whose servers have an open connection.
     fn subscribe_pending(&mut self) {
         for (channel, entry) in &mut self.channels {
-            let server = entry
-                .server_id
-                .and_then(|id| Some((id, self.servers.get(&id)?)));
-            if entry.state != SubscribeState::NotAsked {
-                continue;
-            }
-            if let Some(completion) =
-                server.and_then(|(id, server)| server.subscribe(id, channel.clone()))
+            if entry.state == SubscribeState::NotAsked
+                && let Some(completion) = request(&self.servers, channel, entry)
             {
                 entry.state = SubscribeState::Asked;
                 self.in_flight.push(completion);

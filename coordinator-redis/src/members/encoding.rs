@@ -55,10 +55,7 @@ fn unreadable(what: &[u8]) -> StoreError {
 }
 
 fn number<T: std::str::FromStr>(text: &[u8]) -> Result<T, StoreError> {
-    let parsed = std::str::from_utf8(text)
-        .ok()
-        .and_then(|text| text.parse().ok());
-    parsed.ok_or_else(|| unreadable(text))
+    utf8(text)?.parse().map_err(|_| unreadable(text))
 }
 
 fn utf8(text: &[u8]) -> Result<&str, StoreError> {
@@ -84,11 +81,9 @@ fn read_profile(text: &[u8]) -> Result<Profile, StoreError> {
     for keyspace in keyspaces {
         profile.keyspaces.insert(Keyspace::from(utf8(keyspace)?));
     }
-    for entry in metadata.chunks_exact(2) {
-        if let [key, value] = entry {
-            let (key, value) = (utf8(key)?.to_owned(), utf8(value)?.to_owned());
-            profile.metadata.insert(key, value);
-        }
+    for [key, value] in metadata.as_chunks().0 {
+        let (key, value) = (utf8(key)?.to_owned(), utf8(value)?.to_owned());
+        profile.metadata.insert(key, value);
     }
     Ok(profile)
 }
@@ -96,14 +91,12 @@ fn read_profile(text: &[u8]) -> Result<Profile, StoreError> {
 fn read_report(text: &[u8]) -> Result<Report, StoreError> {
     let fields = parse_netstrings(text).ok_or_else(|| unreadable(text))?;
     let mut report = Report::new();
-    for reported in fields.chunks_exact(3) {
-        if let [keyspace, seen, draining] = reported {
-            let reported = KeyspaceReport {
-                seen: Epoch::new(number(seen)?),
-                draining: read_shards(draining)?,
-            };
-            report.insert(Keyspace::from(utf8(keyspace)?), reported);
-        }
+    for [keyspace, seen, draining] in fields.as_chunks().0 {
+        let reported = KeyspaceReport {
+            seen: Epoch::new(number(seen)?),
+            draining: read_shards(draining)?,
+        };
+        report.insert(Keyspace::from(utf8(keyspace)?), reported);
     }
     Ok(report)
 }
@@ -198,10 +191,8 @@ fn read_entry(now: u64, entry: &Value) -> Result<(Member, u64), StoreError> {
 /// Reads alternating fields and values.
 fn pairs(reply: &Value) -> Result<BTreeMap<&[u8], &Value>, StoreError> {
     let mut map = BTreeMap::new();
-    for pair in reply.list()?.chunks_exact(2) {
-        if let [field, value] = pair {
-            map.insert(field.bytes()?.as_ref(), value);
-        }
+    for [field, value] in reply.pairs()? {
+        map.insert(field.bytes()?.as_ref(), value);
     }
     Ok(map)
 }
@@ -235,10 +226,8 @@ pub(crate) fn read_news(reply: &Value) -> Result<GroupNews, StoreError> {
     let lives = if is_whole {
         read_all(now, lives)?
     } else {
-        let lives = lives.list()?.iter();
-        lives
-            .map(|entry| read_entry(now, entry))
-            .collect::<Result<_, _>>()?
+        let lives = lives.list()?.iter().map(|entry| read_entry(now, entry));
+        lives.collect::<Result<_, _>>()?
     };
     Ok(GroupNews {
         memory: MemoryId::from(memory.text()?),

@@ -1,9 +1,7 @@
 //! The map from slots to nodes: as a single node reports it, and as it is known here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-use bytes::Bytes;
 
 use super::slots::SLOT_COUNT;
 use crate::client::{Client, ClientFactory, ServerKind};
@@ -19,27 +17,17 @@ pub(super) struct ClusterView {
     pub(super) epoch: u64,
     /// The node's state, for errors.
     pub(super) summary: String,
-    is_healthy: bool,
+    /// Whether the node is in contact with the majority, and the slots are served.
+    pub(super) is_healthy: bool,
     /// The first slot, the last slot, and the node that has them.
     ranges: Vec<(u16, u16, Host)>,
 }
 
 impl ClusterView {
-    /// Whether the node is in contact with the majority, and the slots are served.
-    pub(super) fn is_healthy(&self) -> bool {
-        self.is_healthy
-    }
-
     pub(super) async fn of(host: &Host, node: &dyn Client) -> Result<Self, ConnectError> {
         node.ensure_connected().await?;
-        let words = [["CLUSTER", "INFO"], ["CLUSTER", "SLOTS"]];
-        let commands = words.map(|words| words.into_iter().map(Bytes::from).collect());
-        let answers = node.pipeline(commands.into()).await;
-        let view = answers.and_then(|answers| {
-            let answers: Result<Vec<Value>, _> = answers.into_iter().collect();
-            Self::read(host, &answers?)
-        });
-        match view {
+        let asked = node.query(&[&["CLUSTER", "INFO"], &["CLUSTER", "SLOTS"]]);
+        match asked.await.and_then(|answers| Self::read(host, &answers)) {
             Err(StoreError::Rejected(_)) if is_sentinel(node).await => {
                 Err(ConnectError::sentinel(&node.address()))
             }
@@ -117,7 +105,8 @@ pub(super) struct SlotMap {
     /// The nodes that have slots or were asked, each with a unique number.
     nodes: BTreeMap<Host, (u64, Arc<dyn Client>)>,
     last_number: u64,
-    is_healthy: bool,
+    /// Whether the last refresh reached a node that is in contact with the majority.
+    pub(super) is_healthy: bool,
     /// Where the next refresh begins to ask.
     next_asked: usize,
 }
@@ -134,20 +123,13 @@ impl SlotMap {
         }
     }
 
-    /// Whether the last refresh reached a node that is in contact with the majority.
-    pub(super) fn is_healthy(&self) -> bool {
-        self.is_healthy
-    }
-
     fn numbered(&mut self, host: &Host) -> Result<(u64, Arc<dyn Client>), ConnectError> {
         if let Some(node) = self.nodes.get(host) {
             return Ok(node.clone());
         }
         self.last_number += 1;
-        let node = (
-            self.last_number,
-            self.factory.client(host, ServerKind::Node)?,
-        );
+        let client = self.factory.client(host, ServerKind::Node)?;
+        let node = (self.last_number, client);
         self.nodes.insert(host.clone(), node.clone());
         Ok(node)
     }
@@ -177,20 +159,13 @@ impl SlotMap {
 
     /// All nodes that have slots.
     pub(super) fn primaries(&mut self) -> Vec<Arc<dyn Client>> {
-        let mut hosts: Vec<Host> = self.owners.iter().flatten().cloned().collect();
-        hosts.sort();
-        hosts.dedup();
+        let hosts: BTreeSet<Host> = self.owners.iter().flatten().cloned().collect();
         let clients = hosts.iter().filter_map(|host| self.client(host).ok());
         clients.collect()
     }
 
     /// Some of the known nodes and the seeds; others on each call.
-    #[allow(clippy::type_complexity, reason = "it is said once")]
-    pub(super) fn some_nodes(
-        &mut self,
-        seeds: &[Host],
-        max_count: usize,
-    ) -> Vec<(Host, Result<Arc<dyn Client>, ConnectError>)> {
+    pub(super) fn some_hosts(&mut self, seeds: &[Host], max_count: usize) -> Vec<Host> {
         let mut hosts: Vec<Host> = self.nodes.keys().chain(seeds).cloned().collect();
         hosts.sort();
         hosts.dedup();
@@ -198,11 +173,7 @@ impl SlotMap {
         let next_asked = self.next_asked % hosts.len().max(1);
         hosts.rotate_left(next_asked);
         hosts.truncate(max_count);
-        let nodes = hosts.into_iter().map(|host| {
-            let client = self.client(&host);
-            (host, client)
-        });
-        nodes.collect()
+        hosts
     }
 
     /// Takes over a node's view. `None`: no node has a valid one, and the known map is kept.
@@ -259,7 +230,7 @@ mod tests {
             range(101, 16_383, Value::Nil, 8),
         ];
         let view = view(info, ranges).unwrap();
-        assert!(view.is_healthy() && view.epoch == 7);
+        assert!(view.is_healthy && view.epoch == 7);
         let hosts = [
             Host::Tcp("10.0.0.1".to_owned(), 7),
             Host::Tcp("asked".to_owned(), 8),
@@ -271,7 +242,7 @@ mod tests {
     #[test]
     fn a_view_of_less_than_most_does_not_count() {
         let unhealthy = view("cluster_state:fail\ncluster_slots_ok:5", Vec::new()).unwrap();
-        assert!(!unhealthy.is_healthy() && unhealthy.summary.contains("cluster_state:fail"));
+        assert!(!unhealthy.is_healthy && unhealthy.summary.contains("cluster_state:fail"));
         assert!(view("", vec![range(0, 16_384, text("h"), 7)]).is_err());
     }
 }
