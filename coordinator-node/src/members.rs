@@ -8,7 +8,7 @@ mod handle;
 mod roster;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{
@@ -43,14 +43,9 @@ pub(crate) struct MembershipState {
     pub(crate) reconnected_at: Option<Moment>,
 }
 
-/// The node's membership. Cheap to clone. Without a `members` part, the members are those heard on
-/// the bus; without a bus as well, membership is disabled.
-#[derive(Clone)]
+/// The node's membership. Without a `members` part, the members are those heard on the bus; without
+/// a bus as well, membership is disabled.
 pub(crate) struct Membership {
-    shared: Arc<Inner>,
-}
-
-struct Inner {
     context: Arc<Context>,
     pending: Mutex<PendingRequests>,
     /// Notified when a request was added.
@@ -108,12 +103,12 @@ impl Membership {
     pub(crate) async fn start(
         context: &Arc<Context>,
         profile: Profile,
-    ) -> Result<Self, StartError> {
+    ) -> Result<Arc<Self>, StartError> {
         let pending = PendingRequests {
             profile,
             ..PendingRequests::default()
         };
-        let shared = Arc::new(Inner {
+        let membership = Arc::new(Self {
             context: context.clone(),
             pending: Mutex::new(pending),
             requested: Notify::new(),
@@ -121,19 +116,13 @@ impl Membership {
             snapshot: watch::Sender::default(),
             roster: watch::Sender::default(),
         });
-        let membership = Self {
-            shared: shared.clone(),
-        };
         let Some(store) = context.backend.members.clone() else {
             return membership.start_without_store();
         };
         let (started, outcome) = oneshot::channel();
+        let driver = Driver::new(membership.clone(), store, started);
         // The task ends by itself: with `stopping`, or when the node has left.
-        drop(
-            context
-                .tasks
-                .spawn(Driver::new(shared, store, started).run()),
-        );
+        drop(context.tasks.spawn(driver.run()));
         match outcome.await {
             Ok(outcome) => outcome.map(|()| membership),
             Err(_) => Err(StartError::Unavailable {
@@ -146,19 +135,19 @@ impl Membership {
 
     /// Starts the membership without a store. If there is a bus, the other members are found over
     /// it in the background.
-    fn start_without_store(self) -> Result<Self, StartError> {
-        let context = &self.shared.context;
+    fn start_without_store(self: Arc<Self>) -> Result<Arc<Self>, StartError> {
+        let context = &self.context;
         let Some(bus) = context.backend.bus.clone() else {
             return Ok(self);
         };
-        let profile = self.pending().profile.clone();
+        let profile = self.pending.lock().profile.clone();
         self.check_fits_bus(&profile)
             .map_err(|error| StartError::Rejected {
                 group: context.group.clone(),
                 what: "the metadata, which the bus must carry",
                 source: error.into(),
             })?;
-        let bus_membership = BusMembership::new(self.shared.clone(), bus);
+        let bus_membership = BusMembership::new(self.clone(), bus);
         // The task ends by itself: with `stopping`, or when the node has left.
         drop(context.tasks.spawn(bus_membership.run()));
         Ok(self)
@@ -166,7 +155,7 @@ impl Membership {
 
     /// The source of the view of the members.
     pub(crate) fn source(&self) -> MemberSource {
-        let backend = &self.shared.context.backend;
+        let backend = &self.context.backend;
         match (&backend.members, &backend.bus) {
             (Some(_), _) => MemberSource::Store,
             (None, Some(_)) => MemberSource::Bus,
@@ -177,7 +166,7 @@ impl Membership {
     /// Checks that the profile reaches the other members: a bus may accept less than a store.
     fn check_fits_bus(&self, profile: &Profile) -> Result<(), BadMetadata> {
         let excess = match self.source() {
-            MemberSource::Bus => bus_membership::excess(&self.shared, profile),
+            MemberSource::Bus => bus_membership::excess(self, profile),
             MemberSource::Store | MemberSource::Nothing => 0,
         };
         let given = handle::metadata_size(&profile.metadata);
@@ -192,17 +181,17 @@ impl Membership {
 
     /// Returns a receiver of the membership's state.
     pub(crate) fn state(&self) -> watch::Receiver<MembershipState> {
-        self.shared.state.subscribe()
+        self.state.subscribe()
     }
 
     /// The present incarnation, if it is trusted now.
     pub(crate) fn trusted(&self) -> Option<(Incarnation, Moment)> {
-        let incarnation = self.shared.state.borrow().incarnation;
-        incarnation.filter(|(_, until)| self.shared.context.now() < *until)
+        let incarnation = self.state.borrow().incarnation;
+        incarnation.filter(|(_, until)| self.context.now() < *until)
     }
 
     /// Until the returned guard is dropped, heartbeats also ask for changes of reports.
-    pub(crate) fn want_reports(&self) -> WantsReports {
+    pub(crate) fn want_reports(self: &Arc<Self>) -> WantsReports {
         self.update_requests(|pending| {
             pending.planners += 1;
             pending.request(MembershipRequest::HeartbeatSoon);
@@ -223,7 +212,7 @@ impl Membership {
 
     /// Replaces the metadata.
     pub(crate) fn announce(&self, metadata: BTreeMap<String, String>) -> Result<(), BadMetadata> {
-        let mut profile = self.pending().profile.clone();
+        let mut profile = self.pending.lock().profile.clone();
         profile.metadata.clone_from(&metadata);
         self.check_fits_bus(&profile)?;
         self.change_profile(|profile| profile.metadata = metadata);
@@ -232,11 +221,8 @@ impl Membership {
 
     /// Registers a keyspace. Its driver has read no document yet, so it cannot miss one.
     pub(crate) fn register_keyspace(&self, keyspace: &Keyspace) {
-        let verified = self.shared.state.borrow().memory.clone();
-        self.update_requests(|pending| {
-            let status = pending.keyspaces.entry(keyspace.clone()).or_default();
-            status.verified = verified;
-        });
+        let verified = self.state.borrow().memory.clone();
+        self.update_requests(|pending| pending.status_of(keyspace).verified = verified);
     }
 
     /// Sets the report on the keyspace that every heartbeat of this incarnation carries. The next
@@ -248,7 +234,7 @@ impl Membership {
         report: KeyspaceReport,
     ) {
         self.update_requests(|pending| {
-            let status = pending.keyspaces.entry(keyspace.clone()).or_default();
+            let status = pending.status_of(keyspace);
             status.incarnation = Some(incarnation);
             status.report = report;
             pending.request(MembershipRequest::HeartbeatSoon);
@@ -258,24 +244,18 @@ impl Membership {
     /// Notes that the keyspace's driver has read its document under this memory, and misses nothing
     /// (S12).
     pub(crate) fn verified(&self, keyspace: &Keyspace, memory: MemoryId) {
-        self.update_requests(|pending| {
-            let status = pending.keyspaces.entry(keyspace.clone()).or_default();
-            status.verified = Some(memory);
-        });
+        self.update_requests(|pending| pending.status_of(keyspace).verified = Some(memory));
     }
 
     /// Notes whether any shard of the keyspace is still running.
     pub(crate) fn busy(&self, keyspace: &Keyspace, busy: bool) {
-        self.update_requests(|pending| {
-            let status = pending.keyspaces.entry(keyspace.clone()).or_default();
-            status.busy = busy;
-        });
+        self.update_requests(|pending| pending.status_of(keyspace).busy = busy);
     }
 
     /// Ends this incarnation and joins again: the store forgot something on which this member had
     /// acted (S12).
     pub(crate) fn rejoin(&self) {
-        self.update_requests(|pending| pending.request(MembershipRequest::Rejoin));
+        self.request(MembershipRequest::Rejoin);
     }
 
     /// Leaves the group after all work has stopped. Returns whether the store confirmed it within
@@ -284,10 +264,10 @@ impl Membership {
         if self.source() == MemberSource::Nothing {
             return true;
         }
-        self.update_requests(|pending| pending.request(MembershipRequest::Leave));
+        self.request(MembershipRequest::Leave);
         let mut state = self.state();
         let left = state.wait_for(|state| state.left);
-        let context = &self.shared.context;
+        let context = &self.context;
         tokio::select! {
             biased;
             left = left => left.is_ok(),
@@ -307,25 +287,27 @@ impl Membership {
         });
     }
 
+    fn request(&self, request: MembershipRequest) {
+        self.update_requests(|pending| pending.request(request));
+    }
+
+    fn is_requested(&self, request: MembershipRequest) -> bool {
+        self.pending.lock().requests.contains(&request)
+    }
+
     fn update_requests(&self, change: impl FnOnce(&mut PendingRequests)) {
-        change(&mut self.pending());
-        self.shared.requested.notify_one();
-    }
-
-    fn pending(&self) -> MutexGuard<'_, PendingRequests> {
-        self.shared.pending()
-    }
-}
-
-impl Inner {
-    fn pending(&self) -> MutexGuard<'_, PendingRequests> {
-        self.pending.lock()
+        change(&mut self.pending.lock());
+        self.requested.notify_one();
     }
 }
 
 impl PendingRequests {
     fn request(&mut self, request: MembershipRequest) {
         self.requests.insert(request);
+    }
+
+    fn status_of(&mut self, keyspace: &Keyspace) -> &mut KeyspaceStatus {
+        self.keyspaces.entry(keyspace.clone()).or_default()
     }
 
     /// The reports of this incarnation, one for each keyspace.
@@ -347,17 +329,8 @@ impl PendingRequests {
     }
 }
 
-impl std::fmt::Debug for Membership {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Membership")
-            .field("state", &*self.shared.state.borrow())
-            .finish_non_exhaustive()
-    }
-}
-
 /// Until it is dropped, heartbeats ask for changes of reports.
-#[derive(Debug)]
-pub(crate) struct WantsReports(Membership);
+pub(crate) struct WantsReports(Arc<Membership>);
 
 impl Drop for WantsReports {
     fn drop(&mut self) {

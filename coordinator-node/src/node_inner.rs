@@ -35,7 +35,7 @@ pub(crate) struct NodeInner {
 #[derive(Clone)]
 pub(crate) struct NodeServices {
     pub(crate) context: Arc<Context>,
-    pub(crate) membership: Membership,
+    pub(crate) membership: Arc<Membership>,
     pub(crate) handovers: Arc<Handovers>,
     pub(crate) voters: Arc<Voters>,
     pub(crate) bus: Bus,

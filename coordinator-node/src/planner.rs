@@ -28,7 +28,7 @@ pub(crate) struct Planning {
 /// `None`: the backend lacks the locks, members or assignments that planning needs.
 pub(crate) fn serve(
     context: &Arc<Context>,
-    membership: &Membership,
+    membership: &Arc<Membership>,
     config: PlannerConfig,
     strategy: Arc<dyn Strategy>,
 ) -> Option<Planning> {

@@ -125,7 +125,7 @@ impl Voters {
     pub(crate) fn votes(
         &self,
         context: &Arc<Context>,
-        membership: &Membership,
+        membership: &Arc<Membership>,
         config: &VoteConfig,
     ) -> Result<Arc<Votes>, BoxError> {
         let VoteConfig {

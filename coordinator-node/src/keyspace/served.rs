@@ -38,7 +38,7 @@ pub(crate) struct ServeRequest {
 /// One keyspace that this node serves.
 pub(crate) struct ServedKeyspace {
     pub(crate) context: Arc<Context>,
-    pub(crate) membership: Membership,
+    pub(crate) membership: Arc<Membership>,
     pub(crate) store: Arc<dyn AssignmentStore>,
     pub(crate) store_id: StoreId,
     pub(crate) keyspace: Keyspace,
@@ -85,7 +85,7 @@ pub(crate) struct PendingCommands {
 impl ServedKeyspace {
     pub(crate) fn new(
         context: Arc<Context>,
-        membership: Membership,
+        membership: Arc<Membership>,
         store: Arc<dyn AssignmentStore>,
         keyspace: Keyspace,
     ) -> Self {

@@ -22,12 +22,12 @@ use crate::watch;
 #[derive(Clone)]
 pub(crate) struct Keyspaces {
     context: Arc<Context>,
-    membership: Membership,
+    membership: Arc<Membership>,
     handles: Arc<Mutex<BTreeMap<Keyspace, Arc<ServedKeyspace>>>>,
 }
 
 impl Keyspaces {
-    pub(crate) fn new(context: &Arc<Context>, membership: &Membership) -> Self {
+    pub(crate) fn new(context: &Arc<Context>, membership: &Arc<Membership>) -> Self {
         Self {
             context: context.clone(),
             membership: membership.clone(),

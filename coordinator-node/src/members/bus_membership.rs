@@ -17,7 +17,7 @@ use coordinator_core::{
 use rand::rngs::StdRng;
 use tracing::{debug, info, trace, warn};
 
-use super::{Inner, MembershipRequest};
+use super::{Membership, MembershipRequest};
 use crate::resilient_subscription::{ResilientSubscription, SubscriptionEvent};
 use crate::telemetry;
 use latest_publisher::LatestPublisher;
@@ -30,12 +30,12 @@ const MAX_EVENTS_IN_A_ROW: u32 = 64;
 
 /// The topic of the heartbeats. It is no numbered stream like the topics of users, because a lost
 /// heartbeat is no gap that needs a report.
-fn topic(shared: &Inner) -> Topic {
+fn topic(shared: &Membership) -> Topic {
     Topic::named(scoped(&shared.context.group, "members", "beats"))
 }
 
 pub(super) struct BusMembership {
-    shared: Arc<Inner>,
+    shared: Arc<Membership>,
     machine: FailureDetector,
     subscription: ResilientSubscription,
     topic: Topic,
@@ -51,7 +51,7 @@ pub(super) struct BusMembership {
 }
 
 /// By how many bytes the heartbeat with this profile exceeds the limit of the bus; 0 if it fits.
-pub(super) fn excess(shared: &Inner, profile: &Profile) -> usize {
+pub(super) fn excess(shared: &Membership, profile: &Profile) -> usize {
     let bus = shared.context.backend.bus.as_ref();
     let Some(limit) = bus.and_then(|bus| bus.capabilities().payload_limit) else {
         return 0;
@@ -61,7 +61,7 @@ pub(super) fn excess(shared: &Inner, profile: &Profile) -> usize {
         .saturating_sub(limit)
 }
 
-fn config(shared: &Inner) -> FailureDetectorConfig {
+fn config(shared: &Membership) -> FailureDetectorConfig {
     let context = &shared.context;
     FailureDetectorConfig {
         group: context.group.clone(),
@@ -74,10 +74,10 @@ fn config(shared: &Inner) -> FailureDetectorConfig {
 
 impl BusMembership {
     /// Creates the task's state, with a view that shows only this node.
-    pub(super) fn new(shared: Arc<Inner>, bus: Arc<dyn ClusterBus>) -> Self {
+    pub(super) fn new(shared: Arc<Membership>, bus: Arc<dyn ClusterBus>) -> Self {
         let context = &shared.context;
         let (profile, profile_version) = {
-            let pending = shared.pending();
+            let pending = shared.pending.lock();
             (pending.profile.clone(), pending.profile_version)
         };
         let now = context.now();
@@ -192,16 +192,12 @@ impl BusMembership {
 
     /// Handles all requests since the last wake-up.
     fn handle_requests(&mut self) {
-        let (profile, leave) = {
-            let pending = self.shared.pending();
-            let profile =
-                (pending.profile_version != self.profile_version).then(|| pending.profile.clone());
-            self.profile_version = pending.profile_version;
-            (
-                profile,
-                pending.requests.contains(&MembershipRequest::Leave),
-            )
-        };
+        let pending = self.shared.pending.lock();
+        let is_new = pending.profile_version != self.profile_version;
+        let profile = is_new.then(|| pending.profile.clone());
+        self.profile_version = pending.profile_version;
+        let leave = pending.requests.contains(&MembershipRequest::Leave);
+        drop(pending);
         if let Some(profile) = profile {
             self.dispatch(Event::Announce(profile));
         }
@@ -223,10 +219,7 @@ impl BusMembership {
     fn perform(&mut self, action: Action) {
         let context = &self.shared.context;
         match action {
-            Action::Publish(sign) => {
-                let payload = sign.to_bytes();
-                self.publish(sign.beat, payload);
-            }
+            Action::Publish(sign) => self.publish(sign.beat, sign.to_bytes()),
             Action::Changed => self.publish_view(),
             Action::Isolated => {
                 warn!(member = %context.member_id, group = %context.group, "hears nobody, not even itself");

@@ -10,8 +10,8 @@ use coordinator_core::machine::membership::{
     MembershipEvent as Event,
 };
 use coordinator_core::{
-    ErrorKind, HeartbeatOutcome, Incarnation, Joined, Leave, LostCause, MemberState,
-    MembershipError, MembershipStore, MemoryId, Moment, Snapshot, Versions,
+    HeartbeatOutcome, Incarnation, Joined, Leave, LostCause, MemberState, MembershipError,
+    MembershipStore, MemoryId, Moment, Snapshot, Versions,
 };
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
@@ -22,13 +22,13 @@ use tracing::{debug, info, trace, warn};
 use requests::Reply;
 
 use super::roster::next_expiry_check;
-use super::{Inner, MembershipRequest, MembershipState};
+use super::{Membership, MembershipRequest, MembershipState};
 use crate::call_slot::CallSlot;
 use crate::errors::StartError;
 use crate::telemetry;
 
 pub(super) struct Driver {
-    shared: Arc<Inner>,
+    shared: Arc<Membership>,
     store: Arc<dyn MembershipStore>,
     machine: Machine,
     requests: FuturesUnordered<BoxFuture<'static, Reply>>,
@@ -66,7 +66,7 @@ const UNDELAYED_MEMBERS: u32 = 30;
 
 impl Driver {
     pub(super) fn new(
-        shared: Arc<Inner>,
+        shared: Arc<Membership>,
         store: Arc<dyn MembershipStore>,
         started: oneshot::Sender<Result<(), StartError>>,
     ) -> Self {
@@ -136,18 +136,14 @@ impl Driver {
 
     /// Handles all requests since the last wake-up.
     fn handle_requests(&mut self) {
-        let (heartbeat_soon, rejoin, leave, idle, verified) = {
-            let mut pending = self.shared.pending();
-            let verified = self
-                .unread_memory
-                .as_ref()
-                .is_some_and(|memory| pending.all_verified(memory));
-            let idle = pending.all_idle();
-            let heartbeat_soon = pending.requests.remove(&MembershipRequest::HeartbeatSoon);
-            let rejoin = pending.requests.remove(&MembershipRequest::Rejoin);
-            let leave = pending.requests.contains(&MembershipRequest::Leave);
-            (heartbeat_soon, rejoin, leave, idle, verified)
-        };
+        let mut pending = self.shared.pending.lock();
+        let unread_memory = self.unread_memory.as_ref();
+        let verified = unread_memory.is_some_and(|memory| pending.all_verified(memory));
+        let idle = pending.all_idle();
+        let heartbeat_soon = pending.requests.remove(&MembershipRequest::HeartbeatSoon);
+        let rejoin = pending.requests.remove(&MembershipRequest::Rejoin);
+        let leave = pending.requests.contains(&MembershipRequest::Leave);
+        drop(pending);
         if verified && let Some(memory) = self.unread_memory.take() {
             self.dispatch(Event::DocumentsRead(memory));
         }
@@ -267,10 +263,7 @@ impl Driver {
             Err(error) => (JoinAnswer::Failed(error.kind()), None, Some(error)),
         };
         // A store in quarantine is not silent: it says when it will grant again (I2, I5).
-        let waits = error
-            .as_ref()
-            .is_some_and(|error| matches!(error.kind(), ErrorKind::Quarantined { .. }));
-        if error.is_none() || waits {
+        if matches!(error, None | Some(MembershipError::Quarantined { .. })) {
             self.last_answered = self.shared.context.now();
         }
         self.known = Versions::default();
@@ -288,20 +281,19 @@ impl Driver {
     /// How long our incarnation lasts by the store's account. A join that was sent twice is one
     /// incarnation, which may have begun at the first request.
     fn own_expiry(&self, snapshot: &Snapshot, incarnation: Incarnation) -> Duration {
-        let ttl = self.shared.context.trust.ttl();
-        match snapshot.get(&self.shared.context.member_id, incarnation) {
-            Some(member) => match member.state {
-                MemberState::Live {
-                    evicted: false,
-                    expires_in,
-                } => expires_in,
-                // The new incarnation is not trusted. The machine joins again when it has surely
-                // ended.
-                MemberState::Live { evicted: true, .. }
-                | MemberState::Due
-                | MemberState::Ended { .. } => Duration::ZERO,
-            },
-            None => ttl,
+        let context = &self.shared.context;
+        let Some(member) = snapshot.get(&context.member_id, incarnation) else {
+            return context.trust.ttl();
+        };
+        match member.state {
+            MemberState::Live {
+                evicted,
+                expires_in,
+            } if !evicted => expires_in,
+            // The new incarnation is not trusted. The machine joins again when it has surely ended.
+            MemberState::Live { .. } | MemberState::Due | MemberState::Ended { .. } => {
+                Duration::ZERO
+            }
         }
     }
 
@@ -324,10 +316,7 @@ impl Driver {
         sent_profile_version: Option<u64>,
         answer: Result<HeartbeatOutcome, MembershipError>,
     ) {
-        let current = self
-            .machine
-            .life()
-            .is_some_and(|(present, _)| present == incarnation);
+        let current = self.incarnation() == Some(incarnation);
         let (answer, news, outcome) = match answer {
             Ok(HeartbeatOutcome::Alive { memory, news }) => {
                 self.confirm();
@@ -369,16 +358,14 @@ impl Driver {
     /// was answered.
     fn check_own_profile(&mut self, snapshot: &Snapshot) {
         let context = &self.shared.context;
-        let incarnation = self.machine.life().map(|(incarnation, _)| incarnation);
-        let record =
-            incarnation.and_then(|incarnation| snapshot.get(&context.member_id, incarnation));
-        let pending = self.shared.pending();
+        let incarnation = self.incarnation();
+        let record = incarnation.and_then(|own| snapshot.get(&context.member_id, own));
+        let pending = self.shared.pending.lock();
         let newest =
             |(_, profile_version): &(MemoryId, u64)| *profile_version == pending.profile_version;
         if record.is_some_and(|record| record.profile != pending.profile)
             && self.stored_profile.as_ref().is_some_and(newest)
         {
-            drop(pending);
             self.stored_profile = None;
         }
     }
@@ -418,8 +405,7 @@ impl Driver {
             && started.send(Ok(())).is_err()
         {
             // The caller has given up the start.
-            self.shared.pending().request(MembershipRequest::Leave);
-            self.shared.requested.notify_one();
+            self.shared.request(MembershipRequest::Leave);
         }
     }
 
@@ -430,11 +416,8 @@ impl Driver {
         } else {
             warn!(member = %context.member_id, group = %context.group, %cause, "membership lost");
         }
-        telemetry::count(
-            telemetry::MEMBERSHIPS_LOST,
-            1,
-            &[("cause", &cause.to_string())],
-        );
+        let label = cause.to_string();
+        telemetry::count(telemetry::MEMBERSHIPS_LOST, 1, &[("cause", &label)]);
         self.unread_memory = None;
         self.update_state(|state| {
             state.incarnation = None;
@@ -539,7 +522,7 @@ impl Driver {
             return;
         }
         self.idle_hints = 0;
-        let excess = if self.shared.pending().planners > 0 {
+        let excess = if self.shared.pending.lock().planners > 0 {
             0
         } else {
             live.saturating_sub(UNDELAYED_MEMBERS)
@@ -554,18 +537,17 @@ impl Driver {
         }
     }
 
+    fn incarnation(&self) -> Option<Incarnation> {
+        self.machine.life().map(|(incarnation, _)| incarnation)
+    }
+
     fn heartbeat_interval(&self) -> Duration {
         self.shared.context.trust.renew_every()
     }
 
     /// Plans the next check for expired members. There is none if nobody reads the roster.
     fn plan_expiry_check(&mut self) {
-        if !self
-            .shared
-            .pending()
-            .requests
-            .contains(&MembershipRequest::Watch)
-        {
+        if !self.shared.is_requested(MembershipRequest::Watch) {
             self.expiry_check_at = None;
         } else if self.expiry_check_at.is_none() {
             let answered = self.shared.context.now();

@@ -1,6 +1,7 @@
 //! The members of a group, as users see them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use coordinator_core::{MAX_METADATA_BYTES, Member};
 
@@ -78,14 +79,14 @@ pub enum MemberSource {
 /// ```
 #[derive(Clone)]
 pub struct Members {
-    membership: Membership,
+    membership: Arc<Membership>,
     roster: watch::Receiver<Roster>,
 }
 
 impl Members {
-    pub(crate) fn new(membership: &Membership) -> Self {
-        membership.update_requests(|pending| pending.request(MembershipRequest::Watch));
-        let mut roster = membership.shared.roster.subscribe();
+    pub(crate) fn new(membership: &Arc<Membership>) -> Self {
+        membership.request(MembershipRequest::Watch);
+        let mut roster = membership.roster.subscribe();
         // The present members count as a change, so that the first call of `changed` returns at
         // once.
         roster.mark_changed();
@@ -108,7 +109,7 @@ impl Members {
     /// Waits until the live members or their profiles have changed since the last call on this
     /// handle. The first call returns at once. `false` after shutdown. Cancel safe.
     pub async fn changed(&mut self) -> bool {
-        let stopping = self.membership.shared.context.stopping.clone();
+        let stopping = self.membership.context.stopping.clone();
         if stopping.is_cancelled() || self.source() == MemberSource::Nothing {
             // Nothing ever changes.
             stopping.cancelled().await;

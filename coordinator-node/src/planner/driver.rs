@@ -43,7 +43,7 @@ struct Pending {
 
 pub(super) struct Driver {
     context: Arc<Context>,
-    membership: Membership,
+    membership: Arc<Membership>,
     keyspace: Keyspace,
     machine: Planner,
     requests: Requests,
@@ -64,7 +64,7 @@ pub(super) struct Driver {
 impl Driver {
     pub(super) fn new(
         context: &Arc<Context>,
-        membership: &Membership,
+        membership: &Arc<Membership>,
         stores: Stores,
         config: PlannerConfig,
         strategy: Arc<dyn Strategy>,

@@ -73,7 +73,7 @@ impl Voter {
     /// The backend has no bus, or one whose messages are too small.
     pub(super) fn start(
         context: &Arc<Context>,
-        membership: &Membership,
+        membership: &Arc<Membership>,
         config: &VoteConfig,
     ) -> Result<Self, BoxError> {
         let bus = context.backend.bus.clone();
@@ -211,7 +211,7 @@ impl MemberTopics {
 impl Driver {
     fn new(
         context: &Arc<Context>,
-        membership: &Membership,
+        membership: &Arc<Membership>,
         vote: &VoteConfig,
         bus: Arc<dyn ClusterBus>,
         (request_receiver, local_campaigns): (

@@ -17,7 +17,7 @@ impl Driver {
         join.fixed = context.has_static_name;
         join.floor = floor;
         let profile_version = {
-            let pending = self.shared.pending();
+            let pending = self.shared.pending.lock();
             join.profile = pending.profile.clone();
             pending.profile_version
         };
@@ -42,7 +42,7 @@ impl Driver {
         heartbeat.known = self.known;
         let memory = self.shared.state.borrow().memory.clone();
         let sent_profile_version = {
-            let pending = self.shared.pending();
+            let pending = self.shared.pending.lock();
             heartbeat.wants_reports = pending.planners > 0;
             heartbeat.report = pending.report_of(incarnation);
             let wanted = memory.map(|memory| (memory, pending.profile_version));
