@@ -9,7 +9,7 @@ use coordinator_core::{
     Swapped,
 };
 
-use crate::members::{incarnation_id, member_keys};
+use crate::members::{MEMBER_COMMON, incarnation_id, member_keys};
 use crate::names::Tag;
 use crate::netstring::Netstrings;
 use crate::notifier::NotificationTopic;
@@ -22,11 +22,7 @@ static LOAD: Script = script!(without_identity_check, [], "assignment_load");
 static EPOCH: Script = script!(without_identity_check, [], "assignment_epoch");
 static LIST: Script = script!(without_identity_check, [], "assignment_list");
 static LEAD: Script = script!(without_identity_check, [], "assignment_lead");
-static SWAP: Script = script!(
-    with_identity_check,
-    ["fields", "member_common"],
-    "assignment_swap"
-);
+static SWAP: Script = script!(with_identity_check, [MEMBER_COMMON], "assignment_swap");
 
 /// Key of the hash that holds a keyspace's document.
 pub(crate) fn assignment_key(tag: &Tag, keyspace: &str) -> Bytes {

@@ -13,29 +13,14 @@ use crate::names::Tag;
 use crate::reply::{Value, part, verdict};
 use crate::requests::Requests;
 use crate::scan::scan;
-use crate::script::{Script, script};
+use crate::script::{Script, lua, script};
 use crate::store_error::StoreError;
 
-static LOAD: Script = script!(
-    without_identity_check,
-    ["checkpoint_common"],
-    "checkpoint_load"
-);
-static SAVE: Script = script!(
-    without_identity_check,
-    ["checkpoint_common"],
-    "checkpoint_save"
-);
-static LIST: Script = script!(
-    without_identity_check,
-    ["checkpoint_common"],
-    "checkpoint_list"
-);
-static REPLACE: Script = script!(
-    without_identity_check,
-    ["checkpoint_common"],
-    "checkpoint_replace"
-);
+const COMMON: &str = lua!("checkpoint_common");
+static LOAD: Script = script!(without_identity_check, [COMMON], "checkpoint_load");
+static SAVE: Script = script!(without_identity_check, [COMMON], "checkpoint_save");
+static LIST: Script = script!(without_identity_check, [COMMON], "checkpoint_list");
+static REPLACE: Script = script!(without_identity_check, [COMMON], "checkpoint_replace");
 
 /// Key of the hash that holds a keyspace's checkpoints.
 pub(crate) fn checkpoints_key(tag: &Tag, keyspace: &str) -> Bytes {

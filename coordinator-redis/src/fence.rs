@@ -16,12 +16,12 @@ use crate::connections::Connections;
 use crate::locks::{group_of, lease_key};
 use crate::netstring::Netstrings;
 use crate::reply::{Value, part, verdict};
-use crate::script::{Script, script};
+use crate::script::{Script, lua, script};
 use crate::store_error::StoreError;
 
 static WRITE: Script = script!(
     without_identity_check,
-    ["fields", "checkpoint_common"],
+    [lua!("fields"), lua!("checkpoint_common")],
     "fence_write"
 );
 

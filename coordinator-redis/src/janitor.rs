@@ -17,7 +17,7 @@ use crate::assignments::assignment_key;
 use crate::checkpoints::checkpoints_key;
 use crate::connections::Connections;
 use crate::locks;
-use crate::members::member_keys;
+use crate::members::{MEMBER_COMMON, member_keys};
 use crate::names::Tag;
 use crate::reply::{part, verdict};
 use crate::script::{Script, script};
@@ -32,16 +32,8 @@ const BATCH: usize = 100;
 static TAGS_DUE: Script = script!(without_identity_check, [], "tags_due");
 static TAG_SWEEP: Script = script!(with_identity_check, [], "tag_sweep");
 static CANDIDATES: Script = script!(without_identity_check, [], "lock_candidates");
-static MEMBER_SWEEP: Script = script!(
-    with_identity_check,
-    ["fields", "member_common"],
-    "member_sweep"
-);
-static ASSIGNMENT_SWEEP: Script = script!(
-    with_identity_check,
-    ["fields", "member_common"],
-    "assignment_sweep"
-);
+static MEMBER_SWEEP: Script = script!(with_identity_check, [MEMBER_COMMON], "member_sweep");
+static ASSIGNMENT_SWEEP: Script = script!(with_identity_check, [MEMBER_COMMON], "assignment_sweep");
 
 /// Cleans until the backend is dropped.
 pub(crate) async fn run(connections: Weak<Connections>) {

@@ -19,25 +19,26 @@ use crate::notifier::NotificationTopic;
 use crate::reply::{Value, hex, microseconds, or_empty, part, quarantined, verdict};
 use crate::requests::Requests;
 use crate::scan::scan;
-use crate::script::{Script, script};
+use crate::script::{Script, lua, script};
 use crate::store_error::StoreError;
 use wait_queue::WaiterGuard;
 
+const COMMON: &str = lua!("lock_common");
 static ACQUIRE: Script = script!(
     with_identity_check,
-    ["lock_acquire_fast", "lock_common"],
+    [lua!("lock_acquire_fast"), COMMON],
     "lock_acquire"
 );
 static RELEASE: Script = script!(
     without_identity_check,
-    ["lock_release_fast", "lock_common"],
+    [lua!("lock_release_fast"), COMMON],
     "lock_release"
 );
-static HOLDER: Script = script!(without_identity_check, ["lock_common"], "lock_holder");
+static HOLDER: Script = script!(without_identity_check, [COMMON], "lock_holder");
 static LIST: Script = script!(without_identity_check, [], "lock_list");
-static WAIT: Script = script!(with_identity_check, ["lock_common"], "lock_wait");
-static LEAVE: Script = script!(without_identity_check, ["lock_common"], "lock_leave");
-static SWEEP: Script = script!(with_identity_check, ["lock_common"], "lock_sweep");
+static WAIT: Script = script!(with_identity_check, [COMMON], "lock_wait");
+static LEAVE: Script = script!(without_identity_check, [COMMON], "lock_leave");
+static SWEEP: Script = script!(with_identity_check, [COMMON], "lock_sweep");
 static RENEW: Script = script!(with_identity_check, [], "lock_renew");
 
 /// How often to poll, because notifications are only hints.

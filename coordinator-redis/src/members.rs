@@ -13,39 +13,17 @@ use crate::names::Tag;
 use crate::notifier::NotificationTopic;
 use crate::reply::{Value, hex, microseconds, or_empty, part, quarantined, verdict};
 use crate::requests::Requests;
-use crate::script::{Script, script};
+use crate::script::{Script, lua, script};
 use crate::store_error::StoreError;
 
-static JOIN: Script = script!(
-    with_identity_check,
-    ["fields", "member_common"],
-    "member_join"
-);
-static HEARTBEAT: Script = script!(
-    with_identity_check,
-    ["fields", "member_common"],
-    "member_heartbeat"
-);
-static LEAVE: Script = script!(
-    without_identity_check,
-    ["fields", "member_common"],
-    "member_leave"
-);
-static EVICT: Script = script!(
-    with_identity_check,
-    ["fields", "member_common"],
-    "member_evict"
-);
-static SNAPSHOT: Script = script!(
-    without_identity_check,
-    ["fields", "member_common"],
-    "member_snapshot"
-);
-static VERSIONS: Script = script!(
-    without_identity_check,
-    ["fields", "member_common"],
-    "member_versions"
-);
+/// The functions that all scripts on members share.
+pub(crate) const MEMBER_COMMON: &str = concat!(lua!("fields"), lua!("member_common"));
+static JOIN: Script = script!(with_identity_check, [MEMBER_COMMON], "member_join");
+static HEARTBEAT: Script = script!(with_identity_check, [MEMBER_COMMON], "member_heartbeat");
+static LEAVE: Script = script!(without_identity_check, [MEMBER_COMMON], "member_leave");
+static EVICT: Script = script!(with_identity_check, [MEMBER_COMMON], "member_evict");
+static SNAPSHOT: Script = script!(without_identity_check, [MEMBER_COMMON], "member_snapshot");
+static VERSIONS: Script = script!(without_identity_check, [MEMBER_COMMON], "member_versions");
 
 /// The keys of a group's members, in the order in which the scripts name them. The key `lives`
 /// holds the records of incarnations, and `graves` the tombstones.

@@ -10,17 +10,18 @@ use crate::config::RedisConfig;
 use crate::endpoint::Endpoint;
 use crate::error::ConnectError;
 use crate::guarantees::{self, Settings};
-use crate::members::{encoding, known_args, member_keys};
+use crate::members::{MEMBER_COMMON, encoding, known_args, member_keys};
 use crate::names::{Names, Tag};
-use crate::script::{Script, script};
+use crate::script::{IDENTITY, Script, lua, script};
 use crate::server_info::{self, ServerInfo};
 use crate::store_error::{StoreError, unusable};
 use crate::{connections, pubsub_mode};
 
-static OPEN: Script = script!(without_identity_check, ["dry_run", "identity"], "open");
+const DRY_RUN: &str = lua!("dry_run");
+static OPEN: Script = script!(without_identity_check, [DRY_RUN, IDENTITY], "open");
 static SNAPSHOT: Script = script!(
     without_identity_check,
-    ["dry_run", "fields", "member_common"],
+    [DRY_RUN, MEMBER_COMMON],
     "member_snapshot"
 );
 

@@ -17,28 +17,35 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 
-/// The clock and helper functions, which precede every script.
-const PREAMBLE: &str = include_str!("../lua/preamble.lua");
-/// The check of the store's memory identity, for the scripts that need it.
-const IDENTITY: &str = include_str!("../lua/identity.lua");
-
-/// A script of files in `lua/`: those in brackets, then the one that names it. `$new` is the
-/// constructor: [`Script::with_identity_check`] or [`Script::without_identity_check`].
-macro_rules! script {
-    ($new:ident, [$($before:literal),*], $name:literal) => {
-        $crate::script::Script::$new($name, concat!($(script!(@file $before),)* script!(@file $name)))
-    };
-    (@file $name:literal) => {
+/// The text of a file in `lua/`.
+macro_rules! lua {
+    ($name:literal) => {
         include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/lua/", $name, ".lua"))
     };
 }
-pub(crate) use script;
+
+/// A script of the texts in brackets, and then the file in `lua/` that names it. `$new` is the
+/// constructor: [`Script::with_identity_check`] or [`Script::without_identity_check`].
+macro_rules! script {
+    ($new:ident, [$($before:expr),*], $name:literal) => {
+        $crate::script::Script::$new($name, &[$($before,)* $crate::script::lua!($name)])
+    };
+}
+pub(crate) use {lua, script};
+
+/// The clock and helper functions, which precede every script.
+const PREAMBLE: &str = lua!("preamble");
+/// The check of the store's memory identity, for the scripts that need it.
+pub(crate) const IDENTITY: &str = lua!("identity");
+
+/// Pieces of Lua, in order.
+type Texts = &'static [&'static str];
 
 /// One script. Its first key is the identity of its hash tag.
 #[derive(Debug)]
 pub(crate) struct Script {
     name: &'static str,
-    body: &'static str,
+    body: Texts,
     checks_identity: bool,
     sha: OnceLock<String>,
 }
@@ -46,16 +53,16 @@ pub(crate) struct Script {
 impl Script {
     /// A script that grants something or draws conclusions, and so checks the store's memory
     /// identity first.
-    pub(crate) const fn with_identity_check(name: &'static str, body: &'static str) -> Self {
+    pub(crate) const fn with_identity_check(name: &'static str, body: Texts) -> Self {
         Self::of(name, body, true)
     }
 
     /// A script that is correct even if the store has lost its memory.
-    pub(crate) const fn without_identity_check(name: &'static str, body: &'static str) -> Self {
+    pub(crate) const fn without_identity_check(name: &'static str, body: Texts) -> Self {
         Self::of(name, body, false)
     }
 
-    const fn of(name: &'static str, body: &'static str, checks_identity: bool) -> Self {
+    const fn of(name: &'static str, body: Texts, checks_identity: bool) -> Self {
         Self {
             name,
             body,
@@ -92,7 +99,7 @@ impl Script {
 
     fn text(&self) -> String {
         let identity = if self.checks_identity { IDENTITY } else { "" };
-        [PREAMBLE, identity, self.body].concat()
+        [PREAMBLE, identity, &self.body.concat()].concat()
     }
 }
 

@@ -17,7 +17,7 @@ use super::database::DatabaseHeader;
 use crate::connections::Connections;
 use crate::names::Tag;
 use crate::reply::{Value, part};
-use crate::script::{Script, script};
+use crate::script::{Script, lua, script};
 use crate::store_error::StoreError;
 pub(super) use feed::LogFeed;
 use position::{EntryId, LogPosition};
@@ -34,9 +34,10 @@ const MAX_RETENTION: Duration = Duration::from_hours(50 * 365 * 24);
 /// The highest number of entries that the server can parse. A higher one means the same.
 const MAX_ENTRIES: u64 = i64::MAX.unsigned_abs();
 
-static APPEND: Script = script!(without_identity_check, ["log_common"], "log_append");
-static LOOK: Script = script!(without_identity_check, ["log_common"], "log_look");
-static READ: Script = script!(without_identity_check, ["log_common"], "log_read");
+const COMMON: &str = lua!("log_common");
+static APPEND: Script = script!(without_identity_check, [COMMON], "log_append");
+static LOOK: Script = script!(without_identity_check, [COMMON], "log_look");
+static READ: Script = script!(without_identity_check, [COMMON], "log_read");
 
 /// The logs of all topics.
 #[derive(Debug)]
