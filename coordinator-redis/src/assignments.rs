@@ -11,7 +11,7 @@ use coordinator_core::{
 
 use crate::members::{MEMBER_COMMON, incarnation_id, member_keys};
 use crate::names::Tag;
-use crate::netstring::Netstrings;
+use crate::netstring::netstrings;
 use crate::notifier::NotificationTopic;
 use crate::reply::{Value, or_empty, part, quarantined, verdict};
 use crate::requests::Requests;
@@ -37,7 +37,7 @@ impl Requests {
         keyspace: &Keyspace,
         args: Vec<Bytes>,
     ) -> Result<Value, StoreError> {
-        let tag = self.connections.names.tag(group.as_str());
+        let tag = self.tag(group);
         let keys = [
             assignment_key(&tag, keyspace.as_str()),
             tag.key("named", ""),
@@ -82,7 +82,7 @@ impl AssignmentRequests for Requests {
 
     async fn swap(&self, swap: &Swap) -> Result<Swapped, StoreError> {
         self.connections.check_may_grant()?;
-        let tag = self.connections.names.tag(swap.group.as_str());
+        let tag = self.tag(&swap.group);
         let mut keys = member_keys(&tag);
         keys.push(assignment_key(&tag, swap.keyspace.as_str()));
         let args = vec![
@@ -92,8 +92,8 @@ impl AssignmentRequests for Requests {
             or_empty(swap.expected).into(),
             or_empty(swap.floor).into(),
             swap.document.clone(),
-            incarnation_ids(&named(&swap.document)),
-            incarnation_ids(&swap.ended),
+            netstrings(named(&swap.document).iter().map(incarnation_id)),
+            netstrings(swap.ended.iter().map(incarnation_id)),
         ];
         let answer = self.connections.run(&SWAP, &tag, &keys, args).await?;
         match verdict(&answer)? {
@@ -122,8 +122,7 @@ impl AssignmentRequests for Requests {
         keyspace: &Keyspace,
         known: Option<Epoch>,
     ) -> Result<(), StoreError> {
-        let topic =
-            NotificationTopic::assignment(&self.connections.names.tag(group.as_str()), keyspace);
+        let topic = NotificationTopic::assignment(&self.tag(group), keyspace);
         let mut waiter = self.connections.notifier.listen(topic).await?;
         let answer = self
             .run_on_assignment(&EPOCH, group, keyspace, Vec::new())
@@ -135,7 +134,7 @@ impl AssignmentRequests for Requests {
     }
 
     async fn keyspaces(&self, group: &Group) -> Result<Option<BTreeSet<Keyspace>>, StoreError> {
-        let tag = self.connections.names.tag(group.as_str());
+        let tag = self.tag(group);
         let keys = [tag.key("named", "")];
         let answer = self.connections.run(&LIST, &tag, &keys, Vec::new()).await?;
         let names = answer.texts()?.into_iter();
@@ -148,14 +147,6 @@ impl AssignmentRequests for Requests {
 fn named(document: &Bytes) -> Vec<MemberLife> {
     let read = Document::decode(Epoch::new(0), document);
     read.map(|read| read.members).unwrap_or_default()
-}
-
-fn incarnation_ids(members: &[MemberLife]) -> Bytes {
-    let mut fields = Netstrings::new();
-    for member in members {
-        fields.push(incarnation_id(member));
-    }
-    fields.finish()
 }
 
 /// Reads an epoch and a document.

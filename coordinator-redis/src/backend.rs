@@ -96,17 +96,14 @@ impl RedisBackend {
     ) -> Result<Self, ConnectError> {
         let config = config.into();
         let (endpoint, factory) = client::FredClientFactory::from_application(client, &config)?;
-        let user = endpoint.login.user.clone().unwrap_or_default();
-        let database = endpoint.database;
-        let open_client =
-            crate::connections::client_opener(endpoint, Arc::new(factory), config.listen_bytes);
-        let connections = Connections::connect_with(open_client, &user, database, config).await?;
+        let connections = Connections::connect_to(endpoint, Arc::new(factory), config).await?;
         Ok(Self::start(connections))
     }
 
     /// Starts the tasks that run until the connections are dropped.
     fn start(connections: Arc<Connections>) -> Self {
-        tokio::spawn(janitor::run(Arc::downgrade(&connections)));
+        let clean_every = connections.config.clean_every;
+        tokio::spawn(janitor::run(Arc::downgrade(&connections), clean_every));
         let reconnects = connections.notifier.reconnects();
         let monitor = server_monitor::run(Arc::downgrade(&connections), reconnects);
         tokio::spawn(monitor);

@@ -35,7 +35,7 @@ impl Requests {
         keyspace: &Keyspace,
         args: Vec<Bytes>,
     ) -> Result<Value, StoreError> {
-        let tag = self.connections.names.tag(group.as_str());
+        let tag = self.tag(group);
         let keys = [checkpoints_key(&tag, keyspace.as_str())];
         self.connections.run(script, &tag, &keys, args).await
     }
@@ -93,18 +93,15 @@ impl CheckpointRequests for Requests {
         group: &Group,
         keyspace: &Keyspace,
     ) -> Result<Option<BTreeMap<ShardId, StoredCheckpoint>>, StoreError> {
-        let tag = self.connections.names.tag(group.as_str());
+        let tag = self.tag(group);
         let key = checkpoints_key(&tag, keyspace.as_str());
         let mut list = BTreeMap::new();
         for row in scan(&self.connections, &LIST, (&tag, key), &[]).await? {
             let (shard, parts) = verdict(&row)?;
             let shard = shard.parse().map_err(|_| StoreError::unreadable(shard))?;
             let fence = part(parts, 0)?.token()?;
-            let position = parts
-                .get(1)
-                .map(Value::text)
-                .transpose()?
-                .map(Position::new);
+            let position = parts.get(1).map(Value::text).transpose()?;
+            let position = position.map(Position::new);
             list.insert(shard, StoredCheckpoint { fence, position });
         }
         Ok(Some(list))

@@ -83,10 +83,22 @@ impl Connections {
         let config = config.with_url_parameters()?;
         let endpoint = Endpoint::parse(&config.url)?;
         let factory = client::factory(&endpoint, &config)?;
-        check(&config)?;
-        let (user, database) = (endpoint.login.user.clone(), endpoint.database);
-        let open_client = client_opener(endpoint, factory, config.listen_bytes);
-        Self::connect_with(open_client, &user.unwrap_or_default(), database, config).await
+        Self::connect_to(endpoint, factory, config).await
+    }
+
+    /// Connects to the store at an endpoint, with the clients of a factory.
+    pub(crate) async fn connect_to(
+        endpoint: Endpoint,
+        factory: Arc<dyn ClientFactory>,
+        config: RedisConfig,
+    ) -> Result<Arc<Self>, ConnectError> {
+        let user = endpoint.login.user.clone().unwrap_or_default();
+        let (database, listen_bytes) = (endpoint.database, config.listen_bytes);
+        let open_client: ClientOpener = Box::new(move || {
+            let (endpoint, factory) = (endpoint.clone(), factory.clone());
+            Box::pin(async move { client::connect(&endpoint, factory, listen_bytes).await })
+        });
+        Self::connect_with(open_client, &user, database, config).await
     }
 
     /// Connects with the given clients. `user` and `database` are those of their login; an empty
@@ -265,16 +277,11 @@ impl Connections {
             }
             indexed_tags.insert(tag.clone());
         }
-        let words: [Bytes; 5] = [
-            "ZADD".into(),
-            self.names.tags_key(),
-            "NX".into(),
-            "0".into(),
-            tag.to_string().into(),
-        ];
+        let (index, tag) = (self.names.tags_key(), tag.to_string().into());
+        let words = vec!["ZADD".into(), index, "NX".into(), "0".into(), tag];
         let client = self.client.clone();
         tokio::spawn(async move {
-            if let Err(error) = client.command(words.into()).await {
+            if let Err(error) = client.command(words).await {
                 tracing::debug!(?error, "a hash tag is not in the janitor's index");
             }
         });
@@ -283,21 +290,9 @@ impl Connections {
     /// Removes a tag from the janitor's index, because none of its keys are left.
     pub(crate) async fn forget_tag(&self, tag: &Tag) -> Result<(), StoreError> {
         self.indexed_tags.lock().remove(tag);
-        let words: [Bytes; 3] = ["ZREM".into(), self.names.tags_key(), tag.to_string().into()];
-        self.client.command(words.into()).await.map(drop)
+        let words = vec!["ZREM".into(), self.names.tags_key(), tag.to_string().into()];
+        self.client.command(words).await.map(drop)
     }
-}
-
-/// Returns a function that opens clients of the store at an endpoint.
-pub(crate) fn client_opener(
-    endpoint: Endpoint,
-    factory: Arc<dyn ClientFactory>,
-    listen_bytes: usize,
-) -> ClientOpener {
-    Box::new(move || {
-        let (endpoint, factory) = (endpoint.clone(), factory.clone());
-        Box::pin(async move { client::connect(&endpoint, factory, listen_bytes).await })
-    })
 }
 
 impl StoreInfo for Connections {

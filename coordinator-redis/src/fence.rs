@@ -14,7 +14,7 @@ use crate::backend::RedisBackend;
 use crate::checkpoints::checkpoints_key;
 use crate::connections::Connections;
 use crate::locks::{group_of, lease_key};
-use crate::netstring::Netstrings;
+use crate::netstring::netstrings;
 use crate::reply::{Value, part, verdict};
 use crate::script::{Script, lua, script};
 use crate::store_error::StoreError;
@@ -200,17 +200,13 @@ impl FencedWrites<'_> {
         key: &[u8],
         rest: &[&[u8]],
     ) -> Self {
-        let mut fields = Netstrings::new();
-        for text in rest {
-            fields.push(text);
-        }
         self.longest = self.longest.max(rest.len());
         if rest.len() < 2 && name != "SET" {
             self.without_fields = Some(name);
         }
         self.keys.push(Bytes::copy_from_slice(key));
         self.commands
-            .push([name.into(), kind.into(), fields.finish()]);
+            .push([name.into(), kind.into(), netstrings(rest)]);
         self
     }
 
@@ -230,11 +226,9 @@ impl FencedWrites<'_> {
                 here: self.connections.store.clone(),
             });
         }
-        let answer = match self.run(&lease).await {
-            Ok(answer) => answer,
-            Err(error) => return Err(error.into_lock_error("write under", &lease.key).into()),
-        };
-        read(&lease, &answer)
+        let answer = self.run(&lease).await;
+        let outcome = answer.and_then(|answer| read(&lease, &answer));
+        outcome.map_err(|error| error.into_lock_error("write under", &lease.key))?
     }
 
     async fn run(&self, lease: &Lease) -> Result<Value, StoreError> {
@@ -254,21 +248,17 @@ impl FencedWrites<'_> {
         }
         let tag = self.connections.names.tag(&group_of(&lease.key));
         let shard = shard_of(&lease.key);
-        let (guard, document) = match shard {
-            Some((keyspace, _)) => (
+        // The key that guards the writes, and the one that holds the assignment.
+        let mut keys = match shard {
+            Some((keyspace, _)) => vec![
                 checkpoints_key(&tag, keyspace),
                 assignment_key(&tag, keyspace),
-            ),
-            None => (lease_key(&tag, &lease.key), lease_key(&tag, &lease.key)),
+            ],
+            None => vec![lease_key(&tag, &lease.key); 2],
         };
-        let keys: Vec<Bytes> = [guard, document]
-            .into_iter()
-            .chain(self.keys.iter().cloned())
-            .collect();
-        let position = self
-            .position
-            .as_ref()
-            .map(|position| format!("+{position}"));
+        keys.extend_from_slice(&self.keys);
+        let position = self.position.as_ref();
+        let position = position.map(|position| format!("+{position}"));
         let mut args: Vec<Bytes> = vec![
             lease.token.to_string().into(),
             shard.map_or("", |(_, shard)| shard).to_owned().into(),
@@ -291,33 +281,24 @@ fn shard_of(key: &Key) -> Option<(&str, &str)> {
     rest.strip_prefix("shard/")?.rsplit_once('/')
 }
 
-fn read(lease: &Lease, answer: &Value) -> Result<Vec<String>, FenceError> {
-    let unreadable =
-        |error: StoreError| FenceError::from(error.into_lock_error("write under", &lease.key));
+/// Reads the store's verdict. The outer error means that it is unreadable.
+fn read(lease: &Lease, answer: &Value) -> Result<Result<Vec<String>, FenceError>, StoreError> {
     let key = lease.key.clone();
-    let (said, parts) = verdict(answer).map_err(unreadable)?;
-    match said {
-        "written" => ids(parts).map_err(unreadable),
-        "refused" => Err(FenceError::Refused {
+    let refusal = match verdict(answer)? {
+        ("written", parts) => return ids(parts).map(Ok),
+        ("refused", parts) => FenceError::Refused {
             key,
             token: lease.token,
-            higher: part(parts, 0).and_then(Value::token).map_err(unreadable)?,
-        }),
-        "no_row" => Err(FenceError::NoRow { key }),
-        "wrong_type" => {
-            let shown = |index| {
-                let text = part(parts, index)
-                    .and_then(Value::bytes)
-                    .map_err(unreadable)?;
-                Ok::<_, FenceError>(String::from_utf8_lossy(text).into_owned())
-            };
-            Err(FenceError::WrongType {
-                written: shown(0)?,
-                found: shown(1)?,
-            })
-        }
-        other => Err(unreadable(StoreError::unreadable(other))),
-    }
+            higher: part(parts, 0)?.token()?,
+        },
+        ("no_row", _) => FenceError::NoRow { key },
+        ("wrong_type", parts) => FenceError::WrongType {
+            written: String::from_utf8_lossy(part(parts, 0)?.bytes()?).into_owned(),
+            found: String::from_utf8_lossy(part(parts, 1)?.bytes()?).into_owned(),
+        },
+        (other, _) => return Err(StoreError::unreadable(other)),
+    };
+    Ok(Err(refusal))
 }
 
 /// The ids of new stream entries. The answers of other commands are empty.

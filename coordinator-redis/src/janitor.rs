@@ -36,13 +36,7 @@ static MEMBER_SWEEP: Script = script!(with_identity_check, [MEMBER_COMMON], "mem
 static ASSIGNMENT_SWEEP: Script = script!(with_identity_check, [MEMBER_COMMON], "assignment_sweep");
 
 /// Cleans until the backend is dropped.
-pub(crate) async fn run(connections: Weak<Connections>) {
-    let Some(interval) = connections
-        .upgrade()
-        .map(|connections| connections.config.clean_every)
-    else {
-        return;
-    };
+pub(crate) async fn run(connections: Weak<Connections>, interval: Duration) {
     let interval = interval.clamp(MIN_INTERVAL, MAX_INTERVAL);
     loop {
         // A random pause spreads the work over the processes. It also lets some of them get to it

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{LeaseRequests, Refusal};
+use coordinator_backend_kit::{LeaseRequests, NotificationWaiter, Refusal};
 use coordinator_core::{
     Acquisition, Claim, FencingToken, Holder, Key, LockCapabilities, MemberId, Release, Renewal,
 };
@@ -45,6 +45,7 @@ static RENEW: Script = script!(with_identity_check, [], "lock_renew");
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The keys of a lease, in the order in which the scripts name them.
+#[derive(Clone)]
 struct LeaseKeys {
     tag: Tag,
     keys: Vec<Bytes>,
@@ -60,6 +61,15 @@ impl LeaseKeys {
             index_key(&tag),
         ];
         Self { tag, keys }
+    }
+
+    async fn run(
+        &self,
+        connections: &Connections,
+        script: &'static Script,
+        args: Vec<Bytes>,
+    ) -> Result<Value, StoreError> {
+        connections.run(script, &self.tag, &self.keys, args).await
     }
 }
 
@@ -77,10 +87,7 @@ pub(crate) fn index_key(tag: &Tag) -> Bytes {
 pub(crate) async fn sweep(connections: &Connections, key: &Key) -> Result<(), StoreError> {
     let lease_keys = LeaseKeys::of(connections, key);
     let args = vec![key.as_str().to_owned().into()];
-    connections
-        .run(&SWEEP, &lease_keys.tag, &lease_keys.keys, args)
-        .await?;
-    Ok(())
+    lease_keys.run(connections, &SWEEP, args).await.map(drop)
 }
 
 /// The group whose hash tag a key gets: the part before the first `/`, as [`Key::scoped`] writes
@@ -91,15 +98,10 @@ pub(crate) fn group_of(key: &Key) -> String {
 }
 
 impl Requests {
-    async fn run_on_lease(
-        &self,
-        script: &'static Script,
-        lease_keys: &LeaseKeys,
-        args: Vec<Bytes>,
-    ) -> Result<Value, StoreError> {
-        self.connections
-            .run(script, &lease_keys.tag, &lease_keys.keys, args)
-            .await
+    /// Returns a waiter for the notifications about a key.
+    async fn listen_to_lease(&self, key: &Key) -> Result<NotificationWaiter, StoreError> {
+        let topic = NotificationTopic::lock(&self.connections.names.tag(&group_of(key)), key);
+        self.connections.notifier.listen(topic).await
     }
 }
 
@@ -111,7 +113,7 @@ impl LeaseRequests for Requests {
         let lease_keys = LeaseKeys::of(&self.connections, &claim.key);
         let mut args = grant_args(claim, &lease_keys.tag);
         args.push(or_empty(claim.floor).into());
-        let answer = self.run_on_lease(&ACQUIRE, &lease_keys, args).await?;
+        let answer = lease_keys.run(&self.connections, &ACQUIRE, args).await?;
         match verdict(&answer)? {
             ("granted", parts) => Ok(Acquisition::Granted(part(parts, 0)?.token()?)),
             ("held" | "kept", parts) => Ok(Acquisition::HeldBy(holder(parts)?)),
@@ -153,7 +155,7 @@ impl LeaseRequests for Requests {
             token.to_string().into(),
             next.map_or("", MemberId::as_str).to_owned().into(),
         ];
-        let answer = self.run_on_lease(&RELEASE, &lease_keys, args).await?;
+        let answer = lease_keys.run(&self.connections, &RELEASE, args).await?;
         match verdict(&answer)? {
             ("released", _) => Ok(Release::Released),
             ("not_held", _) => Ok(Release::NotHeld),
@@ -163,9 +165,8 @@ impl LeaseRequests for Requests {
 
     /// The holder of the lease. A waiter for whom a free lease is reserved is not its holder.
     async fn holder(&self, key: &Key) -> Result<Option<Holder>, StoreError> {
-        let answer = self
-            .run_on_lease(&HOLDER, &LeaseKeys::of(&self.connections, key), Vec::new())
-            .await?;
+        let lease_keys = LeaseKeys::of(&self.connections, key);
+        let answer = lease_keys.run(&self.connections, &HOLDER, vec![]).await?;
         match verdict(&answer)? {
             ("held", parts) => holder(parts).map(Some),
             ("kept" | "free", _) => Ok(None),
@@ -179,29 +180,18 @@ impl LeaseRequests for Requests {
 
     /// Subscribes to notifications first, so that no change falls between the read and the wait.
     async fn changed(&self, key: &Key) -> Result<(), StoreError> {
-        let tag = self.connections.names.tag(&group_of(key));
-        let mut waiter = self
-            .connections
-            .notifier
-            .listen(NotificationTopic::lock(&tag, key))
-            .await?;
+        let mut waiter = self.listen_to_lease(key).await?;
         let held = self.holder(key).await?;
         // A lease that expires causes no notification.
-        let ends = held
-            .and_then(|holder| holder.free_in)
-            .unwrap_or(POLL_INTERVAL);
+        let ends = held.and_then(|holder| holder.free_in);
+        let ends = ends.unwrap_or(POLL_INTERVAL);
         drop(timeout(ends.min(POLL_INTERVAL), waiter.notified()).await);
         Ok(())
     }
 
     /// Returns when a notification names another grant, or when notifications may have been missed.
     async fn alarm(&self, claim: &Claim, token: FencingToken) -> Result<(), StoreError> {
-        let tag = self.connections.names.tag(&group_of(&claim.key));
-        let mut waiter = self
-            .connections
-            .notifier
-            .listen(NotificationTopic::lock(&tag, &claim.key))
-            .await?;
+        let mut waiter = self.listen_to_lease(&claim.key).await?;
         while waiter.notified().await == Some(token.get()) {}
         Ok(())
     }

@@ -47,10 +47,6 @@ pub(crate) fn incarnation_id((id, incarnation): &(MemberId, Incarnation)) -> Str
 }
 
 impl Requests {
-    fn tag(&self, group: &Group) -> Tag {
-        self.connections.names.tag(group.as_str())
-    }
-
     async fn run_on_members(
         &self,
         script: &'static Script,
@@ -58,9 +54,8 @@ impl Requests {
         args: Vec<Bytes>,
     ) -> Result<Value, StoreError> {
         let tag = self.tag(group);
-        self.connections
-            .run(script, &tag, &member_keys(&tag), args)
-            .await
+        let keys = member_keys(&tag);
+        self.connections.run(script, &tag, &keys, args).await
     }
 
     /// Applies news of a group to what this process knows, and returns the whole group. If the news
@@ -71,21 +66,13 @@ impl Requests {
         since: Option<KnownSince>,
         news: &Value,
     ) -> Result<Snapshot, StoreError> {
-        let news = encoding::read_news(news)?;
-        if let Some(snapshot) = self
-            .connections
-            .known_members
-            .learn(group, since.as_ref(), news)
-        {
+        let known = &self.connections.known_members;
+        if let Some(snapshot) = known.learn(group, since.as_ref(), encoding::read_news(news)?) {
             return Ok(snapshot);
         }
-        let all = self
-            .run_on_members(&SNAPSHOT, group, known_args(None).into())
-            .await?;
-        let all = self
-            .connections
-            .known_members
-            .learn(group, None, encoding::read_news(&all)?);
+        let args = known_args(None).into();
+        let all = self.run_on_members(&SNAPSHOT, group, args).await?;
+        let all = known.learn(group, None, encoding::read_news(&all)?);
         Ok(all.unwrap_or_default())
     }
 

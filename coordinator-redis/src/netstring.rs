@@ -4,25 +4,15 @@
 use bytes::Bytes;
 
 /// Encodes a list.
-#[derive(Debug, Default)]
-pub(crate) struct Netstrings(Vec<u8>);
-
-impl Netstrings {
-    pub(crate) fn new() -> Self {
-        Self::default()
-    }
-
-    pub(crate) fn push(&mut self, text: impl AsRef<[u8]>) -> &mut Self {
+pub(crate) fn netstrings(texts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Bytes {
+    let mut list = Vec::new();
+    for text in texts {
         let text = text.as_ref();
-        self.0.extend_from_slice(text.len().to_string().as_bytes());
-        self.0.push(b':');
-        self.0.extend_from_slice(text);
-        self
+        list.extend_from_slice(text.len().to_string().as_bytes());
+        list.push(b':');
+        list.extend_from_slice(text);
     }
-
-    pub(crate) fn finish(self) -> Bytes {
-        self.0.into()
-    }
+    list.into()
 }
 
 /// Decodes a list; `None` if it is malformed.
@@ -47,11 +37,7 @@ mod tests {
     #[test]
     fn a_list_is_read_as_it_was_written_whatever_it_holds() {
         let texts: [&[u8]; 5] = [b"a", b"", b"3:abc", b"\0\xff:", "é".as_bytes()];
-        let mut fields = Netstrings::new();
-        for text in texts {
-            fields.push(text);
-        }
-        let written = fields.finish();
+        let written = netstrings(texts);
         assert_eq!(parse_netstrings(&written).as_deref(), Some(&texts[..]));
         assert_eq!(parse_netstrings(b""), Some(vec![]));
     }

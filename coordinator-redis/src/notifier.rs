@@ -27,8 +27,7 @@ const MANY_CHANNELS: usize = 64;
 /// The subject of a notification, and the channel on which it is sent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NotificationTopic {
-    /// `None`: this process's own channel.
-    channel: Option<Bytes>,
+    channel: Bytes,
     subject: Bytes,
 }
 
@@ -49,16 +48,16 @@ impl NotificationTopic {
     }
 
     /// A waiter in a queue is woken. The number is [`TURN`] if it is the waiter's turn.
-    pub(crate) fn ticket(ticket: &str) -> Self {
+    pub(crate) fn ticket(own_channel: Bytes, ticket: &str) -> Self {
         Self {
-            channel: None,
+            channel: own_channel,
             subject: subject(b'w', ticket.as_bytes()),
         }
     }
 
     fn of_group(tag: &Tag, kind: u8, name: &str) -> Self {
         Self {
-            channel: Some(tag.channel()),
+            channel: tag.channel(),
             subject: subject(kind, name.as_bytes()),
         }
     }
@@ -150,16 +149,11 @@ impl Notifier {
         &self,
         topic: NotificationTopic,
     ) -> Result<NotificationWaiter, StoreError> {
-        let channel = topic
-            .channel
-            .clone()
-            .unwrap_or_else(|| self.own_channel.clone());
+        let channel = topic.channel.clone();
         let (waiter, is_subscribed) = {
             let mut state = self.state.lock();
-            (
-                state.waiters.add(topic),
-                state.subscribed.contains(&channel),
-            )
+            let waiter = state.waiters.add(topic);
+            (waiter, state.subscribed.contains(&channel))
         };
         if !is_subscribed {
             let (confirmed, answer) = oneshot::channel();
@@ -179,18 +173,10 @@ impl NotifierState {
         if self.subscribed.len() < MANY_CHANNELS {
             return Vec::new();
         }
-        let topics = self.waiters.topics();
-        let topics = topics.filter_map(|topic| topic.channel.as_ref());
-        let used: BTreeSet<&Bytes> = topics.chain([own_channel]).collect();
-        let unused = self
-            .subscribed
-            .iter()
-            .filter(|channel| !used.contains(channel));
-        let unused: Vec<Bytes> = unused.cloned().collect();
-        for channel in &unused {
-            self.subscribed.remove(channel);
-        }
-        unused
+        let channels = self.waiters.topics().map(|topic| &topic.channel);
+        let used: BTreeSet<&Bytes> = channels.chain([own_channel]).collect();
+        let is_unused = |channel: &Bytes| !used.contains(channel);
+        self.subscribed.extract_if(.., is_unused).collect()
     }
 }
 
@@ -222,14 +208,10 @@ impl NotifierTask {
     fn handle_event(&self, event: ListenEvent) {
         match event {
             ListenEvent::Message { channel, payload } => {
-                let Some((subject, number)) = parse(&payload) else {
-                    return;
-                };
-                let channel = Some(channel).filter(|channel| *channel != self.own_channel);
-                self.state
-                    .lock()
-                    .waiters
-                    .notify(&NotificationTopic { channel, subject }, number);
+                if let Some((subject, number)) = parse(&payload) {
+                    let topic = NotificationTopic { channel, subject };
+                    self.state.lock().waiters.notify(&topic, number);
+                }
             }
             ListenEvent::Connected => {
                 self.state.lock().waiters.notify_all();
@@ -286,7 +268,7 @@ mod tests {
         let mut state = NotifierState::default();
         let own_channel = Bytes::from_static(b"own");
         let used = NotificationTopic {
-            channel: Some(Bytes::from_static(b"1")),
+            channel: Bytes::from_static(b"1"),
             subject: Bytes::new(),
         };
         let waiter = state.waiters.add(used);

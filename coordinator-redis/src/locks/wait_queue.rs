@@ -51,16 +51,11 @@ impl WaiterGuard {
     ) -> Result<(), StoreError> {
         // Each wait has its own ticket, not each claim: when a dropped wait leaves the queue, it
         // must not remove its successor.
-        let ticket = format!(
-            "{}/{}/{}",
-            hex(claim.instance),
-            claim.id,
-            connections.notifier.next_ticket()
-        );
-        let mut waiter = connections
-            .notifier
-            .listen(NotificationTopic::ticket(&ticket))
-            .await?;
+        let notifier = &connections.notifier;
+        let (instance, number) = (hex(claim.instance), notifier.next_ticket());
+        let ticket = format!("{instance}/{}/{number}", claim.id);
+        let topic = NotificationTopic::ticket(notifier.own_channel(), &ticket);
+        let mut waiter = notifier.listen(topic).await?;
         let mut guard = Self {
             connections: connections.clone(),
             lease_keys: LeaseKeys::of(connections, &claim.key),
@@ -100,8 +95,7 @@ impl WaiterGuard {
             microseconds(poll_interval * 2 + MIN_POLL_INTERVAL).into(),
             self.connections.notifier.own_channel(),
         ];
-        let (tag, keys) = (&self.lease_keys.tag, &self.lease_keys.keys);
-        let answer = self.connections.run(&WAIT, tag, keys, args).await?;
+        let answer = self.lease_keys.run(&self.connections, &WAIT, args).await?;
         match verdict(&answer)? {
             ("now", _) => Ok(QueueStatus::TryNow),
             ("wait", parts) => Ok(QueueStatus::Wait(part(parts, 0)?.span()?)),
@@ -117,9 +111,9 @@ impl Drop for WaiterGuard {
             return;
         };
         let (connections, ticket) = (self.connections.clone(), self.ticket.clone());
-        let (tag, keys) = (self.lease_keys.tag.clone(), self.lease_keys.keys.clone());
+        let lease_keys = self.lease_keys.clone();
         runtime.spawn(async move {
-            if let Err(error) = connections.run(&LEAVE, &tag, &keys, vec![ticket]).await {
+            if let Err(error) = lease_keys.run(&connections, &LEAVE, vec![ticket]).await {
                 tracing::debug!(?error, "a place in line is not left, and lapses");
             }
         });

@@ -9,7 +9,7 @@ use coordinator_core::{
     MemberState, MemoryId, Profile, Report, ShardId, Version, Versions,
 };
 
-use crate::netstring::{Netstrings, parse_netstrings};
+use crate::netstring::{netstrings, parse_netstrings};
 use crate::reply::Value;
 use crate::store_error::StoreError;
 
@@ -18,35 +18,32 @@ const LAYOUT_VERSION: &str = "1";
 
 /// Encodes a profile. Equal profiles must give equal texts, because the store compares them.
 pub(super) fn encode_profile(profile: &Profile) -> Bytes {
-    let mut fields = Netstrings::new();
-    fields.push(LAYOUT_VERSION);
-    fields.push(profile.weight.to_string());
-    fields.push(profile.format.to_string());
-    match &profile.zone {
-        Some(zone) => fields.push(format!("+{zone}")),
-        None => fields.push("-"),
-    };
-    fields.push(profile.keyspaces.len().to_string());
-    for keyspace in &profile.keyspaces {
-        fields.push(keyspace.as_str());
-    }
+    let zone = profile.zone.as_ref();
+    let mut fields = vec![
+        LAYOUT_VERSION.to_owned(),
+        profile.weight.to_string(),
+        profile.format.to_string(),
+        zone.map_or("-".to_owned(), |zone| format!("+{zone}")),
+        profile.keyspaces.len().to_string(),
+    ];
+    fields.extend(profile.keyspaces.iter().map(ToString::to_string));
     for (key, value) in &profile.metadata {
-        fields.push(key).push(value);
+        fields.extend([key.clone(), value.clone()]);
     }
-    fields.finish()
+    netstrings(fields)
 }
 
 /// Encodes a report: for each keyspace its name, `seen`, and the draining shards, separated by
 /// commas.
 pub(super) fn encode_report(report: &Report) -> Bytes {
-    let mut fields = Netstrings::new();
+    let mut fields = Vec::new();
     for (keyspace, reported) in report {
         let shards: Vec<String> = reported.draining.iter().map(ToString::to_string).collect();
-        fields.push(keyspace.as_str());
+        fields.push(keyspace.to_string());
         fields.push(reported.seen.to_string());
         fields.push(shards.join(","));
     }
-    fields.finish()
+    netstrings(fields)
 }
 
 fn unreadable(what: &[u8]) -> StoreError {
