@@ -14,10 +14,9 @@ mod subscribe_barrier;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{DialOnce, RequestError as _, check_batch, check_topic};
+use coordinator_backend_kit::{DialOnce, RequestError as _, check_topic};
 use coordinator_core::{
-    BusError, Capabilities, ClusterBus, Feed, FeedEvent, Frame, FrameKind, Start, Topic,
-    async_trait,
+    BusError, Capabilities, ClusterBus, Feed, FeedEvent, Frame, Start, Topic, async_trait,
 };
 
 use crate::connections::Connections;
@@ -27,7 +26,7 @@ use channels::Channels;
 use database::DatabaseHeader;
 use live_feed::LiveFeed;
 use log::{Log, LogFeed, LogRouter};
-use publisher::{OutgoingFrame, Publisher};
+use publisher::Publisher;
 use pubsub_connection::{MessageHandler, PubSubConnection};
 use router::Router;
 
@@ -93,46 +92,13 @@ impl RedisBus {
         }
     }
 
-    /// Decides how each frame is sent. A large payload is stored before its reference is sent (U7).
-    async fn outgoing(&self, batch: &[Frame]) -> Result<Vec<OutgoingFrame>, BusError> {
-        let mut outgoing = Vec::with_capacity(batch.len());
-        for frame in batch {
-            let is_large =
-                frame.payload.len() > MAX_INLINE_BYTES && frame.kind == FrameKind::Message;
-            let reference = if !self.connections.config.durable && is_large {
-                let stored = large_payloads::store(&self.connections, &frame.payload).await;
-                Some(stored.map_err(|error| error.into_bus_error("publish", &frame.topic))?)
-            } else {
-                None
-            };
-            let frame = frame.clone();
-            outgoing.push(OutgoingFrame { frame, reference });
-        }
-        Ok(outgoing)
-    }
-
     async fn pubsub(&self) -> Result<&PubSubConnection, StoreError> {
         let open = || {
+            let (client, names) = (&self.connections.client, &self.connections.names);
             let mode = self.connections.pubsub_mode.subscribe();
-            PubSubConnection::open(
-                self.connections.client.clone(),
-                self.connections.names.clone(),
-                mode,
-                self.routers.clone(),
-            )
+            PubSubConnection::open(client.clone(), names.clone(), mode, self.routers.clone())
         };
         self.pubsub.get(open).await
-    }
-
-    async fn listen(
-        &self,
-        pubsub: &PubSubConnection,
-        topics: &[Topic],
-    ) -> Result<LiveFeed, StoreError> {
-        let names = &self.connections.names;
-        let channels = topics.iter().map(|topic| channel(names, topic)).collect();
-        let subscribers = self.routers.live.subscribers.clone();
-        LiveFeed::open(&self.connections, pubsub, subscribers, channels).await
     }
 }
 
@@ -148,15 +114,7 @@ impl ClusterBus for RedisBus {
             self.publish(&others).await?;
             return channels::publish(&self.connections, &to_channels).await;
         }
-        let Some(first) = batch.first() else {
-            return Ok(());
-        };
-        check_batch(batch, MAX_PAYLOAD_BYTES)?;
-        let bytes = batch.iter().map(|frame| frame.payload.len()).sum();
-        let failed = |error: StoreError| error.into_bus_error("publish", &first.topic);
-        let _reserved = self.publisher.reserve(bytes).await.map_err(failed)?;
-        let outgoing = self.outgoing(batch).await?;
-        self.publisher.send(outgoing).await.map_err(failed)
+        self.publisher.publish(batch).await
     }
 
     async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
@@ -167,21 +125,21 @@ impl ClusterBus for RedisBus {
         let failed = |error: StoreError| error.into_bus_error("subscribe to", &any);
         if topics.iter().any(Topic::is_channel) {
             start.must_be_now()?;
-            return self
-                .channels
-                .subscribe(&self.connections, topics)
-                .await
-                .map_err(failed);
+            let feed = self.channels.subscribe(&self.connections, topics);
+            return feed.await.map_err(failed);
         }
         let durable = self.connections.config.durable;
         if !durable {
             start.must_be_now()?;
         }
         let pubsub = self.pubsub().await.map_err(failed)?;
-        let live = async { self.listen(pubsub, topics).await.map_err(failed) };
+        let names = &self.connections.names;
+        let channels = topics.iter().map(|topic| channel(names, topic)).collect();
+        let subscribers = self.routers.live.subscribers.clone();
+        let live = LiveFeed::open(&self.connections, pubsub, subscribers, channels);
         let start = Some(&start).filter(|_| durable);
         let log = LogFeed::open(pubsub, &self.routers.log, &self.log, topics, start);
-        let (live, log) = tokio::try_join!(live, log)?;
+        let (live, log) = tokio::try_join!(live, log).map_err(failed)?;
         Ok(Box::new(CombinedFeed { live, log }))
     }
 
@@ -207,17 +165,11 @@ struct CombinedFeed {
     log: LogFeed,
 }
 
-impl CombinedFeed {
-    fn pop(&mut self) -> Option<FeedEvent> {
-        self.log.pop().or_else(|| self.live.queue.pop())
-    }
-}
-
 #[async_trait]
 impl Feed for CombinedFeed {
     async fn next(&mut self) -> Option<FeedEvent> {
         loop {
-            if let Some(event) = self.pop() {
+            if let Some(event) = self.log.pop().or_else(|| self.live.queue.pop()) {
                 return Some(event);
             }
             tokio::select! {

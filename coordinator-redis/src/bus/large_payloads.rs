@@ -24,13 +24,8 @@ pub(super) async fn store(
 ) -> Result<Reference, StoreError> {
     let name = format!("{:032x}", rand::random::<u128>());
     let key = connections.names.tag(&name).key("aside", "");
-    let command = vec![
-        Bytes::from_static(b"SET"),
-        key.clone(),
-        payload.clone(),
-        Bytes::from_static(b"PX"),
-        TTL.as_millis().to_string().into(),
-    ];
+    let ttl = TTL.as_millis().to_string().into();
+    let command = vec!["SET".into(), key.clone(), payload.clone(), "PX".into(), ttl];
     let client = connections.client_for(payload.len()).await?;
     client.command(command).await?;
     Ok(Reference {

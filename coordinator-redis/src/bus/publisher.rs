@@ -6,13 +6,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coordinator_core::relay::{Packer, Reference};
-use coordinator_core::{Frame, Topic};
+use coordinator_backend_kit::{RequestError as _, check_batch};
+use coordinator_core::relay::Packer;
+use coordinator_core::{BusError, Frame, FrameKind, Topic};
 use futures_util::future::join_all;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::Semaphore;
 
 use super::database::DatabaseHeader;
 use super::log::Log;
+use super::{MAX_INLINE_BYTES, MAX_PAYLOAD_BYTES, large_payloads};
 use crate::connections::Connections;
 use crate::store_error::StoreError;
 
@@ -20,14 +22,6 @@ use crate::store_error::StoreError;
 const MAX_WAITING_BYTES: usize = 16 * 1024 * 1024;
 /// A packet ends with the frame that reaches this size.
 const MAX_PACKET_BYTES: usize = 64 * 1024;
-
-/// A frame to send.
-#[derive(Debug)]
-pub(super) struct OutgoingFrame {
-    pub(super) frame: Frame,
-    /// Where the payload is stored, if it is not in the frame.
-    pub(super) reference: Option<Reference>,
-}
 
 /// The packets of each topic, in order.
 type PacketsByTopic = BTreeMap<Topic, Vec<Packer>>;
@@ -52,25 +46,44 @@ impl Publisher {
         }
     }
 
-    /// Waits until there is room for this many bytes. They stay reserved until the permit is
-    /// dropped.
-    pub(super) async fn reserve(&self, bytes: usize) -> Result<SemaphorePermit<'_>, StoreError> {
+    /// Waits until there is room for the frames, and sends them. If the call is dropped, its messages
+    /// are not sent later, because they would be stale by then (E16).
+    pub(super) async fn publish(&self, batch: &[Frame]) -> Result<(), BusError> {
+        let Some(first) = batch.first() else {
+            return Ok(());
+        };
+        check_batch(batch, MAX_PAYLOAD_BYTES)?;
+        let failed = |error: StoreError| error.into_bus_error("publish", &first.topic);
+        let bytes: usize = batch.iter().map(|frame| frame.payload.len()).sum();
         let bytes = u32::try_from(bytes.min(MAX_WAITING_BYTES)).unwrap_or(u32::MAX);
         let room = self.capacity.acquire_many(bytes).await;
-        room.map_err(|_| StoreError::closed())
-    }
-
-    /// If the call is dropped, its messages are not sent later, because they would be stale by then
-    /// (E16).
-    pub(super) async fn send(&self, outgoing: Vec<OutgoingFrame>) -> Result<(), StoreError> {
-        let by_topic = pack(outgoing);
+        let _reserved = room.map_err(|_| failed(StoreError::closed()))?;
+        let by_topic = self.pack(batch).await?;
         match &self.log {
-            None => self.publish(by_topic).await,
-            Some(log) => store(log, by_topic).await,
+            None => self.send(by_topic).await.map_err(failed),
+            Some(log) => store(log, by_topic).await.map_err(failed),
         }
     }
 
-    async fn publish(&self, by_topic: PacketsByTopic) -> Result<(), StoreError> {
+    /// Packs the frames. A large payload is stored before its reference is sent (U7).
+    async fn pack(&self, batch: &[Frame]) -> Result<PacketsByTopic, BusError> {
+        let mut by_topic = PacketsByTopic::new();
+        for frame in batch {
+            let packets = by_topic.entry(frame.topic.clone()).or_default();
+            let packer = packer(packets, frame.payload.len());
+            let is_large = frame.payload.len() > MAX_INLINE_BYTES;
+            if is_large && frame.kind == FrameKind::Message && self.log.is_none() {
+                let stored = large_payloads::store(&self.connections, &frame.payload).await;
+                let to = stored.map_err(|error| error.into_bus_error("publish", &frame.topic))?;
+                packer.reference(frame, &to);
+            } else {
+                packer.whole(frame);
+            }
+        }
+        Ok(by_topic)
+    }
+
+    async fn send(&self, by_topic: PacketsByTopic) -> Result<(), StoreError> {
         let mut batch = Vec::with_capacity(by_topic.len());
         for (topic, packets) in by_topic {
             let channel = super::channel(&self.connections.names, &topic);
@@ -91,19 +104,6 @@ async fn store(log: &Log, by_topic: PacketsByTopic) -> Result<(), StoreError> {
     let calls = by_topic.into_iter();
     let calls = calls.map(async |(topic, packets)| log.append(&topic, packets).await);
     join_all(calls).await.into_iter().collect()
-}
-
-fn pack(outgoing: Vec<OutgoingFrame>) -> PacketsByTopic {
-    let mut by_topic = PacketsByTopic::new();
-    for OutgoingFrame { frame, reference } in outgoing {
-        let packets = by_topic.entry(frame.topic.clone()).or_default();
-        let packer = packer(packets, frame.payload.len());
-        match reference {
-            None => packer.whole(&frame),
-            Some(to) => packer.reference(&frame, &to),
-        }
-    }
-    by_topic
 }
 
 /// The last packet, or a new one if the payload would make it too large.

@@ -94,15 +94,12 @@ impl SubscribeBarrier {
         let mut pending = self.pending.lock();
         pending.last += 1;
         let number = pending.last;
-        let missing = channels.clone();
-        pending.rounds.insert(
-            number,
-            Round {
-                missing,
-                on_ready,
-                done,
-            },
-        );
+        let round = Round {
+            missing: channels.clone(),
+            on_ready,
+            done,
+        };
+        pending.rounds.insert(number, round);
         (number, received)
     }
 

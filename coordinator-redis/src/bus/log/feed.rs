@@ -7,15 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator_backend_kit::RequestError as _;
-use coordinator_core::{BusError, Cursor, FeedEvent, Start, Topic};
+use coordinator_core::{FeedEvent, Gap, GapCause, Start, Topic};
 use futures_util::future::{join_all, try_join_all};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
 use super::position::{self, LogPosition};
 use super::stream_inbox::{LogRouter, StreamInbox};
-use super::stream_reader::{self, ReadEvent, StreamReader};
+use super::stream_reader::{ReadEvent, StreamReader};
 use super::{Log, Page};
 use crate::bus::pubsub_connection::{ChannelSubscription, PubSubConnection};
 use crate::store_error::StoreError;
@@ -51,25 +50,21 @@ impl LogFeed {
         log: &Arc<Log>,
         topics: &[Topic],
         start: Option<&Start>,
-    ) -> Result<Self, BusError> {
-        let any = topics.first().cloned().unwrap_or(Topic::new("*"));
+    ) -> Result<Self, StoreError> {
         let topics: BTreeSet<Topic> = topics.iter().cloned().collect();
         let channels: Vec<Bytes> = topics.iter().map(|topic| log.channel(topic)).collect();
         let subscribed: BTreeSet<Bytes> = channels.iter().cloned().collect();
         let inbox = Arc::new(StreamInbox::new(subscribed.clone()));
         let (added, router) = (inbox.clone(), router.clone());
-        let failed = |error: StoreError| error.into_bus_error("subscribe to", &any);
-        let subscription = pubsub
-            .listen(subscribed, Box::new(move || router.add(&added)))
-            .await;
-        let subscription = subscription.map_err(failed)?;
+        let on_ready = Box::new(move || router.add(&added));
+        let subscription = pubsub.listen(subscribed, on_ready).await?;
         let readers: Vec<StreamReader> = match start {
             None => topics
                 .into_iter()
                 .map(StreamReader::from_first_notice)
                 .collect(),
             Some(start) => {
-                let positions = start_positions(log, &topics, start).await.map_err(failed)?;
+                let positions = start_positions(log, &topics, start).await?;
                 let readers = topics.into_iter().zip(positions);
                 readers
                     .map(|(topic, position)| StreamReader::new(topic, position))
@@ -121,24 +116,35 @@ impl LogFeed {
         index: usize,
         handle: impl FnOnce(&mut StreamReader, &mut dyn FnMut(&LogPosition, ReadEvent)),
     ) {
-        let positions: Vec<LogPosition> = self
-            .readers
-            .iter()
-            .map(|(_, reader)| reader.position.clone())
-            .collect();
-        let Some((_, reader)) = self.readers.get_mut(index) else {
-            return;
+        let positions = self.readers.iter().map(|(_, reader)| &reader.position);
+        let positions: Vec<LogPosition> = positions.cloned().collect();
+        // The cursor of the subscription while this reader is at `position`.
+        let cursor = |position: &LogPosition| {
+            let mut positions: Vec<&LogPosition> = positions.iter().collect();
+            positions[index] = position;
+            position::write_cursor(&positions)
         };
+        let (_, reader) = &mut self.readers[index];
         let topic = reader.topic.clone();
-        let ready = &mut self.ready;
-        handle(reader, &mut |position, read_event| {
-            let event = event(
-                &topic,
-                read_event,
-                |position| cursor(&positions, index, position),
-                position,
-            );
-            ready.push_back(event);
+        handle(reader, &mut |position, event| {
+            self.ready.push_back(match event {
+                ReadEvent::Frame(frame) => {
+                    let cursor = Some(cursor(position));
+                    FeedEvent::Frame { frame, cursor }
+                }
+                ReadEvent::Gap(gap) => FeedEvent::Gap(gap),
+                ReadEvent::Missing { count, up_to } => {
+                    let mut gap = Gap::new(GapCause::Retention);
+                    gap.topic = Some(topic.clone());
+                    gap.missing = Some(count);
+                    gap.range = Some((cursor(position), cursor(&up_to)));
+                    FeedEvent::Gap(gap)
+                }
+                ReadEvent::Malformed(mut bad) => {
+                    bad.cursor = Some(cursor(position));
+                    FeedEvent::Malformed(bad)
+                }
+            });
         });
     }
 
@@ -164,9 +170,7 @@ impl LogFeed {
                 Err(error) => {
                     tracing::debug!(?error, "a log cannot be read");
                     self.retry_at = Instant::now() + RETRY_PAUSE;
-                    if let Some((_, reader)) = self.readers.get_mut(index) {
-                        reader.set_behind();
-                    }
+                    self.readers[index].1.set_behind();
                 }
             }
         }
@@ -231,38 +235,6 @@ async fn start_positions(
         Start::Oldest => Ok(vec![LogPosition::default(); topics.len()]),
         Start::After(cursor) => {
             position::read_cursor(cursor, topics.len()).map_err(StoreError::rejected)
-        }
-    }
-}
-
-/// The cursor of a subscription whose reader at `index` is at `position`.
-fn cursor(positions: &[LogPosition], index: usize, position: &LogPosition) -> Cursor {
-    let positions = positions.iter().enumerate();
-    let positions = positions.map(|(other, known)| if other == index { position } else { known });
-    position::write_cursor(&positions.collect::<Vec<_>>())
-}
-
-fn event(
-    topic: &Topic,
-    read_event: ReadEvent,
-    cursor: impl Fn(&LogPosition) -> Cursor,
-    position: &LogPosition,
-) -> FeedEvent {
-    match read_event {
-        ReadEvent::Frame(frame) => FeedEvent::Frame {
-            frame,
-            cursor: Some(cursor(position)),
-        },
-        ReadEvent::Gap(gap) => FeedEvent::Gap(gap),
-        ReadEvent::Missing { count, up_to } => FeedEvent::Gap(stream_reader::gap(
-            topic,
-            count,
-            cursor(position),
-            cursor(&up_to),
-        )),
-        ReadEvent::Malformed(mut bad) => {
-            bad.cursor = Some(cursor(position));
-            FeedEvent::Malformed(bad)
         }
     }
 }

@@ -114,10 +114,7 @@ pub(super) fn read_cursor(cursor: &Cursor, topics: usize) -> Result<Vec<LogPosit
         text: text.to_owned(),
     };
     let positions = text.strip_prefix(VERSION).ok_or_else(no_cursor)?;
-    let positions = positions
-        .split(',')
-        .map(str::parse)
-        .collect::<Result<Vec<LogPosition>, ()>>();
+    let positions: Result<Vec<LogPosition>, ()> = positions.split(',').map(str::parse).collect();
     let positions = positions.map_err(|()| no_cursor())?;
     if positions.len() != topics {
         return Err(CursorError::OtherTopics {

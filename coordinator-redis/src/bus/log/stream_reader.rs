@@ -1,7 +1,7 @@
 //! Reads the log of one topic: decides which messages to deliver, and finds those that are missing.
 
 use coordinator_core::relay::{Packed, Repeats, Unpacker};
-use coordinator_core::{BadFrame, Cursor, Frame, FrameError, Gap, GapCause, Topic};
+use coordinator_core::{BadFrame, Frame, FrameError, Gap, GapCause, Topic};
 
 use super::position::LogPosition;
 use super::stream_inbox::EntryNotice;
@@ -103,11 +103,8 @@ impl StreamReader {
 
     /// Handles the result of a read.
     pub(super) fn read(&mut self, page: &Page, emit: &mut dyn FnMut(&LogPosition, ReadEvent)) {
-        if page
-            .entries
-            .iter()
-            .any(|entry| self.repeats_a_number(entry))
-        {
+        let mut entries = page.entries.iter();
+        if entries.any(|entry| self.repeats_a_number(entry)) {
             self.position.identity = Some(page.identity.clone());
             return self.rewind(emit);
         }
@@ -213,15 +210,6 @@ impl StreamReader {
         gap.topic = Some(self.topic.clone());
         gap
     }
-}
-
-/// A gap between two cursors.
-pub(super) fn gap(topic: &Topic, count: u64, from: Cursor, to: Cursor) -> Gap {
-    let mut gap = Gap::new(GapCause::Retention);
-    gap.topic = Some(topic.clone());
-    gap.missing = Some(count);
-    gap.range = Some((from, to));
-    gap
 }
 
 #[cfg(test)]
