@@ -29,14 +29,6 @@ impl<C> QueueState<C> {
     fn is_connected(&self) -> bool {
         !self.is_down && self.unsubscribed.is_empty()
     }
-
-    /// Reports the state if it has changed.
-    fn report_change(&mut self, was_connected: bool) {
-        let is_connected = self.is_connected();
-        if is_connected != was_connected {
-            self.buffer.set_connected(is_connected);
-        }
-    }
 }
 
 impl<C: Ord + Clone> SubscriberQueue<C> {
@@ -67,25 +59,29 @@ impl<C: Ord + Clone> SubscriberQueue<C> {
 
     /// The connection was re-established, or has ended.
     pub fn set_connected(&self, connected: bool) {
-        let mut state = self.state.lock();
-        let was_connected = state.is_connected();
-        state.is_down = !connected;
-        state.report_change(was_connected);
-        drop(state);
-        self.changed.notify_one();
+        self.change(|state| state.is_down = !connected);
     }
 
     /// One of the channels is subscribed again, or no longer. The subscriber counts as connected if
     /// all are.
     pub fn set_subscribed(&self, channel: &C, subscribed: bool) {
+        self.change(|state| {
+            if subscribed {
+                state.unsubscribed.remove(channel);
+            } else {
+                state.unsubscribed.insert(channel.clone());
+            }
+        });
+    }
+
+    /// Changes the state, and tells the subscriber if that has connected or disconnected it.
+    fn change(&self, change: impl FnOnce(&mut QueueState<C>)) {
         let mut state = self.state.lock();
         let was_connected = state.is_connected();
-        if subscribed {
-            state.unsubscribed.remove(channel);
-        } else {
-            state.unsubscribed.insert(channel.clone());
+        change(&mut state);
+        if state.is_connected() != was_connected {
+            state.buffer.set_connected(!was_connected);
         }
-        state.report_change(was_connected);
         drop(state);
         self.changed.notify_one();
     }

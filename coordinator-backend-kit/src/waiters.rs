@@ -7,16 +7,14 @@ use tokio::sync::watch;
 /// With fewer topics, those without waiters are kept.
 const MIN_TOPICS_TO_PRUNE: usize = 64;
 
-/// How many notifications there were, and the number of the last one.
-type Notifications = (u64, Option<u64>);
-
 /// Wakes those who wait for a notification, by topic.
 ///
 /// To miss no change, first call [`add`](Self::add), then read from the store, and wait only if the
 /// answer is not news yet.
 #[derive(Debug)]
 pub struct Waiters<T> {
-    by_topic: BTreeMap<T, watch::Sender<Notifications>>,
+    /// Each channel holds the number of the last notification.
+    by_topic: BTreeMap<T, watch::Sender<Option<u64>>>,
     /// At this many topics, those without waiters are removed.
     prune_at: usize,
 }
@@ -37,11 +35,8 @@ impl<T: Ord> Waiters<T> {
             self.prune();
             self.prune_at = (self.by_topic.len() * 2).max(MIN_TOPICS_TO_PRUNE);
         }
-        let sender = self.by_topic.entry(topic);
-        let sender = sender.or_insert_with(|| watch::Sender::new((0, None)));
-        NotificationWaiter {
-            receiver: sender.subscribe(),
-        }
+        let receiver = self.by_topic.entry(topic).or_default().subscribe();
+        NotificationWaiter { receiver }
     }
 
     fn prune(&mut self) {
@@ -58,14 +53,14 @@ impl<T: Ord> Waiters<T> {
     /// Wakes the waiters of a topic. The meaning of the number is the backend's.
     pub fn notify(&self, topic: &T, number: Option<u64>) {
         if let Some(sender) = self.by_topic.get(topic) {
-            sender.send_modify(|(count, last)| (*count, *last) = (*count + 1, number));
+            sender.send_replace(number);
         }
     }
 
     /// Wakes all waiters, because notifications may have been missed.
     pub fn notify_all(&self) {
         for sender in self.by_topic.values() {
-            sender.send_modify(|(count, last)| (*count, *last) = (*count + 1, None));
+            sender.send_replace(None);
         }
     }
 }
@@ -73,7 +68,7 @@ impl<T: Ord> Waiters<T> {
 /// Waits for the notifications of one topic.
 #[derive(Debug)]
 pub struct NotificationWaiter {
-    receiver: watch::Receiver<Notifications>,
+    receiver: watch::Receiver<Option<u64>>,
 }
 
 impl NotificationWaiter {
@@ -83,7 +78,7 @@ impl NotificationWaiter {
         if self.receiver.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
-        self.receiver.borrow_and_update().1
+        *self.receiver.borrow_and_update()
     }
 }
 

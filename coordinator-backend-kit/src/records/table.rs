@@ -91,11 +91,8 @@ impl<R: Kind> Table<R> {
         let mut start = Self::name(&[parent, &[""]].concat());
         start.extend(safe_name(prefix).chars().take(KEPT_BYTES));
         let names = async {
-            namespace
-                .store
-                .names(&start)
-                .await
-                .map_err(StoreError::unavailable)
+            let names = namespace.store.names(&start).await;
+            names.map_err(StoreError::unavailable)
         };
         let (names, identity, now) =
             in_time(async { tokio::try_join!(names, namespace.identity(false), namespace.now()) })
@@ -186,8 +183,8 @@ impl<R: Kind> Writer<R> {
                 sleep(ABANDONED_GRACE).await;
             };
             let outcome = tokio::select! {
-                        outcome = in_time(self.commit(&mut decisions)) => outcome,
-                        () = abandoned => continue,
+                outcome = in_time(self.commit(&mut decisions)) => outcome,
+                () = abandoned => continue,
             };
             for caller in callers {
                 drop(caller.send(outcome.clone()));
