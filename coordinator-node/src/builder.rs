@@ -264,13 +264,13 @@ impl NodeBuilder {
             );
             return Err(self.rejected("backend", error));
         }
-        let found = guarantees(backend);
+        let mut found = guarantees(backend);
+        if found.is_empty() {
+            found.push(Guarantees::unknown());
+        }
         for guarantee in &self.required {
             for part in &found {
                 Self::check_guarantee(*guarantee, part)?;
-            }
-            if found.is_empty() {
-                Self::check_guarantee(*guarantee, &Guarantees::unknown())?;
             }
         }
         Ok(())

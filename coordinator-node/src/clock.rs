@@ -3,7 +3,7 @@
 mod watched;
 
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
-use std::time::Instant;
+use std::time::Instant as Base;
 use std::time::{Duration, SystemTime};
 
 use coordinator_backend_kit::Mutex;
@@ -106,21 +106,6 @@ impl Base {
 
     fn elapsed(&self) -> Duration {
         Self::now().0.saturating_sub(self.0)
-    }
-}
-
-#[cfg(not(any(target_os = "linux", target_os = "android")))]
-#[derive(Debug)]
-struct Base(Instant);
-
-#[cfg(not(any(target_os = "linux", target_os = "android")))]
-impl Base {
-    fn now() -> Self {
-        Self(Instant::now())
-    }
-
-    fn elapsed(&self) -> Duration {
-        self.0.elapsed()
     }
 }
 

@@ -5,7 +5,7 @@
 //! harm; the lease alone decides who leads (W7).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
@@ -81,22 +81,18 @@ impl ElectionMessage {
         let member = MemberId::from(subject);
         match (version, kind) {
             (Self::VERSION, 1) => Some(Self::HandOver { key, to: member }),
-            (Self::VERSION, 2) => {
-                let priority = u32::from_be_bytes(*priority);
-                Some(Self::Candidate {
-                    key,
-                    member,
-                    priority,
-                })
-            }
-            (Self::VERSION, 3) => subject
-                .parse()
-                .ok()
-                .map(|token| Self::Resign { key, token }),
-            (Self::VERSION, 4) => subject
-                .parse()
-                .ok()
-                .map(|instance| Self::Drain { instance }),
+            (Self::VERSION, 2) => Some(Self::Candidate {
+                key,
+                member,
+                priority: u32::from_be_bytes(*priority),
+            }),
+            (Self::VERSION, 3) => Some(Self::Resign {
+                key,
+                token: subject.parse().ok()?,
+            }),
+            (Self::VERSION, 4) => Some(Self::Drain {
+                instance: subject.parse().ok()?,
+            }),
             _ => None,
         }
     }
@@ -150,7 +146,7 @@ impl Handovers {
         handle: LeaseHandle,
         priority: u32,
     ) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.terms.retain(|_, term| !term.handle.is_finished());
         state.terms.insert(
             key.clone(),
@@ -167,18 +163,17 @@ impl Handovers {
 
     /// How long to wait before the next campaign, if the last term was asked to resign.
     pub(crate) fn take_pause(&self, key: &Key) -> Option<Duration> {
-        self.state().resigned.remove(key).then_some(RESIGN_PAUSE)
+        self.state
+            .lock()
+            .resigned
+            .remove(key)
+            .then_some(RESIGN_PAUSE)
     }
 
     pub(crate) fn start_listening(self: &Arc<Self>) {
-        if self.bus.exists() && !std::mem::replace(&mut self.state().listening, true) {
-            let handovers = self.clone();
+        if self.bus.exists() && !std::mem::replace(&mut self.state.lock().listening, true) {
             // The task ends with `stopping`.
-            drop(
-                self.context
-                    .tasks
-                    .spawn(async move { handovers.listen().await }),
-            );
+            drop(self.context.tasks.spawn(self.clone().listen()));
         }
     }
 
@@ -196,7 +191,7 @@ impl Handovers {
     /// Does what a message asks for, if this node leads that election.
     pub(crate) fn handle(&self, message: ElectionMessage) {
         let now = self.context.now();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match message {
             ElectionMessage::Resign { key, token } => {
                 if let Some(term) = state.terms.get(&key)
@@ -240,8 +235,8 @@ impl Handovers {
         }
     }
 
-    async fn listen(&self) {
-        let stopping = self.context.stopping.clone();
+    async fn listen(self: Arc<Self>) {
+        let stopping = &self.context.stopping;
         stopping.run_until_cancelled(self.read_messages()).await;
     }
 
@@ -267,10 +262,6 @@ impl Handovers {
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(CANDIDACY_INTERVAL);
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 

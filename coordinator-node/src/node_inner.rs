@@ -138,8 +138,7 @@ impl NodeServices {
     async fn run_shutdown(&self) -> Result<(), ShutdownError> {
         let context = &self.context;
         info!(group = %context.group, member = %context.member_id, "shutting down");
-        let outcome = self.drain().await;
-        let outcome = match outcome {
+        let outcome = match self.drain().await {
             Ok(()) => {
                 let names = context.all_cut_short();
                 let left = self.leave().await;
@@ -191,15 +190,10 @@ impl NodeServices {
     }
 
     fn unconfirmed(&self) -> ShutdownError {
-        ShutdownError::Unconfirmed {
-            // A lease may have a longer ttl than the membership.
-            ends_within: LeaseTiming::with_drift(
-                self.context
-                    .trust
-                    .ttl()
-                    .max(self.context.pending_releases.max_drain_timeout()),
-            ),
-        }
+        // A lease may have a longer ttl than the membership.
+        let lease_ttl = self.context.pending_releases.max_drain_timeout();
+        let ends_within = LeaseTiming::with_drift(self.context.trust.ttl().max(lease_ttl));
+        ShutdownError::Unconfirmed { ends_within }
     }
 }
 

@@ -16,14 +16,9 @@ use crate::members::Membership;
 use driver::Driver;
 use requests::Stores;
 
-/// The participation of this node in planning a keyspace. Dropping it releases the planner's lease
-/// if this node holds it, and another member that serves the keyspace goes on.
-#[must_use = "dropping it ends the planning"]
-pub(crate) struct Planning {
-    _end: DropGuard,
-}
-
-/// Takes part in planning a keyspace until the handle is dropped or the node drains.
+/// Takes part in planning a keyspace until the guard is dropped or the node drains. Then the
+/// planner's lease is released if this node holds it, and another member that serves the keyspace
+/// goes on.
 ///
 /// `None`: the backend lacks the locks, members or assignments that planning needs.
 pub(crate) fn serve(
@@ -31,7 +26,7 @@ pub(crate) fn serve(
     membership: &Arc<Membership>,
     config: PlannerConfig,
     strategy: Arc<dyn Strategy>,
-) -> Option<Planning> {
+) -> Option<DropGuard> {
     let stores = Stores {
         locks: context.backend.locks.clone()?,
         members: context.backend.members.clone()?,
@@ -39,15 +34,7 @@ pub(crate) fn serve(
     };
     let end = CancellationToken::new();
     let driver = Driver::new(context, membership, stores, config, strategy, end.clone());
-    // The task ends by itself: with the handle, with `draining`, or with `stopping`.
+    // The task ends by itself: with the guard, with `draining`, or with `stopping`.
     drop(context.tasks.spawn(driver.run()));
-    Some(Planning {
-        _end: end.drop_guard(),
-    })
-}
-
-impl std::fmt::Debug for Planning {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Planning").finish_non_exhaustive()
-    }
+    Some(end.drop_guard())
 }

@@ -67,9 +67,7 @@ impl Node {
         Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
         let config = config.into();
-        let layout = Layout::Fixed {
-            shards: config.shards,
-        };
+        let layout = config.fixed_layout();
         run::run::<OwnedShard, F, Fut>(&self.inner, config, layout, work).await
     }
 
@@ -97,11 +95,7 @@ impl Node {
     /// # Errors
     /// As for [`Node::run_shards`].
     pub async fn shards(&self, config: impl Into<ShardConfig>) -> Result<Shards, AcquireError> {
-        let config = config.into();
-        let layout = Layout::Fixed {
-            shards: config.shards,
-        };
-        Shards::begin(&self.inner, config, layout).await
+        Shards::begin(&self.inner, config.into()).await
     }
 
     /// Returns a router, which tells the member that owns a key of a keyspace, whether this node

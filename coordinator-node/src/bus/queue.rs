@@ -123,7 +123,7 @@ struct State {
 }
 
 /// The numbers of events that were queued and dropped.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Pushed {
     pub(super) queued: usize,
     pub(super) dropped: usize,
@@ -145,16 +145,14 @@ impl Queue {
     pub(super) fn push(&self, chunk: &Arc<Chunk>) -> Pushed {
         let mut state = self.state.lock();
         if self.is_closed() || chunk.len() == 0 {
-            return Pushed {
-                queued: 0,
-                dropped: 0,
-            };
+            return Pushed::default();
         }
         let queued = if self.backpressure {
-            state.take_all(chunk)
+            chunk.len()
         } else {
-            state.take_in(chunk, self.max_messages)
+            state.prefix_that_fits(chunk, self.max_messages)
         };
+        state.take_prefix(chunk, queued);
         let dropped = chunk.events.get(queued..).unwrap_or_default();
         if !dropped.is_empty() {
             state.drop_newest(dropped);
@@ -228,23 +226,6 @@ impl Queue {
 }
 
 impl State {
-    fn take_all(&mut self, chunk: &Arc<Chunk>) -> usize {
-        self.take_prefix(chunk, chunk.len());
-        chunk.len()
-    }
-
-    /// Queues as much of the chunk as fits, and returns the number of events.
-    fn take_in(&mut self, chunk: &Arc<Chunk>, max_messages: usize) -> usize {
-        let room = max_messages.saturating_sub(self.messages);
-        let fits = if chunk.len() <= room && self.bytes + chunk.bytes <= QUEUE_BYTES {
-            chunk.len()
-        } else {
-            self.prefix_that_fits(chunk, room)
-        };
-        self.take_prefix(chunk, fits);
-        fits
-    }
-
     fn take_prefix(&mut self, chunk: &Arc<Chunk>, count: usize) {
         if count > 0 {
             self.messages += count;
@@ -253,7 +234,12 @@ impl State {
         }
     }
 
-    fn prefix_that_fits(&self, chunk: &Chunk, room: usize) -> usize {
+    /// How many events of the chunk fit.
+    fn prefix_that_fits(&self, chunk: &Chunk, max_messages: usize) -> usize {
+        let room = max_messages.saturating_sub(self.messages);
+        if chunk.len() <= room && self.bytes + chunk.bytes <= QUEUE_BYTES {
+            return chunk.len();
+        }
         let (mut count, mut total) = (0, self.bytes);
         for event in chunk.events.iter().take(room) {
             total += event.bytes();

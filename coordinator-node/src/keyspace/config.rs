@@ -152,6 +152,12 @@ impl ShardConfig {
         self
     }
 
+    /// The layout with this fixed number of shards.
+    pub(crate) fn fixed_layout(&self) -> Layout {
+        let shards = self.shards;
+        Layout::Fixed { shards }
+    }
+
     /// Checks all values. The error names the wrong value, and the allowed ones.
     pub(crate) fn check(&self, layout: Layout) -> Result<(), String> {
         self.name.check().map_err(|error| error.to_string())?;

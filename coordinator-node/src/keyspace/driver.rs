@@ -13,6 +13,7 @@ use coordinator_core::machine::shard_runner::{
 };
 use coordinator_core::{Backoff, Epoch, Incarnation, LostCause, MemoryId, Moment};
 use rand::rngs::StdRng;
+use tokio_util::sync::DropGuard;
 use tracing::{debug, info, trace, warn};
 
 use document::{FIRST_PAUSE, Read};
@@ -23,7 +24,7 @@ use super::shard_lease::GrantId;
 use crate::call_slot::CallSlot;
 use crate::lease::LeaseState;
 use crate::members::MembershipState;
-use crate::planner::{self, Planning};
+use crate::planner;
 use crate::watch;
 
 /// One run of a shard.
@@ -47,7 +48,7 @@ pub(super) struct Driver {
     memory: Option<MemoryId>,
     serving: Option<ServeRequest>,
     /// A node that serves a keyspace takes part in planning it.
-    planning: Option<Planning>,
+    planning: Option<DropGuard>,
     runs: BTreeMap<GrantId, Run>,
     reading: CallSlot<(MemoryId, Read)>,
     /// Read again as soon as the read under way is done, because that one may have begun too early.
@@ -148,6 +149,7 @@ impl Driver {
     }
 
     fn perform(&mut self, now: Moment, action: Action) {
+        let (membership, keyspace) = (&self.served.membership, &self.served.keyspace);
         match action {
             Action::Read => {
                 self.read_again = !self.reading.is_idle();
@@ -166,21 +168,14 @@ impl Driver {
             } => self.end_run((shard, token), Some(cause)),
             Action::Report(report) => {
                 if let Some(incarnation) = self.incarnation {
-                    debug!(keyspace = %self.served.keyspace, epoch = %report.seen,
-                        draining = report.draining.len(), "report");
-                    self.served
-                        .membership
-                        .report(&self.served.keyspace, incarnation, report);
+                    debug!(%keyspace, epoch = %report.seen, draining = report.draining.len(), "report");
+                    membership.report(keyspace, incarnation, report);
                 }
             }
-            Action::Verified(memory) => {
-                self.served
-                    .membership
-                    .verified(&self.served.keyspace, memory);
-            }
+            Action::Verified(memory) => membership.verified(keyspace, memory),
             Action::LeaveAndRejoin => {
-                warn!(keyspace = %self.served.keyspace, "the store forgot what was acted upon");
-                self.served.membership.rejoin();
+                warn!(%keyspace, "the store forgot what was acted upon");
+                membership.rejoin();
             }
         }
     }
@@ -221,9 +216,8 @@ impl Driver {
             }
             None => {
                 self.incarnation = None;
-                self.step(Event::MembershipLost(
-                    state.cause.unwrap_or(LostCause::Expired),
-                ));
+                let cause = state.cause.unwrap_or(LostCause::Expired);
+                self.step(Event::MembershipLost(cause));
             }
         }
     }
@@ -278,15 +272,10 @@ impl Driver {
         self.step(Event::Serve(terms));
     }
 
-    fn plan(&self, request: &ServeRequest) -> Option<Planning> {
-        let ServedKeyspace {
-            context,
-            membership,
-            keyspace,
-            ..
-        } = &*self.served;
-        let served = &request.config;
-        let mut config = PlannerConfig::new(keyspace.clone(), request.layout, served.routing);
+    fn plan(&self, request: &ServeRequest) -> Option<DropGuard> {
+        let (context, membership) = (&self.served.context, &self.served.membership);
+        let (keyspace, served) = (self.served.keyspace.clone(), &request.config);
+        let mut config = PlannerConfig::new(keyspace, request.layout, served.routing);
         config.handoff = request.handoff();
         config.reshard_interval = served.reshard_interval;
         config.grace_period = served.grace_period;

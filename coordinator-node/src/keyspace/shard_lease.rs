@@ -8,7 +8,7 @@ use coordinator_core::{
     Epoch, FencingToken, Key, Lease, MembershipStore, Moment, Routing, ShardId,
 };
 
-use super::served::{KeepAlive, ServedKeyspace};
+use super::served::{KeepAlive, ServeRequest, ServedKeyspace};
 use crate::active_work::WorkTicket;
 use crate::lease::LeaseState;
 
@@ -41,17 +41,15 @@ pub(crate) struct ShardGrant {
     pub(crate) shard: ShardId,
     pub(crate) token: Epoch,
     pub(crate) count: NonZeroU16,
-    pub(crate) routing: Routing,
     pub(crate) until: Moment,
     /// The fencing token that the work sends with its writes.
     pub(crate) fence: FencingToken,
-    pub(crate) drain_timeout: std::time::Duration,
 }
 
 impl ShardLease {
     pub(crate) fn new(
         served: &Arc<ServedKeyspace>,
-        node: &KeepAlive,
+        request: &ServeRequest,
         grant: &ShardGrant,
     ) -> Arc<Self> {
         let context = &served.context;
@@ -60,19 +58,18 @@ impl ShardLease {
         let owner = context.member_id.clone();
         let lease = Lease::new(key, owner, grant.fence, served.store_id.clone());
         let state = LeaseState::new(lease, context.clock.clone(), None, grant.until);
+        let drain_timeout = request.config.drain_timeout;
         Arc::new(Self {
             state: Arc::new(state),
             shard: grant.shard,
             token: grant.token,
             count: grant.count,
-            routing: grant.routing,
+            routing: request.config.routing,
             served: served.clone(),
             claimed: AtomicBool::new(false),
             _members: context.backend.members.clone(),
-            _node: node.clone(),
-            ticket: context
-                .work
-                .begin(format!("shard {name}"), grant.drain_timeout),
+            _node: request.node.clone(),
+            ticket: context.work.begin(format!("shard {name}"), drain_timeout),
         })
     }
 

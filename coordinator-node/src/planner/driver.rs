@@ -35,12 +35,6 @@ enum PlannerLease {
     },
 }
 
-/// A plan that was sent, and is not answered yet.
-struct Pending {
-    request: u64,
-    summary: Summary,
-}
-
 pub(super) struct Driver {
     context: Arc<Context>,
     membership: Arc<Membership>,
@@ -54,7 +48,8 @@ pub(super) struct Driver {
     /// The end of trust in the membership, as last seen. It moves with each answered heartbeat.
     trusted_until: Option<Moment>,
     memory: Option<MemoryId>,
-    pending: Option<Pending>,
+    /// The request and the summary of a plan that was sent, and is not answered yet.
+    pending: Option<(u64, Summary)>,
     moves: Option<Box<MoveTracker>>,
     end: CancellationToken,
     /// Set once planning should end. The driver still waits for the last answer.
@@ -275,20 +270,13 @@ impl Driver {
     }
 
     fn swap(&mut self, plan: PlannedSwap) {
-        let Summary {
-            granted,
-            revoked,
-            freed,
-            ..
-        } = plan.summary;
+        let summary = plan.summary;
         debug!(
-            keyspace = %self.keyspace, token = %plan.token, granted, revoked, freed,
+            keyspace = %self.keyspace, token = %plan.token,
+            granted = summary.granted, revoked = summary.revoked, freed = summary.freed,
             ended = plan.ended.len(), bytes = plan.document.len(), "plan"
         );
-        self.pending = Some(Pending {
-            request: plan.request,
-            summary: plan.summary,
-        });
+        self.pending = Some((plan.request, summary));
         if let Some(moves) = &mut self.moves {
             moves.planned(&plan);
         }
@@ -318,7 +306,7 @@ impl Driver {
 
     /// Logs and counts the answer to a swap.
     fn log_swap(&mut self, request: u64, answer: Option<&Swapped>) {
-        let Some(pending) = self.pending.take_if(|pending| pending.request == request) else {
+        let Some((_, summary)) = self.pending.take_if(|(sent, _)| *sent == request) else {
             return;
         };
         let (outcome, epoch) = match answer {
@@ -332,19 +320,14 @@ impl Driver {
         let labels = [("keyspace", keyspace), ("outcome", outcome)];
         telemetry::count(telemetry::PLANS, 1, &labels);
         if let Some(epoch) = epoch {
-            self.log_stored(epoch, pending.summary);
+            self.log_stored(epoch, summary);
         } else {
             debug!(keyspace, outcome, "plan not stored");
         }
     }
 
     fn log_stored(&self, epoch: Epoch, summary: Summary) {
-        let Summary {
-            granted,
-            revoked,
-            freed,
-            ..
-        } = summary;
+        let (granted, revoked, freed) = (summary.granted, summary.revoked, summary.freed);
         let (keyspace, member) = (self.keyspace.as_str(), &self.context.member_id);
         info!(keyspace, %member, %epoch, granted, revoked, freed, "assigned");
         for (what, shards) in [("granted", granted), ("revoked", revoked), ("freed", freed)] {

@@ -198,12 +198,8 @@ struct TermCheckpoint<'a> {
 
 impl TermCheckpoint<'_> {
     async fn load(&self) -> Result<Option<Position>, BoxError> {
-        let Scheduler {
-            context,
-            store,
-            keyspace,
-            ..
-        } = self.scheduler;
+        let (context, keyspace) = (&self.scheduler.context, &self.scheduler.keyspace);
+        let store = &self.scheduler.store;
         let token = self.leadership.term().token;
         let load = || store.load(&context.group, keyspace, SHARD, token);
         match self.until_answered(load).await? {
@@ -213,12 +209,8 @@ impl TermCheckpoint<'_> {
     }
 
     async fn save(&mut self, record: &Record) -> WorkResult {
-        let Scheduler {
-            context,
-            store,
-            keyspace,
-            ..
-        } = self.scheduler;
+        let (context, keyspace) = (&self.scheduler.context, &self.scheduler.keyspace);
+        let store = &self.scheduler.store;
         let (group, token) = (context.group.clone(), self.leadership.term().token);
         let position = Position::new(serde_json::to_string(record)?);
         self.saves += 1;
@@ -241,9 +233,7 @@ impl TermCheckpoint<'_> {
     where
         Fut: Future<Output = Result<T, CheckpointError>>,
     {
-        let Scheduler {
-            context, keyspace, ..
-        } = self.scheduler;
+        let (context, keyspace) = (&self.scheduler.context, &self.scheduler.keyspace);
         let mut backoff = Backoff::new(Duration::from_millis(20), context.trust.renew_every());
         loop {
             match timeout(context.trust.ttl(), request()).await {

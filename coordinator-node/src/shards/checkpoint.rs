@@ -34,12 +34,8 @@ impl OwnedShard {
         P::Err: Into<BoxError>,
     {
         let lease = self.lease.clone();
-        let claim = self
-            .lease
-            .served
-            .context
-            .tasks
-            .spawn(async move { claim(&lease).await });
+        let tasks = &self.lease.served.context.tasks;
+        let claim = tasks.spawn(async move { claim(&lease).await });
         let position = outcome(&self.lease, claim.await)?;
         let parse = |position: Position| {
             position
@@ -72,11 +68,8 @@ impl OwnedShard {
         let (lease, number) = (self.lease.clone(), self.lease.served.next_save());
         async move {
             let saving = lease.clone();
-            let saved = lease
-                .served
-                .context
-                .tasks
-                .spawn(async move { save(&saving, number, position).await });
+            let tasks = &lease.served.context.tasks;
+            let saved = tasks.spawn(async move { save(&saving, number, position).await });
             outcome(&lease, saved.await)
         }
     }
@@ -118,10 +111,8 @@ async fn save(lease: &Arc<ShardLease>, number: u64, position: Position) -> Resul
         claim(lease).await?;
     }
     let store = store(lease)?;
-    let (group, keyspace) = (
-        lease.served.context.group.clone(),
-        lease.served.keyspace.clone(),
-    );
+    let group = lease.served.context.group.clone();
+    let keyspace = lease.served.keyspace.clone();
     let token = FencingToken::from(lease.token);
     let checkpoint = Checkpoint::new(group, keyspace, lease.shard, token, position).number(number);
     match retry_until_answered(lease, "save", || store.save(&checkpoint)).await? {
@@ -156,13 +147,10 @@ where
     let mut random = context.fork_random();
     let mut last: Option<CheckpointError> = None;
     loop {
-        let answer = match lease.state.run(call()).await {
-            Ok(answer) => answer,
+        let error = match lease.state.run(call()).await {
+            Ok(Ok(answer)) => return Ok(answer),
+            Ok(Err(error)) => error,
             Err(lost) => return Err(unanswered(lease, last, lost)),
-        };
-        let error = match answer {
-            Ok(answer) => return Ok(answer),
-            Err(error) => error,
         };
         if error.kind() == ErrorKind::Rejected {
             return Err(rejected(lease, error.into()));

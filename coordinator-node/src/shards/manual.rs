@@ -1,10 +1,9 @@
 //! Shards without a task for each: `Node::shards`.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
 use coordinator_backend_kit::Mutex;
-use coordinator_core::Layout;
 use tokio::sync::Notify;
 
 use super::OwnedShard;
@@ -46,19 +45,11 @@ impl Shards {
     pub(super) async fn begin(
         node: &Arc<NodeInner>,
         config: ShardConfig,
-        layout: Layout,
     ) -> Result<Self, AcquireError> {
+        let layout = config.fixed_layout();
         let queue = Arc::new(Queue::default());
-        let handler = Arc::new(queue.clone());
-        let service = Service::begin(
-            &node.keyspaces,
-            node.clone(),
-            config,
-            layout,
-            handler,
-            Stop::Drain,
-        )
-        .await?;
+        let (keyspaces, node, handler) = (&node.keyspaces, node.clone(), queue.clone());
+        let service = Service::begin(keyspaces, node, config, layout, handler, Stop::Drain).await?;
         Ok(Self { service, queue })
     }
 
@@ -71,7 +62,7 @@ impl Shards {
     pub async fn next(&mut self) -> Option<OwnedShard> {
         loop {
             let arrived = self.queue.arrived.notified();
-            if let Some(lease) = self.queue.lock().pop_front() {
+            if let Some(lease) = self.queue.leases.lock().pop_front() {
                 let state = lease.state.clone();
                 return Some(OwnedShard::of(lease, state).0);
             }
@@ -92,21 +83,15 @@ struct Queue {
     arrived: Notify,
 }
 
-impl Queue {
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<ShardLease>>> {
-        self.leases.lock()
-    }
-}
-
-impl ShardHandler for Arc<Queue> {
+impl ShardHandler for Queue {
     fn start(&self, lease: Arc<ShardLease>) {
-        self.lock().push_back(lease);
+        self.leases.lock().push_back(lease);
         self.arrived.notify_one();
     }
 
     fn withdraw(&self, id: GrantId) {
         let withdrawn: VecDeque<Arc<ShardLease>> = {
-            let mut leases = self.lock();
+            let mut leases = self.leases.lock();
             let (gone, kept) = leases.drain(..).partition(|lease| lease.id() == id);
             *leases = kept;
             gone

@@ -53,12 +53,9 @@ impl Router {
             document: watch::Sender::default(),
         });
         if let Some(store) = context.backend.assignments.clone() {
+            let follow = follow_assignment(Arc::downgrade(&reader), store);
             // The task ends with the last clone, or with `stopping`.
-            drop(
-                context
-                    .tasks
-                    .spawn(follow_assignment(Arc::downgrade(&reader), store)),
-            );
+            drop(context.tasks.spawn(follow));
         }
         Self {
             document: reader.document.subscribe(),
@@ -100,16 +97,10 @@ impl Router {
 
 impl std::fmt::Debug for Router {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let epoch = self.document.borrow().as_ref().map(|known| known.epoch);
         f.debug_struct("Router")
             .field("keyspace", &self.shared.keyspace)
-            .field(
-                "epoch",
-                &self
-                    .document
-                    .borrow()
-                    .as_ref()
-                    .map(|document| document.epoch),
-            )
+            .field("epoch", &epoch)
             .finish_non_exhaustive()
     }
 }
@@ -173,11 +164,8 @@ async fn follow_assignment(reader: Weak<Reader>, store: Arc<dyn AssignmentStore>
         };
         let hint = async {
             tokio::time::sleep(rest).await;
-            if store
-                .changed(&context.group, &keyspace, known)
-                .await
-                .is_err()
-            {
+            let changed = store.changed(&context.group, &keyspace, known).await;
+            if changed.is_err() {
                 std::future::pending::<()>().await;
             }
         };

@@ -41,16 +41,9 @@ where
         guard: std::marker::PhantomData,
     });
     let handler = Arc::new(runner.clone());
-    let service = match Service::begin(
-        &node.keyspaces,
-        node.clone(),
-        config,
-        layout,
-        handler,
-        Stop::Drop,
-    )
-    .await
-    {
+    let (keyspaces, node) = (&node.keyspaces, node.clone());
+    let begin = Service::begin(keyspaces, node, config, layout, handler, Stop::Drop);
+    let service = match begin.await {
         Ok(service) => service,
         // A shutdown is no error, however early it comes. `Election::run` does the same.
         Err(AcquireError::ShuttingDown { .. }) => return Ok(()),

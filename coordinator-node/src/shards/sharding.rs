@@ -51,8 +51,8 @@ impl Sharding {
         F: FnOnce(OwnedShard) -> Fut + Clone + Send + Sync + 'static,
         Fut: Future<Output = WorkResult> + Send + 'static,
     {
-        let shards = self.config.shards;
-        self.run_clones(Layout::Fixed { shards }, work).await
+        let layout = self.config.fixed_layout();
+        self.run_clones(layout, work).await
     }
 
     /// The same with as many shards as members: see [`Node::run_dense`](crate::Node::run_dense).

@@ -49,13 +49,9 @@ impl LiveLocks {
         }
     }
 
-    fn state(&self) -> std::sync::MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// The term that this claim has won by vote.
     fn term_of(&self, claim: &Claim) -> Option<FencingToken> {
-        let term = self.state().term.filter(|(id, _)| *id == claim.id);
+        let term = self.state.lock().term.filter(|(id, _)| *id == claim.id);
         term.map(|(_, token)| token)
     }
 
@@ -67,7 +63,7 @@ impl LiveLocks {
         claim: &Claim,
         token: FencingToken,
     ) -> Result<(), LockError> {
-        if self.state().reported_lost != Some((claim.id, token)) {
+        if self.state.lock().reported_lost != Some((claim.id, token)) {
             return Ok(());
         }
         let claim = claim.clone().untrusted();
@@ -75,13 +71,13 @@ impl LiveLocks {
             let error = "the lease ended in the meantime";
             return Err(LockError::unavailable("acquire", &claim.key, error));
         }
-        self.state().reported_lost = None;
+        self.state.lock().reported_lost = None;
         Ok(())
     }
 
     /// Gives up the vote, so that another member can be chosen to ask.
     async fn yield_term(&self, claim: &Claim, term: FencingToken) {
-        self.state().term.take_if(|(id, _)| *id == claim.id);
+        self.state.lock().term.take_if(|(id, _)| *id == claim.id);
         self.votes.yield_term(claim, term).await;
     }
 }
@@ -93,7 +89,7 @@ impl LockBackend for LiveLocks {
             Acquisition::Granted(term) => term,
             Acquisition::HeldBy(holder) => return Ok(Acquisition::HeldBy(holder)),
         };
-        self.state().term = Some((claim.id, term));
+        self.state.lock().term = Some((claim.id, term));
         match self.store.acquire(claim).await {
             Ok(Acquisition::Granted(token)) => {
                 self.renew_if_reported_lost(claim, token).await?;
@@ -103,7 +99,7 @@ impl LockBackend for LiveLocks {
                 // The lease is held by a leader on the other side of a partition, or by one that
                 // has died.
                 let span = holder.free_in.unwrap_or(claim.ttl);
-                self.state().held_until = Some(self.context.now() + span);
+                self.state.lock().held_until = Some(self.context.now() + span);
                 self.yield_term(claim, term).await;
                 Ok(Acquisition::HeldBy(holder))
             }
@@ -121,7 +117,7 @@ impl LockBackend for LiveLocks {
 
     async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, LockError> {
         let Some(term) = self.term_of(claim) else {
-            self.state().reported_lost = Some((claim.id, token));
+            self.state.lock().reported_lost = Some((claim.id, token));
             return Ok(Renewal::Lost);
         };
         let votes = self.votes.renew(claim, term);
@@ -129,7 +125,7 @@ impl LockBackend for LiveLocks {
         match (votes, lease) {
             (_, Ok(Renewal::Lost)) => Ok(Renewal::Lost),
             (Ok(Renewal::Lost), _) => {
-                self.state().reported_lost = Some((claim.id, token));
+                self.state.lock().reported_lost = Some((claim.id, token));
                 Ok(Renewal::Lost)
             }
             (Err(error), _) | (_, Err(error)) => Err(error),
@@ -147,7 +143,7 @@ impl LockBackend for LiveLocks {
         let released = self.store.release(claim, token, next).await;
         if let Some(term) = self.term_of(claim) {
             self.votes.release(claim, term, next).await?;
-            self.state().term.take_if(|(id, _)| *id == claim.id);
+            self.state.lock().term.take_if(|(id, _)| *id == claim.id);
         }
         released
     }
@@ -157,7 +153,7 @@ impl LockBackend for LiveLocks {
     }
 
     async fn wait_turn(&self, claim: &Claim) -> Result<(), LockError> {
-        let held_until = self.state().held_until;
+        let held_until = self.state.lock().held_until;
         if let Some(until) = held_until.filter(|until| self.context.now() < *until) {
             // Winning the vote is of no use before this moment.
             tokio::select! {
@@ -166,7 +162,7 @@ impl LockBackend for LiveLocks {
                 changed = self.store.changed(&claim.key) => changed?,
             }
         }
-        self.state().held_until = None;
+        self.state.lock().held_until = None;
         self.votes.wait_turn(claim).await
     }
 

@@ -1,6 +1,6 @@
 //! A lock backend for a single key, based on votes.
 
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::async_trait;
@@ -72,7 +72,7 @@ impl Votes {
     /// Ends the term of this claim, so that another member can be chosen to ask the store.
     pub(super) async fn yield_term(&self, claim: &Claim, token: FencingToken) {
         let was_current = {
-            let mut current = self.current();
+            let mut current = self.current.lock();
             !current.belongs_to_other(claim.id, token) && current.release(claim.id, token)
         };
         if was_current {
@@ -82,7 +82,7 @@ impl Votes {
 
     /// The claim that has the present term, if the term lasts.
     fn current_claim(&self, view: &ElectionView) -> Option<(ClaimId, FencingToken)> {
-        let mut current = self.current();
+        let mut current = self.current.lock();
         // When a term is over, another claim may take the next one.
         let over = |(_, token): &mut (_, FencingToken)| {
             view.standing != (VoterStatus::Reigning { term: token.get() })
@@ -91,17 +91,9 @@ impl Votes {
         current.active
     }
 
-    fn current(&self) -> MutexGuard<'_, CurrentClaim> {
-        self.current.lock()
-    }
-
     fn check(&self, claim: &Claim) -> Result<(), LockError> {
         let reject = |error: String| Err(LockError::rejected("acquire", &claim.key, error));
-        let Context {
-            member_id,
-            instance,
-            ..
-        } = &*self.context;
+        let (member_id, instance) = (&self.context.member_id, &self.context.instance);
         if (&claim.key, &claim.owner, &claim.instance) != (&self.key, member_id, instance) {
             return reject(format!(
                 "these are the votes of `{member_id}` for `{}`",
@@ -123,7 +115,7 @@ impl Votes {
         let unconfirmed = || LockError::unavailable("acquire", &claim.key, "no quorum confirms it");
         let term = self.voter.confirm().await.ok_or_else(unconfirmed)?;
         let token = FencingToken::new(term);
-        let mut current = self.current();
+        let mut current = self.current.lock();
         // Another claim of this node took the term first, or took it and has released it since.
         if current.belongs_to_other(claim.id, token) {
             return Ok(Acquisition::HeldBy(self.own_holder(token)));
@@ -136,12 +128,8 @@ impl Votes {
     }
 
     fn own_holder(&self, token: FencingToken) -> Holder {
-        let Context {
-            member_id,
-            instance,
-            ..
-        } = &*self.context;
-        Holder::new(member_id.clone(), *instance, token).free_in(self.trust.ttl())
+        let member_id = self.context.member_id.clone();
+        Holder::new(member_id, self.context.instance, token).free_in(self.trust.ttl())
     }
 
     fn leader(&self, view: &ElectionView) -> Option<Holder> {
@@ -158,8 +146,6 @@ impl LockBackend for Votes {
     async fn acquire(&self, claim: &Claim) -> Result<Acquisition, LockError> {
         self.check(claim)?;
         let view = self.voter.view().borrow().clone();
-        let unavailable =
-            |error: &'static str| Err(LockError::unavailable("acquire", &claim.key, error));
         match (&view.standing, self.current_claim(&view)) {
             (VoterStatus::Observing, _) => {
                 let error = format!("`{}` is none of its voters", self.context.member_id);
@@ -178,7 +164,10 @@ impl LockBackend for Votes {
             (VoterStatus::Reigning { .. }, None) => self.take_term(claim).await,
             (VoterStatus::Following | VoterStatus::Campaigning, _) => match self.leader(&view) {
                 Some(holder) => Ok(Acquisition::HeldBy(holder)),
-                None => unavailable("nobody has won the vote yet"),
+                None => {
+                    let error = "nobody has won the vote yet";
+                    Err(LockError::unavailable("acquire", &claim.key, error))
+                }
             },
         }
     }
@@ -208,7 +197,7 @@ impl LockBackend for Votes {
         next: Option<&MemberId>,
     ) -> Result<Release, LockError> {
         let held = {
-            let mut current = self.current();
+            let mut current = self.current.lock();
             if current.belongs_to_other(claim.id, token) {
                 return Ok(Release::NotHeld); // the term of another claim, which this release must not end
             }

@@ -80,15 +80,10 @@ impl Voter {
         let bus = bus.ok_or("an election by vote needs the backend's `bus`, which is missing")?;
         check_payload_limit(context, config, &*bus)?;
         warn_if_two_voters(config);
-        let (requests, request_receiver) = mpsc::channel(REQUESTS);
+        let (requests, receiver) = mpsc::channel(REQUESTS);
         let local_campaigns = Arc::new(watch::Sender::default());
-        let driver = Driver::new(
-            context,
-            membership,
-            config,
-            bus,
-            (request_receiver, local_campaigns.subscribe()),
-        );
+        let campaigns = local_campaigns.subscribe();
+        let driver = Driver::new(context, membership, config, bus, receiver, campaigns);
         let view = driver.view.subscribe();
         // The task ends with `stopping`.
         drop(context.tasks.spawn(driver.run()));
@@ -183,7 +178,8 @@ struct Driver {
     envelope: ElectionFingerprint,
     label: String,
     broadcast_topic: Topic,
-    member_topics: MemberTopics,
+    /// A member's own topic is this, followed by its name.
+    member_topic_prefix: String,
     subscription: ResilientSubscription,
     backoff: Backoff,
     random: StdRng,
@@ -197,27 +193,14 @@ struct Driver {
     warned_members: std::collections::BTreeSet<MemberId>,
 }
 
-/// The names of the topics of single members.
-struct MemberTopics {
-    prefix: String,
-}
-
-impl MemberTopics {
-    fn of(&self, member: &MemberId) -> Topic {
-        Topic::named(format!("{}{member}", self.prefix))
-    }
-}
-
 impl Driver {
     fn new(
         context: &Arc<Context>,
         membership: &Arc<Membership>,
         vote: &VoteConfig,
         bus: Arc<dyn ClusterBus>,
-        (request_receiver, local_campaigns): (
-            mpsc::Receiver<VoterRequest>,
-            watch::Receiver<LocalCampaigns>,
-        ),
+        request_receiver: mpsc::Receiver<VoterRequest>,
+        local_campaigns: watch::Receiver<LocalCampaigns>,
     ) -> Self {
         let electorate = vote.quorum.electorate();
         let envelope = ElectionFingerprint::new(&vote.key, &electorate, &vote.trust);
@@ -236,14 +219,11 @@ impl Driver {
             leader: None,
         };
         let (group, name) = (&context.group, &vote.name);
-        let member_topics = MemberTopics {
-            // The length of the name keeps the topics of two elections and two members apart.
-            prefix: scoped(group, "ballots", &format!("{}/{name}/", name.len())),
-        };
-        let topics = vec![
-            Topic::named(scoped(group, "votes", name)),
-            member_topics.of(&context.member_id),
-        ];
+        let broadcast_topic = Topic::named(scoped(group, "votes", name));
+        // The length of the name keeps the topics of two elections and two members apart.
+        let member_topic_prefix = scoped(group, "ballots", &format!("{}/{name}/", name.len()));
+        let own_topic = Topic::named(format!("{member_topic_prefix}{}", context.member_id));
+        let topics = vec![broadcast_topic.clone(), own_topic];
         let subscription = ResilientSubscription::new(bus.clone(), topics);
         let outbox = VoteOutbox::new(
             bus,
@@ -260,8 +240,8 @@ impl Driver {
             members,
             envelope,
             label: format!("election/{name}"),
-            broadcast_topic: Topic::named(scoped(group, "votes", name)),
-            member_topics,
+            broadcast_topic,
+            member_topic_prefix,
             subscription,
             backoff: Backoff::new(vote.trust.ttl() / 20, vote.trust.ttl() / 2),
             random: context.fork_random(),
@@ -355,12 +335,9 @@ impl Driver {
     }
 
     fn update_voters(&mut self) {
-        let seen = self.members.as_ref().map(|members| {
-            let members = members.current().into_iter();
-            members.map(|member| member.id).collect()
-        });
-        if let Some(seen) = seen {
-            self.dispatch(Event::Seen(seen));
+        if let Some(members) = &self.members {
+            let seen = members.current().into_iter().map(|member| member.id);
+            self.dispatch(Event::Seen(seen.collect()));
         }
     }
 
@@ -421,7 +398,7 @@ impl Driver {
         };
         let (member, instance) = to.unzip();
         let topic = match &member {
-            Some(member) => self.member_topics.of(member),
+            Some(member) => Topic::named(format!("{}{member}", self.member_topic_prefix)),
             None => self.broadcast_topic.clone(),
         };
         self.outbox

@@ -1,5 +1,6 @@
 //! The runs of shards: their start, their drain and their end.
 
+use std::mem::replace;
 use std::num::NonZeroU16;
 
 use coordinator_core::machine::shard_runner::ShardRunnerEvent as Event;
@@ -11,16 +12,17 @@ use super::{Driver, Run};
 use crate::telemetry;
 
 impl Driver {
+    /// Starts a run. If the service or the membership has ended, the end of the run is reported.
     pub(super) fn start(&mut self, shard: ShardId, token: Epoch, count: u16) {
         let (Some(request), Some(count)) = (&self.serving, NonZeroU16::new(count)) else {
-            return self.report_not_started((shard, token));
+            return self.served.lease_dropped((shard, token));
         };
         // The shard was granted to the incarnation that the machine knows, and to no later one.
         let trusted = self.served.membership.trusted();
         let Some((incarnation, until)) =
             trusted.filter(|(incarnation, _)| self.incarnation == Some(*incarnation))
         else {
-            return self.report_not_started((shard, token));
+            return self.served.lease_dropped((shard, token));
         };
         let fence = match request.layout {
             Layout::Fixed { .. } => token.into(),
@@ -33,12 +35,10 @@ impl Driver {
             shard,
             token,
             count,
-            routing: request.config.routing,
             until,
             fence,
-            drain_timeout: request.config.drain_timeout,
         };
-        let lease = ShardLease::new(&self.served, &request.node, &grant);
+        let lease = ShardLease::new(&self.served, request, &grant);
         info!(keyspace = %self.served.keyspace, %shard, %token, "shard owned");
         let run = Run {
             state: lease.state.clone(),
@@ -50,12 +50,6 @@ impl Driver {
         self.runs.insert(lease.id(), run);
         self.served.membership.busy(&self.served.keyspace, true);
         request.handler.start(lease);
-    }
-
-    /// Reports the end of a run that could not start, because the service or the membership had
-    /// ended.
-    pub(super) fn report_not_started(&self, id: GrantId) {
-        self.served.lease_dropped(id);
     }
 
     /// Asks a run to finish or, with a cause, to stop.
@@ -126,11 +120,8 @@ impl Driver {
 
     pub(super) fn publish_state(&mut self) {
         let busy = !self.runs.is_empty();
-        let changed = self.served.state.send_if_modified(|state| {
-            let changed = state.busy != busy;
-            state.busy = busy;
-            changed
-        });
+        let state = &self.served.state;
+        let changed = state.send_if_modified(|state| replace(&mut state.busy, busy) != busy);
         if changed && !busy {
             self.served.membership.busy(&self.served.keyspace, false);
         }
