@@ -46,8 +46,8 @@ impl Publisher {
         }
     }
 
-    /// Waits until there is room for the frames, and sends them. If the call is dropped, its messages
-    /// are not sent later, because they would be stale by then (E16).
+    /// Waits until there is room for the frames, and sends them. If the call is dropped, its
+    /// messages are not sent later, because they would be stale by then (E16).
     pub(super) async fn publish(&self, batch: &[Frame]) -> Result<(), BusError> {
         let Some(first) = batch.first() else {
             return Ok(());

@@ -25,7 +25,8 @@ use crate::error::ConnectError;
 use connector::RedisConnector;
 
 /// The operating system closes a connection whose other end has not responded for this long. Other
-/// systems have no such option: the timeout of each call, and the probes of a listener, must suffice.
+/// systems have no such option: the timeout of each call, and the probes of a listener, must
+/// suffice.
 #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
 const USER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
