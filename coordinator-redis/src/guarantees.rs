@@ -120,11 +120,13 @@ impl Settings {
         self.get(NO_SPUBLISH)
     }
 
-    /// Whether the server may evict leases when its memory is full. `volatile-…` policies evict
-    /// only keys that expire, which are stored messages; readers are told of that loss.
-    fn evicts(&self) -> bool {
-        let policy = self.get("maxmemory_policy").unwrap_or_default();
-        policy.starts_with("allkeys-")
+    /// The policies by which any of the servers may evict leases when its memory is full.
+    /// `volatile-…` policies evict only keys that expire, which are stored messages; readers are
+    /// told of that loss.
+    fn evicting_policies(&self) -> impl Iterator<Item = &str> {
+        let policies = self.get("maxmemory_policy").unwrap_or_default();
+        let policies = policies.split(SEPARATOR);
+        policies.filter(|policy| policy.starts_with("allkeys-"))
     }
 }
 
@@ -240,9 +242,9 @@ pub(crate) fn refusal(
     host: &str,
     config: &RedisConfig,
 ) -> Option<ConnectError> {
-    let policy = settings.get("maxmemory_policy").unwrap_or_default();
-    let is_refused = settings.evicts() && config.accept_eviction.as_deref() != Some(policy);
-    is_refused.then(|| ConnectError::Evicts {
+    let is_refused = |policy: &&str| config.accept_eviction.as_deref() != Some(policy);
+    let policy = settings.evicting_policies().find(is_refused)?;
+    Some(ConnectError::Evicts {
         host: host.to_owned(),
         policy: policy.to_owned(),
     })
@@ -290,7 +292,7 @@ fn report(guarantees: Guarantees, wanted: Guarantee, settings: &Settings) -> Gua
     let (names, given, remedy): (&[&str], bool, &str) = match wanted {
         Guarantee::NeverEvicts => (
             &["maxmemory_policy"],
-            !settings.evicts(),
+            settings.evicting_policies().next().is_none(),
             "set `maxmemory-policy noeviction`",
         ),
         Guarantee::SurvivesCrash => (
@@ -357,6 +359,19 @@ mod tests {
         let spares =
             settings("redis_version:7.0.1\r\nrole:master\r\nmaxmemory_policy:volatile-lru");
         assert!(check(&spares, "h", &config).is_ok());
+    }
+
+    #[test]
+    fn one_node_that_evicts_counts_for_the_cluster_wherever_it_stands() {
+        let keeps = || settings("maxmemory_policy:noeviction");
+        let evicts = || settings("maxmemory_policy:allkeys-lru");
+        let config = RedisConfig::new("redis-cluster://h");
+        let accepted = config.clone().accept_eviction("allkeys-lru");
+        for both in [keeps().merge(evicts()), evicts().merge(keeps())] {
+            assert!(refusal(&both, "h", &config).is_some(), "{both:?}");
+            assert!(refusal(&both, "h", &accepted).is_none(), "{both:?}");
+            assert!(!of(&both).has(Guarantee::NeverEvicts), "{both:?}");
+        }
     }
 
     #[test]
