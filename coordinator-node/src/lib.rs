@@ -76,6 +76,7 @@
 // Comments cite rules by their ids, as T1. docs/protocols.md defines them.
 
 mod active_work;
+mod backend_call;
 mod builder;
 mod bus;
 mod call_slot;

@@ -11,6 +11,7 @@ mod fleet;
 mod support;
 
 mod bad_input;
+mod broken_calls;
 mod bus;
 mod closures;
 mod election;

@@ -28,6 +28,9 @@ const CHUNK_BYTES: usize = 1024 * 1024;
 
 /// How long `subscribe` waits for the feed to be live.
 const LIVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// After this time the backend is asked again. It is longer than the limits of backends, whose errors
+/// say more.
+const SUBSCRIBE_TIMEOUT: Duration = Duration::from_mins(1);
 
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
@@ -228,7 +231,9 @@ impl Reader {
             None => self.shared.start.clone(),
         };
         let topics = [self.shared.topic.clone()];
-        let mut feed = match self.bus.subscribe(&topics, start).await {
+        let opened = timeout(SUBSCRIBE_TIMEOUT, self.bus.subscribe(&topics, start)).await;
+        let silence = |_| Err(BusError::unavailable("subscribe", &topics[0], "no answer"));
+        let mut feed = match opened.unwrap_or_else(silence) {
             Ok(feed) => feed,
             Err(error) => return self.refused(error),
         };

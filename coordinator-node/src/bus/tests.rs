@@ -51,6 +51,8 @@ struct BrokerState {
     capabilities: Capabilities,
     /// The error of subscribing, if it fails now.
     unreachable: Option<fn(Topic) -> BusError>,
+    /// Whether subscribing never answers now.
+    silent: bool,
     starts: Vec<Start>,
 }
 
@@ -67,6 +69,7 @@ impl Broker {
             log: Vec::new(),
             capabilities,
             unreachable: None,
+            silent: false,
             starts: Vec::new(),
         })))
     }
@@ -170,6 +173,9 @@ impl ClusterBus for Broker {
     }
 
     async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
+        if self.0.lock().silent {
+            return std::future::pending().await;
+        }
         let mut state = self.0.lock();
         if let Some(error) = state.unreachable {
             return Err(error(topics[0].clone()));
@@ -705,6 +711,20 @@ async fn subscribing_waits_for_an_outage_to_end_and_then_says_unavailable() {
     sleep(Duration::from_millis(1)).await;
     a.publish("x").await;
     assert_eq!(next(&mut inbox).await, text("x"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_feed_whose_reopening_gets_no_answer_is_opened_again() {
+    let broker = Broker::new();
+    let a = broker.node("a");
+    let _inbox = a.subscribe().await;
+    broker.0.lock().silent = true;
+    broker.end_feeds();
+    sleep(Duration::from_secs(1)).await;
+    broker.0.lock().silent = false;
+    assert_eq!(broker.open_feeds(), 0);
+    sleep(Duration::from_secs(70)).await;
+    assert_eq!(broker.open_feeds(), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,6 +6,7 @@ use coordinator_core::{Backoff, FencingToken, Holder, Key, LockBackend, MemberId
 use rand::rngs::StdRng;
 use tokio::sync::Notify;
 
+use crate::backend_call;
 use crate::context::Context;
 use crate::node_inner::NodeInner;
 use crate::tasks::Handle;
@@ -126,7 +127,7 @@ impl TermWatcher {
             // Created before the holder is read, so that a change in between is not missed.
             let (locks, key) = (self.locks.clone(), self.key.clone());
             let hint = async move {
-                if locks.changed(&key).await.is_err() {
+                if !backend_call::hint(locks.changed(&key)).await {
                     std::future::pending::<()>().await;
                 }
             };
@@ -135,13 +136,13 @@ impl TermWatcher {
             let mut hint = Box::pin(hint);
             // The first poll arms the hint.
             let armed = futures_util::poll!(&mut hint).is_ready();
-            let holder = tokio::time::timeout(SLOW_POLL, self.locks.holder(&self.key)).await;
-            let pause = match holder {
-                Ok(Ok(holder)) => {
+            let holder = backend_call::unless_it_panics(self.locks.holder(&self.key));
+            let pause = match tokio::time::timeout(SLOW_POLL, holder).await {
+                Ok(Ok(Ok(holder))) => {
                     self.backoff.reset();
                     self.publish(holder)
                 }
-                Ok(Err(_)) | Err(_) => self.backoff.next(&mut self.random),
+                Ok(Ok(Err(_)) | Err(_)) | Err(_) => self.backoff.next(&mut self.random),
             };
             if armed {
                 // A hint that is always ready must not make a hot loop.

@@ -12,6 +12,7 @@ use coordinator_core::{
 use super::ShardConfig;
 use super::driver::Driver;
 use super::served::{KeepAlive, ServeRequest, ServedKeyspace, ServiceState, ShardHandler, Stop};
+use crate::backend_call;
 use crate::context::Context;
 use crate::errors::AcquireError;
 use crate::members::Membership;
@@ -113,7 +114,8 @@ impl Service {
         let name = config.name.as_str();
         let rejected = |source: BoxError| AcquireError::rejected(name, source);
         loop {
-            let load = self.served.store.load(&context.group, &config.name);
+            let load =
+                backend_call::load(context, &*self.served.store, &config.name, context.now());
             let stored = tokio::select! {
                 biased;
                 () = context.draining.cancelled() => {

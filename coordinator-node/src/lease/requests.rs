@@ -13,9 +13,9 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::RwLock;
 
+use crate::backend_call;
 use crate::call_slot::CallSlot;
 use crate::context::Context;
-use crate::tasks::catch_panic;
 use crate::telemetry;
 
 /// The outcome of one request.
@@ -178,8 +178,6 @@ async fn unless_it_panics<T>(
     key: Key,
     call: impl Future<Output = Result<T, LockError>>,
 ) -> Result<T, LockError> {
-    catch_panic(call).await.unwrap_or_else(|panic| {
-        let error = format!("the backend panicked: {panic}");
-        Err(LockError::indeterminate("call for", &key, error))
-    })
+    let answer = backend_call::unless_it_panics(call).await;
+    answer.unwrap_or_else(|why| Err(LockError::indeterminate("call for", &key, why)))
 }

@@ -23,6 +23,7 @@ use requests::Reply;
 
 use super::roster::next_expiry_check;
 use super::{Membership, MembershipRequest, MembershipState};
+use crate::backend_call;
 use crate::call_slot::CallSlot;
 use crate::errors::StartError;
 use crate::telemetry;
@@ -560,7 +561,7 @@ impl Driver {
         let (context, store) = (self.shared.context.clone(), self.store.clone());
         let (known, hint_delay) = (self.known, self.hint_delay);
         self.hint.start(async move {
-            let may_have_changed = store.changed(&context.group, known).await.is_ok();
+            let may_have_changed = backend_call::hint(store.changed(&context.group, known)).await;
             if !hint_delay.is_zero() {
                 let ask_at = context.now() + hint_delay;
                 context.clock.sleep_until(Some(ask_at)).await;

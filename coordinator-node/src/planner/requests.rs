@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tracing::debug;
 
+use crate::backend_call;
 use crate::call_slot::CallSlot;
 use crate::context::Context;
 use crate::telemetry;
@@ -62,9 +63,8 @@ impl Requests {
                 let after = context.now() + context.trust.clock_check_interval();
                 context.clock.sleep_until(Some(after)).await;
             }
-            if let Err(error) = members.changed(&context.group, known).await {
+            if !backend_call::hint(members.changed(&context.group, known)).await {
                 // Without hints, the machine polls by its own timers.
-                debug!(error = %error, "no hints of the members");
                 pending::<()>().await;
             }
         });
@@ -135,9 +135,9 @@ impl Requests {
         event: impl FnOnce(Result<T, ErrorKind>) -> Event + Send + 'static,
     ) {
         let (context, keyspace) = (self.context.clone(), self.keyspace.clone());
-        let deadline = context.trust.until(context.now());
+        let sent_at = context.now();
         self.in_flight.push(Box::pin(async move {
-            let Some(answer) = context.clock.timeout_at(deadline, call).await else {
+            let Ok(answer) = backend_call::answer(&context, sent_at, call).await else {
                 return event(Err(ErrorKind::Indeterminate));
             };
             event(answer.map_err(|error| {

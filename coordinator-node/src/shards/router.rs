@@ -4,11 +4,10 @@ use std::num::NonZeroU16;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use coordinator_core::{
-    AssignmentError, AssignmentStore, Backoff, Document, Epoch, Keyspace, MemberId, ShardId,
-};
+use coordinator_core::{AssignmentStore, Backoff, Document, Epoch, Keyspace, MemberId, ShardId};
 use tracing::debug;
 
+use crate::backend_call;
 use crate::context::Context;
 use crate::watch;
 
@@ -128,11 +127,7 @@ async fn follow_assignment(reader: Weak<Reader>, store: Arc<dyn AssignmentStore>
         let loaded = tokio::select! {
             biased;
             () = context.stopping.cancelled() => return,
-            loaded = store.load(&context.group, &keyspace) => loaded,
-            () = tokio::time::sleep(context.trust.ttl()) => {
-                let silence = "no answer within a ttl";
-                Err(AssignmentError::unavailable("load", &keyspace, silence))
-            }
+            loaded = backend_call::load(&context, &*store, &keyspace, context.now()) => loaded,
         };
         let (mut pause, mut listening) = (pace, true);
         match loaded {
@@ -164,8 +159,7 @@ async fn follow_assignment(reader: Weak<Reader>, store: Arc<dyn AssignmentStore>
         };
         let hint = async {
             tokio::time::sleep(rest).await;
-            let changed = store.changed(&context.group, &keyspace, known).await;
-            if changed.is_err() {
+            if !backend_call::hint(store.changed(&context.group, &keyspace, known)).await {
                 std::future::pending::<()>().await;
             }
         };

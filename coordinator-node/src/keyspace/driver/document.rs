@@ -6,6 +6,7 @@ use tracing::{debug, warn};
 
 use super::super::served::Stop;
 use super::Driver;
+use crate::backend_call;
 
 /// The first pause after a failed read. Later pauses grow up to the interval of heartbeats.
 pub(super) const FIRST_PAUSE: std::time::Duration = std::time::Duration::from_millis(100);
@@ -36,15 +37,8 @@ impl Driver {
         self.read_again = false;
         let served = self.served.clone();
         self.reading.start(async move {
-            let (context, keyspace) = (&served.context, &served.keyspace);
-            let deadline = context.trust.until(now);
-            let load = served.store.load(&context.group, keyspace);
-            let Some(read) = context.clock.timeout_at(deadline, load).await else {
-                let silence = "no answer within the trust window";
-                let error = AssignmentError::unavailable("load", keyspace, silence);
-                return (under, Err(error));
-            };
-            (under, read)
+            let read = backend_call::load(&served.context, &*served.store, &served.keyspace, now);
+            (under, read.await)
         });
     }
 
@@ -104,7 +98,7 @@ impl Driver {
         let (served, known) = (self.served.clone(), self.known_epoch);
         self.hint.start(async move {
             let (group, keyspace) = (&served.context.group, &served.keyspace);
-            served.store.changed(group, keyspace, known).await.is_ok()
+            backend_call::hint(served.store.changed(group, keyspace, known)).await
         });
     }
 

@@ -5,6 +5,7 @@ use std::future::Future;
 use coordinator_core::{Heartbeat, Incarnation, Join, MembershipError, Moment};
 
 use super::Driver;
+use crate::backend_call;
 
 /// Passes the answer to a request to the method of the driver that handles it.
 pub(super) type Reply = Box<dyn FnOnce(&mut Driver) + Send>;
@@ -86,12 +87,15 @@ impl Driver {
     ) {
         let context = self.shared.context.clone();
         self.requests.push(Box::pin(async move {
-            let deadline = context.trust.until(sent_at);
-            let answer = context.clock.timeout_at(deadline, call).await;
-            let answer = answer.unwrap_or_else(|| {
-                let (group, silence) = (&context.group, "no answer within the trust window");
-                Err(MembershipError::indeterminate(operation, group, silence))
-            });
+            let unknown = |why| {
+                Err(MembershipError::indeterminate(
+                    operation,
+                    &context.group,
+                    why,
+                ))
+            };
+            let answer = backend_call::answer(&context, sent_at, call).await;
+            let answer = answer.unwrap_or_else(unknown);
             Box::new(move |driver: &mut Self| handle(driver, answer)) as Reply
         }));
     }
