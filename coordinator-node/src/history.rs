@@ -15,8 +15,10 @@ use coordinator_core::{
 };
 use rand::rngs::StdRng;
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tracing::{debug, warn};
+
+use crate::backend_call::answer_within;
 
 pub use self::entry::HistoryEntry;
 
@@ -79,7 +81,7 @@ impl Recorder {
                 continue;
             }
             loop {
-                match timeout(WRITE_TIMEOUT, append(store, group, ledger, &lines)).await {
+                match answer_within(WRITE_TIMEOUT, append(store, group, ledger, &lines)).await {
                     Ok(Ok(true)) => break,
                     Ok(Err(error)) if error.kind() == ErrorKind::Rejected => return Err(error),
                     outcome => debug!(?outcome, "the history is not written yet"),

@@ -1,5 +1,6 @@
-//! A store of members and assignments of which one call hangs or panics.
+//! A store of which one call hangs or panics.
 
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -7,8 +8,9 @@ use std::time::Duration;
 
 use coordinator_memory::MemoryStore;
 use coordinator_node::core::{
-    AssignmentError, AssignmentStore, Eviction, Heartbeat, HeartbeatOutcome, Incarnation, Join,
-    Joined, Leave, MembershipError, MembershipStore, PlannerFence, Snapshot, StoreId,
+    AssignmentError, AssignmentStore, Checkpoint, CheckpointError, CheckpointStore, Eviction,
+    Heartbeat, HeartbeatOutcome, Incarnation, Join, Joined, Leave, Load, MembershipError,
+    MembershipStore, PlannerFence, Save, ShardId, Snapshot, StoreId, StoredCheckpoint,
     StoredDocument, Swap, Swapped, Versions, async_trait,
 };
 use coordinator_node::{
@@ -16,7 +18,7 @@ use coordinator_node::{
 };
 
 use crate::fleet::{Log, serve, until};
-use crate::support::{node, pass, within};
+use crate::support::{builder, node, pass, within};
 
 #[derive(Debug, Clone, Copy)]
 enum Fault {
@@ -27,14 +29,26 @@ enum Fault {
 struct Broken {
     members: Arc<dyn MembershipStore>,
     assignments: Arc<dyn AssignmentStore>,
+    checkpoints: Arc<dyn CheckpointStore>,
     calls: AtomicU32,
-    broken_call: u32,
+    faulty_call: u32,
     fault: Fault,
 }
 
 impl Broken {
+    fn new(backend: &Backend, faulty_call: u32, fault: Fault) -> Arc<Self> {
+        Arc::new(Self {
+            members: backend.members.clone().unwrap(),
+            assignments: backend.assignments.clone().unwrap(),
+            checkpoints: backend.checkpoints.clone().unwrap(),
+            calls: AtomicU32::new(0),
+            faulty_call,
+            fault,
+        })
+    }
+
     async fn call<T>(&self, call: impl Future<Output = T>) -> T {
-        if self.calls.fetch_add(1, Ordering::Relaxed) != self.broken_call {
+        if self.calls.fetch_add(1, Ordering::Relaxed) != self.faulty_call {
             return call.await;
         }
         match self.fault {
@@ -124,25 +138,63 @@ impl AssignmentStore for Broken {
     }
 }
 
-/// Whichever call it is, the node gets its shards, hands half of them over, and routes.
+#[async_trait]
+impl CheckpointStore for Broken {
+    async fn load(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        token: FencingToken,
+    ) -> Result<Load, CheckpointError> {
+        let load = self.checkpoints.load(group, keyspace, shard, token);
+        self.call(load).await
+    }
+
+    async fn save(&self, checkpoint: &Checkpoint) -> Result<Save, CheckpointError> {
+        self.call(self.checkpoints.save(checkpoint)).await
+    }
+
+    async fn list(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+    ) -> Result<BTreeMap<ShardId, StoredCheckpoint>, CheckpointError> {
+        self.call(self.checkpoints.list(group, keyspace)).await
+    }
+
+    async fn replace(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        new: &StoredCheckpoint,
+    ) -> Result<bool, CheckpointError> {
+        let replace = self.checkpoints.replace(group, keyspace, shard, new);
+        self.call(replace).await
+    }
+
+    fn store(&self) -> StoreId {
+        self.checkpoints.store()
+    }
+}
+
+/// Whichever call it is, the node gets its shards, hands half of them over, routes, and keeps its
+/// history.
 #[tokio::test(start_paused = true)]
 async fn one_call_that_hangs_or_panics_costs_only_time() {
     for fault in [Fault::Hangs, Fault::Panics] {
-        for broken_call in 0..40 {
-            println!("call {broken_call}: {fault:?}");
+        // Call 0 is the first join: without its answer, `start` fails.
+        for faulty_call in 1..50 {
+            println!("call {faulty_call}: {fault:?}");
             let (store, log) = (MemoryStore::new(), Log::default());
-            let mut backend: Backend = store.connect("a");
-            let broken = Arc::new(Broken {
-                members: backend.members.take().unwrap(),
-                assignments: backend.assignments.take().unwrap(),
-                calls: AtomicU32::new(0),
-                broken_call,
-                fault,
-            });
+            let mut backend = store.connect("a");
+            let broken = Broken::new(&backend, faulty_call, fault);
             backend.members = Some(broken.clone());
             backend.assignments = Some(broken.clone());
+            backend.checkpoints = Some(broken.clone());
             let a = Node::builder("test").member("a").backend(backend);
-            let a = within(60.0, a.start()).await.unwrap();
+            let a = within(60.0, a.keep_history().start()).await.unwrap();
             let router = a.router("orders");
             let orders = || ShardConfig::new("orders", 6);
             drop(serve(&a, &log, orders(), Duration::ZERO));
@@ -151,11 +203,34 @@ async fn one_call_that_hangs_or_panics_costs_only_time() {
             drop(serve(&b, &log, orders(), Duration::ZERO));
             pass(60.0).await;
 
-            assert!(broken.calls.load(Ordering::Relaxed) > broken_call);
+            assert!(broken.calls.load(Ordering::Relaxed) > faulty_call);
             assert_eq!((log.held_by("a").len(), log.held_by("b").len()), (3, 3));
             let routed_to_b = |key: u32| router.owner_of(key.to_string()) == Some("b".into());
             assert!((0..100).any(routed_to_b));
             log.check_one_owner();
+            let operator = builder(&store, "operator").operator().await.unwrap();
+            let history = operator.history().await.unwrap();
+            assert!(
+                history.iter().any(|entry| entry.name == "orders"),
+                "{history:?}"
+            );
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_checkpoint_whose_answer_is_lost_is_saved_again() {
+    let store = MemoryStore::new();
+    let mut backend = store.connect("a");
+    backend.checkpoints = Some(Broken::new(&backend, 1, Fault::Hangs));
+    let a = Node::builder("test")
+        .backend(backend)
+        .start()
+        .await
+        .unwrap();
+    let mut shards = a.shards(ShardConfig::new("orders", 1)).await.unwrap();
+    let shard = within(30.0, shards.next()).await.unwrap();
+    assert_eq!(shard.load::<u64>().await.unwrap(), None);
+    within(70.0, shard.save(7)).await.unwrap();
+    assert_eq!(shard.load::<u64>().await.unwrap(), Some(7));
 }

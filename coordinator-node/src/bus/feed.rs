@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, trace, warn};
 
 use super::queue::{Chunk, Event, Queue};
+use crate::backend_call::{LONGEST_CALL, answer_within};
 use crate::context::Context;
 use crate::tasks::catch_panic;
 use crate::telemetry;
@@ -28,9 +29,6 @@ const CHUNK_BYTES: usize = 1024 * 1024;
 
 /// How long `subscribe` waits for the feed to be live.
 const LIVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// After this time the backend is asked again. It is longer than the limits of backends, whose errors
-/// say more.
-const SUBSCRIBE_TIMEOUT: Duration = Duration::from_mins(1);
 
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
@@ -231,8 +229,8 @@ impl Reader {
             None => self.shared.start.clone(),
         };
         let topics = [self.shared.topic.clone()];
-        let opened = timeout(SUBSCRIBE_TIMEOUT, self.bus.subscribe(&topics, start)).await;
-        let silence = |_| Err(BusError::unavailable("subscribe", &topics[0], "no answer"));
+        let opened = answer_within(LONGEST_CALL, self.bus.subscribe(&topics, start)).await;
+        let silence = |why| Err(BusError::unavailable("subscribe", &topics[0], why));
         let mut feed = match opened.unwrap_or_else(silence) {
             Ok(feed) => feed,
             Err(error) => return self.refused(error),

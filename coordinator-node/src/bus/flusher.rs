@@ -9,12 +9,11 @@ use coordinator_core::machine::stream::{After, Publisher, Retry};
 use coordinator_core::{BusError, ClusterBus, ErrorKind, Frame, FrameKind, Moment, Topic};
 use rand::Rng;
 use rand::rngs::StdRng;
-use tokio::time::timeout;
-use tracing::{debug, trace, warn};
+use tracing::{debug, trace};
 
 use super::outgoing::{Batch, Entry, Next, Outcome, Outgoing, QUEUE_TIMEOUT, QueueFull};
+use crate::backend_call::answer_within;
 use crate::context::Context;
-use crate::tasks::catch_panic;
 use crate::telemetry;
 
 /// The pause before a failed beacon is sent again.
@@ -225,14 +224,8 @@ impl Flusher {
         };
         let left = deadline.since(self.context.steady());
         let within = (left / 2).max(SHORTEST_ATTEMPT);
-        match timeout(within, catch_panic(self.bus.publish(frames))).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(message)) => {
-                warn!(group = %self.context.group, error = message, "the backend panicked in publish");
-                Err(unknown(format!("the backend panicked: {message}")))
-            }
-            Err(_) => Err(unknown(format!("no answer within {within:?}"))),
-        }
+        let answer = answer_within(within, self.bus.publish(frames)).await;
+        answer.unwrap_or_else(|why| Err(unknown(why)))
     }
 
     /// Sends beacons once. They are not retried here, because messages must not wait for them.

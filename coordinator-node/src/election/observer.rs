@@ -136,13 +136,13 @@ impl TermWatcher {
             let mut hint = Box::pin(hint);
             // The first poll arms the hint.
             let armed = futures_util::poll!(&mut hint).is_ready();
-            let holder = backend_call::unless_it_panics(self.locks.holder(&self.key));
-            let pause = match tokio::time::timeout(SLOW_POLL, holder).await {
-                Ok(Ok(Ok(holder))) => {
+            let holder = backend_call::answer_within(SLOW_POLL, self.locks.holder(&self.key));
+            let pause = match holder.await {
+                Ok(Ok(holder)) => {
                     self.backoff.reset();
                     self.publish(holder)
                 }
-                Ok(Ok(Err(_)) | Err(_)) | Err(_) => self.backoff.next(&mut self.random),
+                Ok(Err(_)) | Err(_) => self.backoff.next(&mut self.random),
             };
             if armed {
                 // A hint that is always ready must not make a hot loop.

@@ -9,11 +9,12 @@ use coordinator_core::{
     FencingToken, Keyspace, Load, LostCause, Position, Save, ShardId, with_causes,
 };
 use jiff::{SignedDuration, Timestamp};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tracing::{debug, info, warn};
 
 use super::calendar::Calendar;
 use super::record::{Record, RunRecord};
+use crate::backend_call::answer_within;
 use crate::context::Context;
 use crate::election::{Leadership, WorkResult};
 use crate::lease::LeaseView;
@@ -236,12 +237,12 @@ impl TermCheckpoint<'_> {
         let (context, keyspace) = (&self.scheduler.context, &self.scheduler.keyspace);
         let mut backoff = Backoff::new(Duration::from_millis(20), context.trust.renew_every());
         loop {
-            match timeout(context.trust.ttl(), request()).await {
+            match answer_within(context.trust.ttl(), request()).await {
                 Ok(Err(error)) if error.kind() != ErrorKind::Rejected => {
                     debug!(name = %keyspace, %error, "no answer");
                 }
                 Ok(answer) => return answer,
-                Err(_) => debug!(name = %keyspace, "no answer in time"),
+                Err(error) => debug!(name = %keyspace, error, "no answer"),
             }
             sleep(backoff.next(&mut context.fork_random())).await;
         }

@@ -11,9 +11,11 @@ use coordinator_core::{
     Backoff, BoxError, Checkpoint, CheckpointError, CheckpointStore, ErrorKind, FencingToken, Load,
     Lost, LostCause, Position, Save,
 };
+use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use super::OwnedShard;
+use crate::backend_call::LONGEST_CALL;
 use crate::errors::SaveError;
 use crate::keyspace::ShardLease;
 use crate::tasks::Ended;
@@ -147,9 +149,12 @@ where
     let mut random = context.fork_random();
     let mut last: Option<CheckpointError> = None;
     loop {
-        let error = match lease.state.run(call()).await {
-            Ok(Ok(answer)) => return Ok(answer),
-            Ok(Err(error)) => error,
+        let error = match lease.state.run(timeout(LONGEST_CALL, call())).await {
+            Ok(Ok(Ok(answer))) => return Ok(answer),
+            Ok(Ok(Err(error))) => error,
+            Ok(Err(_)) => {
+                CheckpointError::indeterminate(operation, &lease.served.keyspace, "no answer")
+            }
             Err(lost) => return Err(unanswered(lease, last, lost)),
         };
         if error.kind() == ErrorKind::Rejected {

@@ -162,13 +162,13 @@ impl LockBackend for Votes {
                 Ok(Acquisition::HeldBy(self.own_holder(token)))
             }
             (VoterStatus::Reigning { .. }, None) => self.take_term(claim).await,
-            (VoterStatus::Following | VoterStatus::Campaigning, _) => match self.leader(&view) {
-                Some(holder) => Ok(Acquisition::HeldBy(holder)),
-                None => {
-                    let error = "nobody has won the vote yet";
-                    Err(LockError::unavailable("acquire", &claim.key, error))
-                }
-            },
+            (VoterStatus::Following | VoterStatus::Campaigning, _) => {
+                let error = "nobody has won the vote yet";
+                let undecided = || LockError::unavailable("acquire", &claim.key, error);
+                self.leader(&view)
+                    .map(Acquisition::HeldBy)
+                    .ok_or_else(undecided)
+            }
         }
     }
 
