@@ -27,6 +27,8 @@ const NO_SPUBLISH: &str = "without_spublish";
 /// The `INFO` field that tells whether a server is a cluster node or a Sentinel: Redis and older Valkey, then
 /// Valkey 9 and later.
 const MODES: [&str; 2] = ["redis_mode", "server_mode"];
+/// The name under which each server's [`Settings::lag`] is recorded, in milliseconds.
+const LAG: &str = "lag_in_milliseconds";
 /// Separates the values of servers that differ.
 const SEPARATOR: &str = ", ";
 
@@ -70,7 +72,7 @@ impl Settings {
 
     /// How long a primary that is cut off from the others may still accept writes (I2).
     pub(crate) fn lag(&self) -> Duration {
-        self.lag_of_replicas().max(self.lag_of_nodes())
+        Duration::from_millis(self.number(LAG).unwrap_or_default())
     }
 
     /// A cluster node that has lost contact with the majority stops accepting writes after this
@@ -111,7 +113,8 @@ impl Settings {
     }
 
     fn has_mode(&self, wanted: &str) -> bool {
-        let mut modes = MODES.iter().filter_map(|name| self.get(name));
+        let modes = MODES.iter().filter_map(|name| self.get(name));
+        let mut modes = modes.flat_map(|modes| modes.split(SEPARATOR));
         modes.any(|mode| mode == wanted)
     }
 
@@ -181,13 +184,26 @@ async fn read_each(client: &StoreClient) -> Result<Vec<(String, Settings)>, Conn
                 Err(error) => return Err(unusable(&host, error)),
             }
         }
-        settings.drop_ignored_min_replicas();
-        each.push((host, settings));
+        each.push((host, settings.completed()));
     }
     Ok(each)
 }
 
 impl Settings {
+    /// Records what follows from the settings of one server. After a merge, the values of other
+    /// servers would stand in for those that this one does not tell.
+    fn completed(mut self) -> Self {
+        self.drop_ignored_min_replicas();
+        let lag = self.lag_of_replicas().max(self.lag_of_nodes());
+        self.0.insert(LAG.to_owned(), lag.as_millis().to_string());
+        for name in ["appendonly", "appendfsync"] {
+            self.0
+                .entry(name.to_owned())
+                .or_insert("unknown".to_owned());
+        }
+        self
+    }
+
     /// I8: where scripts ignore `min-replicas-to-write`, a primary that is cut off keeps renewing
     /// leases.
     fn drop_ignored_min_replicas(&mut self) {
@@ -324,10 +340,10 @@ mod tests {
 
     use super::*;
 
-    fn settings(text: &'static str) -> Settings {
+    fn settings(text: &str) -> Settings {
         let mut settings = Settings::default();
-        settings.add(&Value::Bytes(Bytes::from_static(text.as_bytes())));
-        settings
+        settings.add(&Value::Bytes(Bytes::copy_from_slice(text.as_bytes())));
+        settings.completed()
     }
 
     #[test]
@@ -375,13 +391,28 @@ mod tests {
     }
 
     #[test]
+    fn the_settings_of_one_node_do_not_stand_in_for_those_that_another_hides() {
+        let tells = settings("appendonly:yes\nappendfsync:always\nmin-replicas-to-write:0");
+        assert!(of(&tells).has(Guarantee::SurvivesCrash));
+        let both = tells.merge(settings("redis_version:7.0.0\nmin_slaves_good_slaves:1"));
+        assert!(!of(&both).has(Guarantee::SurvivesCrash));
+        assert_eq!(both.lag(), UNREADABLE_LAG);
+    }
+
+    #[test]
+    fn a_cluster_stays_one_beside_a_node_that_has_left_it() {
+        let both = settings("redis_mode:cluster").merge(settings("redis_mode:standalone"));
+        assert!(both.is_cluster());
+    }
+
+    #[test]
     fn the_lag_counts_only_where_writes_wait_for_replicas() {
         let text = "min-replicas-to-write:0\nmin-replicas-max-lag:10";
         assert_eq!(settings(text).lag(), Duration::ZERO);
         assert_eq!(settings("role:master").lag(), Duration::ZERO);
-        let unreadable = settings("min_slaves_good_slaves:1").lag();
+        let unreadable = settings("redis_version:7.0.0\nmin_slaves_good_slaves:1").lag();
         assert_eq!(unreadable, UNREADABLE_LAG);
-        let text = "min-replicas-to-write:1\nmin-replicas-max-lag:10";
+        let text = "redis_version:7.0.0\nmin-replicas-to-write:1\nmin-replicas-max-lag:10";
         assert_eq!(settings(text).lag(), Duration::from_secs(12));
     }
 
@@ -389,9 +420,9 @@ mod tests {
     #[test]
     fn replicas_that_scripts_do_not_wait_for_do_not_count() {
         for (version, lag) in [("6.2.6", 0), ("6.2.7", 12), ("7.0.0", 12)] {
-            let mut found = settings("min-replicas-to-write:1\nmin-replicas-max-lag:10");
-            found.0.insert("redis_version".into(), version.into());
-            found.drop_ignored_min_replicas();
+            let found = settings(&format!(
+                "redis_version:{version}\nmin-replicas-to-write:1\nmin-replicas-max-lag:10"
+            ));
             assert_eq!(found.lag(), Duration::from_secs(lag), "{version}");
         }
     }
