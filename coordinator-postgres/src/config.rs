@@ -116,7 +116,8 @@ pub struct PostgresConfig {
     /// addresses but close no connections on their own. `Some(false)`: declared not direct. `None`:
     /// detected by comparing the addresses at both ends (P7).
     pub direct: Option<bool>,
-    /// The longest TTL of the namespace (I4). All processes must configure the same.
+    /// The longest TTL of the namespace (I4), rounded down to milliseconds. All processes must
+    /// configure the same.
     pub max_ttl: Duration,
     /// Whether the members of this process are declared dead as soon as the server has seen both
     /// its sessions end (G5). Otherwise they end by their TTL: this is for shards what
@@ -217,8 +218,22 @@ impl PostgresConfig {
         Self::new(url).read()
     }
 
+    /// The configuration with the URL's parameters, if a schema can be created from it.
+    pub(crate) fn checked(self) -> Result<Self, ConnectError> {
+        let config = self.read()?;
+        let longest = Duration::from_hours(24);
+        if config.max_ttl < Duration::from_secs(1) || config.max_ttl > longest {
+            return Err(ConnectError::BadSetting {
+                setting: "max_ttl",
+                given: format!("{:?}", config.max_ttl),
+                wanted: format!("between 1 s and {longest:?}"),
+            });
+        }
+        Ok(config)
+    }
+
     /// Applies our own parameters of the URL, and removes them from it.
-    pub(crate) fn read(mut self) -> Result<Self, ConnectError> {
+    fn read(mut self) -> Result<Self, ConnectError> {
         let url = std::mem::take(&mut self.url);
         // The driver has always accepted these two, and a value that the program set takes
         // precedence.

@@ -274,8 +274,7 @@ pub(crate) fn timeouts_without_idle_limit(config: &PostgresConfig) -> Timeouts {
 pub(crate) fn resolve(
     config: PostgresConfig,
 ) -> Result<(PostgresConfig, Schema, Target), ConnectError> {
-    let mut config = config.read()?;
-    check(&config)?;
+    let mut config = config.checked()?;
     // Accepts `Duration::MAX` as "no limit", and keeps later arithmetic from overflowing.
     config.connect_timeout = config.connect_timeout.min(Duration::from_hours(24));
     let (shortest, longest) = (Duration::from_millis(100), Duration::from_hours(30 * 24));
@@ -289,18 +288,6 @@ pub(crate) fn resolve(
         config.connect_timeout,
     )?;
     Ok((config, schema, target))
-}
-
-fn check(config: &PostgresConfig) -> Result<(), ConnectError> {
-    let longest = Duration::from_hours(24);
-    if config.max_ttl < Duration::from_secs(1) || config.max_ttl > longest {
-        return Err(ConnectError::BadSetting {
-            setting: "max_ttl",
-            given: format!("{:?}", config.max_ttl),
-            wanted: format!("between 1 s and {longest:?}"),
-        });
-    }
-    Ok(())
 }
 
 /// Dials with our own settings, whatever the defaults of role and database are. Poolers refuse

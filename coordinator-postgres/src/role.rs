@@ -20,9 +20,9 @@ const GRANTS: &str = "\
 /// later migrations by the same owner are granted as well.
 ///
 /// # Errors
-/// [`ConnectError::BadSchema`], or [`ConnectError::BadSetting`] for a parameter of the URL.
+/// [`ConnectError::BadSchema`], or [`ConnectError::BadSetting`].
 pub fn role_sql(config: &PostgresConfig, role: &str) -> Result<String, ConnectError> {
-    let schema = Schema::new(&config.clone().read()?.schema)?;
+    let schema = Schema::new(&config.clone().checked()?.schema)?;
     let quoted = format!("\"{}\"", role.replace('"', "\"\""));
     // The role's name is replaced last: it may contain anything.
     Ok(schema.sql(GRANTS).replace("{role}", &quoted))
@@ -48,6 +48,9 @@ mod tests {
         let (unread, read) = (PostgresConfig::new(url), PostgresConfig::from_url(url)?);
         assert_eq!(role_sql(&unread, "app")?, role_sql(&read, "app")?);
         assert!(crate::migration_sql(&unread)? == crate::migration_sql(&read)?);
+        // No process could connect to such a schema.
+        let refused = crate::migration_sql(&read.max_ttl(std::time::Duration::ZERO));
+        assert!(matches!(refused, Err(ConnectError::BadSetting { .. })));
         Ok(())
     }
 }

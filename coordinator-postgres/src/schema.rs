@@ -68,9 +68,9 @@ const STEPS: &[Step] = &[
 /// that may do so. They can be repeated, and then change nothing.
 ///
 /// # Errors
-/// [`ConnectError::BadSchema`], or [`ConnectError::BadSetting`] for a parameter of the URL.
+/// [`ConnectError::BadSchema`], or [`ConnectError::BadSetting`].
 pub fn migration_sql(config: &PostgresConfig) -> Result<String, ConnectError> {
-    let config = &config.clone().read()?;
+    let config = &config.clone().checked()?;
     let schema = Schema::new(&config.schema)?;
     let steps = STEPS.iter().map(|step| {
         let missing = match step.0 {
