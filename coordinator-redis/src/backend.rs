@@ -50,7 +50,8 @@ impl RedisBackend {
     }
 
     /// Connects with a client of the application: to its server, and with its login, TLS and TCP
-    /// settings. The URL of the configuration is ignored.
+    /// settings. The URL of the configuration is ignored, also its parameters such as `namespace`,
+    /// unless [`RedisConfig::from_url`] has read them.
     ///
     /// The backend opens its own connections through that client and shares none, because a lease's
     /// renewal must not wait behind an application's blocking command or large reply. The client
@@ -65,7 +66,7 @@ impl RedisBackend {
         client: redis::Client,
         config: impl Into<RedisConfig>,
     ) -> Result<Self, ConnectError> {
-        let config = config.into();
+        let config = warn_of_url_parameters(config.into());
         let login = client.get_connection_info().redis_settings();
         let user = login.username().unwrap_or_default().to_owned();
         let database = login.db();
@@ -79,7 +80,8 @@ impl RedisBackend {
     }
 
     /// Connects with a client of the `fred` crate: to the server, Sentinels or Cluster of its
-    /// configuration, with its login and TLS settings. The client need not be connected.
+    /// configuration, with its login and TLS settings. The client need not be connected. The URL of
+    /// the configuration is ignored, as in [`connect_with`](Self::connect_with).
     ///
     /// Needs the feature `client-fred`.
     ///
@@ -94,7 +96,7 @@ impl RedisBackend {
         client: &fred::clients::Client,
         config: impl Into<RedisConfig>,
     ) -> Result<Self, ConnectError> {
-        let config = config.into();
+        let config = warn_of_url_parameters(config.into());
         let (endpoint, factory) = client::FredClientFactory::from_application(client, &config)?;
         let connections = Connections::connect_to(endpoint, Arc::new(factory), config).await?;
         Ok(Self::start(connections))
@@ -114,6 +116,20 @@ impl RedisBackend {
     pub fn store(&self) -> StoreId {
         self.connections.store.clone()
     }
+}
+
+/// Warns of parameters that will not count: with another `namespace` than its peers, a process
+/// elects a leader of its own. Applying them would split a fleet while it is upgraded.
+fn warn_of_url_parameters(config: RedisConfig) -> RedisConfig {
+    let applied = config.clone().with_url_parameters();
+    if applied.is_ok_and(|applied| applied.url != config.url) {
+        tracing::warn!(
+            namespace = config.namespace,
+            "the parameters of the URL are ignored with a client of the application: \
+             read them by `RedisConfig::from_url`"
+        );
+    }
+    config
 }
 
 impl From<RedisBackend> for Backend {

@@ -126,9 +126,10 @@ impl Endpoint {
         let path = decoded(path)?;
         // Valkey speaks the same protocol, and has its own URL schemes.
         let like_redis = scheme.replacen("valkey", "redis", 1);
-        let tls = like_redis.starts_with("rediss");
-        let prefix = if tls { "rediss" } else { "redis" };
+        let is_rediss = like_redis.starts_with("rediss");
+        let prefix = if is_rediss { "rediss" } else { "redis" };
         let kind = like_redis.strip_prefix(prefix).unwrap_or(&like_redis);
+        let tls = is_rediss || kind == "+tls";
         let mut port = SERVER_PORT;
         let (topology, database) = match kind {
             "" | "+tls" => (Topology::Server, path),
@@ -442,6 +443,8 @@ mod tests {
         for (theirs, ours) in [
             ("valkey://h/1", "redis://h/1"),
             ("valkeys://h", "rediss://h"),
+            ("redis+tls://h", "rediss://h"),
+            ("valkey+tls://h", "rediss://h"),
             ("unix:///run/s", "redis+unix:///run/s"),
             ("valkey+unix:///run/s", "redis+unix:///run/s"),
             ("redis+sentinel://h/main", "redis-sentinel://h/main"),

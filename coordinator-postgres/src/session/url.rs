@@ -143,8 +143,16 @@ impl ParamsReader {
             "port" => self.ports = list(),
             "passfile" => self.passwords = Some(value.into()),
             "sslmode" | "ssl-mode" => self.mode = Some(mode(value)?),
-            // As JDBC and others write it.
-            "ssl" if value == "true" => self.mode = Some("require"),
+            // As JDBC and others write it. It does not weaken a mode that verifies.
+            "ssl" if value == "true" => {
+                let verifying = self.mode.filter(|mode| mode.starts_with("verify"));
+                self.mode = verifying.or(Some("require"));
+            }
+            "gssencmode" if value == "require" => {
+                return Err(bad(
+                    "`gssencmode=require` is not supported: encrypt with `sslmode`",
+                ));
+            }
             "sslrootcert" | "ssl-root-cert" | "ssl-ca" if value == "system" => {
                 self.trusts_system_roots = true;
             }
@@ -197,6 +205,10 @@ impl ParamsReader {
                     "`sslrootcert=system` needs `sslmode=verify-full`, and it says `{mode}`"
                 )));
             }
+            self.mode = Some("verify-full");
+        }
+        // For the same reason, where the system's roots count because no others are named.
+        if self.mode == Some("verify-ca") && self.tls_options.root_certificates.is_none() {
             self.mode = Some("verify-full");
         }
         self.tls_options.verifies_host_name = self.mode == Some("verify-full");
@@ -585,5 +597,15 @@ mod tests {
                 "{text}"
             );
         }
+    }
+
+    #[test]
+    fn protection_that_is_asked_for_is_given_or_refused() -> Result<(), ConnectError> {
+        let read = |query| ConnectionParams::read(&format!("postgres://me:x@h/db?{query}"));
+        for query in ["sslmode=verify-ca", "sslmode=verify-full&ssl=true"] {
+            assert!(read(query)?.tls_options.verifies_host_name, "{query}");
+        }
+        assert!(read("gssencmode=require").is_err());
+        read("gssencmode=prefer").map(drop)
     }
 }
