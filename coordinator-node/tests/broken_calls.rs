@@ -208,6 +208,9 @@ async fn one_call_that_hangs_or_panics_costs_only_time() {
             let routed_to_b = |key: u32| router.owner_of(key.to_string()) == Some("b".into());
             assert!((0..100).any(routed_to_b));
             log.check_one_owner();
+            for node in [a, b] {
+                within(30.0, node.shutdown()).await.unwrap();
+            }
             let operator = builder(&store, "operator").operator().await.unwrap();
             let history = operator.history().await.unwrap();
             assert!(
