@@ -1,6 +1,7 @@
 //! Take-overs: sessions that end, holders that learn of it, and successors that start no sooner than they may.
 
 use std::sync::Arc;
+use std::thread;
 use std::time::Duration;
 
 use coordinator_core::{
@@ -9,6 +10,7 @@ use coordinator_core::{
 };
 use coordinator_postgres::{Leases, PostgresConfig, Takeover};
 use coordinator_tests::servers::{Proxy, Schema, fresh_schema};
+use tokio::runtime::Builder;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::Client;
 
@@ -260,9 +262,21 @@ async fn a_holder_that_may_be_taken_for_dead_is_alarmed() {
         assert!(began.elapsed() < SOON, "it is reported");
         sleep(Duration::from_millis(5)).await;
     }
-    let alarm = a.locks.alarm(&held, token);
-    let (ended, alarm) = tokio::join!(end_sessions(&server, &a, "true"), timeout(SOON, alarm));
-    assert!(ended >= 2);
+    // The server ends sessions one after the other, and a holder that runs in between withdraws its
+    // proof (P14). So the holder's thread stands still until all have ended.
+    let end_all = || {
+        let runtime = Builder::new_current_thread().enable_all().build();
+        runtime.expect("a runtime").block_on(async {
+            let server = client(schema.url()).await;
+            assert!(end_sessions(&server, &a, "true").await >= 2);
+            while !sessions_with_locks(&server, &a).await.is_empty() {
+                sleep(Duration::from_millis(5)).await;
+            }
+        });
+    };
+    let ended = async { thread::scope(|scope| drop(scope.spawn(end_all))) };
+    let alarm = timeout(SOON * 2, a.locks.alarm(&held, token));
+    let (alarm, ()) = tokio::join!(alarm, ended);
     alarm.expect("the holder is alarmed").expect("alarmed");
     let renewed = a.locks.renew(&held, token).await;
     assert!(

@@ -293,11 +293,15 @@ async fn a_subscription_begins_at_its_snapshot() {
 /// fell behind is told of the range.
 #[tokio::test]
 async fn whoever_falls_behind_the_retention_gets_a_gap_with_the_range() {
+    // Of its own: a long transaction of another test would hold rows back until they are too old.
+    let Some(server) = Postgres::start(&[]).await.unwrap() else {
+        return;
+    };
     for cursors in MODES {
-        let Some(mut kit) = Kit::durable(cursors) else {
-            return;
-        };
-        kit.config = kit.config.retention(Duration::from_secs(2));
+        let kit = Kit::at(Schema::at(server.url()), |config| {
+            let durable = config.spill(Spill::Always).cursors(cursors);
+            durable.retention(Duration::from_secs(2))
+        });
         let bus = kit.bus().await;
         let mut ann = Publisher::new(bus.clone());
         let mut live = subscribe(&bus, "news", Start::Now).await;

@@ -69,6 +69,11 @@ async fn e20_a_replica_that_knows_too_little_grants_nothing_until_all_trust_has_
 #[tokio::test]
 async fn i8_a_primary_that_is_cut_off_from_the_replica_it_must_have_renews_nothing() -> Tested {
     for client in wanted_clients() {
+        // A server counts a replica some time after it has connected; a promotion disconnects it.
+        let takes_writes = async |server: &Redis| {
+            let counted = server.until_info("replication", "min_slaves_good_slaves", "1");
+            counted.await
+        };
         let must = [
             ("min-replicas-to-write", "1"),
             ("min-replicas-max-lag", "1"),
@@ -83,6 +88,7 @@ async fn i8_a_primary_that_is_cut_off_from_the_replica_it_must_have_renews_nothi
         let place = Place::on(client, &primary)
             .with("trust_empty_store", "true")
             .with("max_ttl_seconds", "2");
+        takes_writes(&primary).await?;
         let mut a = Member::start("a", &place.url(), TTL, &[LEAD])?;
         a.until("elected x").await?;
         // A replica that is still empty would be trusted to be new.
@@ -90,6 +96,7 @@ async fn i8_a_primary_that_is_cut_off_from_the_replica_it_must_have_renews_nothi
         let cut = now();
         stream.set(Direction::Both, Mode::Hold);
         replica.promote().await?;
+        takes_writes(&replica).await?;
         let url = place.at(&replica.url());
         let mut b = Member::start("b", &url, TTL, &[LEAD])?;
         a.until("lost x").await?;
