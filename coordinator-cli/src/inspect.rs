@@ -101,7 +101,9 @@ pub(crate) enum Command {
 impl Command {
     pub(crate) async fn run(self, target: &Target) -> anyhow::Result<ExitCode> {
         let builder = Node::builder(target.group.as_str()).member("operator");
-        let operator = builder.backend(target.connect().await?).operator().await?;
+        // A look must neither create a mistyped schema nor upgrade that of a running fleet.
+        let backend = target.connect(|config| config.migrate(false)).await?;
+        let operator = builder.backend(backend).operator().await?;
         let is_closed_pipe = |error: &std::io::Error| error.kind() == ErrorKind::BrokenPipe;
         match self.run_as(&operator).await {
             Err(error) if !error.downcast_ref().is_some_and(is_closed_pipe) => Err(error),

@@ -17,7 +17,12 @@ use tracing_subscriber::{EnvFilter, Layer};
 
 /// Shows the events that `COORDINATOR_LOG` selects, or else those that `default` does.
 pub(crate) fn start(default: &str) {
-    let filter = EnvFilter::try_from_env("COORDINATOR_LOG").unwrap_or_else(|_| default.into());
+    // An empty filter would hide even the warnings.
+    let chosen = std::env::var("COORDINATOR_LOG")
+        .ok()
+        .filter(|text| !text.is_empty());
+    let chosen = chosen.and_then(|text| EnvFilter::try_new(text).ok());
+    let filter = chosen.unwrap_or_else(|| default.into());
     tracing_subscriber::registry()
         .with(filter)
         .with(Lines::start())

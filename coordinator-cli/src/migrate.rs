@@ -71,7 +71,7 @@ async fn apply(target: &Target) -> anyhow::Result<String> {
         StoreKind::Postgres => Box::pin(apply_to_postgres(&url)).await.map_err(explain),
         StoreKind::Redis => Ok("Redis has no schema: nothing to do".into()),
         StoreKind::Sqlite => target
-            .connect()
+            .connect(|config| config)
             .await
             .map(|_| "the file is up to date".into()),
     }

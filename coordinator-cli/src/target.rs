@@ -8,10 +8,12 @@ use std::sync::Once;
 use anyhow::{Context as _, anyhow};
 use coordinator_core::{Backend, without_passwords};
 use coordinator_node::ConnectError;
+use coordinator_node::postgres::{self, PostgresBackend, PostgresConfig};
 use coordinator_node::sqlite::SqliteConfig;
 use tracing::info;
 
 use crate::failure::Failure;
+use crate::store_kind::StoreKind;
 
 #[derive(Clone, clap::Args)]
 #[command(next_help_heading = "Store")]
@@ -46,8 +48,25 @@ impl Target {
         }
     }
 
-    /// Connects without joining the group.
-    pub(crate) async fn connect(&self) -> anyhow::Result<Backend> {
+    /// Connects without joining the group. `on_postgres` has the last word on that store's settings.
+    pub(crate) async fn connect(
+        &self,
+        on_postgres: fn(PostgresConfig) -> PostgresConfig,
+    ) -> anyhow::Result<Backend> {
+        let url = self.url()?;
+        if matches!(StoreKind::of(&url), Ok(StoreKind::Postgres)) {
+            let config = PostgresConfig::from_url(&url).context(Failure::NoStore)?;
+            return match PostgresBackend::connect(on_postgres(config)).await {
+                Err(postgres::ConnectError::NotMigrated { schema, found: 0, .. }) => Err(anyhow!(
+                    "there is no schema `{schema}`: check the URL, or run `coordinator migrate`"
+                )),
+                Err(postgres::ConnectError::NotMigrated { schema, .. }) => Err(anyhow!(
+                    "the schema `{schema}` is older than this program: let its owner run `coordinator migrate`"
+                )),
+                connected => connected.map(Backend::from).map_err(Into::into),
+            }
+            .context(Failure::NoStore);
+        }
         let named = self.backend.as_deref().map(SqliteConfig::from_url);
         if let Some(Ok(config)) = named
             && !config.path().exists()
@@ -55,7 +74,7 @@ impl Target {
             // A mistyped name would look like an idle fleet.
             info!("`{}` does not exist: creating it", config.path().display());
         }
-        match coordinator_node::connect(&self.url()?).await {
+        match coordinator_node::connect(&url).await {
             Err(ConnectError::BadUrl { url }) => Err(bad_url(&url)),
             connected => connected.context(Failure::NoStore),
         }

@@ -49,10 +49,12 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
         common::processes(report, &names);
     }
     // If it is in use, the next heartbeat would create it anyway.
-    if !file.exists() && names.is_empty() {
+    let size = file.metadata().map(|file| file.len()).ok();
+    if size.unwrap_or(0) == 0 && names.is_empty() {
+        let state = size.map_or("does not exist", |_| "is empty");
         report
-            .note("file", format!("`{path}` does not exist"))
-            .means("The next process that starts creates it.");
+            .note("file", format!("`{path}` {state}"))
+            .means("The next process that starts creates the store.");
         return Ok(());
     }
     let started = Instant::now();

@@ -13,16 +13,14 @@ use std::process::{self, ExitCode};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use coordinator_core::Backend;
-use coordinator_node::postgres::{PostgresBackend, PostgresConfig};
 use coordinator_node::{Node, StartError};
+use futures_util::FutureExt as _;
 use nix::sys::signal::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{info, warn};
 
 use super::options::Options;
 use crate::failure::Failure;
-use crate::store_kind::StoreKind;
 use crate::target::Target;
 
 /// Does the work of the watchdog or the launcher, if this process was started under such a name.
@@ -60,8 +58,9 @@ pub(crate) async fn run(target: &Target, options: &Options) -> anyhow::Result<Ex
         });
         loop {
             let signal = tokio::select! {
-                outcome = &mut job => break outcome,
+                biased;
                 signal = next_signal() => signal,
+                outcome = &mut job => break outcome,
             };
             let is_first = received.replace(signal).is_none();
             if signal == Signal::SIGINT && is_first {
@@ -70,8 +69,8 @@ pub(crate) async fn run(target: &Target, options: &Options) -> anyhow::Result<Ex
                 warn!("ending at once; others take over within {:?}", options.ttl);
                 break Ok(None);
             }
-            let node = node.clone();
-            tokio::spawn(async move { node.shutdown().await });
+            // It begins now, before the job runs again, and goes on in the background.
+            drop(node.shutdown().now_or_never());
         }
     };
     let terminated = program::code_of(Signal::SIGTERM);
@@ -91,7 +90,9 @@ fn end_by(signal: Signal) -> ExitCode {
 }
 
 async fn join(target: &Target, options: &Options) -> anyhow::Result<Node> {
-    let mut backend = connect(target).await?;
+    // Postgres passes a lease on as soon as the connections of its holder end, which would be a race
+    // with the watchdog. Over a path that is declared not direct, every rival waits for the ttl.
+    let mut backend = target.connect(|config| config.direct(false)).await?;
     if options.lock.is_some() {
         // The store remembers each member for an hour, and locks are taken in loops.
         // Without members, a node would send heartbeats to all others over the bus.
@@ -129,16 +130,4 @@ async fn join(target: &Target, options: &Options) -> anyhow::Result<Node> {
         Err(error @ StartError::Unavailable { .. }) => Err(error).context(Failure::NoStore),
         started => Ok(started?),
     }
-}
-
-/// Postgres passes a lease on as soon as the connections of its holder end, which would be a race
-/// with the watchdog. Over a path that is declared not direct, every rival waits for the ttl.
-async fn connect(target: &Target) -> anyhow::Result<Backend> {
-    let url = target.url()?;
-    if !matches!(StoreKind::of(&url), Ok(StoreKind::Postgres)) {
-        return target.connect().await;
-    }
-    let config = PostgresConfig::from_url(&url).context(Failure::NoStore)?;
-    let store = PostgresBackend::connect(config.direct(false)).await;
-    Ok(store.context(Failure::NoStore)?.into())
 }

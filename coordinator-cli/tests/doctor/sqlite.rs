@@ -18,6 +18,9 @@ fn migrate_creates_the_file_and_the_doctor_does_not() {
     let (folder, url) = store();
     doctor(&url, 0).has("note", "file", "does not exist");
     assert_eq!(folder.path().read_dir().unwrap().count(), 0);
+    File::create(folder.path().join("fleet.db")).unwrap();
+    doctor(&url, 0).has("note", "file", "is empty");
+    assert_eq!(folder.path().read_dir().unwrap().count(), 1);
     run(&["migrate", "--backend", &url], 0);
     let bytes = || fs::read(folder.path().join("fleet.db")).unwrap();
     let before = bytes();

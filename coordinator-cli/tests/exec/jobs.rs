@@ -1,6 +1,7 @@
 //! The ordinary way of each job, and its likeliest mistakes.
 
 use std::fs;
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal::SIGTERM;
 
@@ -150,6 +151,42 @@ fn a_program_that_does_not_ack_is_dead_before_its_shards_move() {
     );
     first.after("did not write the revision");
     assert_ne!(first.after("pid="), pid);
+}
+
+#[test]
+fn each_change_has_the_whole_time_for_its_ack() {
+    let lab = Lab::new();
+    let options = "--shards orders --count 6 --on-change usr1 --drain-timeout 6s";
+    // When it has two shards left, it acks the revision in which it had three.
+    let script = r#"trap : USR1
+        while :; do
+            . "$COORDINATOR_FILE"
+            case $COORDINATOR_SHARDS in
+                ?,?,?) first=$COORDINATOR_REVISION ;;
+                ?,?) echo $first > "$COORDINATOR_ACK" ;;
+            esac
+            echo "holds ${#COORDINATOR_SHARDS}"
+            sleep 1 & wait $!
+        done"#;
+    let mut first = lab.exec(options, script);
+    first.after("holds 11");
+    let _second = lab.exec(options, "trap '' USR1; exec cat");
+    first.after("holds 5");
+    let before_second_change = Instant::now();
+    let _third = lab.exec(options, "trap '' USR1; exec cat");
+    first.after("did not write the revision");
+    assert!(before_second_change.elapsed() >= Duration::from_secs(6));
+}
+
+#[test]
+fn a_program_with_an_at_sign_runs_and_an_empty_log_filter_hides_nothing() {
+    let lab = Lab::new();
+    std::os::unix::fs::symlink("/bin/sh", lab.0.path().join("sh@prod")).unwrap();
+    let mut command = lab.command("exec --lock job -- ./sh@prod -c true");
+    command.env("COORDINATOR_LOG", "");
+    let mut process = Process::start(command);
+    process.after("for this machine only");
+    assert!(process.end().success());
 }
 
 #[test]

@@ -4,6 +4,8 @@ use std::io::Write as _;
 use std::os::unix::process::ExitStatusExt as _;
 
 use nix::sys::signal::Signal::{SIGCONT, SIGINT, SIGKILL, SIGSTOP, SIGTERM};
+use nix::sys::signal::killpg;
+use nix::unistd::Pid;
 
 use crate::lab::{BINARY, Lab, Process};
 
@@ -38,6 +40,23 @@ fn the_children_of_a_shell_get_their_time_to_finish() {
     let mut process = lab.exec("--lock job", script);
     process.after("ready");
     process.child.signal(SIGTERM);
+    process.after("saved");
+    assert_eq!(process.end().signal(), Some(SIGTERM as i32));
+}
+
+#[test]
+fn the_children_of_a_shell_get_their_time_also_if_all_are_signalled_at_once() {
+    let lab = Lab::new();
+    let save = "trap \"\" TERM; echo saving; sleep 1; echo saved; exit";
+    let script = format!("(trap '{save}' TERM; echo group=$$; while :; do sleep 1; done); true");
+    let mut process = lab.exec("--lock job", &script);
+    let group = Pid::from_raw(process.after("group=").parse().unwrap());
+    // It finds its own signal and the end of the shell together.
+    process.child.signal(SIGSTOP);
+    process.child.signal(SIGTERM);
+    killpg(group, SIGTERM).unwrap();
+    process.after("saving");
+    process.child.signal(SIGCONT);
     process.after("saved");
     assert_eq!(process.end().signal(), Some(SIGTERM as i32));
 }

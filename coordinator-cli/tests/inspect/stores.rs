@@ -19,7 +19,11 @@ async fn all_commands_work_on_postgres() {
     let template = Template::of_this_run(&binaries).unwrap();
     let template = template.unwrap_or_else(|| Template::make(binaries).unwrap());
     let server = Postgres::start(&template, &[]).unwrap();
-    tour(Fleet::at(server.url())).await;
+    let fleet = Fleet::at(server.url());
+    fleet
+        .says("leaders", 69, "there is no schema `coordinator`")
+        .await;
+    tour(fleet).await;
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ use coordinator_node::{DenseShard, FencingToken, LeaseView, OwnedShard};
 use futures_util::FutureExt as _;
 use jiff::Timestamp;
 use tokio::sync::mpsc::{self, UnboundedReceiver};
+use tokio::time::Instant;
 
 /// Shards arrive one by one. The program is started when none has come for this long.
 const GATHER: Duration = Duration::from_millis(20);
@@ -26,8 +27,8 @@ pub(super) enum Subject {
 pub(super) struct Grant {
     lease: LeaseView,
     subject: Subject,
-    /// The first revision without this grant.
-    revoked_in: Option<u64>,
+    /// The first revision without this grant, and when it was made.
+    revoked_in: Option<(u64, Instant)>,
     /// A shard passes on when its guard is dropped.
     _guard: Box<dyn Send>,
 }
@@ -117,7 +118,7 @@ impl Holding {
         }
         for grant in &mut self.grants {
             if grant.revoked_in.is_none() && grant.is_draining() {
-                grant.revoked_in = Some(self.revision + 1);
+                grant.revoked_in = Some((self.revision + 1, Instant::now()));
                 changed = true;
             }
         }
@@ -129,12 +130,14 @@ impl Holding {
     pub(super) fn ack(&mut self, revision: u64) {
         if revision <= self.revision {
             self.grants
-                .retain(|grant| grant.revoked_in.is_none_or(|first| first > revision));
+                .retain(|grant| grant.revoked_in.is_none_or(|(first, _)| first > revision));
         }
     }
 
-    pub(super) fn awaits_ack(&self) -> bool {
-        self.grants.iter().any(|grant| grant.revoked_in.is_some())
+    /// The time of the oldest revocation that is not acked.
+    pub(super) fn awaits_ack_since(&self) -> Option<Instant> {
+        let revocations = self.grants.iter().filter_map(|grant| grant.revoked_in);
+        revocations.map(|(_, time)| time).min()
     }
 
     /// How long all grants are still trusted. `None` if there are none.

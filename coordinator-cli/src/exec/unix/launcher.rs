@@ -72,7 +72,7 @@ pub(super) fn main(mut arguments: ArgsOs) -> anyhow::Result<ExitCode> {
 pub(super) fn check(program: &OsStr) -> anyhow::Result<()> {
     let name = without_passwords(&program.to_string_lossy());
     let mut files: Vec<PathBuf> = match env::var_os("PATH") {
-        _ if name.contains('/') => vec![program.into()],
+        _ if program.as_encoded_bytes().contains(&b'/') => vec![program.into()],
         Some(path) => env::split_paths(&path)
             .map(|folder| folder.join(program))
             .collect(),

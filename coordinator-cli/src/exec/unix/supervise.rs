@@ -5,6 +5,7 @@ use std::time::Duration;
 use coordinator_node::Node;
 use futures_util::FutureExt as _;
 use nix::sys::signal::Signal;
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
@@ -59,6 +60,14 @@ pub(super) async fn supervise(
     run.log_share();
     loop {
         let code = run.program.check()?;
+        if code.is_some() && run.asked.is_none() {
+            // A service manager sends SIGTERM to the program and to us at once. Ours is handled first,
+            // so that the children of a shell get their time to finish.
+            yield_now().await;
+            if run.is_shutting_down() {
+                run.ask_to_finish(Reason::Drain);
+            }
+        }
         if !run.program.allow_until(deadline(run.holding, options)?) {
             drop(run);
             warn!("the lease was not renewed in time: the program was killed if it still ran");
@@ -115,7 +124,7 @@ impl Run<'_> {
             if is_expiring(self.holding, self.options) {
                 self.ask_to_finish(Reason::Expiry);
                 warn!("the store has not renewed the lease: asking the program to finish");
-            } else if self.node.draining().now_or_never().is_some() {
+            } else if self.is_shutting_down() {
                 self.ask_to_finish(Reason::Drain);
             } else if let Some(signal) = self.change_signal() {
                 self.signal_changes(signal)?;
@@ -151,24 +160,26 @@ impl Run<'_> {
             self.signalled = Some(signal);
             self.log_share();
         }
-        if self.holding.awaits_ack()
+        if self.holding.awaits_ack_since().is_some()
             && let Some(revision) = self.program.acked()
         {
             self.holding.ack(revision);
         }
-        self.kill_at = self.holding.awaits_ack().then(|| self.end_of_drain());
+        let oldest = self.holding.awaits_ack_since();
+        self.kill_at = oldest.map(|revoked| revoked + self.options.drain_timeout);
         Ok(())
+    }
+
+    fn is_shutting_down(&self) -> bool {
+        self.node.draining().now_or_never().is_some()
     }
 
     fn ask_to_finish(&mut self, reason: Reason) {
         self.program.signal_group(Signal::SIGTERM);
         self.program.signal_group(Signal::SIGCONT);
-        (self.asked, self.kill_at) = (Some(reason), Some(self.end_of_drain()));
-    }
-
-    fn end_of_drain(&self) -> Instant {
-        self.kill_at
-            .unwrap_or_else(|| Instant::now() + self.options.drain_timeout)
+        self.asked = Some(reason);
+        let end_of_drain = Instant::now() + self.options.drain_timeout;
+        self.kill_at.get_or_insert(end_of_drain);
     }
 
     fn end(&self, code: u8) -> End {
