@@ -1,9 +1,11 @@
-//! How a node ends by a signal, in virtual time.
+//! How a node ends, by a signal or with its runtime, in virtual time.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::{Watch, builder, node, pass, within};
 use coordinator_memory::MemoryStore;
+use coordinator_node::{Node, ShardConfig};
 
 #[tokio::test(start_paused = true)]
 async fn a_node_ends_by_its_signal_and_no_later_than_its_work() {
@@ -61,4 +63,34 @@ async fn what_would_run_on_a_node_that_shuts_down_ends_well() {
     a.run_dense("mail", |_| async { Ok(()) })
         .await
         .expect("a shutdown is no error");
+}
+
+/// P16: the backend has the connections by which the store sees that the process lives.
+#[test]
+fn a_view_that_still_trusts_keeps_the_backend_when_the_runtime_has_ended() {
+    for (of_shard, shuts_down) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_time().start_paused(true).build().unwrap();
+        let (view, members) = runtime.block_on(async {
+            let backend = MemoryStore::new().connect("a");
+            let members = Arc::downgrade(backend.members.as_ref().unwrap());
+            let a = Node::builder("test")
+                .backend(backend)
+                .start()
+                .await
+                .unwrap();
+            let mut shards = a.shards(ShardConfig::new("orders", 1)).await.unwrap();
+            let shard = shards.next().await.unwrap();
+            let lock = a.lock("l").acquire().await.unwrap();
+            let view = if of_shard { shard.view() } else { lock.view() };
+            if shuts_down {
+                drop((shards, shard, lock));
+                a.shutdown().await.unwrap();
+            }
+            (view, members)
+        });
+        drop(runtime);
+        let is_kept = members.strong_count() > 0;
+        assert_eq!(is_kept, !shuts_down, "{view:?}");
+    }
 }

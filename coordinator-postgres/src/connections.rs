@@ -33,6 +33,9 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The control session is replaced when it has answered nothing for this long. A pooler may wait
 /// for a dead server for minutes, while a standby serves everybody else.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(7);
+/// The limit of the first statements of a new session, for the same reason. It does not hold for a
+/// migration.
+const SETUP_TIMEOUT: Duration = Duration::from_secs(15);
 
 const WARM_UP: &str = "select {schema}.rehearse_leases()";
 
@@ -328,11 +331,32 @@ impl SessionFactory {
 
     async fn control_session(&self, migrate: bool) -> Result<Session, ConnectError> {
         let (session, _) = dial_control(&self.target, &self.config).await?;
-        let server_info = server_info::handshake(&session, &self.target).await?;
+        let handshake = server_info::handshake(&session, &self.target);
+        let server_info = self.in_time(handshake).await?;
         if migrate {
             let pooled = server_info::refuse_pooler(&session, &server_info, &self.target).is_err();
             schema::prepare(session.client(), &self.schema, &self.config, pooled).await?;
         }
+        self.in_time(self.set_up_control(session, server_info))
+            .await
+    }
+
+    async fn in_time<T>(
+        &self,
+        setup: impl Future<Output = Result<T, ConnectError>>,
+    ) -> Result<T, ConnectError> {
+        let done = lenient_timeout(SETUP_TIMEOUT, Box::pin(setup)).await;
+        done.map_err(|_| ConnectError::TimedOut {
+            host: self.target.hosts_for_display(),
+            within: SETUP_TIMEOUT,
+        })?
+    }
+
+    async fn set_up_control(
+        &self,
+        session: Session,
+        server_info: ServerInfo,
+    ) -> Result<Session, ConnectError> {
         // The old proof of liveness is withdrawn first. Otherwise the store could find its lock free,
         // take this process for dead, and give away leases that this session renews (P14).
         let withdrawn = self.reports.withdraw(&session).await;
@@ -396,8 +420,12 @@ impl SessionFactory {
     }
 
     async fn listener_session(&self) -> Result<Session, ConnectError> {
-        let (notifier, own_channel) = (self.notifier.clone(), self.schema.channel());
         let session = self.target.dial(Some(timeouts(&self.config))).await?;
+        self.in_time(self.set_up_listener(session)).await
+    }
+
+    async fn set_up_listener(&self, session: Session) -> Result<Session, ConnectError> {
+        let (notifier, own_channel) = (self.notifier.clone(), self.schema.channel());
         session.on_notification(Box::new(move |news| {
             if news.channel() == own_channel {
                 notifier.received(news.payload());

@@ -60,7 +60,7 @@ impl ShardLease {
         let state = LeaseState::new(lease, context.clock.clone(), None, grant.until);
         let drain_timeout = request.config.drain_timeout;
         Arc::new(Self {
-            state: Arc::new(state),
+            state: Arc::new(state.keeping(&context.backend)),
             shard: grant.shard,
             token: grant.token,
             count: grant.count,

@@ -377,7 +377,8 @@ impl Driver {
         telemetry::observe(telemetry::ACQUIRE_SECONDS, waited.as_secs_f64(), &labels);
         let (store, clock) = (self.requests.locks.store(), context.clock.clone());
         let lease = Lease::new(key.clone(), member.clone(), token, store);
-        let state = Arc::new(LeaseState::new(lease, clock, config.stall_limit, until));
+        let state = LeaseState::new(lease, clock, config.stall_limit, until);
+        let state = Arc::new(state.keeping(&context.backend));
         self.requests.turn.cancel();
         self.requests.listen(token);
         let ttl = config.trust.ttl();

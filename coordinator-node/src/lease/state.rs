@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
-use coordinator_core::{BoxError, Clock, FencingToken, Lease, Lost, LostCause, Moment};
+use coordinator_core::{Backend, BoxError, Clock, FencingToken, Lease, Lost, LostCause, Moment};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
@@ -41,6 +41,9 @@ pub(crate) struct LeaseState {
     /// stalled.
     waiting: AtomicU32,
     next_tick: Mutex<Option<Moment>>,
+    /// Keeps the connections that prove to the store that this process is alive, until the driver
+    /// ends the lease. A view in a job that outlives the async runtime still trusts (P16).
+    backend: Mutex<Option<Backend>>,
 }
 
 /// The end of work under a lease.
@@ -75,7 +78,14 @@ impl LeaseState {
             progress: AtomicU64::new(nanos(now)),
             waiting: AtomicU32::new(0),
             next_tick: Mutex::new(None),
+            backend: Mutex::new(None),
         }
+    }
+
+    /// Keeps `backend` until [`Self::lose`].
+    pub(crate) fn keeping(self, backend: &Backend) -> Self {
+        *self.backend.lock() = Some(backend.clone());
+        self
     }
 
     /// A state that is drained and lost with this one, and can also end by itself. It is for one
@@ -103,6 +113,12 @@ impl LeaseState {
 
     /// Ends trust now. Only the first cause counts, and is returned.
     pub(crate) fn lose(&self, cause: LostCause) -> LostCause {
+        let first = self.end_trust(cause);
+        let _backend = self.backend.lock().take();
+        first
+    }
+
+    fn end_trust(&self, cause: LostCause) -> LostCause {
         let first = *self.cause.get_or_init(|| cause);
         self.lost.cancel();
         self.resumed.notify_waiters();
@@ -338,7 +354,7 @@ impl LeaseState {
         } else {
             LostCause::Expired
         };
-        Err(self.lost_by(self.lose(cause)))
+        Err(self.lost_by(self.end_trust(cause)))
     }
 
     fn stalled(&self, now: Moment) -> bool {

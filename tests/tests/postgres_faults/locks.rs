@@ -156,14 +156,18 @@ async fn l6_locks_work_behind_a_pooler_in_transaction_mode() -> Tested {
 }
 
 /// P16: `main` returns while a job that blocks a thread holds the lock. The job's process is no dead one: the next holder begins when the job
-/// has dropped its guard, or when the ttl has passed, and never while the job trusts.
+/// has dropped its guard or view, or when the ttl has passed, and never while the job trusts.
 #[tokio::test]
 async fn p16_a_job_that_outlives_main_keeps_its_lock_until_it_has_ended_or_its_ttl_has() -> Tested {
-    for (lasts, ttl) in [(4_000, 10_000), (9_000, 4_000)] {
+    for (lasts, ttl, holds) in [
+        (4_000, 10_000, "guard"),
+        (9_000, 4_000, "guard"),
+        (4_000, 10_000, "view"),
+    ] {
         let Some(place) = Place::shared() else {
             return Ok(());
         };
-        let job = format!("job l ttl={ttl} every=1 for={lasts}");
+        let job = format!("job l ttl={ttl} every=1 for={lasts} holds={holds}");
         let mut members = vec![Member::start("a", &place.url(), ms(ttl), &[job.as_str()])?];
         members[0].until("elected l").await?;
         let next = format!("hold l ttl={ttl}");

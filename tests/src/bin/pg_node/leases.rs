@@ -90,22 +90,27 @@ async fn hold_once(
 }
 
 /// Takes a lock, and gives it to a job that blocks a thread for as long as `for` says, also while its runtime ends: `elected`, `acts`,
-/// `stopped`, and `done` once the job has dropped its guard. Settings: `ttl`, `every`.
+/// `stopped`, and `done` once the job has dropped its guard. Settings: `ttl`, `every`. With `holds=view` the job has only a view, and
+/// the guard ends with the runtime.
 pub(crate) async fn job(node: Node, order: Order) -> Result<(), BoxError> {
     let name = order.subject()?.to_owned();
     let mut config = LockConfig::new(&name);
     config.ttl = order.span("ttl")?;
     let (every, lasts) = (order.span("every")?.unwrap_or(EVERY), order.span("for")?);
     let guard = node.lock(config).acquire().await?;
+    let (view, mut guard) = (guard.view(), Some(guard));
+    if let Some(guard) = guard.take_if(|_| order.text("holds") == Some("view")) {
+        tokio::spawn(async move { guard.lost().await });
+    }
     tokio::task::spawn_blocking(move || {
         let began = std::time::Instant::now();
-        if let Some(reign) = Reign::begin(&name, guard.view()) {
+        if let Some(reign) = Reign::begin(&name, view.clone()) {
             while lasts.is_none_or(|lasts| began.elapsed() < lasts) {
                 reign.act();
                 std::thread::sleep(every);
             }
         }
-        drop(guard);
+        drop((guard, view));
         say(format_args!("done {name}"));
     });
     Ok(())

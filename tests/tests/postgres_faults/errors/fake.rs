@@ -35,6 +35,16 @@ impl Fake {
         .await
     }
 
+    /// Lets everybody in and answers nothing, as a pooler does whose server has vanished.
+    pub(super) async fn that_only_welcomes() -> io::Result<Self> {
+        Self::serve(|mut client| async move {
+            first_word(&mut client).await?;
+            client.write_all(&welcome()).await?;
+            std::future::pending().await
+        })
+        .await
+    }
+
     /// Says this to everybody who says something, and closes.
     pub(super) async fn that_says(words: Vec<u8>) -> io::Result<Self> {
         Self::serve(move |mut client| {

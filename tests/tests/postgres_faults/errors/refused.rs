@@ -53,6 +53,14 @@ async fn a_wrong_password_and_an_unknown_database_say_where_to_look() -> Tested 
 }
 
 #[tokio::test]
+async fn a_server_that_falls_silent_after_the_login_is_given_up() -> Tested {
+    let server = Fake::that_only_welcomes().await?;
+    let (error, _) = refusal(PostgresConfig::new(server.url()).connect_timeout(LONG)).await;
+    assert!(matches!(error, ConnectError::TimedOut { .. }), "{error:?}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_host_where_nothing_listens_and_one_that_says_nothing_are_told_soon() -> Tested {
     let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let port = silent.local_addr()?.port();
