@@ -81,7 +81,7 @@ async fn main() -> anyhow::Result<()> {
         .start()
         .await?;
     let outbox = backend.outbox("shop", node.id().clone());
-    let outbox = outbox.context("through a pooler there is no bus")?;
+    let outbox = outbox.context("through a pooler the bus needs `Spill::Always`")?;
     let pool = scratch.pool();
     for statement in TABLES {
         sqlx::query(statement).execute(pool).await?;

@@ -50,10 +50,7 @@ impl PostgresBackend {
     /// If dropped, it closes the connections it has opened. A migration is one transaction.
     pub async fn connect(config: impl Into<PostgresConfig>) -> Result<Self, ConnectError> {
         let connections = Connections::connect(config.into()).await?;
-        let bus = match connections.listener() {
-            Some(_) => Some(Arc::new(PostgresBus::new(connections.clone()).await?)),
-            None => None,
-        };
+        let bus = PostgresBus::new(connections.clone()).await?.map(Arc::new);
         let liveness = Liveness::start(&connections);
         let leases = LeaseStore::new(connections.clone(), liveness.clone());
         Ok(Self {
@@ -66,7 +63,7 @@ impl PostgresBackend {
 
     /// Returns an outbox, which publishes within the caller's own transactions. Its messages go to
     /// the topics of a group in the name of a member, and reach the same subscribers as a node's
-    /// own messages. `None` behind a pooler, where there is no bus.
+    /// own messages. `None` where there is no bus: behind a pooler, unless `spill` is `Always`.
     pub fn outbox(&self, group: impl Into<Group>, origin: impl Into<MemberId>) -> Option<Outbox> {
         let bus = self.bus.clone()?;
         Some(Outbox::new(bus, group.into(), origin.into()))

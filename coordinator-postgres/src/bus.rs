@@ -11,6 +11,7 @@ mod packet;
 mod publisher;
 mod router;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,9 +59,13 @@ pub(crate) struct PostgresBus {
 }
 
 impl PostgresBus {
-    /// Creates the bus. `connections` must have a listener.
-    pub(crate) async fn new(connections: Arc<Connections>) -> Result<Self, ConnectError> {
+    /// Creates the bus. Behind a pooler nothing is pushed, so there is one only if all messages are
+    /// stored: its subscribers poll.
+    pub(crate) async fn new(connections: Arc<Connections>) -> Result<Option<Self>, ConnectError> {
         let config = &connections.config;
+        if connections.listener().is_none() && config.spill != Spill::Always {
+            return Ok(None);
+        }
         if config.spill == Spill::Always {
             log::refuse_restored(&connections).await?;
             log::record_use(&connections).await?;
@@ -77,7 +82,7 @@ impl PostgresBus {
             // This process keeps no cursors, and there may be nobody who numbers the rows.
             Spill::Overflow | Spill::Never => Cursors::Watermark,
         };
-        Ok(Self {
+        Ok(Some(Self {
             publisher: Arc::new(Publisher::new(connections.clone(), uses_counter)),
             router,
             log: Arc::new(Log::new(pool.clone(), cursors)),
@@ -86,7 +91,7 @@ impl PostgresBus {
             spill: config.spill,
             listen_mutex: Arc::default(),
             connections,
-        })
+        }))
     }
 
     /// Chooses an encoding for each frame. Large payloads are stored now, because their rows must
@@ -145,7 +150,14 @@ impl PostgresBus {
         topics: &[Topic],
         start: &Start,
     ) -> Result<Box<dyn Feed>, StoreError> {
-        let (live, ..) = self.open_live_feed(topics).await?;
+        let live = match self.connections.listener() {
+            Some(_) => self.open_live_feed(topics).await?.0,
+            // Nothing will arrive in it.
+            None => LiveFeed {
+                queue: Arc::new(SubscriberQueue::new(BTreeSet::new())),
+                connections: self.connections.clone(),
+            },
+        };
         let state = self.log.start_state(topics, start).await?;
         Ok(Box::new(LogFeed::new(self.log.clone(), state, live)))
     }

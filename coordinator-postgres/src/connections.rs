@@ -12,7 +12,7 @@ use tokio::time::interval;
 use tokio_postgres::Row;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::config::{Leases, PostgresConfig, Takeover};
+use crate::config::{Leases, PostgresConfig, Spill, Takeover};
 use crate::error::ConnectError;
 use crate::guarantees::{self, Settings};
 use crate::janitor;
@@ -399,9 +399,13 @@ impl SessionFactory {
     async fn first_listener(&self) -> Result<Option<Session>, ConnectError> {
         match self.listener_session().await {
             Err(ConnectError::Pooler { noticed, .. }) => {
+                let bus = match self.config.spill {
+                    Spill::Always => "subscribers poll once a second and get only stored messages",
+                    Spill::Overflow | Spill::Never => "there is no bus without `spill=always`",
+                };
                 tracing::warn!(
                     noticed,
-                    "a pooler stands between this process and Postgres: there is no bus, waiters look once a second, and the leases of \
+                    "a pooler stands between this process and Postgres: {bus}, waiters look once a second, and the leases of \
                      a dead process are free after their TTL; a URL that leads to the server itself has all that at once"
                 );
                 let settings = self.facts.lock().settings.clone();

@@ -38,7 +38,7 @@ params! {
     INT8_ARRAY: Vec<i64>, Vec<Option<i64>>;
     UUID_ARRAY: Vec<Uuid>;
     TEXT_ARRAY: Vec<&str>, Vec<String>, Vec<Option<&str>>;
-    BYTEA_ARRAY: Vec<Vec<u8>>;
+    BYTEA_ARRAY: Vec<Vec<u8>>, Vec<&[u8]>;
 }
 
 /// A parameter that both client libraries can send.

@@ -92,7 +92,7 @@ fn pooler(report: &mut Report, path: NetworkPath, server: &Server) {
         return report.ok("pooler", "none");
     }
     report.warning("pooler", "the URL leads to a pooler, such as PgBouncer")
-        .means("There is no bus, and a released lease passes on within a second instead of at once.")
+        .means("There is no bus unless all set `spill=always`, and a released lease passes on within a second instead of at once.")
         .fix("give Coordinator the URL of the server itself, and leave the pooler to the application");
     // Sessions on a direct path override these defaults.
     let set = |setting| {

@@ -6,6 +6,7 @@ mod cuts;
 mod from_sql;
 mod kit;
 mod mixed;
+mod poolers;
 mod pools;
 mod sizes;
 mod versions;

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use tokio::time::{Instant, timeout};
-use tokio_postgres::Statement;
-use tokio_postgres::types::ToSql;
+use tokio_postgres::{Row, Statement};
 use uuid::Uuid;
 
 use super::PublishBatch;
@@ -15,7 +14,7 @@ use crate::bus::packet::Charset;
 use crate::connections::{Connections, timeouts_without_idle_limit};
 use crate::error::ConnectError;
 use crate::notifier::NotificationKind;
-use crate::query::column;
+use crate::query::{Param, column};
 use crate::server_info;
 use crate::session::Session;
 use crate::store_error::StoreError;
@@ -47,6 +46,17 @@ const SETUP: &str = "select pg_catalog.current_setting('server_encoding'), \
     case pg_catalog.current_setting('synchronous_commit') when 'off' \
     then pg_catalog.set_config('synchronous_commit', 'local', false) end";
 
+/// The same for one statement.
+const DURABLY: &str = "where case pg_catalog.current_setting('synchronous_commit') when 'off' \
+    then pg_catalog.set_config('synchronous_commit', 'local', true) else '' end is not null";
+
+/// A statement. Behind a pooler it cannot be prepared: the next one may meet another session.
+#[derive(Debug)]
+enum Sql {
+    Prepared(Statement),
+    Text(String),
+}
+
 #[derive(Debug)]
 pub(super) struct Connection {
     session: Session,
@@ -54,19 +64,21 @@ pub(super) struct Connection {
     dial_time: Duration,
     channel: String,
     charset: Charset,
-    notify: Statement,
-    notify_one: Statement,
-    insert: Statement,
-    insert_one: Statement,
-    number: Statement,
-    store_payload: Statement,
+    notify: Sql,
+    notify_one: Sql,
+    insert: Sql,
+    insert_one: Sql,
+    number: Sql,
+    store_payload: Sql,
 }
 
 impl Connection {
     pub(super) async fn dial(connections: &Connections) -> Result<Self, StoreError> {
         let started = Instant::now();
-        let timeouts = timeouts_without_idle_limit(&connections.config);
-        let dialled = connections.target.dial(Some(timeouts)).await;
+        // Poolers refuse our settings.
+        let timeouts = connections.listener();
+        let timeouts = timeouts.map(|_| timeouts_without_idle_limit(&connections.config));
+        let dialled = connections.target.dial(timeouts).await;
         let session = dialled.map_err(StoreError::unavailable)?;
         let limit = connections.config.connect_timeout;
         let prepared = timeout(limit, Self::prepare(session, connections, started)).await;
@@ -83,15 +95,28 @@ impl Connection {
         server_info::handshake(&session, &connections.target).await?;
         let failed = |error| ConnectError::failed("prepare the bus's session", error);
         let client = session.client();
-        let rows = client.query_typed(SETUP, &[]).await.map_err(failed)?;
-        let encoding = rows.first().map_or("", |row| row.get(0));
-        let prepare = async |statement: &str| client.prepare(&connections.sql(statement)).await;
+        let is_pooled = connections.listener().is_none();
+        let (charset, insert) = if is_pooled {
+            // No packets are sent here, and no setting may stay in a session that others get next.
+            (Charset::Ascii, format!("{INSERT} {DURABLY}"))
+        } else {
+            let rows = client.query_typed(SETUP, &[]).await.map_err(failed)?;
+            let encoding = rows.first().map_or("", |row| row.get(0));
+            (Charset::of(encoding), INSERT.to_owned())
+        };
+        let prepare = async |statement: &str| {
+            let text = connections.sql(statement);
+            if is_pooled {
+                return Ok(Sql::Text(text));
+            }
+            client.prepare(&text).await.map(Sql::Prepared)
+        };
         Ok(Self {
-            charset: Charset::of(encoding),
+            charset,
             channel: connections.schema.channel(),
             notify: prepare(NOTIFY).await.map_err(failed)?,
             notify_one: prepare(NOTIFY_ONE).await.map_err(failed)?,
-            insert: prepare(INSERT).await.map_err(failed)?,
+            insert: prepare(&insert).await.map_err(failed)?,
             insert_one: prepare(INSERT_ONE).await.map_err(failed)?,
             number: prepare(NUMBER).await.map_err(failed)?,
             store_payload: prepare(STORE_PAYLOAD).await.map_err(failed)?,
@@ -145,7 +170,7 @@ impl Connection {
             match payloads.as_slice() {
                 [] => Ok(()),
                 [one] => self.execute(&self.notify_one, &[channel, one]).await,
-                all => self.execute(&self.notify, &[channel, &all]).await,
+                _ => self.execute(&self.notify, &[channel, &payloads]).await,
             }
         };
         // Polled in this order, and therefore sent in it.
@@ -170,23 +195,19 @@ impl Connection {
     }
 
     pub(super) async fn store_payload(&self, payload: &[u8]) -> Result<i64, StoreError> {
-        let stored = self
-            .session
-            .client()
-            .query_one(&self.store_payload, &[&payload])
-            .await;
-        let row = stored.map_err(|error| self.session.call_error(error))?;
-        Ok(row.get(0))
+        let row = self.query(&self.store_payload, &[&payload]).await?.pop();
+        Ok(row.ok_or_else(|| StoreError::unreadable("nothing"))?.get(0))
     }
 
     async fn store(&self, rows: &[NewLogRow]) -> Result<(), StoreError> {
         match rows {
             [] => Ok(()),
-            [row] => {
-                let values: [&(dyn ToSql + Sync); _] = [
+            // Behind a pooler every statement is planned anew, and only the other one is durable.
+            [row] if matches!(self.insert_one, Sql::Prepared(_)) => {
+                let values: [&dyn Param; _] = [
                     &row.topic,
-                    &row.name,
-                    &row.origin,
+                    &&row.name[..],
+                    &&row.origin[..],
                     &row.instance,
                     &row.stream,
                     &row.sequence,
@@ -197,7 +218,7 @@ impl Connection {
                 self.execute(&self.insert_one, &values).await
             }
             _ => {
-                let columns: [&(dyn ToSql + Sync); _] = [
+                let columns: [&dyn Param; _] = [
                     &column(rows, |row| row.topic),
                     &column(rows, |row| &row.name[..]),
                     &column(rows, |row| &row.origin[..]),
@@ -213,14 +234,18 @@ impl Connection {
         }
     }
 
-    async fn execute(
-        &self,
-        statement: &Statement,
-        parameters: &[&(dyn ToSql + Sync)],
-    ) -> Result<(), StoreError> {
-        let answer = self.session.client().execute(statement, parameters).await;
-        answer
-            .map(drop)
-            .map_err(|error| self.session.call_error(error))
+    async fn execute(&self, sql: &Sql, parameters: &[&dyn Param]) -> Result<(), StoreError> {
+        self.query(sql, parameters).await.map(drop)
+    }
+
+    async fn query(&self, sql: &Sql, parameters: &[&dyn Param]) -> Result<Vec<Row>, StoreError> {
+        match sql {
+            Sql::Prepared(statement) => {
+                let values = column(parameters, |parameter| parameter.typed().0);
+                let answer = self.session.client().query(statement, &values).await;
+                answer.map_err(|error| self.session.call_error(error))
+            }
+            Sql::Text(text) => self.session.query(text, parameters).await,
+        }
     }
 }
