@@ -102,6 +102,8 @@ pub struct Lease {
     wanted_at: Moment,
     /// Whether an earlier acquire got no answer, and may still take effect.
     unknown: bool,
+    /// When the first renewal of an untrusted grant was sent that may have taken effect.
+    confirming_since: Option<Moment>,
     withdrawn: bool,
     retries: Backoff,
     hints: Backoff,
@@ -123,6 +125,7 @@ impl Lease {
             sent_at: None,
             wanted_at: now,
             unknown: false,
+            confirming_since: None,
             withdrawn: false,
             retries: Backoff::new(Duration::from_millis(50), Duration::from_secs(2)),
             hints: Backoff::new(Duration::from_millis(10), Duration::from_secs(1)),
@@ -344,7 +347,7 @@ impl Lease {
                 let token = *token;
                 if now < renewed_until {
                     self.lead(now, token, renewed_until);
-                } else {
+                } else if !self.lets_grant_expire(now, sent_at) {
                     // The answer was so slow that the renewed window has ended as well: renew
                     // again.
                     self.confirm(now, token);
@@ -377,6 +380,7 @@ impl Lease {
         // The grant ended before it was trusted: go on with the campaign.
         self.sent_at = None;
         self.unknown = false;
+        self.confirming_since = None;
         match self.config.patience {
             Patience::Once => self.finish(Outcome::NoAnswer(ErrorKind::Unavailable)),
             Patience::Wait => self.phase = Phase::Waiting { ask_at: now },
@@ -412,7 +416,14 @@ impl Lease {
         if self.phase == (Phase::Asking { request }) {
             return self.ask_failed(now, kind);
         }
-        if self.renewal_sent_at(request).is_some() {
+        if let Some(sent_at) = self.renewal_sent_at(request) {
+            let is_confirming = matches!(self.phase, Phase::Confirming { .. });
+            if is_confirming
+                && kind == ErrorKind::Indeterminate
+                && self.lets_grant_expire(now, sent_at)
+            {
+                return;
+            }
             // An unknown outcome counts as not renewed (T6).
             let pause = self.retries.next(&mut self.random);
             let wait = match (&self.phase, kind) {

@@ -220,6 +220,16 @@ impl Terms {
             .and("a request under way", self.request + self.delay * 2)
     }
 
+    /// From a grant that never comes to be trusted until nothing renews it any more (T3). A renewal
+    /// counts only within a ttl of the one before.
+    pub fn unconfirmed_within(&self) -> Bound {
+        Bound::new()
+            .and("until the first renewal", self.ttl)
+            .and("renewals without an answer", self.ttl)
+            .and("until the last renewal", self.ttl)
+            .and("a request under way", self.request + self.delay * 2)
+    }
+
     /// After the last message, until its loss must be known.
     pub fn told_within(&self) -> Bound {
         Bound::new()

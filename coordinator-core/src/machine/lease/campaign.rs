@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 
-use super::{Action, HINT_BURST, HINT_SPACING, Lease, Outcome, Patience, Phase};
+use super::{Action, HINT_BURST, HINT_SPACING, Lease, Outcome, Patience, Phase, Renewal};
 use crate::errors::ErrorKind;
 use crate::lock::Holder;
 use crate::numbers::FencingToken;
@@ -111,6 +111,19 @@ impl Lease {
         let end = now + self.config.trust.ttl();
         let renewal = self.renew(now, token, end);
         self.phase = Phase::Confirming { token, renewal };
+    }
+
+    /// Handles a renewal of an untrusted grant that may have taken effect, and brought no trust.
+    /// After a TTL of those it pauses until the lease has expired, and returns `true`. Otherwise a
+    /// process that gets no answers in time would keep the lease from all others (T3).
+    pub(super) fn lets_grant_expire(&mut self, now: Moment, sent_at: Moment) -> bool {
+        let ttl = self.config.trust.ttl();
+        if now.since(*self.confirming_since.get_or_insert(sent_at)) < ttl {
+            return false;
+        }
+        self.confirming_since = None;
+        self.set_renewal(Renewal::At(now + LeaseTiming::with_drift(ttl)));
+        true
     }
 
     pub(super) fn held(&mut self, now: Moment, request: u64, holder: Holder) {

@@ -212,6 +212,36 @@ fn a_grant_that_comes_after_its_window_is_trusted_only_once_renewed() {
     );
 }
 
+/// T3: the store applies each renewal, and its answer is lost or comes too late.
+#[test]
+fn a_grant_that_cannot_be_confirmed_is_left_to_expire() {
+    let kind = ErrorKind::Indeterminate;
+    for is_late in [false, true] {
+        let mut lease = campaign(config(Patience::Wait));
+        let request = request_of(&lease.step(at(0.0), Event::Tick));
+        let (mut now, token) = (at(20.0), TOKEN);
+        let mut actions = lease.step(now, Event::Granted { request, token });
+        let resumes_at = loop {
+            assert!(now < at(31.0), "it renews for ever");
+            let request = request_of(&actions);
+            let (answer, takes) = match is_late {
+                true => (Event::Renewed { request }, 9_500),
+                false => (Event::Failed { request, kind }, 3_000),
+            };
+            now = now + Duration::from_millis(takes);
+            actions = lease.step(now, answer);
+            match lease.deadline() {
+                Some(next) if next.since(now) >= Duration::from_secs(10) => break next,
+                Some(next) => (now, actions) = (next, lease.step(next, Event::Tick)),
+                None => {}
+            }
+        };
+        let request = request_of(&lease.step(resumes_at, Event::Tick));
+        assert_eq!(lease.step(resumes_at, Event::Gone { request }), []);
+        assert_eq!(lease.deadline(), Some(resumes_at), "it campaigns on");
+    }
+}
+
 /// T3, I6.
 #[test]
 fn a_grant_without_trust_is_renewed_only_when_the_quarantine_has_passed() {

@@ -12,8 +12,9 @@ use crate::sim::seen::Seen;
 ///
 /// W4, W5, W6; E9, E19. At every renewal that the store accepts of an election or lock: its
 /// guard exists, or ended at most
-/// [`Terms::let_go_within`](crate::sim::bounds::Terms::let_go_within) ago; or the grant is no older
-/// than that, and may be on its way.
+/// [`Terms::let_go_within`](crate::sim::bounds::Terms::let_go_within) ago; or it never had one, and
+/// the grant is no older than
+/// [`Terms::unconfirmed_within`](crate::sim::bounds::Terms::unconfirmed_within).
 #[derive(Debug, Default)]
 pub struct NoOrphanLease {
     /// Of each key that anybody ever held: its last grant.
@@ -36,7 +37,10 @@ impl NoOrphanLease {
         let Some(since) = idle_since else {
             return Ok(());
         };
-        let bound = scene.terms.let_go_within();
+        let bound = match guard {
+            Some(_) => scene.terms.let_go_within(),
+            None => scene.terms.unconfirmed_within(),
+        };
         let idle = scene.since(since);
         that(idle <= bound.total(), || {
             format!("{key} #{token} is renewed, and nobody has held it for {idle:.1?}; allowed are {bound}")
