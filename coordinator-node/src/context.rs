@@ -9,13 +9,15 @@ use std::time::Duration;
 use coordinator_backend_kit::Mutex;
 use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{
-    Backend, ClaimId, Clock, Group, Guarantee, Guarantees, Instance, MemberId, Moment,
+    AssignmentError, AssignmentStore, Backend, ClaimId, Clock, Group, Guarantee, Guarantees,
+    Instance, Keyspace, MemberId, Moment, StoredDocument,
 };
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
 use tokio_util::sync::CancellationToken;
 
 use crate::active_work::ActiveWork;
+use crate::backend_call::unless_it_panics;
 use crate::clock::WatchedClock;
 use crate::history::Recorder;
 use crate::tasks::Tasks;
@@ -119,6 +121,32 @@ impl Context {
     /// which a jump would stretch.
     pub(crate) fn steady(&self) -> Moment {
         self.clock.steady()
+    }
+
+    /// Awaits the answer to a request until the end of its trust window. The error says why there is
+    /// none; the outcome of the request is then unknown (T6).
+    pub(crate) async fn answer<F: Future>(
+        &self,
+        sent_at: Moment,
+        call: F,
+    ) -> Result<F::Output, String> {
+        let deadline = self.trust.until(sent_at);
+        let answer = self.clock.timeout_at(deadline, unless_it_panics(call));
+        let silence = || Err("no answer within the trust window".to_owned());
+        answer.await.unwrap_or_else(silence)
+    }
+
+    /// Reads the document of a keyspace, by [`Self::answer`].
+    pub(crate) async fn load_document(
+        &self,
+        store: &dyn AssignmentStore,
+        keyspace: &Keyspace,
+        sent_at: Moment,
+    ) -> Result<Option<StoredDocument>, AssignmentError> {
+        let loaded = self
+            .answer(sent_at, store.load(&self.group, keyspace))
+            .await;
+        loaded.unwrap_or_else(|why| Err(AssignmentError::unavailable("load", keyspace, why)))
     }
 
     /// Notes that the work of this name was still busy at its drain timeout. `shutdown` reports it

@@ -12,7 +12,6 @@ use coordinator_core::{
 use super::ShardConfig;
 use super::driver::Driver;
 use super::served::{KeepAlive, ServeRequest, ServedKeyspace, ServiceState, ShardHandler, Stop};
-use crate::backend_call;
 use crate::context::Context;
 use crate::errors::AcquireError;
 use crate::members::Membership;
@@ -114,8 +113,7 @@ impl Service {
         let name = config.name.as_str();
         let rejected = |source: BoxError| AcquireError::rejected(name, source);
         loop {
-            let load =
-                backend_call::load(context, &*self.served.store, &config.name, context.now());
+            let load = context.load_document(&*self.served.store, &config.name, context.now());
             let stored = tokio::select! {
                 biased;
                 () = context.draining.cancelled() => {

@@ -137,7 +137,7 @@ impl Requests {
         let (context, keyspace) = (self.context.clone(), self.keyspace.clone());
         let sent_at = context.now();
         self.in_flight.push(Box::pin(async move {
-            let Ok(answer) = backend_call::answer(&context, sent_at, call).await else {
+            let Ok(answer) = context.answer(sent_at, call).await else {
                 return event(Err(ErrorKind::Indeterminate));
             };
             event(answer.map_err(|error| {

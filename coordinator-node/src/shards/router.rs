@@ -127,7 +127,7 @@ async fn follow_assignment(reader: Weak<Reader>, store: Arc<dyn AssignmentStore>
         let loaded = tokio::select! {
             biased;
             () = context.stopping.cancelled() => return,
-            loaded = backend_call::load(&context, &*store, &keyspace, context.now()) => loaded,
+            loaded = context.load_document(&*store, &keyspace, context.now()) => loaded,
         };
         let (mut pause, mut listening) = (pace, true);
         match loaded {

@@ -37,7 +37,9 @@ impl Driver {
         self.read_again = false;
         let served = self.served.clone();
         self.reading.start(async move {
-            let read = backend_call::load(&served.context, &*served.store, &served.keyspace, now);
+            let read = served
+                .context
+                .load_document(&*served.store, &served.keyspace, now);
             (under, read.await)
         });
     }

@@ -5,7 +5,6 @@ use std::future::Future;
 use coordinator_core::{Heartbeat, Incarnation, Join, MembershipError, Moment};
 
 use super::Driver;
-use crate::backend_call;
 
 /// Passes the answer to a request to the method of the driver that handles it.
 pub(super) type Reply = Box<dyn FnOnce(&mut Driver) + Send>;
@@ -94,7 +93,7 @@ impl Driver {
                     why,
                 ))
             };
-            let answer = backend_call::answer(&context, sent_at, call).await;
+            let answer = context.answer(sent_at, call).await;
             let answer = answer.unwrap_or_else(unknown);
             Box::new(move |driver: &mut Self| handle(driver, answer)) as Reply
         }));
