@@ -156,7 +156,7 @@ fn a_program_that_does_not_ack_is_dead_before_its_shards_move() {
 #[test]
 fn each_change_has_the_whole_time_for_its_ack() {
     let lab = Lab::new();
-    let options = "--shards orders --count 6 --on-change usr1 --drain-timeout 6s";
+    let options = "--shards orders --count 6 --on-change usr1 --drain-timeout 15s";
     // When it has two shards left, it acks the revision in which it had three.
     let script = r#"trap : USR1
         while :; do
@@ -175,7 +175,7 @@ fn each_change_has_the_whole_time_for_its_ack() {
     let before_second_change = Instant::now();
     let _third = lab.exec(options, "trap '' USR1; exec cat");
     first.after("did not write the revision");
-    assert!(before_second_change.elapsed() >= Duration::from_secs(6));
+    assert!(before_second_change.elapsed() >= Duration::from_secs(15));
 }
 
 #[test]

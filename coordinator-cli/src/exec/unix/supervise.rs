@@ -5,7 +5,6 @@ use std::time::Duration;
 use coordinator_node::Node;
 use futures_util::FutureExt as _;
 use nix::sys::signal::Signal;
-use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
@@ -60,11 +59,10 @@ pub(super) async fn supervise(
     run.log_share();
     loop {
         let code = run.program.check()?;
-        if code.is_some() && run.asked.is_none() {
-            // A service manager sends SIGTERM to the program and to us at once. Ours is handled first,
-            // so that the children of a shell get their time to finish.
-            yield_now().await;
-            if run.is_shutting_down() {
+        if code.is_some() && run.asked.is_none() && !run.program.is_gone() {
+            // A service manager sends SIGTERM to the program and to us, and ours may come second. The
+            // children of a shell must get their time to finish then, too.
+            if timeout(interval, node.draining()).await.is_ok() {
                 run.ask_to_finish(Reason::Drain);
             }
         }
@@ -124,7 +122,7 @@ impl Run<'_> {
             if is_expiring(self.holding, self.options) {
                 self.ask_to_finish(Reason::Expiry);
                 warn!("the store has not renewed the lease: asking the program to finish");
-            } else if self.is_shutting_down() {
+            } else if self.node.draining().now_or_never().is_some() {
                 self.ask_to_finish(Reason::Drain);
             } else if let Some(signal) = self.change_signal() {
                 self.signal_changes(signal)?;
@@ -168,10 +166,6 @@ impl Run<'_> {
         let oldest = self.holding.awaits_ack_since();
         self.kill_at = oldest.map(|revoked| revoked + self.options.drain_timeout);
         Ok(())
-    }
-
-    fn is_shutting_down(&self) -> bool {
-        self.node.draining().now_or_never().is_some()
     }
 
     fn ask_to_finish(&mut self, reason: Reason) {
