@@ -224,9 +224,10 @@ fn a_grant_that_cannot_be_confirmed_is_left_to_expire() {
         let resumes_at = loop {
             assert!(now < at(31.0), "it renews for ever");
             let request = request_of(&actions);
-            let (answer, takes) = match is_late {
-                true => (Event::Renewed { request }, 9_500),
-                false => (Event::Failed { request, kind }, 3_000),
+            let (answer, takes) = if is_late {
+                (Event::Renewed { request }, 9_500)
+            } else {
+                (Event::Failed { request, kind }, 3_000)
             };
             now = now + Duration::from_millis(takes);
             actions = lease.step(now, answer);
