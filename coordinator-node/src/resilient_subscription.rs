@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use coordinator_core::{ClusterBus, Feed, FeedEvent, Start, Topic};
 use futures_util::future::BoxFuture;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
+use crate::backend_call::answer_within;
 use crate::tasks::catch_panic;
 
 /// A subscription that is not live after this time is retried: the answer may have been lost, and
@@ -53,12 +54,8 @@ impl ResilientSubscription {
         let (bus, topics) = (self.bus.clone(), self.topics.clone());
         self.state = State::Opening(Box::pin(async move {
             sleep(pause).await;
-            let open = catch_panic(bus.subscribe(&topics, Start::Now));
-            match timeout(SUBSCRIBE_TIMEOUT, open).await {
-                Ok(Ok(feed)) => feed.map_err(|error| error.to_string()),
-                Ok(Err(panic)) => Err(format!("the bus panicked: {panic}")),
-                Err(_) => Err(format!("not subscribed within {SUBSCRIBE_TIMEOUT:?}")),
-            }
+            let feed = answer_within(SUBSCRIBE_TIMEOUT, bus.subscribe(&topics, Start::Now)).await?;
+            feed.map_err(|error| error.to_string())
         }));
     }
 

@@ -30,7 +30,6 @@ mod server_info;
 mod session;
 mod store_error;
 mod store_info;
-mod task;
 mod transaction;
 
 pub use backend::PostgresBackend;

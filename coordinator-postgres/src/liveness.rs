@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use coordinator_core::{Backoff, Instance};
 use tokio::time::{sleep, timeout};
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 use uuid::Uuid;
 
@@ -20,7 +21,6 @@ use crate::connections::Connections;
 use crate::liveness_reports::LivenessProof;
 use crate::session::Session;
 use crate::store_error::StoreError;
-use crate::task::spawn_guarded;
 
 /// Tells the process before ours in the ring to watch us.
 const NOTIFY_WATCHER: &str = "select {schema}.process_enters($1)";
@@ -32,7 +32,7 @@ const JOIN_REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(crate) struct Liveness {
     connections: Arc<Connections>,
-    _tasks: [DropGuard; 2],
+    _tasks: [AbortOnDropHandle<()>; 2],
 }
 
 impl Liveness {
@@ -40,8 +40,8 @@ impl Liveness {
         Arc::new(Self {
             connections: connections.clone(),
             _tasks: [
-                spawn_guarded(maintain_proof(connections.clone())),
-                spawn_guarded(watch::watch(connections.clone())),
+                AbortOnDropHandle::new(tokio::spawn(maintain_proof(connections.clone()))),
+                AbortOnDropHandle::new(tokio::spawn(watch::watch(connections.clone()))),
             ],
         })
     }

@@ -7,13 +7,12 @@ use std::time::Duration;
 use coordinator_core::Backoff;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
-use tokio_util::sync::DropGuard;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, info, warn};
 
 use crate::error::ConnectError;
 use crate::session::Session;
 use crate::store_error::StoreError;
-use crate::task::spawn_guarded;
 
 /// How long a call waits for a session that is being dialled.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -38,7 +37,7 @@ pub(crate) trait Dialler: Send + Sync + 'static {
 pub(crate) struct ReconnectingSession {
     name: &'static str,
     state: watch::Receiver<SessionState>,
-    _stop: DropGuard,
+    _task: AbortOnDropHandle<()>,
 }
 
 impl ReconnectingSession {
@@ -49,7 +48,12 @@ impl ReconnectingSession {
         Self {
             name,
             state,
-            _stop: spawn_guarded(keep_open(name, first, dialler, state_sender)),
+            _task: AbortOnDropHandle::new(tokio::spawn(keep_open(
+                name,
+                first,
+                dialler,
+                state_sender,
+            ))),
         }
     }
 

@@ -22,7 +22,6 @@ mod voter;
 mod wire;
 
 use std::collections::BTreeMap;
-use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use rand::rngs::StdRng;
@@ -89,20 +88,6 @@ enum Role {
     Leading(LeaderState),
 }
 
-/// The actions of the present step. Empty between steps, so there is nothing to hash.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct Actions(Vec<Action>);
-
-impl Actions {
-    fn push(&mut self, action: Action) {
-        self.0.push(action);
-    }
-}
-
-impl Hash for Actions {
-    fn hash<H: Hasher>(&self, _: &mut H) {}
-}
-
 /// One member of an election by vote. Does no IO: [`Vote::step`] returns the actions to perform.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Vote<R = StdRng> {
@@ -138,7 +123,8 @@ pub struct Vote<R = StdRng> {
     /// Requests to confirm the leadership, by number: the heartbeat that must be acked, and the
     /// deadline.
     confirming: BTreeMap<u64, leader::Confirmation>,
-    actions: Actions,
+    /// The actions of the present step. Empty between steps.
+    actions: Vec<Action>,
 }
 
 impl<R: Rng> Vote<R> {
@@ -164,7 +150,7 @@ impl<R: Rng> Vote<R> {
             floor: None,
             leader: None,
             confirming: BTreeMap::new(),
-            actions: Actions::default(),
+            actions: Vec::new(),
         };
         let wait = window + vote.draw(Duration::ZERO, vote.spread());
         vote.campaign_after(at.now, wait);
@@ -195,7 +181,7 @@ impl<R: Rng> Vote<R> {
             Event::Confirm { request } => self.confirm(at, request),
             Event::Resign { term, next } => self.resign(at, term, next),
         }
-        std::mem::take(&mut self.actions.0)
+        std::mem::take(&mut self.actions)
     }
 
     /// When the driver must next deliver [`Event::Tick`].

@@ -100,7 +100,8 @@ macro_rules! impl_lease_guard {
 pub(crate) use impl_lease_guard;
 
 /// A read-only view of a lease for helper tasks, with the same methods as the guard. It does not
-/// keep the lease alive, and reports the loss when the lease has ended.
+/// keep the lease alive, and reports the loss when the lease has ended. If the async runtime ends
+/// first, the view trusts the lease until its ttl is nearly over, and nobody takes over meanwhile.
 ///
 /// # Example
 /// ```

@@ -9,8 +9,8 @@ use coordinator_core::{Bytes, ClusterBus, Frame, Instance, MemberId, Topic};
 use tokio::sync::oneshot;
 use tracing::debug;
 
+use crate::backend_call::answer_within;
 use crate::call_slot::CallSlot;
-use crate::tasks::catch_panic;
 
 /// The largest number of queued messages. Beyond it the oldest are dropped, because they matter
 /// least.
@@ -99,12 +99,10 @@ impl VoteOutbox {
             if !batch.is_empty() {
                 // Sent once: if an answer is still needed, the next request asks for it again. A
                 // bus that panics must not end the voter.
-                let publish = catch_panic(bus.publish(&batch));
-                match tokio::time::timeout(send_timeout, publish).await {
-                    Ok(Ok(Ok(()))) => {}
-                    Ok(Ok(Err(error))) => debug!(%error, "votes were not sent"),
-                    Ok(Err(error)) => debug!(error, "votes were not sent: the bus panicked"),
-                    Err(_) => debug!(patience = ?send_timeout, "votes were not sent in time"),
+                match answer_within(send_timeout, bus.publish(&batch)).await {
+                    Ok(Ok(())) => {}
+                    Ok(Err(error)) => debug!(%error, "votes were not sent"),
+                    Err(error) => debug!(error, "votes were not sent"),
                 }
             }
             sent_waiters

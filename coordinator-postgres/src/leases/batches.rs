@@ -11,14 +11,13 @@ use coordinator_core::{ErrorKind, FencingToken, Holder, Instance, MemberId};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tokio_postgres::Row;
-use tokio_util::sync::DropGuard;
+use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
 use crate::connections::Connections;
 use crate::query::{Param, column};
 use crate::row_lock_retry::RowLockRetry;
 use crate::store_error::{StoreError, unsigned};
-use crate::task::spawn_guarded;
 
 /// The length of each queue. When it is full, callers wait.
 const MAX_QUEUED: usize = 10_000;
@@ -145,7 +144,7 @@ type RequestQueue = mpsc::Sender<(Request, Option<Reply>)>;
 #[derive(Debug)]
 pub(super) struct RequestBatcher {
     queue: RequestQueue,
-    _stop: DropGuard,
+    _task: AbortOnDropHandle<()>,
 }
 
 impl RequestBatcher {
@@ -161,7 +160,7 @@ impl RequestBatcher {
         let sends = send_all(connections.clone(), operation, requests, abandoned);
         Self {
             queue,
-            _stop: spawn_guarded(sends),
+            _task: AbortOnDropHandle::new(tokio::spawn(sends)),
         }
     }
 

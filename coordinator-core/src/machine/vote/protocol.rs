@@ -89,7 +89,7 @@ pub enum Event {
 }
 
 /// The actions to perform, in this order.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Action {
     /// Send to all members.
     Broadcast(Body),

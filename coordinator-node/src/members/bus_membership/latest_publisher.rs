@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::{ClusterBus, Frame};
-use tokio::time::timeout;
 
+use crate::backend_call::answer_within;
 use crate::call_slot::CallSlot;
-use crate::tasks::catch_panic;
 
 /// The time limit of the last message, because a shutdown waits for it.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -66,11 +65,8 @@ impl LatestPublisher {
         let (bus, send_timeout) = (self.bus.clone(), self.send_timeout);
         self.in_flight.start(async move {
             let batch = [frame];
-            match timeout(send_timeout, catch_panic(bus.publish(&batch))).await {
-                Ok(Ok(answer)) => answer.map_err(|error| error.to_string()),
-                Ok(Err(panic)) => Err(format!("the backend panicked: {panic}")),
-                Err(_) => Err(format!("no answer within {send_timeout:?}")),
-            }
+            let answer = answer_within(send_timeout, bus.publish(&batch)).await?;
+            answer.map_err(|error| error.to_string())
         });
     }
 }

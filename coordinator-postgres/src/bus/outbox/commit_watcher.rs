@@ -27,12 +27,12 @@ const STATUS: &str = "select one, pg_catalog.pg_xact_status(one::text::xid8) \
 #[derive(Debug)]
 pub(in crate::bus) struct CommitWatcher {
     pool: Arc<Pool>,
-    schedule: Schedule,
+    schedule: CheckSchedule,
 }
 
 impl CommitWatcher {
     pub(in crate::bus) fn new(pool: Arc<Pool>) -> Arc<Self> {
-        let schedule = Schedule::default();
+        let schedule = CheckSchedule::default();
         Arc::new(Self { pool, schedule })
     }
 
@@ -83,7 +83,7 @@ impl CommitWatcher {
 
 /// When each transaction is checked next.
 #[derive(Debug, Default)]
-struct Schedule {
+struct CheckSchedule {
     open: Mutex<OpenTransactions>,
     added: Notify,
 }
@@ -102,7 +102,7 @@ struct WatchedTransaction {
     pause: Duration,
 }
 
-impl Schedule {
+impl CheckSchedule {
     /// Returns whether the caller must start the task.
     fn add(&self, xid: u64, topic: Uuid) -> bool {
         let mut open = self.open.lock();
@@ -177,7 +177,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_long_transaction_does_not_delay_the_check_of_a_new_one() {
-        let schedule = Schedule::default();
+        let schedule = CheckSchedule::default();
         schedule.add(1, Uuid::nil());
         let long = Instant::now() + MAX_PAUSE * 5;
         while Instant::now() < long {

@@ -89,7 +89,8 @@ mod tests {
         let mut stage = Stage::new(NoOrphanLease::default());
         stage.ok(granted(0, 5));
         stage.at(10).ok(renewed(0, 5));
-        stage.at(60).bad(renewed(0, 5));
+        stage.at(34).ok(renewed(0, 5));
+        stage.at(40).bad(renewed(0, 5));
     }
 
     #[test]
