@@ -7,7 +7,7 @@ use coordinator_core::{
     Acquisition, Backend, Claim, ClaimId, FencingToken, Instance, Key, LockBackend, MemberId,
     Release, Renewal,
 };
-use coordinator_servers::Talk;
+use coordinator_servers::{Reply, Talk};
 use coordinator_tests::servers::redis::{Space, fresh_space};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -19,9 +19,10 @@ coordinator_conformance::lock_backend! { lock_backend_by_fred, store(by_fred).lo
 
 /// So long that no poll of a waiter, which comes after half of it, is taken for a wake-up.
 const TTL: Duration = Duration::from_secs(20);
-/// Long enough for a waiter to be in line, short against any poll.
+/// Long enough for a call to have begun, short against any poll.
 const BEGUN: Duration = Duration::from_millis(150);
-const SOON: Duration = Duration::from_secs(1);
+/// Long enough for a wake-up on a busy machine, and over before any poll.
+const SOON: Duration = Duration::from_secs(3);
 
 fn claim(owner: &str, id: u64, ttl: Duration) -> Claim {
     let first = owner.bytes().next().unwrap_or_default();
@@ -43,19 +44,45 @@ async fn granted(locks: &Arc<dyn LockBackend>, claim: &Claim) -> FencingToken {
     }
 }
 
-/// Waits in line from now on, and takes the lease. Says when.
-async fn stand_in_line(
+/// Waits for its turn from now on, and takes the lease. Says when.
+fn take_in_turn(
     locks: &Arc<dyn LockBackend>,
     claim: &Claim,
 ) -> JoinHandle<(FencingToken, Instant)> {
     let (locks, claim) = (locks.clone(), claim.clone());
-    let waiter = tokio::spawn(async move {
+    tokio::spawn(async move {
         locks.wait_turn(&claim).await.expect("an answer");
         (granted(&locks, &claim).await, Instant::now())
-    });
-    sleep(BEGUN).await;
+    })
+}
+
+/// The same, and returns when the store has the waiter in line.
+async fn stand_in_line(
+    space: &Space,
+    locks: &Arc<dyn LockBackend>,
+    claim: &Claim,
+) -> JoinHandle<(FencingToken, Instant)> {
+    let waiter = take_in_turn(locks, claim);
+    until_in_line(space, claim.owner.as_str(), true).await;
     assert!(!waiter.is_finished(), "it is held");
     waiter
+}
+
+/// Waits until a member has a place in line, or has none.
+async fn until_in_line(space: &Space, owner: &str, wanted: bool) {
+    let mut talk = Talk::to(space.url()).expect("a connection");
+    let key = format!("{{{}:g}}:waiters:g/lock/x", space.name());
+    let began = Instant::now();
+    loop {
+        let places = talk.ask(&["HVALS", &key]).expect("an answer");
+        // The owner is the last word of a place.
+        let is_its = |place: &Reply| place.text().rsplit(' ').next() == Some(owner);
+        if places.list().iter().any(is_its) == wanted {
+            return;
+        }
+        assert!(began.elapsed() < TTL / 2, "{owner} in line: {}", !wanted);
+        sleep(Duration::from_millis(5)).await;
+    }
 }
 
 /// D2: a release wakes the first in line, in another process, and nobody else; a dead waiter is passed over.
@@ -88,8 +115,8 @@ async fn a_release_wakes_the_first_who_still_waits() {
         .join()
         .expect("a thread");
         let (first, second) = (claim("b", 1, TTL), claim("c", 1, TTL));
-        let first_waits = stand_in_line(&there, &first).await;
-        let second_waits = stand_in_line(&there, &second).await;
+        let first_waits = stand_in_line(&space, &there, &first).await;
+        let second_waits = stand_in_line(&space, &there, &second).await;
         sleep(Duration::from_secs(3)).await;
         let at = Instant::now();
         let released = here.release(&held, token, None).await.expect("an answer");
@@ -116,7 +143,7 @@ async fn a_waiter_takes_over_at_the_end_of_a_lease_that_nobody_releases() {
         let held = claim("a", 1, ttl);
         let at = Instant::now();
         let token = granted(&here, &held).await;
-        let waiter = stand_in_line(&there, &claim("b", 1, TTL)).await;
+        let waiter = take_in_turn(&there, &claim("b", 1, TTL));
         // Without the timer, its next poll would come after half of its own ttl.
         let (next, taken) = timeout(TTL / 4, waiter)
             .await
@@ -137,10 +164,10 @@ async fn a_dropped_wait_is_in_nobody_s_way() {
         let (here, there) = (locks(client, &space).await, locks(client, &space).await);
         let held = claim("a", 1, TTL);
         let token = granted(&here, &held).await;
-        let dropped = stand_in_line(&there, &claim("b", 1, TTL)).await;
-        let waiter = stand_in_line(&there, &claim("c", 1, TTL)).await;
+        let dropped = stand_in_line(&space, &there, &claim("b", 1, TTL)).await;
+        let waiter = stand_in_line(&space, &there, &claim("c", 1, TTL)).await;
         dropped.abort();
-        sleep(BEGUN).await;
+        until_in_line(&space, "b", false).await;
         here.release(&held, token, None).await.expect("an answer");
         timeout(SOON, waiter)
             .await
@@ -157,9 +184,9 @@ async fn a_hand_over_goes_to_whom_it_names() {
         let (here, there) = (locks(client, &space).await, locks(client, &space).await);
         let held = claim("a", 1, TTL);
         let token = granted(&here, &held).await;
-        let first = stand_in_line(&there, &claim("b", 1, TTL)).await;
+        let first = stand_in_line(&space, &there, &claim("b", 1, TTL)).await;
         let named = claim("c", 1, TTL);
-        let second = stand_in_line(&there, &named).await;
+        let second = stand_in_line(&space, &there, &named).await;
         let next = MemberId::from("c");
         here.release(&held, token, Some(&next))
             .await

@@ -22,12 +22,13 @@ coordinator_conformance::membership_store! { membership_store_by_fred, store(by_
 coordinator_conformance::assignment_store! { assignment_store_by_fred, store(by_fred).planning() }
 coordinator_conformance::checkpoint_store! { checkpoint_store_by_fred, store(by_fred).checkpoints() }
 
-const TTL: Duration = Duration::from_secs(10);
+/// Longer than 500 joins take on a busy server: nobody here sends heartbeats to stay.
+const TTL: Duration = Duration::from_mins(2);
 
 type Members = Arc<dyn MembershipStore>;
 
 async fn members(space: &Space, url: &str, client: Change) -> Members {
-    let config = RedisConfig::new(url).namespace(space.name());
+    let config = RedisConfig::new(url).namespace(space.name()).max_ttl(TTL);
     let backend = RedisBackend::connect(client(config.trust_empty_store(true))).await;
     let backend = Backend::from(backend.expect("a server that runs takes connections"));
     backend.members.expect("members")

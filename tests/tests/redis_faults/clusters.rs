@@ -7,8 +7,8 @@ use coordinator_tests::servers::process::now;
 use coordinator_tests::servers::redis::Cluster;
 
 use crate::kit::{
-    Member, Place, Tested, all_served, first_of, gaps, got, ms, one_at_a_time, one_owner_each,
-    reigns, rise, wanted_clients,
+    Member, Place, STEADY_LEAD, STEADY_TTL, Tested, all_served, first_of, gaps, got, ms,
+    one_at_a_time, one_owner_each, reigns, rise, until_promoted, wanted_clients,
 };
 
 /// A ttl at which a test need not wait for long, and the longest.
@@ -58,7 +58,7 @@ async fn e20_a_primary_of_a_cluster_fails_over_without_two_leaders_or_owners() -
         primary.ask(&["WAIT", "1", "0"]).await?;
         let down = now();
         primary.crash().await?;
-        replica.until_info("replication", "role", "master").await?;
+        let was_replica = until_promoted(&replica, down).await?;
         let promoted = now();
         let (_, elected) = first_of(&mut members, "elected x").await?;
         let took = elected.at.saturating_sub(promoted);
@@ -66,7 +66,8 @@ async fn e20_a_primary_of_a_cluster_fails_over_without_two_leaders_or_owners() -
             "E20 in a cluster, {client}: promoted after {:?}, next leader {took:?} later",
             promoted.saturating_sub(down)
         );
-        assert!(took >= ms(MAX_TTL + NODE_TIMEOUT - 200), "{took:?}");
+        let waited = elected.at.saturating_sub(was_replica);
+        assert!(waited >= ms(MAX_TTL + NODE_TIMEOUT), "{waited:?}");
         assert!(took < ms(MAX_TTL + NODE_TIMEOUT + 5_000), "{took:?}");
         for member in &mut members {
             member.listen(ms(3_000)).await;
@@ -154,6 +155,8 @@ async fn b8_a_live_topic_of_a_cluster_is_heard_from_the_next_primary() -> Tested
         };
         assert!(heard_at(&primary).await?);
         members[0].tell(&format!("publish t {COUNT} every=2"))?;
+        // What is lost of a stream that was never heard is a gap of unknown size.
+        members[1].until("got t p ").await?;
         members[0].listen(ms(1_000)).await;
         primary.crash().await?;
         replica.until_info("replication", "role", "master").await?;
@@ -163,6 +166,8 @@ async fn b8_a_live_topic_of_a_cluster_is_heard_from_the_next_primary() -> Tested
         let mut last = COUNT;
         let heard = loop {
             members[0].tell(&format!("publish t 1 from={last}"))?;
+            // Two orders that are read together run in any order.
+            members[0].until("published t all").await?;
             let got = format!("got t p {last} ");
             if let Ok(heard) = members[1].until_within(&got, ms(200)).await {
                 break heard;
@@ -190,20 +195,24 @@ async fn b8_a_live_topic_of_a_cluster_is_heard_from_the_next_primary() -> Tested
 /// (I6), nobody else is granted anything until the quarantine has passed, and nothing is silent.
 #[tokio::test]
 async fn i1_a_slot_that_moves_is_a_new_memory_and_its_holder_leads_on() -> Tested {
+    // So long that the quarantine outlasts the last lease of the holder.
+    let longest = STEADY_TTL * 2;
     for client in wanted_clients() {
         let Some(cluster) = Cluster::start(3, &[]).await? else {
             return Ok(());
         };
-        let (_place, url) = place_in(client, &cluster);
-        let lead = format!("lead x ttl={TTL}");
-        let mut members = vec![Member::start("a", &url, ms(TTL), &[&lead])?];
+        let url = Place::on(client, &cluster.nodes()[0])
+            .with("max_ttl_seconds", "6")
+            .with("trust_empty_store", "true")
+            .at(&cluster.url());
+        let mut members = vec![Member::start("a", &url, STEADY_TTL, &[STEADY_LEAD])?];
         members[0].until("elected x").await?;
-        members.push(Member::start("b", &url, ms(TTL), &[&lead])?);
+        members.push(Member::start("b", &url, STEADY_TTL, &[STEADY_LEAD])?);
         members[1].until("ready").await?;
         let moved = now();
         cluster.move_slot_of(TAG).await?;
         let took = now().saturating_sub(moved);
-        members[0].listen(ms(1_500)).await;
+        members[0].listen(STEADY_TTL).await;
         assert_eq!(
             members[0].count("lost x").await,
             0,
@@ -216,7 +225,7 @@ async fn i1_a_slot_that_moves_is_a_new_memory_and_its_holder_leads_on() -> Teste
             "I1 slot moved in {took:?}, {client}: next leader {after:?} after, {:?} after the end of the last",
             elected.at.saturating_sub(killed)
         );
-        assert!(after >= ms(MAX_TTL + NODE_TIMEOUT - 200), "{after:?}");
+        assert!(after >= longest + ms(NODE_TIMEOUT - 200), "{after:?}");
         one_at_a_time(&reigns(&mut members, "x").await, 2);
         members[1].quit().await?;
     }

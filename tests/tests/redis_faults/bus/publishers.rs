@@ -83,6 +83,8 @@ async fn b13_a_hundred_reconnects_leave_no_connection_and_double_nothing() -> Te
         let mut last = 100;
         loop {
             publisher.tell(&format!("publish t 1 from={last}"))?;
+            // Two orders that are read together run in any order.
+            publisher.until("published t all").await?;
             let got = format!("got t p {last} ");
             if subscriber.until_within(&got, ms(500)).await.is_ok() {
                 break;

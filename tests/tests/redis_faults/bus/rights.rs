@@ -9,7 +9,7 @@ use coordinator_redis::{RedisBackend, RedisConfig};
 use coordinator_tests::servers::{Proxy, Redis};
 use tokio::time::timeout;
 
-use crate::kit::{LONG, Place, Store as _, Tested, chain, ms, wanted_clients};
+use crate::kit::{LONG, Place, Store as _, Tested, chain, wanted_clients};
 
 const HEARD: Topic = Topic::new("heard");
 const TAKEN: Topic = Topic::new("taken");
@@ -56,6 +56,18 @@ async fn until_message(feed: &mut Box<dyn Feed>, before: &mut Vec<FeedEvent>) ->
     }
 }
 
+/// The events of a feed up to its next `Connected`, which is the last of them.
+async fn until_connected(feed: &mut Box<dyn Feed>) -> Tested<Vec<FeedEvent>> {
+    let mut told = Vec::new();
+    while told.last() != Some(&FeedEvent::Connected) {
+        let Some(event) = timeout(LONG, feed.next()).await? else {
+            anyhow::bail!("it has ended, behind {told:?}");
+        };
+        told.push(event);
+    }
+    Ok(told)
+}
+
 /// One who asks for a channel that it may not hear is told which, and what to do; nobody else notices. When a
 /// right is taken away, the other channels come back, and that one with the right.
 #[tokio::test]
@@ -88,13 +100,7 @@ async fn a_channel_that_is_refused_is_refused_alone() -> Tested {
         assert_eq!(next(&mut taken).await?, (1, vec![]));
 
         admit(&server, &place, &[&HEARD]).await?;
-        loop {
-            match timeout(LONG, heard.next()).await? {
-                Some(FeedEvent::Connected) => break,
-                Some(_) => {}
-                None => anyhow::bail!("it has ended"),
-            }
-        }
+        until_connected(&mut heard).await?;
         ours.publish(&[frame(&HEARD, 2), frame(&TAKEN, 2)]).await?;
         assert_eq!(next(&mut heard).await?.0, 2, "it is heard again");
         let again = bus.subscribe(&[TAKEN], Start::Now).await;
@@ -102,19 +108,10 @@ async fn a_channel_that_is_refused_is_refused_alone() -> Tested {
         assert!(text.contains("{ours:taken}:"), "{text}");
 
         admit(&server, &place, &[&HEARD, &TAKEN]).await?;
-        let (mut number, mut before) = (2, Vec::new());
-        loop {
-            number += 1;
-            ours.publish(&[frame(&TAKEN, number)]).await?;
-            let found = timeout(ms(200), until_message(&mut taken, &mut before)).await;
-            if let Ok(found) = found {
-                assert_eq!(found?, number);
-                break;
-            }
-            assert!(number < 300, "it is not tried again");
-        }
-        assert_eq!(before.first(), Some(&FeedEvent::Disconnected), "{before:?}");
-        assert_eq!(before.last(), Some(&FeedEvent::Connected), "{before:?}");
+        let told = until_connected(&mut taken).await?;
+        assert_eq!(told, [FeedEvent::Disconnected, FeedEvent::Connected]);
+        ours.publish(&[frame(&TAKEN, 3)]).await?;
+        assert_eq!(next(&mut taken).await?, (3, vec![]));
     }
     Ok(())
 }
@@ -146,14 +143,7 @@ async fn a_channel_that_was_refused_in_between_is_heard_like_any_other() -> Test
         admit(&server, &place, &[&HEARD, &TAKEN]).await?;
         let mut taken = bus.subscribe(&[TAKEN], Start::Now).await?;
         proxy.close_all().await;
-        let back = async {
-            let mut told = Vec::new();
-            while told.last() != Some(&FeedEvent::Connected) {
-                told.extend(taken.next().await);
-            }
-            told
-        };
-        let told = timeout(LONG, back).await?;
+        let told = until_connected(&mut taken).await?;
         assert_eq!(told, [FeedEvent::Disconnected, FeedEvent::Connected]);
         ours.publish(&[frame(&TAKEN, 1)]).await?;
         assert_eq!(next(&mut taken).await?, (1, vec![]));

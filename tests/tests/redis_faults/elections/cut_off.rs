@@ -5,42 +5,49 @@ use coordinator_tests::servers::process::now;
 use coordinator_tests::servers::{Direction, Mode, Proxy};
 use tokio::time::timeout;
 
-use super::{AT_ONCE, TTL};
+use super::AT_ONCE;
 use crate::common::bus::until_it_succeeds;
-use crate::common::elections::cut_off::Pair;
-use crate::kit::{LONG, Place, Store as _, Tested, ms, one_at_a_time, reigns};
+use crate::kit::{
+    LONG, MEMORY, Member, Place, STEADY_LEAD, STEADY_TTL, Store as _, Tested, ms, one_at_a_time,
+    reigns,
+};
 
 /// E6: an administrator ends the leader's connections, or the network resets them. A lease is no
 /// connection: the leader is connected again before its trust has ended, and leads on.
 #[tokio::test]
 async fn e6_a_leader_whose_connections_are_ended_leads_on() -> Tested {
-    for (server, place) in Place::each_alone().await? {
-        let mut pair = Pair::at(place).await?;
+    for (server, place) in Place::each_on(MEMORY).await? {
+        let place = place.steady().with("trust_empty_store", "true");
+        let proxy = Proxy::before(place.server()).await?;
+        let start = |name, url: String| Member::start(name, &url, STEADY_TTL, &[STEADY_LEAD]);
+        let mut members = vec![start("a", place.through(&proxy))?];
+        members[0].until("elected x").await?;
+        members.push(start("b", place.url())?);
+        place.until_waiting(1).await?;
         for round in 0..6 {
             match round % 3 {
-                0 => pair.proxy.reset_all().await,
-                1 => pair.proxy.close_all().await,
+                0 => proxy.reset_all().await,
+                1 => proxy.close_all().await,
                 _ => {
                     server.ask(&["CLIENT", "KILL", "TYPE", "normal"]).await?;
                     server.ask(&["CLIENT", "KILL", "TYPE", "pubsub"]).await?;
                 }
             }
-            pair.members[0].listen(TTL).await;
+            // A renewal is due in each round.
+            members[0].listen(STEADY_TTL / 2).await;
         }
-        pair.members[1].listen(ms(1)).await;
-        for member in &mut pair.members {
+        members[1].listen(ms(1)).await;
+        for member in &mut members {
             assert_eq!(member.count("lost x").await, 0, "{}", member.name);
         }
         // And who waits still hears of the end.
         let resigned = now();
-        pair.members[0].tell("resign x")?;
-        let took = pair.taken_over(resigned).await?;
-        println!(
-            "E6 resigned after six ends of its connections, to next, {}: {took:?}",
-            pair.place
-        );
+        members[0].tell("resign x")?;
+        let elected = members[1].until("elected x").await?;
+        let took = elected.at.saturating_sub(resigned);
+        println!("E6 resigned after six ends of its connections, to next, {place}: {took:?}");
         assert!(took < AT_ONCE, "{took:?}");
-        one_at_a_time(&reigns(&mut pair.members, "x").await, 2);
+        one_at_a_time(&reigns(&mut members, "x").await, 2);
     }
     Ok(())
 }

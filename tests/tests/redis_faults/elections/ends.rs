@@ -1,17 +1,17 @@
 //! Leaders that end in turn.
 
-use super::{AT_ONCE, CUT_OFF, LEAD, TTL, campaigning};
-use crate::kit::{Member, Place, Store as _, Tested, one_at_a_time, reigns};
+use super::AT_ONCE;
+use crate::kit::{
+    Member, Place, STEADY_LEAD, STEADY_TTL, Store as _, Tested, campaigning_steadily,
+    one_at_a_time, reigns,
+};
 
 /// L3, D2: those who wait lead in the order in which they came, each pushed by the one before.
 #[tokio::test]
 async fn l3_those_who_wait_lead_in_the_order_in_which_they_came() -> Tested {
     for place in Place::each() {
-        let mut members = campaigning(&place, &["a"]).await?;
-        for (number, name) in ["b", "c", "d"].into_iter().enumerate() {
-            members.push(Member::start(name, &place.url(), TTL, &[LEAD])?);
-            place.until_waiting(number + 1).await?;
-        }
+        // A waiter has a quarter of its ttl to take its turn.
+        let mut members = campaigning_steadily(&place, &["a", "b", "c", "d"]).await?;
         for leader in 0..3 {
             members[leader].tell("resign x")?;
             let resigned = members[leader].until("resigned x").await?;
@@ -24,11 +24,16 @@ async fn l3_those_who_wait_lead_in_the_order_in_which_they_came() -> Tested {
         let order: Vec<_> = all.iter().map(|reign| reign.member.as_str()).collect();
         assert_eq!(order, ["a", "b", "c", "d"]);
         // And a death is noticed by the next one's own timer.
-        members.push(Member::start("e", &place.url(), TTL, &[LEAD])?);
+        members.push(Member::start(
+            "e",
+            &place.url(),
+            STEADY_TTL,
+            &[STEADY_LEAD],
+        )?);
         place.until_waiting(1).await?;
         let killed = members[3].kill()?;
         let elected = members[4].until("elected x").await?;
-        assert!(elected.at.saturating_sub(killed) < CUT_OFF);
+        assert!(elected.at.saturating_sub(killed) < STEADY_TTL + AT_ONCE);
     }
     Ok(())
 }

@@ -6,7 +6,8 @@ use coordinator_tests::servers::{Direction, Mode, Proxy, Redis};
 
 use super::{LEAD, TTL};
 use crate::kit::{
-    Member, Place, Store as _, Tested, first_of, ms, one_at_a_time, reigns, wanted_clients,
+    Member, Place, Store as _, Tested, first_of, ms, one_at_a_time, reigns, until_promoted,
+    wanted_clients,
 };
 
 /// E20, E7: Sentinels promote the replica of a primary that is gone, and members that know the
@@ -34,6 +35,7 @@ async fn e20_members_follow_sentinels_to_the_promoted_replica() -> Tested {
 
         let down = now();
         primary.crash().await?;
+        let was_replica = until_promoted(&replica, down).await?;
         sentinels.until_primary(replica.port()).await?;
         let promoted = now();
         // Sentinels take longer than a lease lasts: the term has ended.
@@ -46,7 +48,9 @@ async fn e20_members_follow_sentinels_to_the_promoted_replica() -> Tested {
         );
         // From the first look at the new primary nothing is granted for the longest ttl.
         let took = elected.at.saturating_sub(promoted);
-        assert!(took >= ms(1_500) && took < ms(2_000 + 2_500), "{took:?}");
+        assert!(took < ms(2_000 + 2_500), "{took:?}");
+        let waited = elected.at.saturating_sub(was_replica);
+        assert!(waited >= ms(2_000), "no quarantine: {waited:?}");
         primary.start_again().await?;
         primary.until_info("replication", "role", "slave").await?;
         for member in &mut members {
@@ -94,6 +98,7 @@ async fn e20_sentinels_promote_a_replica_that_lacks_the_last_writes() -> Tested 
             }
             let down = now();
             primary.crash().await?;
+            let was_replica = until_promoted(&replica, down).await?;
             sentinels.until_primary(replica.port()).await?;
             let promoted = now();
             let left = if survivor { 1 } else { 2 };
@@ -104,7 +109,9 @@ async fn e20_sentinels_promote_a_replica_that_lacks_the_last_writes() -> Tested 
                  leader {took:?} later",
                 promoted.saturating_sub(down)
             );
-            assert!(took >= ms(1_500) && took < ms(2_000 + 2_500), "{took:?}");
+            assert!(took < ms(2_000 + 2_500), "{took:?}");
+            let waited = elected.at.saturating_sub(was_replica);
+            assert!(waited >= ms(2_000), "no quarantine: {waited:?}");
             for member in &mut members[left..] {
                 member.listen(ms(300)).await;
             }

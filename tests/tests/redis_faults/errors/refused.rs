@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use coordinator_node::StartError;
 use coordinator_redis::{ConnectError, RedisConfig};
+use coordinator_servers::Port;
 use coordinator_tests::servers::Redis;
 use tokio::net::TcpListener;
 
@@ -48,6 +49,8 @@ async fn a_wrong_password_or_none_says_where_to_look() -> Tested {
 #[tokio::test]
 async fn a_host_where_nothing_listens_and_one_that_says_nothing_are_told_soon() -> Tested {
     for client in wanted_clients() {
+        // Not the port of `silent` once that is closed: another test may get it.
+        let unused = Port::free()?;
         let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let port = silent.local_addr()?.port();
         let url = with_client(&format!("redis://:{SECRET}@127.0.0.1:{port}"), client);
@@ -67,7 +70,8 @@ async fn a_host_where_nothing_listens_and_one_that_says_nothing_are_told_soon() 
         );
         assert!(began.elapsed() < within * 4, "{:?}", began.elapsed());
 
-        drop(silent);
+        let url = format!("redis://:{SECRET}@127.0.0.1:{}", unused.number());
+        let url = with_client(&url, client);
         let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
         assert!(
             matches!(error, ConnectError::Unreachable { .. }),
