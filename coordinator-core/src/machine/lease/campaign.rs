@@ -122,7 +122,9 @@ impl Lease {
             return false;
         }
         self.confirming_since = None;
-        self.set_renewal(Renewal::At(now + LeaseTiming::with_drift(ttl)));
+        // The store may apply the last renewal some time after we gave up waiting for it.
+        let pause = LeaseTiming::with_drift(ttl) + self.config.trust.renew_every();
+        self.set_renewal(Renewal::At(now + pause));
         true
     }
 

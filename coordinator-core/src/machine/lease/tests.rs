@@ -237,6 +237,8 @@ fn a_grant_that_cannot_be_confirmed_is_left_to_expire() {
                 None => {}
             }
         };
+        let late_renewal_ends = now + Duration::from_secs(3 + 10);
+        assert!(resumes_at > late_renewal_ends, "it renews what was left");
         let request = request_of(&lease.step(resumes_at, Event::Tick));
         assert_eq!(lease.step(resumes_at, Event::Gone { request }), []);
         assert_eq!(lease.deadline(), Some(resumes_at), "it campaigns on");
