@@ -13,7 +13,7 @@ use crate::sim::seen::{Seen, Swap};
 ///
 /// G4; M7. At every swap within a ttl of an outage that was longer than a ttl, by a planner that has
 /// lived through it: none of the lives that it counts as ended was live when the outage began, unless
-/// it has left since, or another life of its name has begun. A planner whose clock jumps during the
+/// it has ended since, or another life of its name has begun. A planner whose clock jumps during the
 /// outage, or after it, is excused: it thinks that its ttl has passed.
 #[derive(Debug, Default)]
 pub struct MercyKept {
@@ -50,17 +50,24 @@ impl MercyKept {
         (long && recent && lived_through).then_some(outage)
     }
 
-    fn swapped(&self, scene: &Scene, swap: &Swap) -> Verdict {
-        let Some(outage) = self.spares(scene, swap) else {
-            return Ok(());
-        };
+    /// A swap ends the lives that it names for good, so a later swap only repeats that.
+    fn swapped(&mut self, scene: &Scene, swap: &Swap) -> Verdict {
+        let outage = self.spares(scene, swap);
         for (id, incarnation) in &swap.ended {
-            let life = self.lives.get(&(swap.group.clone(), id.clone()));
-            if life.is_some_and(|(life, expires)| life == incarnation && *expires > outage.wall) {
+            let expires = self.end(&swap.group, id, *incarnation);
+            if expires.zip(outage).is_some_and(|(expires, outage)| expires > outage.wall) {
                 return Err(format!("{id} is counted as ended right after an outage"));
             }
         }
         Ok(())
+    }
+
+    /// Forgets a life. Returns when it would have expired, unless it had ended before.
+    fn end(&mut self, group: &Group, id: &MemberId, incarnation: Incarnation) -> Option<Duration> {
+        let name = (group.clone(), id.clone());
+        let (_, expires) = *self.lives.get(&name).filter(|life| life.0 == incarnation)?;
+        self.lives.remove(&name);
+        Some(expires)
     }
 
     fn take(&mut self, scene: &Scene, event: &Event) {
@@ -81,10 +88,7 @@ impl MercyKept {
                 }
             }
             Event::Ended { group, id, incarnation, .. } => {
-                let name = (group.clone(), id.clone());
-                if self.lives.get(&name).is_some_and(|life| life.0 == *incarnation) {
-                    self.lives.remove(&name);
-                }
+                self.end(group, id, *incarnation);
             }
             Event::MemoryLost { .. } => self.lives.clear(),
             _ => {}
@@ -170,6 +174,17 @@ mod tests {
             ttl: Duration::from_secs(10),
         }));
         stage.bad(seen);
+    }
+
+    #[test]
+    fn repeating_what_an_excused_planner_has_ended_is_no_violation() {
+        let (mut stage, seen) = burial(1);
+        let mut by_a_newcomer = seen.clone();
+        if let Seen::Swapped(swap) = &mut by_a_newcomer {
+            swap.next.planner = FencingToken::new(2);
+        }
+        stage.ok(by_a_newcomer);
+        stage.ok(seen);
     }
 
     #[test]
