@@ -63,21 +63,27 @@ pub(crate) async fn subscribe(bus: &dyn ClusterBus, topic: &Topic) -> Box<dyn Fe
 }
 
 /// Publishes until a message comes. Of one that does not, the feed must have told. Says how often it did.
+///
+/// A frame may come before the feed is live again. That one does not count: a `Connected` that is left
+/// in the feed merges with the next `Disconnected`, and the next call would see no loss.
 pub(crate) async fn until_heard(
     bus: &dyn ClusterBus,
     topic: &Topic,
     feed: &mut Box<dyn Feed>,
 ) -> usize {
     static LAST: AtomicU64 = AtomicU64::new(0);
-    let mut losses = 0;
+    let (mut losses, mut is_live) = (0, true);
     let mut sequence = LAST.fetch_add(1, Ordering::Relaxed) + 1;
     publish(bus, topic, sequence).await;
     loop {
         match next(feed).await {
-            FeedEvent::Frame { frame, .. } if frame.sequence == sequence => return losses,
+            FeedEvent::Frame { frame, .. } if is_live && frame.sequence == sequence => {
+                return losses;
+            }
             FeedEvent::Frame { .. } => {}
-            FeedEvent::Disconnected => losses += 1,
+            FeedEvent::Disconnected => (losses, is_live) = (losses + 1, false),
             FeedEvent::Connected => {
+                is_live = true;
                 sequence = LAST.fetch_add(1, Ordering::Relaxed) + 1;
                 publish(bus, topic, sequence).await;
             }
