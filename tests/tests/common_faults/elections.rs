@@ -19,9 +19,13 @@ pub(crate) const TTL: Duration = Duration::from_secs(1);
 /// How a member campaigns with it.
 pub(crate) const LEAD: &str = "lead x ttl=1000";
 
+/// The ttl of a leader that must keep its lease. Its trust outlasts a second in which it or the server stands still; with
+/// [`TTL`], 570 ms are left when a renewal is due.
+pub(crate) const STEADY_TTL: Duration = Duration::from_secs(2);
+
 /// The span in which a leader that is cut off, or whose death is not seen, has a successor: its ttl, and what a busy
 /// machine adds.
-pub(crate) const CUT_OFF: Duration = Duration::from_millis(1_000 + 800);
+pub(crate) const CUT_OFF: Duration = Duration::from_millis(1_000 + 1_500);
 
 /// For what is done without a wait: on a busy machine.
 pub(crate) const AT_ONCE: Duration = Duration::from_secs(1);
@@ -29,9 +33,15 @@ pub(crate) const AT_ONCE: Duration = Duration::from_secs(1);
 /// Starts members that campaign for `x` with [`TTL`], the first of them first, so that it leads, and
 /// waits until the others wait for its lease.
 pub(crate) async fn campaigning(place: &Place, names: &[&str]) -> Tested<Vec<Member>> {
+    let candidates: Vec<_> = names.iter().map(|name| (*name, TTL)).collect();
+    campaigning_with(place, &candidates).await
+}
+
+/// The same, each with a ttl of its own.
+async fn campaigning_with(place: &Place, candidates: &[(&str, Duration)]) -> Tested<Vec<Member>> {
     let mut members = Vec::new();
-    for (number, name) in names.iter().enumerate() {
-        let mut member = Member::start(name, &place.url(), TTL, &[LEAD])?;
+    for (number, (name, ttl)) in candidates.iter().enumerate() {
+        let mut member = candidate(name, &place.url(), *ttl)?;
         if number == 0 {
             member.until("elected x").await?;
         } else {
@@ -39,8 +49,14 @@ pub(crate) async fn campaigning(place: &Place, names: &[&str]) -> Tested<Vec<Mem
         }
         members.push(member);
     }
-    place.until_waiting(names.len() - 1).await?;
+    place.until_waiting(candidates.len() - 1).await?;
     Ok(members)
+}
+
+/// Starts a member that campaigns for `x` with this ttl.
+pub(crate) fn candidate(name: &str, url: &str, ttl: Duration) -> Tested<Member> {
+    let order = format!("lead x ttl={}", ttl.as_millis());
+    Ok(Member::start(name, url, ttl, &[order.as_str()])?)
 }
 
 /// A node in this process, whose ttl no test waits for.

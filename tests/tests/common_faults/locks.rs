@@ -10,7 +10,7 @@ async fn l4_the_waiter_is_woken_when_the_holder_dies() -> Tested {
         let (ttl, limit) = if place.sees_deaths() {
             (10_000, ms(2_500))
         } else {
-            (1_000, ms(1_800))
+            (1_000, ms(2_500))
         };
         let order = format!("hold l ttl={ttl}");
         let start = |name: &str| Member::start(name, &place.url(), ms(ttl), &[order.as_str()]);

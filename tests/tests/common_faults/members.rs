@@ -9,6 +9,7 @@ use coordinator_node::{ElectionConfig, Node, Standing, connect};
 use coordinator_tests::servers::process::now;
 use tokio::time::{sleep, timeout};
 
+use super::elections::STEADY_TTL;
 use crate::kit::{
     LONG, Member, Place, Store as _, Tested, longest_overlap, ms, one_owner_each, reigns,
 };
@@ -102,7 +103,7 @@ async fn m4_a_clock_an_hour_off_makes_no_hot_loop_and_no_false_end() -> Tested {
             let node = Node::builder("g")
                 .backend(backend)
                 .member(name)
-                .ttl(TTL)
+                .ttl(STEADY_TTL)
                 .start()
                 .await?;
             nodes.push(node);
@@ -110,9 +111,9 @@ async fn m4_a_clock_an_hour_off_makes_no_hot_loop_and_no_false_end() -> Tested {
         let before = place.heartbeats().await?;
         // Each leads in turn, past a ttl.
         for node in &nodes {
-            let election = node.election(ElectionConfig::new("x").ttl(TTL));
+            let election = node.election(ElectionConfig::new("x").ttl(STEADY_TTL));
             let leadership = timeout(LONG, election.campaign()).await??;
-            sleep(TTL + ms(200)).await;
+            sleep(STEADY_TTL + ms(200)).await;
             assert!(leadership.token().is_ok(), "{} lost it", node.id());
             leadership.resign().await?;
         }
@@ -121,7 +122,7 @@ async fn m4_a_clock_an_hour_off_makes_no_hot_loop_and_no_false_end() -> Tested {
         for (life, before) in &before {
             // The same life.
             let made = after.get(life).context("it has ended")? - before;
-            println!("M4 heartbeats of `{life}` in 3.6 s, {place}: {made}");
+            println!("M4 heartbeats of `{life}` in 6.6 s, {place}: {made}");
             assert!((5..=25).contains(&made), "{life}: {made} heartbeats");
         }
         for node in &nodes {

@@ -6,3 +6,15 @@ pub(crate) mod elections;
 mod locks;
 mod members;
 pub(crate) mod shards;
+
+use crate::kit::{Member, Tested, first_of};
+
+/// Waits until one of these members has started, unless one has already.
+async fn until_one_is_ready(members: &mut [Member]) -> Tested {
+    for member in members.iter_mut() {
+        if member.count("ready").await > 0 {
+            return Ok(());
+        }
+    }
+    first_of(members, "ready").await.map(drop)
+}

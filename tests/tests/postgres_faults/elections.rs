@@ -8,4 +8,4 @@ mod restored;
 mod stalled;
 mod terminated;
 
-use crate::common::elections::{AT_ONCE, CUT_OFF, LEAD, TTL, campaigning};
+use crate::common::elections::{AT_ONCE, CUT_OFF, LEAD, STEADY_TTL, TTL, campaigning, candidate};

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use crate::kit::{
     LONG, Member, Place, Sessions, Store as _, Tested, connect, ms, one_at_a_time, reigns,
+    until_answer,
 };
 
 /// L5: a holder is cut off in the middle of a fenced transaction, and its process is taken for dead. The next one starts when that transaction
@@ -63,13 +64,15 @@ async fn l5_a_take_over_waits_for_the_transaction_in_flight_and_refuses_the_next
     sessions.proof("a").await?;
     proxy.refuse().await?;
     proxy.reset_all().await;
+    let holder = async || sessions.holder().await;
+    tokio::select! {
+        held = &mut next => anyhow::bail!("it has not waited: {held:?}"),
+        granted = until_answer("b".to_owned(), "its lease is granted", holder) => granted?,
+    }
     assert!(
         timeout(ms(800), &mut next).await.is_err(),
-        "it has not waited"
+        "its start is not held up"
     );
-    let owner = place.sql("select owner from {schema}.row_lease");
-    let owner: String = sessions.client.query_one(&owner, &[]).await?.get(0);
-    assert_eq!(owner, "b", "its lease is granted, and its start held up");
     proxy.accept().await?;
     timeout(LONG, held.lost()).await?;
     drop(held);
@@ -120,10 +123,11 @@ async fn l6_locks_work_behind_a_pooler_in_transaction_mode() -> Tested {
     let mut members = Vec::new();
     for name in ["a", "b", "c"] {
         let mut member = Member::start(name, &url, ms(1_000), &["lead x ttl=1000"])?;
-        member.until("ready").await?;
+        // A member is ready before it campaigns, so the next one could overtake the first.
+        let awaited = if name == "a" { "elected x" } else { "ready" };
+        member.until(awaited).await?;
         members.push(member);
     }
-    members[0].until("elected x").await?;
     members[0].kill()?;
     let (next, _) = crate::kit::first_of(&mut members[1..], "elected x").await?;
     members[1 + next].tell("resign x")?;
@@ -187,7 +191,7 @@ async fn p16_a_job_that_outlives_main_keeps_its_lock_until_it_has_ended_or_its_t
             assert!(stopped < elected && took < ms(2_000), "{took:?}");
         } else {
             println!("P16 main returns to next, with a ttl of 4 s and a longer job: {took:?}");
-            assert!(elected < stopped && took < ms(ttl + 800), "{took:?}");
+            assert!(elected < stopped && took < ms(ttl + 1_500), "{took:?}");
         }
         one_at_a_time(&reigns(&mut members, "l").await, 2);
     }

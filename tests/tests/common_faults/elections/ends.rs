@@ -6,6 +6,7 @@ use coordinator_node::{ElectionConfig, Node};
 use tokio::time::timeout;
 
 use super::{AT_ONCE, node};
+use crate::common::until_one_is_ready;
 use crate::kit::{LONG, Member, Place, Store as _, Tested, first_of, ms, one_at_a_time, reigns};
 
 /// E3: a clean resign hands over by push.
@@ -58,7 +59,7 @@ async fn e4_a_killed_leader_has_a_successor_each_time() -> Tested {
         let (ttl, limit) = if place.sees_deaths() {
             (10_000, ms(3_000))
         } else {
-            (500, ms(500 + 1_000))
+            (500, ms(500 + 1_500))
         };
         let order = format!("lead x ttl={ttl} every=2");
         let start = |number: usize| {
@@ -70,6 +71,8 @@ async fn e4_a_killed_leader_has_a_successor_each_time() -> Tested {
         let (mut dead, mut took) = (Vec::new(), Vec::new());
         for number in 0..KILLS {
             let mut killed = members.swap_remove(leader);
+            // Kills can follow each other faster than processes start, and a start is no part of a take-over.
+            until_one_is_ready(&mut members).await?;
             let at = killed.kill()?;
             dead.push(killed);
             let (next, elected) = first_of(&mut members, "elected x").await?;

@@ -1,11 +1,16 @@
 //! Shards that are handed on.
 
+use std::time::Duration;
+
 use coordinator_tests::servers::{Direction, Mode, Proxy};
 
-use super::{SERVE, TTL};
+use super::SERVE;
 use crate::kit::{
     Member, Place, SHARDS, Store as _, Tested, all_served, ms, one_owner_each, owned, reigns,
 };
+
+/// No member may expire in these tests, and none of them waits for a ttl.
+const TTL: Duration = Duration::from_secs(5);
 
 /// H8: the old owner finishes before the new one starts, however long it takes within its time; and
 /// when it overruns that, it is cancelled first.
@@ -38,15 +43,14 @@ async fn h12_a_release_that_is_lost_on_the_way_is_told_again() -> Tested {
     for place in Place::each() {
         let proxy = Proxy::before(place.server()).await?;
         let serve = format!("{SERVE} linger=200");
-        let ttl = TTL * 3;
         let mut members = vec![Member::start(
             "a",
             &place.through(&proxy),
-            ttl,
+            TTL,
             &[serve.as_str()],
         )?];
         all_served(&mut members).await?;
-        members.push(Member::start("b", &place.url(), ttl, &[SERVE])?);
+        members.push(Member::start("b", &place.url(), TTL, &[SERVE])?);
         // It has been told, and finishes; its word of it is lost, and the connection with it.
         members[0].until("stopped k/").await?;
         proxy.set(Direction::ToServer, Mode::Lose);

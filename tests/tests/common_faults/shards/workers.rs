@@ -1,11 +1,14 @@
 //! Members whose work has effects, and what disturbs them.
 
+use std::slice;
+
 use coordinator_tests::servers::{Direction, Mode, Proxy};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use super::TTL;
+use crate::common::until_one_is_ready;
 use crate::kit::{Member, Place, Tested, ms};
 
 /// A member behind a proxy.
@@ -52,6 +55,8 @@ pub(crate) async fn disturb(
                 workers[victim].member.resume()?;
             }
             2 => {
+                // A process whose first connection breaks ends with that error.
+                until_one_is_ready(slice::from_mut(&mut workers[victim].member)).await?;
                 workers[victim].proxy.set(Direction::Both, Mode::Hold);
                 sleep(TTL + ms(300)).await;
                 workers[victim].proxy.set(Direction::Both, Mode::Pass);

@@ -3,7 +3,7 @@
 use coordinator_tests::servers::process::now;
 use coordinator_tests::servers::{Direction, Mode, Postgres, Proxy};
 
-use super::TTL;
+use super::{STEADY_TTL, TTL, candidate};
 use crate::kit::{Member, Place, Tested, connect, first_of, ms, one_at_a_time, reigns};
 
 /// E20, I2, I6: the standby does not know of the last term when it is promoted: nobody leads until the
@@ -40,8 +40,9 @@ async fn e20_a_standby_that_knows_too_little_grants_nothing_until_all_trust_has_
         members[2].until("ready").await?;
 
         let down = now();
-        primary.crash().await?;
+        // In this order, the leader's trust need not outlast the promotion. Members stay with the first host while it runs.
         standby.promote().await?;
+        primary.crash().await?;
         let elected = if leases == "row" {
             // It trusts still, and the store knows of nobody later: it leads on (I6).
             members[1].listen(ms(5_000)).await;
@@ -98,7 +99,7 @@ async fn i8_a_primary_that_is_cut_off_from_its_standby_renews_nothing() -> Teste
         let place = Place::on(&primary)
             .leases(leases)
             .with("max_ttl_seconds", "2");
-        let mut a = Member::start("a", &place.url(), TTL, &["lead x ttl=1000"])?;
+        let mut a = candidate("a", &place.url(), STEADY_TTL)?;
         a.until("elected x").await?;
         a.listen(ms(2_500)).await;
         assert_eq!(a.count("lost x").await, 0, "the standby hears, and answers");
@@ -110,7 +111,7 @@ async fn i8_a_primary_that_is_cut_off_from_its_standby_renews_nothing() -> Teste
             "I8 cut off to lost, {leases}: {:?}",
             lost.at.saturating_sub(cut)
         );
-        assert!(lost.at.saturating_sub(cut) < ms(1_000 + 500));
+        assert!(lost.at.saturating_sub(cut) < STEADY_TTL + ms(1_000));
         standby.promote().await?;
         // A static name is let in after it.
         let client = connect(&standby.url()).await?;

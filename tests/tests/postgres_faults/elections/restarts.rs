@@ -29,12 +29,13 @@ async fn three(place: &Place, ttl: Duration) -> Tested<Vec<Member>> {
     Ok(members)
 }
 
-/// Waits until somebody leads who has been told so by the server since it is back; gives when that was.
-async fn until_one_leads(members: &mut [Member]) -> Tested<Duration> {
+/// Waits until somebody acts as the leader, whatever was said so far; gives its place, and when that was.
+pub(super) async fn until_one_leads(members: &mut [Member]) -> Tested<(usize, Duration)> {
     for member in members.iter_mut() {
         member.skip().await;
     }
-    Ok(first_of(members, "acts x").await?.1.at)
+    let (leader, acts) = first_of(members, "acts x").await?;
+    Ok((leader, acts.at))
 }
 
 /// E7: the server restarts, in an orderly way, at once, and after a crash, and is away for longer than a ttl. Nobody ends, and one leads.
@@ -61,7 +62,7 @@ async fn e7_after_each_restart_of_the_server_one_leads_and_nobody_has_ended() ->
                 server.start_again().await?;
             }
         }
-        let leads = until_one_leads(&mut members).await?;
+        let (_, leads) = until_one_leads(&mut members).await?;
         println!("E7 {how} to a leader: {:?}", leads.saturating_sub(down));
         for member in &mut members {
             member.listen(ms(700)).await;
@@ -98,7 +99,7 @@ async fn e7_a_restart_within_the_ttl_costs_a_pause_and_not_the_term() -> Tested 
         members[0].listen(ms(3_000)).await;
         server.start_again().await?;
         let up = now();
-        let leads = until_one_leads(&mut members).await?;
+        let (_, leads) = until_one_leads(&mut members).await?;
         println!(
             "E7 {how}, away for 3 s: leads on {:?} after the server is back",
             leads.saturating_sub(up)

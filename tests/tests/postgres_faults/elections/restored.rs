@@ -4,7 +4,8 @@ use coordinator_tests::servers::process::now;
 use coordinator_tests::servers::{Postgres, Stop};
 
 use super::TTL;
-use crate::kit::{Member, Place, Sessions, Tested, connect, first_of, ms, one_at_a_time, reigns};
+use super::restarts::until_one_leads;
+use crate::kit::{Member, Place, Sessions, Tested, connect, ms, one_at_a_time, reigns};
 
 /// I2: the copy does not know of the last leader. Those who have seen the newer data know that it is a copy, and nobody leads beside that leader.
 #[tokio::test]
@@ -32,10 +33,13 @@ async fn i2_an_older_copy_of_the_data_grants_nothing_until_all_trust_has_ended()
         members[2].until("ready").await?;
         Sessions::of(&place).await?.proof("b").await?;
         members[0].kill()?;
-        let (leader, _) = first_of(&mut members[1..], "elected x").await?;
+        // A restart that outlasts the leader's trust ends its term, so the first that was elected may lead no more.
+        let (leader, _) = until_one_leads(&mut members[1..]).await?;
+        let other = 2 - leader;
 
         server.crash().await?;
         server.put_back().await?;
+        members[other].skip().await;
         let back = now();
         server.start_again().await?;
         let known = place.sql("select {schema}.quarantine()");
@@ -48,7 +52,6 @@ async fn i2_an_older_copy_of_the_data_grants_nothing_until_all_trust_has_ended()
             tokio::time::sleep(ms(5)).await;
         }
         members[1 + leader].kill()?;
-        let other = 2 - leader;
         let elected = members[other].until("elected x").await?;
         assert!(
             elected.at.saturating_sub(back) >= ms(4_000),

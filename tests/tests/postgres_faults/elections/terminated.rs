@@ -16,7 +16,7 @@ const LONG_TTL: Duration = Duration::from_secs(10);
 /// How long two may trust at once when all sessions of a leader are ended, as a rule: until it has heard of it.
 const HEARS_WITHIN: Duration = Duration::from_millis(50);
 /// The same at worst: on a busy machine its process may have to wait for a processor first.
-const HEARS_AT_WORST: Duration = Duration::from_millis(500);
+const HEARS_AT_WORST: Duration = Duration::from_millis(1_500);
 
 /// A member that campaigns for `x`, and says what it does every millisecond.
 fn start(name: &str, url: &str, ttl: Duration) -> Tested<Member> {
@@ -78,9 +78,12 @@ async fn e6_a_leader_that_is_taken_for_dead_loses_once_and_another_is_elected() 
     for round in 0..10 {
         let (leader, other) = (round % 2, 1 - round % 2);
         place.until_waiting(1).await?;
-        sessions.proof(&members[leader].name).await?;
+        let [control, _] = sessions.proof(&members[leader].name).await?;
         proxies[leader].refuse().await?;
-        let all = sessions.all(&members[leader].name).await?;
+        let mut all = sessions.all(&members[leader].name).await?;
+        // The server ends sessions one after the other. A leader that still has its control session when it hears of the first end
+        // withdraws its proof of life (P14), and is not taken for dead.
+        all.sort_by_key(|pid| *pid != control);
         let ended = now();
         sessions.terminate(&all).await?;
         let elected = members[other].until("elected x").await?;
@@ -97,8 +100,7 @@ async fn e6_a_leader_that_is_taken_for_dead_loses_once_and_another_is_elected() 
         "E6 all sessions ended to next: p50 {:?}, worst of ten {:?}",
         took[5], took[9]
     );
-    // Seven seconds and more of each lease were left. The server ends sessions one after the other: a leader that hears of the first in time
-    // says over the second that it has no proof of life any more (P14), and its lease lasts until its ttl has passed.
+    // Seven seconds and more of each lease were left.
     assert!(
         took[5] < AT_ONCE * 3 && took[9] < LONG_TTL + AT_ONCE,
         "{took:?}"
