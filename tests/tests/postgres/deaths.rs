@@ -203,6 +203,15 @@ async fn recover(server: &Client, schema: &Schema, process: &mut Process) {
     }
 }
 
+/// Waits until both sessions of a process are back, and hold its lock.
+async fn until_back(server: &Client, process: &Process) {
+    let deadline = Instant::now() + SOON * 2;
+    while locks(server, process).await != 2 {
+        assert!(Instant::now() < deadline, "it connects again");
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
 /// How many session locks it has, but for the one by which its listener says that the schema is in use.
 async fn locks(server: &Client, process: &Process) -> i64 {
     let asked = "select count(*) from pg_locks l join pg_stat_activity a using (pid) \
@@ -310,7 +319,12 @@ async fn a_member_that_has_lost_one_of_its_sessions_lives() {
     let mut a = Process::join(&schema, "a").await;
     let b = Process::join(&schema, "b").await;
     let server = client(schema.url()).await;
-    assert!(says_direct(&server, &schema, &a).await, "from the join on");
+    // A join waits only briefly for the report.
+    let deadline = Instant::now() + SOON;
+    while !says_direct(&server, &schema, &a).await {
+        assert!(Instant::now() < deadline, "without a heartbeat");
+        sleep(Duration::from_millis(10)).await;
+    }
     for which in [LISTENER, CONTROL, LISTENER] {
         assert_eq!(a.lose(&server, which).await, 1, "{which}");
         sleep(A_WHILE).await;
@@ -387,16 +401,24 @@ async fn a_server_that_begins_anew_has_seen_nobody_die() {
     };
     for stays_up in [false, true] {
         let schema = Schema::at(server.url());
-        let mut a = Process::join(&schema, "a").await;
+        let look = client(schema.url()).await;
+        let role = schema.name();
+        let create = format!("create role {role} superuser login password '{role}'");
+        look.batch_execute(&create).await.expect("a role");
+        let url = format!("postgres://{role}:{role}@{}/postgres", server.address());
+        let mut a = Process::with(&schema, "a", PostgresConfig::new(url)).await;
         let mut b = Process::join(&schema, "b").await;
         let mut c = Process::join(&schema, "c").await;
-        let look = client(schema.url()).await;
         for process in [&mut a, &mut b, &mut c] {
             recover(&look, &schema, process).await;
         }
+        // If `a` came back before it dies, the new run would see a true death.
+        let refuse = format!("alter role {role} nologin");
+        look.batch_execute(&refuse).await.expect("refused");
         if stays_up {
             // Its first process lives on, and its start time with it.
-            let pid = look.query_one("select pg_backend_pid()", &[]).await;
+            let victim = client(schema.url()).await;
+            let pid = victim.query_one("select pg_backend_pid()", &[]).await;
             let pid: i32 = pid.expect("a process").get(0);
             let pid = pid.try_into().expect("above zero");
             server.kill_session(pid).await.expect("killed");
@@ -412,8 +434,10 @@ async fn a_server_that_begins_anew_has_seen_nobody_die() {
         let look = until_up(&server).await;
         // It connects again no more, and nobody holds its locks in the new run.
         a.die(&b);
-        recover(&look, &schema, &mut b).await;
-        recover(&look, &schema, &mut c).await;
+        for process in [&mut b, &mut c] {
+            until_back(&look, process).await;
+            recover(&look, &schema, process).await;
+        }
         sleep(A_WHILE).await;
         for other in [&a, &c] {
             let seen = b.sees(other).await;
@@ -446,7 +470,11 @@ async fn a_listener_that_is_given_up_is_kept_until_the_store_knows() {
         return;
     };
     let schema = Schema::at(server.url());
-    let patient = || PostgresConfig::new(schema.url()).connect_timeout(LONG);
+    // Below, any new session counts as the next listener: the janitor and the watcher must open none then.
+    let patient = || {
+        let config = PostgresConfig::new(schema.url()).connect_timeout(LONG);
+        config.clean_every(Duration::MAX)
+    };
     let mut a = Process::with(&schema, "a", patient()).await;
     let mut b = Process::with(&schema, "b", patient()).await;
     let look = client(schema.url()).await;
@@ -454,6 +482,7 @@ async fn a_listener_that_is_given_up_is_kept_until_the_store_knows() {
         process.ttl = LONG;
         recover(&look, &schema, process).await;
     }
+    until_watched(&look, &schema, 2).await;
     let (listener, control) = (
         a.session(&look, LISTENER).await,
         a.session(&look, CONTROL).await,
@@ -569,6 +598,12 @@ async fn the_shards_of_a_killed_process_pass_on_at_once() {
         let mut node = node(&schema, name);
         node.until("ready", TTL).await.expect("a node");
         nodes.push(node);
+    }
+    // A process that is killed before it has its share leaves nothing to pass on.
+    for node in &mut nodes {
+        for _ in 0..4 {
+            node.until("elected jobs/", TTL).await.expect("its share");
+        }
     }
     until_watched(&client(schema.url()).await, &schema, 3).await;
     let mut killed = nodes.pop().expect("a node");

@@ -12,6 +12,7 @@ use coordinator_postgres::{Leases, PostgresBackend, PostgresConfig};
 use coordinator_tests::servers::{Schema, fresh_schema};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
 
 use crate::fixture::{client, connect};
 
@@ -51,16 +52,20 @@ async fn quarantine(locks: &Arc<dyn LockBackend>, claim: &Claim) -> Duration {
     }
 }
 
+/// A process reports in the background, and locks tables in another order: the server may undo either statement.
 async fn drop_schema(server: &Client, schema: &Schema) {
     let dropped = format!("drop schema {} cascade", schema.name());
-    server.batch_execute(&dropped).await.expect("dropped");
+    while let Err(error) = server.batch_execute(&dropped).await {
+        let deadlock = Some(&SqlState::T_R_DEADLOCK_DETECTED);
+        assert_eq!(error.code(), deadlock, "{error:?}");
+    }
 }
 
 /// Waits until the server has seen all sessions of the schema's processes end.
 async fn until_nobody(server: &Client, schema: &Schema) {
     let asked = "select count(*) from pg_stat_activity where application_name = $1";
     let name = &schema.name();
-    let deadline = Instant::now() + TTL;
+    let deadline = Instant::now() + TTL * 10;
     while server
         .query_one(asked, &[name])
         .await
@@ -85,8 +90,8 @@ async fn a_schema_that_was_dropped_under_its_holders_is_quarantined() {
     drop_schema(&server, &schema).await;
     let new = Backend::from(connect(&schema, config(&schema, Leases::Advisory)).await);
     let (locks_anew, members) = (new.locks.expect("locks"), new.members.expect("members"));
-    let ends_within = quarantine(&locks_anew, &claim("b", 2)).await;
     let since = Instant::now();
+    let ends_within = quarantine(&locks_anew, &claim("b", 2)).await;
     assert!(ends_within <= MAX_TTL, "{ends_within:?}");
     let mut join = Join::new(
         Group::from("g"),

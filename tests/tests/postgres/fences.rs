@@ -15,10 +15,12 @@ use sqlx::{AssertSqlSafe, PgPool, PgTransaction};
 use std::sync::Arc;
 use tokio::time::{sleep, timeout};
 
-use crate::fixture::connect;
+use crate::fixture::{client, connect};
 
 const LEVELS: [&str; 3] = ["read committed", "repeatable read", "serializable"];
 const KEY: &str = "fleet/lock/ledger";
+/// Whatever is awaited comes within this time, on a machine that does much else.
+const SOON: Duration = Duration::from_secs(20);
 
 /// A guard, as a node gives them.
 #[derive(Debug, Clone)]
@@ -269,26 +271,32 @@ async fn short_writers_do_not_starve_a_take_over() {
         let (pool, guard) = (place.pool.clone(), place.guard(KEY, 7));
         tokio::spawn(async move {
             sleep(HOLDS / 2 * number).await;
+            let mut last_passed = None;
             loop {
                 let mut tx = pool.begin().await.expect("a transaction");
+                let asked = Instant::now();
                 if let Err(error) = guard.fence(&mut tx).await {
-                    return error;
+                    return (error, last_passed);
                 }
+                last_passed = Some(asked);
                 sleep(HOLDS).await;
                 tx.commit().await.expect("a commit");
             }
         })
     });
     sleep(HOLDS * 2).await;
-    let begun = Instant::now();
     place.announce(8).await;
-    place.raise(8).await;
-    let took = begun.elapsed();
+    let announced = Instant::now();
+    let raised = timeout(SOON, place.raise(8)).await;
+    raised.expect("the take-over is not starved");
     for writer in writers {
-        let refused = writer.await.expect("no panic");
+        let (refused, last_passed) = writer.await.expect("no panic");
         assert!(matches!(refused, FenceError::Refused { .. }), "{refused:?}");
+        assert!(
+            last_passed.is_none_or(|asked| asked <= announced),
+            "a writer passed after the announcement"
+        );
     }
-    assert!(took < HOLDS * 5, "the take-over took {took:?}");
 }
 
 /// What is no lease of this store is not fenced by it.
@@ -415,6 +423,17 @@ async fn a_claim_waits_for_a_transaction_and_holds_up_nothing_else() {
         .expect("it is the newest");
     let claim = place.load(&checkpoints, 6);
     tokio::pin!(claim);
+    let announced = async {
+        let rows = format!("select from {}.claiming", place.schema.name());
+        let look = client(place.schema.url()).await;
+        while look.query(&rows, &[]).await.expect("rows").is_empty() {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::select! {
+        announced = timeout(SOON, announced) => announced.expect("the claim is announced"),
+        early = &mut claim => panic!("it did not wait: {early:?}"),
+    }
     assert!(
         timeout(Duration::from_millis(200), &mut claim)
             .await

@@ -122,7 +122,7 @@ async fn a_writer_that_holds_a_start_up_is_named_and_evicted_where_that_is_asked
         let taken = granted(&old, &wanted);
         tokio::pin!(taken);
         let named = [&*format!("writers=[{pid}]"), &*format!("key={} ", held.key)];
-        let said = warnings.until(&named, TTL * 2);
+        let said = warnings.until(&named, WITHIN);
         let said = tokio::select! {
             said = said => said,
             _ = &mut taken => panic!("it did not wait"),

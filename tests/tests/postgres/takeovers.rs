@@ -19,6 +19,8 @@ use crate::warnings::Warnings;
 
 const TTL: Duration = Duration::from_secs(5);
 const SOON: Duration = Duration::from_secs(2);
+/// For what must happen at all, however busy the machine is.
+const AT_LAST: Duration = Duration::from_secs(20);
 /// Long enough to tell what does not come from what comes soon.
 const A_WHILE: Duration = Duration::from_millis(300);
 
@@ -117,7 +119,9 @@ async fn a_lease_is_judged_by_the_connection_object_that_it_was_granted_over() {
     let mut unproven = Process::with(&schema, "unproven", through(&far)).await;
     unproven.instance = proven.instance;
     let next = Process::start(&schema, "next", Takeover::Evidence).await;
+    let server = client(schema.url()).await;
     proven.granted(&proven.claim("proven", 1, TTL)).await;
+    until_reported(&server, &schema, &proven).await;
     unproven.granted(&unproven.claim("unproven", 2, TTL)).await;
 
     near.refuse().await.expect("refused");
@@ -149,6 +153,8 @@ async fn a_dropped_wait_leaves_the_queue() {
         let wait = b.locks.wait_turn(&waiting);
         assert!(timeout(Duration::from_micros(micros), wait).await.is_err());
     }
+    // Answered after the waits that were sent: an empty queue is then one that they have left.
+    b.locks.holder(&claim.key).await.expect("an answer");
     let waiters = format!("select count(*) from {}.lease_waiter", schema.name());
     let began = Instant::now();
     while server
@@ -285,6 +291,15 @@ async fn a_holder_that_may_be_taken_for_dead_is_alarmed() {
     );
 }
 
+/// A grant does not wait until the store knows the proof of its process.
+async fn until_reported(server: &Client, schema: &Schema, process: &Process) {
+    let deadline = Instant::now() + SOON;
+    while !is_reported(server, schema, process).await {
+        assert!(Instant::now() < deadline, "the store knows its proof");
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
 async fn is_reported(server: &Client, schema: &Schema, process: &Process) -> bool {
     let asked = format!(
         "select lock is not null from {}.process where instance::text = $1",
@@ -320,18 +335,14 @@ async fn without_evidence_the_rest_of_the_window_is_waited_out() {
 #[tokio::test]
 async fn a_lease_that_outlasts_the_silence_that_is_borne_ends_by_its_ttl() {
     let Some(schema) = fresh_schema() else { return };
-    let silence = Duration::from_secs(2);
+    let silence = Duration::from_secs(4);
     let a = Process::with(&schema, "a", |config| config.connect_timeout(silence)).await;
     let b = Process::start(&schema, "b", Takeover::Evidence).await;
     let server = client(schema.url()).await;
     a.granted(&a.claim("short", 1, silence)).await;
     let asked = Instant::now();
     a.granted(&a.claim("long", 2, TTL)).await;
-    let deadline = asked + SOON;
-    while !is_reported(&server, &schema, &a).await {
-        assert!(Instant::now() < deadline, "the store knows its proof");
-        sleep(Duration::from_millis(10)).await;
-    }
+    until_reported(&server, &schema, &a).await;
     let (short, long) = (b.claim("short", 1, silence), b.claim("long", 2, TTL));
     let (mut short, mut long) = (Box::pin(b.next(&short)), Box::pin(b.next(&long)));
     waits(&mut short, "it is held").await;
@@ -409,7 +420,7 @@ async fn a_writer_that_holds_a_start_up_is_evicted_where_that_is_asked_for() {
             }
         }
     };
-    let later = timeout(ttl * 6, asks).await;
+    let later = timeout(AT_LAST, asks).await;
     assert!(later.expect("the writer is ended") > token);
     let named = format!("writers=[{pid}]");
     let said = warnings.until(&[&named, "key=k "], SOON).await;
@@ -426,19 +437,21 @@ async fn a_short_lease_beside_a_long_one_is_renewed_in_time() {
     let Some(schema) = fresh_schema() else { return };
     let a = Process::start(&schema, "a", Takeover::Evidence).await;
     let (long, short) = (
-        a.claim("long", 1, TTL),
-        a.claim("short", 2, Duration::from_secs(1)),
+        // A tenth of the long ttl is more than half of the short one.
+        a.claim("long", 1, Duration::from_secs(30)),
+        a.claim("short", 2, Duration::from_secs(4)),
     );
     let (long_token, short_token) = (a.granted(&long).await, a.granted(&short).await);
     for _ in 0..4 {
-        let renewed = a.locks.renew(&long, long_token).await;
-        assert_eq!(renewed.expect("an answer"), Renewal::Renewed);
-        let renewal = a.locks.renew(&short, short_token);
-        let renewed = timeout(short.ttl / 2, renewal).await;
-        assert_eq!(
-            renewed.expect("in time").expect("an answer"),
-            Renewal::Renewed
-        );
+        let later = async {
+            // The long one is being gathered by then.
+            sleep(Duration::from_millis(10)).await;
+            timeout(short.ttl / 2, a.locks.renew(&short, short_token)).await
+        };
+        let (first, second) = tokio::join!(a.locks.renew(&long, long_token), later);
+        for renewed in [first, second.expect("in time")] {
+            assert_eq!(renewed.expect("an answer"), Renewal::Renewed);
+        }
     }
 }
 

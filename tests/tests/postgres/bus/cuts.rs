@@ -7,9 +7,10 @@ use coordinator_core::{FeedEvent, Start};
 use coordinator_postgres::Cursors;
 use coordinator_tests::servers::{Direction, Mode};
 use futures_util::FutureExt as _;
-use tokio::time::timeout;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
 
-use super::kit::{Kit, MODES, Publisher, subscribe};
+use super::kit::{Kit, MODES, Publisher, SOON, subscribe, text};
 
 const MESSAGES: u64 = 600;
 
@@ -24,23 +25,27 @@ async fn a_durable_subscriber_misses_nothing_when_its_listener_is_ended_in_mid_s
         let mut feed = subscribe(&kit.bus().await, "news", Start::Now).await;
         let client = kit.client().await;
         let publish = async {
-            let mut ended = 0;
             for number in 1..=MESSAGES {
                 ann.publish("news", number.to_string()).await;
                 if number % 100 == 50 {
-                    ended += kit.end_listeners(&client).await;
+                    // A hundred messages may take less time than a reconnect.
+                    let deadline = Instant::now() + SOON;
+                    while kit.end_listeners(&client).await == 0 {
+                        assert!(Instant::now() < deadline, "no listener is back");
+                        tokio::time::sleep(Duration::from_millis(10)).await;
+                    }
                 }
             }
-            ended
         };
         let read = async {
             for number in 1..=MESSAGES {
                 assert_eq!(feed.with_cursor().await.0.sequence, number);
             }
         };
-        let (ended, ()) = tokio::join!(publish, read);
-        assert!(ended >= 6, "only {ended} listeners were ended");
-        feed.silent(Duration::from_millis(1_200)).await;
+        tokio::join!(publish, read);
+        // The feed also polls, so it may have read everything before it tells of the last reconnect.
+        let more = timeout(Duration::from_millis(1_200), feed.with_cursor()).await;
+        assert!(more.is_err(), "nothing, not {more:?}");
     }
 }
 
@@ -54,6 +59,7 @@ async fn a_best_effort_subscriber_is_told_of_the_cut_and_counts_what_it_missed()
     let mut ann = Publisher::new(kit.bus().await);
     let mut feed = subscribe(&kit.bus().await, "news", Start::Now).await;
     let client = kit.client().await;
+    let is_back = Notify::new();
     let publish = async {
         for number in 1..=MESSAGES {
             ann.publish("news", number.to_string()).await;
@@ -62,13 +68,8 @@ async fn a_best_effort_subscriber_is_told_of_the_cut_and_counts_what_it_missed()
             }
         }
         // The listener comes back by itself; whatever is sent then arrives.
-        loop {
-            let last = ann.publish("news", "last").await;
-            tokio::time::sleep(Duration::from_millis(20)).await;
-            if last.sequence > MESSAGES + 50 {
-                return last.sequence;
-            }
-        }
+        is_back.notified().await;
+        ann.publish("news", "last").await.sequence
     };
     let read = async {
         let (mut seen, mut missing, mut last, mut cuts) = (BTreeSet::new(), 0, 0, 0);
@@ -79,12 +80,12 @@ async fn a_best_effort_subscriber_is_told_of_the_cut_and_counts_what_it_missed()
                     missing += frame.sequence - last - 1;
                     last = frame.sequence;
                     seen.insert(last);
-                    if last > MESSAGES + 50 {
+                    if text(&frame) == "last" {
                         return (seen.len() as u64, missing, cuts);
                     }
                 }
                 FeedEvent::Disconnected => cuts += 1,
-                FeedEvent::Connected => {}
+                FeedEvent::Connected => is_back.notify_one(),
                 other => panic!("frames and cuts, not {other:?}"),
             }
         }

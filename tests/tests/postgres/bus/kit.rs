@@ -9,7 +9,7 @@ use coordinator_core::{
 };
 use coordinator_postgres::{Cursors, PostgresBackend, PostgresConfig, Spill};
 use coordinator_tests::servers::{Proxy, Schema, fresh_schema};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_postgres::Client;
 
 use crate::fixture;
@@ -74,17 +74,26 @@ impl Kit {
         statement.replace("{schema}", self.schema.name())
     }
 
-    /// Ends the listening sessions of this schema, on the server's side; says how many.
+    /// Ends the listening sessions of this schema, on the server's side, and waits until it lists them no more; says how many.
     pub(super) async fn end_listeners(&self, client: &Client) -> usize {
         let ended = client
             .query(
-                "select pg_terminate_backend(pid) from pg_stat_activity where application_name = $1 \
+                "select pid, pg_terminate_backend(pid) from pg_stat_activity where application_name = $1 \
                  and (query like 'listen%' or query like 'select only_reads%' or query = 'select 1' \
                  or query like 'select exists%pg_current_snapshot%')",
                 &[&self.config.application_name],
             )
             .await;
-        ended.expect("sessions of one's own can be ended").len()
+        let ended = ended.expect("sessions of one's own can be ended");
+        let pids: Vec<i32> = ended.iter().map(|row| row.get(0)).collect();
+        let listed = "select from pg_stat_activity where pid = any ($1)";
+        let gone = async {
+            while client.execute(listed, &[&pids]).await.expect("rows") > 0 {
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        timeout(SOON, gone).await.expect("the sessions end");
+        pids.len()
     }
 }
 
