@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{BoxError, Claim, ClaimId, Instance, Key};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{debug, warn};
 use uuid::Uuid;
 
@@ -64,8 +65,18 @@ impl BlockingWriters {
 
 /// How long the session waits for the fence. Meanwhile the server is asked for the blockers.
 const LOCK_WAIT: Duration = Duration::from_secs(1);
-/// How long after the start of the wait the server is asked.
-const SETTLE_TIME: Duration = Duration::from_millis(50);
+/// How often the server is asked during the wait, until it names somebody.
+const ASK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The sessions that hold the row for which session `$1` waits. Sessions that wait for the same row
+/// block it too, but are no writers.
+const WRITERS: &str = "with queue as (select $1::int as pid union \
+    select l.pid from pg_catalog.pg_locks as l \
+    join pg_catalog.pg_locks as own using (locktype, database, relation, page, tuple) \
+    where own.pid = $1 and locktype = 'tuple') \
+    select coalesce(pg_catalog.array_agg(distinct writer), '{}') \
+    from queue, pg_catalog.unnest(pg_catalog.pg_blocking_pids(queue.pid)) as writer \
+    where writer not in (select pid from queue)";
 
 async fn report_writers(connections: &Connections, key: &Key, fence: Uuid) -> Result<(), BoxError> {
     let session = connections.target.dial(None).await?;
@@ -77,39 +88,29 @@ async fn report_writers(connections: &Connections, key: &Key, fence: Uuid) -> Re
     session.client().batch_execute(&begin).await?;
     let own_pid = "select pg_catalog.pg_backend_pid()";
     let row = session.client().query_typed_one(own_pid, &[]).await?;
-    let pid = row.try_get(0)?;
+    let pid: i32 = row.try_get(0)?;
     let statement = connections.sql("select from {schema}.fence where id = $1 for update");
     let parameters = typed(&[&fence]);
-    let wait = session.client().query_typed(&statement, &parameters);
-    let logged = async {
-        sleep(SETTLE_TIME).await;
-        log_writers(connections, key, pid).await;
-    };
     // The lock itself is not needed. The wait ends by its timeout, or with the lock, which the
     // rollback releases at once.
-    drop(tokio::join!(wait, logged));
+    let mut wait = pin!(session.client().query_typed(&statement, &parameters));
+    while timeout(ASK_INTERVAL, &mut wait).await.is_err() {
+        let writers: Vec<i32> = connections.call_row(WRITERS, &[&pid]).await?.try_get(0)?;
+        if !writers.is_empty() {
+            log_writers(connections, key, &writers).await;
+            drop(wait.await);
+            break;
+        }
+    }
     session.client().batch_execute("rollback").await?;
     Ok(())
 }
 
-async fn log_writers(connections: &Connections, key: &Key, pid: i32) {
-    let blocking = "select coalesce(pg_catalog.array_agg(writer), '{}') \
-        from pg_catalog.unnest(pg_catalog.pg_blocking_pids($1)) as writer";
-    let asked = connections.call_row(blocking, &[&pid]).await;
-    let writers: Vec<i32> = match asked {
-        Ok(row) => row.get(0),
-        Err(error) => {
-            debug!(%error, "cannot find out which transaction blocks the grant");
-            return;
-        }
-    };
-    if writers.is_empty() {
-        return;
-    }
+async fn log_writers(connections: &Connections, key: &Key, writers: &[i32]) {
     let evicted = connections.config.evict_writers;
     warn!(%key, ?writers, evicted, "fenced transactions hold a take-over up");
     if evicted {
-        evict(connections, &writers).await;
+        evict(connections, writers).await;
     }
 }
 

@@ -393,7 +393,7 @@ async fn a_lease_passes_on_in_milliseconds() {
 }
 
 /// F3: a take-over that a fenced transaction holds up may end the writer, though who asks gives up and asks again after each third of the ttl,
-/// as nodes do.
+/// as nodes do. A session that only waits for the same fence is left alone.
 #[tokio::test]
 async fn a_writer_that_holds_a_start_up_is_evicted_where_that_is_asked_for() {
     let Some(schema) = fresh_schema() else { return };
@@ -408,6 +408,13 @@ async fn a_writer_that_holds_a_start_up_is_evicted_where_that_is_asked_for() {
     writer.batch_execute(&fenced).await.expect("fenced");
     let pid = writer.query_one("select pg_backend_pid()", &[]).await;
     let pid: i32 = pid.expect("its process").get(0);
+    let bystander = client(schema.url()).await;
+    let queued = format!("select from {}.fence for update", schema.name());
+    let queued = tokio::spawn(async move { bystander.batch_execute(&queued).await });
+    let blocks = "select from pg_locks where pg_backend_pid() = any(pg_blocking_pids(pid))";
+    while writer.query(blocks, &[]).await.expect("locks").is_empty() {
+        sleep(Duration::from_millis(5)).await;
+    }
     // The mark of a clean release would wait behind the writer, as a start does.
     drop(a);
     let claim = b.claim("k", 1, ttl);
@@ -421,6 +428,8 @@ async fn a_writer_that_holds_a_start_up_is_evicted_where_that_is_asked_for() {
         }
     };
     let later = timeout(AT_LAST, asks).await;
+    let queued = queued.await.expect("its task");
+    queued.expect("who only waits is not ended");
     assert!(later.expect("the writer is ended") > token);
     let named = format!("writers=[{pid}]");
     let said = warnings.until(&[&named, "key=k "], SOON).await;
