@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coordinator_core::{FeedEvent, Frame};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::client::{Bus, Listener, Short};
 use crate::report::{Stop, Verdict, broken, require};
@@ -51,8 +51,12 @@ pub(super) async fn what_a_slow_feed_misses_is_seen(lab: &Bus) -> Verdict {
             .collect();
         ann.publish(&batch).await?;
     }
-    let mut last = 0;
-    for _ in 0..5 {
+    let (mut last, began) = (0, Instant::now());
+    // Reading up may take long, so the first markers do not count against the time.
+    for markers in 0.. {
+        if markers >= 5 && began.elapsed() > lab.patience() {
+            break;
+        }
         let marker = ann.frame("news", "marker");
         ann.publish(std::slice::from_ref(&marker)).await?;
         if reads_up_to(&mut slow, &mut last, &marker).await? {

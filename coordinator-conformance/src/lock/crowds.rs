@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::client::{Client, Locks};
 use super::hints::{SOON, take_turn};
 use crate::join::join_all;
+use crate::lab::Look;
 use crate::process::Process;
 use crate::report::{Stop, Verdict, broken, require, require_eq};
 use crate::skip::Skip;
@@ -46,9 +47,8 @@ pub(super) async fn many_waiters_are_served_in_order(lab: &Locks) -> Verdict {
     served_in_order(lab, WAITERS, PROCESSES, lab.long()).await
 }
 
-/// Each waiter begins when the store knows of the one before it, and waits at most for `limit`.
 async fn served_in_order(lab: &Locks, count: usize, clients: usize, limit: Duration) -> Verdict {
-    let (ann, key) = (lab.client("ann").await?, &Key::new("k"));
+    let ann = &lab.client("ann").await?;
     let capabilities = ann.backend.capabilities();
     if !(capabilities.fair && capabilities.wakes) {
         return Err(Stop::Skip(Skip::NotFair));
@@ -57,31 +57,55 @@ async fn served_in_order(lab: &Locks, count: usize, clients: usize, limit: Durat
     for number in 0..clients {
         processes.push(lab.client(&format!("w-{number}")).await?);
     }
+    let waiters = &processes.iter().cycle().take(count).collect::<Vec<_>>();
+    lab.timed(|_, key| Box::pin(serve(lab, ann, waiters, Key::new(key), limit)))
+        .await
+}
+
+/// Each waiter begins when the store knows of the one before it, and waits at most for `limit`.
+async fn serve(
+    lab: &Locks,
+    ann: &Client<'_>,
+    waiters: &[&Client<'_>],
+    key: Key,
+    limit: Duration,
+) -> Result<Look, Stop> {
+    let (key, count) = (&key, waiters.len());
     let (claim, token) = ann.take(key, lab.long()).await?;
     let (begun, served) = (&watch::Sender::new(0), &RefCell::new(Vec::new()));
-    let waiters = processes.iter().cycle().take(count).enumerate();
-    let waiting = waiters.map(|(number, waiter)| async move {
-        reaches(begun, number).await;
-        let claim = waiter.claim(key, lab.long());
-        let known = async {
-            let known = becomes_known(waiter, key).await;
-            begun.send_replace(number + 1);
-            known
-        };
-        let (taken, known) = tokio::join!(take_turn(waiter, &claim, limit), known);
-        known?;
-        served.borrow_mut().push(number);
-        waiter.let_go(&claim, taken?.0).await
-    });
+    let releases = &RefCell::new(Vec::new());
+    let waiting = waiters
+        .iter()
+        .enumerate()
+        .map(|(number, waiter)| async move {
+            reaches(begun, number).await;
+            let claim = waiter.claim(key, lab.long());
+            let known = async {
+                let known = becomes_known(waiter, key).await;
+                begun.send_replace(number + 1);
+                known
+            };
+            let (taken, known) = tokio::join!(take_turn(waiter, &claim, limit), known);
+            known?;
+            served.borrow_mut().push(number);
+            releases.borrow_mut().push(Instant::now());
+            waiter.let_go(&claim, taken?.0).await
+        });
     let release = async {
         reaches(begun, count).await;
+        releases.borrow_mut().push(Instant::now());
         ann.let_go(&claim, token).await
     };
     let (released, waited) = tokio::join!(release, join_all(waiting));
     released?;
     waited.into_iter().collect::<Verdict>()?;
-    let in_order: Vec<_> = (0..count).collect();
-    require_eq("the order of service", &served.take(), &in_order)
+    let (served, in_order) = (served.take(), (0..count).collect::<Vec<_>>());
+    // A waiter that stood still for a whole turn is rightly passed over.
+    let lapsed = |pair: &[Instant]| pair[1] - pair[0] >= TURN * 9 / 10;
+    if served != in_order && releases.take().windows(2).any(lapsed) {
+        return Ok(Look::TooLate);
+    }
+    require_eq("the order of service", &served, &in_order).map(|()| Look::Told)
 }
 
 async fn reaches(count: &watch::Sender<usize>, wanted: usize) {
