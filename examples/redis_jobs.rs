@@ -112,7 +112,7 @@ pub(crate) fn demonstrate(space: &Space) -> anyhow::Result<()> {
     let runtime = runtime()?;
     let first = start(space, "a");
     runtime.block_on(async {
-        while queue(space).await?.is_empty() {
+        while queue(space).await?.is_empty() && !first.is_finished() {
             sleep(Duration::from_millis(5)).await;
         }
         anyhow::Ok(())

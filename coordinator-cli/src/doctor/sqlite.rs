@@ -26,7 +26,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
         folder.display()
     );
     ensure!(
-        file.is_file() || !file.exists(),
+        file.metadata().ok().is_none_or(|found| found.is_file()),
         "`{path}` is not a file: name one, as in sqlite:fleet.db"
     );
     report.reached = true;
