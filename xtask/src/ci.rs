@@ -19,7 +19,7 @@ const SEEDS: [&str; 2] = ["1", "2"];
 /// How long fresh seeds are simulated.
 const SIMULATION: [&str; 2] = ["--minutes", "5"];
 
-/// One seed of the soak, long enough for each fault to happen. The store follows.
+/// One seed of the soak, which has most kinds of faults; `release-check` has all. The store follows.
 const ONE_MINUTE: [&str; 5] = ["--minutes", "1", "--seed", "1", "--backend"];
 
 /// The argument of the part that runs beside the tests.

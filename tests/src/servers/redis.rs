@@ -196,6 +196,26 @@ impl Redis {
         said.map(Option::unwrap_or_default)
     }
 
+    /// Waits until this replica has all that its primary has now. `WAIT` would not do: since Redis 7.2
+    /// it waits only for the writes of its own connection.
+    pub async fn until_caught_up(&self, primary: &Self) -> Result<(), Error> {
+        let offset = async |server: &Self| {
+            let offset = server.info("replication", "master_repl_offset").await?;
+            let no_number = |_| Error::Missing(format!("`{offset}` is no offset"));
+            offset.parse::<u64>().map_err(no_number)
+        };
+        let (wanted, began) = (offset(primary).await?, Instant::now());
+        self.until_info("replication", "master_link_status", "up")
+            .await?;
+        while offset(self).await? < wanted {
+            if began.elapsed() >= PATIENCE {
+                return Err(Error::Missing("the replica lags behind".to_owned()));
+            }
+            sleep(Duration::from_millis(5)).await;
+        }
+        Ok(())
+    }
+
     /// Waits until `INFO` says this of something. Sentinels close all connections of a server that they
     /// make a replica, ours too.
     pub async fn until_info(&self, section: &str, name: &str, value: &str) -> Result<(), Error> {

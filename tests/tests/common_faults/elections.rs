@@ -21,7 +21,7 @@ pub(crate) const LEAD: &str = "lead x ttl=1000";
 
 /// The ttl of a leader that must keep its lease. Its trust outlasts a second in which it or the server stands still; with
 /// [`TTL`], 570 ms are left when a renewal is due.
-pub(crate) const STEADY_TTL: Duration = Duration::from_secs(2);
+pub(crate) const KEPT_TTL: Duration = Duration::from_secs(2);
 
 /// The span in which a leader that is cut off, or whose death is not seen, has a successor: its ttl, and what a busy
 /// machine adds.

@@ -9,7 +9,7 @@ use coordinator_node::{ElectionConfig, Node, Standing, connect};
 use coordinator_tests::servers::process::now;
 use tokio::time::{sleep, timeout};
 
-use super::elections::STEADY_TTL;
+use super::elections::KEPT_TTL;
 use crate::kit::{
     LONG, Member, Place, Store as _, Tested, longest_overlap, ms, one_owner_each, reigns,
 };
@@ -103,7 +103,7 @@ async fn m4_a_clock_an_hour_off_makes_no_hot_loop_and_no_false_end() -> Tested {
             let node = Node::builder("g")
                 .backend(backend)
                 .member(name)
-                .ttl(STEADY_TTL)
+                .ttl(KEPT_TTL)
                 .start()
                 .await?;
             nodes.push(node);
@@ -111,9 +111,9 @@ async fn m4_a_clock_an_hour_off_makes_no_hot_loop_and_no_false_end() -> Tested {
         let before = place.heartbeats().await?;
         // Each leads in turn, past a ttl.
         for node in &nodes {
-            let election = node.election(ElectionConfig::new("x").ttl(STEADY_TTL));
+            let election = node.election(ElectionConfig::new("x").ttl(KEPT_TTL));
             let leadership = timeout(LONG, election.campaign()).await??;
-            sleep(STEADY_TTL + ms(200)).await;
+            sleep(KEPT_TTL + ms(200)).await;
             assert!(leadership.token().is_ok(), "{} lost it", node.id());
             leadership.resign().await?;
         }

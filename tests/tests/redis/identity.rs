@@ -88,7 +88,7 @@ async fn a_server_that_got_an_older_copy_of_its_data_grants_nothing_at_first() -
     let space = Space::at(server.url());
     let here = locks(&space).await;
     wait_out(&here, "a/lock/x").await;
-    server.ask(&["WAIT", "1", "0"]).await?;
+    copy.until_caught_up(&server).await?;
     copy.promote().await?;
     let granted = acquire(&here, "a/lock/y").await?;
     assert!(matches!(granted, Acquisition::Granted(_)), "{granted:?}");

@@ -55,7 +55,7 @@ async fn e20_a_primary_of_a_cluster_fails_over_without_two_leaders_or_owners() -
         members.push(start("b")?);
         members[1].until("ready").await?;
         all_served(&mut members).await?;
-        primary.ask(&["WAIT", "1", "0"]).await?;
+        replica.until_caught_up(&primary).await?;
         let down = now();
         primary.crash().await?;
         let was_replica = until_promoted(&replica, down).await?;

@@ -13,7 +13,7 @@ use crate::order::Order;
 use crate::{say, shards};
 
 /// So many events a shard has.
-const EVENTS: u64 = 2_000;
+const EVENTS: u64 = 3_000;
 
 /// Runs the shards that are this node's, and applies the events of each, a few at a time, to the hash
 /// that the setting `to` names. Other settings: `store`, the URL of the application's own way to the

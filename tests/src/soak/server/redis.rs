@@ -41,10 +41,9 @@ pub(super) async fn terminate(server: &Redis, which: f64) -> Result<(), String> 
         reason = "a share of some dozens"
     )]
     let at = (which * ids.len() as f64) as usize;
-    match ids.get(at) {
-        // It may have ended by itself meanwhile.
-        Some(id) => drop(server.ask(&["CLIENT", "KILL", "ID", id]).await),
-        None => return Err("there is no connection to end".to_owned()),
+    // Right after a restart there may be none, and this one may have ended by itself meanwhile.
+    if let Some(id) = ids.get(at) {
+        drop(server.ask(&["CLIENT", "KILL", "ID", id]).await);
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use coordinator_tests::servers::process::now;
 use coordinator_tests::servers::{Direction, Mode, Proxy};
 
-use super::{CUT_OFF, STEADY_TTL, TTL, candidate};
+use super::{CUT_OFF, KEPT_TTL, TTL, candidate};
 use crate::kit::{Member, Place, Store as _, Tested, first_of, ms, one_at_a_time, reigns};
 
 /// A leader `a` behind a proxy, and `b`, who waits, on a direct path.
@@ -25,7 +25,7 @@ impl Pair {
         let proxy = Proxy::before(place.server()).await?;
         let mut a = candidate("a", &place.through(&proxy), ttl)?;
         a.until("elected x").await?;
-        let mut b = candidate("b", &place.url(), STEADY_TTL)?;
+        let mut b = candidate("b", &place.url(), KEPT_TTL)?;
         b.until("ready").await?;
         place.until_waiting(1).await?;
         let members = vec![a, b];
@@ -46,7 +46,7 @@ impl Pair {
     async fn healed(&mut self) -> Tested {
         self.proxy.close_client_side().await;
         self.proxy.set(Direction::Both, Mode::Pass);
-        self.members[0].listen(STEADY_TTL).await;
+        self.members[0].listen(KEPT_TTL).await;
         self.members[1].listen(ms(1)).await;
         assert_eq!(self.members[1].count("lost").await, 0);
         assert_eq!(self.members[0].count("lost x").await, 1);

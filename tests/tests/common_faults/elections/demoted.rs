@@ -1,6 +1,6 @@
 //! Primaries that are demoted.
 
-use super::{STEADY_TTL, TTL, campaigning_with};
+use super::{KEPT_TTL, TTL, campaigning_with};
 use crate::kit::{Place, Store as _, Tested, first_of, ms, one_at_a_time, reigns};
 
 /// A primary that is demoted under its leader: the leader steps down by its own clock, nobody leads
@@ -8,7 +8,7 @@ use crate::kit::{Place, Store as _, Tested, first_of, ms, one_at_a_time, reigns}
 #[tokio::test]
 async fn a_demoted_primary_is_stepped_down_from() -> Tested {
     for (server, place) in Place::each_alone().await? {
-        let mut members = campaigning_with(&place, &[("a", STEADY_TTL), ("b", TTL)]).await?;
+        let mut members = campaigning_with(&place, &[("a", KEPT_TTL), ("b", TTL)]).await?;
         Place::demote(&server).await?;
         members[0].until("lost x").await?;
         for member in &mut members {

@@ -1,15 +1,15 @@
 //! Processes that stand still, and work that does.
 
-use super::{CUT_OFF, STEADY_TTL, TTL, campaigning_with};
+use super::{CUT_OFF, KEPT_TTL, TTL, campaigning_with};
 use crate::kit::{Member, Place, Store as _, Tested, ms, one_at_a_time, reigns};
 
 /// E12: a follower that was suspended for longer than a ttl usurps nothing when it goes on.
 #[tokio::test]
 async fn e12_a_follower_that_stood_still_does_not_usurp() -> Tested {
     for place in Place::each_kind_of_lease() {
-        let mut members = campaigning_with(&place, &[("a", STEADY_TTL), ("b", TTL)]).await?;
+        let mut members = campaigning_with(&place, &[("a", KEPT_TTL), ("b", TTL)]).await?;
         members[1].suspend()?;
-        members[0].listen(STEADY_TTL + ms(200)).await;
+        members[0].listen(KEPT_TTL + ms(200)).await;
         members[1].resume()?;
         members[0].listen(TTL * 2).await;
         assert_eq!(members[0].count("lost x").await, 0, "{place}");
@@ -23,7 +23,7 @@ async fn e12_a_follower_that_stood_still_does_not_usurp() -> Tested {
 #[tokio::test]
 async fn e12_a_leader_that_stood_still_acts_no_more() -> Tested {
     for place in Place::each_kind_of_lease() {
-        let mut members = campaigning_with(&place, &[("a", TTL), ("b", STEADY_TTL)]).await?;
+        let mut members = campaigning_with(&place, &[("a", TTL), ("b", KEPT_TTL)]).await?;
         let stopped = members[0].suspend()?;
         let elected = members[1].until("elected x").await?;
         let took = elected.at.saturating_sub(stopped);
@@ -44,7 +44,7 @@ async fn e12_a_leader_that_stood_still_acts_no_more() -> Tested {
 #[tokio::test]
 async fn e21_a_leader_whose_work_is_stuck_is_relieved() -> Tested {
     for place in Place::each() {
-        let (ttl, limit) = (STEADY_TTL, ms(1_000));
+        let (ttl, limit) = (KEPT_TTL, ms(1_000));
         let sound = format!("lead x ttl={} stall={}", ttl.as_millis(), limit.as_millis());
         let stuck = format!("{sound} cool=3000 stuck=1");
         let mut members = vec![Member::start("a", &place.url(), ttl, &[stuck.as_str()])?];

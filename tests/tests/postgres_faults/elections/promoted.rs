@@ -3,7 +3,7 @@
 use coordinator_tests::servers::process::now;
 use coordinator_tests::servers::{Direction, Mode, Postgres, Proxy};
 
-use super::{STEADY_TTL, TTL, candidate};
+use super::{KEPT_TTL, TTL, candidate};
 use crate::kit::{Member, Place, Tested, connect, first_of, ms, one_at_a_time, reigns};
 
 /// E20, I2, I6: the standby does not know of the last term when it is promoted: nobody leads until the
@@ -99,7 +99,7 @@ async fn i8_a_primary_that_is_cut_off_from_its_standby_renews_nothing() -> Teste
         let place = Place::on(&primary)
             .leases(leases)
             .with("max_ttl_seconds", "2");
-        let mut a = candidate("a", &place.url(), STEADY_TTL)?;
+        let mut a = candidate("a", &place.url(), KEPT_TTL)?;
         a.until("elected x").await?;
         a.listen(ms(2_500)).await;
         assert_eq!(a.count("lost x").await, 0, "the standby hears, and answers");
@@ -111,7 +111,7 @@ async fn i8_a_primary_that_is_cut_off_from_its_standby_renews_nothing() -> Teste
             "I8 cut off to lost, {leases}: {:?}",
             lost.at.saturating_sub(cut)
         );
-        assert!(lost.at.saturating_sub(cut) < STEADY_TTL + ms(1_000));
+        assert!(lost.at.saturating_sub(cut) < KEPT_TTL + ms(1_000));
         standby.promote().await?;
         // A static name is let in after it.
         let client = connect(&standby.url()).await?;

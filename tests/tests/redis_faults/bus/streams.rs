@@ -174,7 +174,7 @@ async fn b8_messages_that_a_promoted_replica_lacks_are_told_as_a_gap() -> Tested
         members[0].tell("publish t 20")?;
         members[0].until("published t all, 0 failed").await?;
         members[1].until("got t p 19 ").await?;
-        primary.ask(&["WAIT", "1", "0"]).await?;
+        replica.until_caught_up(&primary).await?;
         stream.set(Direction::Both, Mode::Hold);
         members[0].tell("publish t 20 from=20")?;
         members[0].until("published t all, 0 failed").await?;

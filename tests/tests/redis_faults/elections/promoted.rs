@@ -31,7 +31,7 @@ async fn e20_a_replica_that_knows_too_little_grants_nothing_until_all_trust_has_
             members.push(start("b")?);
             members[1].until("ready").await?;
             place.until_waiting(1).await?;
-            primary.ask(&["WAIT", "1", "0"]).await?;
+            replica.until_caught_up(&primary).await?;
             // From here on the replica hears nothing: of the next term it will not know.
             stream.set(Direction::Both, Mode::Hold);
             members[0].kill()?;
@@ -95,7 +95,7 @@ async fn i8_a_primary_that_is_cut_off_from_the_replica_it_must_have_renews_nothi
         let mut a = Member::start("a", &place.url(), TTL, &[LEAD])?;
         a.until("elected x").await?;
         // A replica that is still empty would be trusted to be new.
-        primary.ask(&["WAIT", "1", "0"]).await?;
+        replica.until_caught_up(&primary).await?;
         let cut = now();
         stream.set(Direction::Both, Mode::Hold);
         replica.promote().await?;

@@ -31,7 +31,7 @@ async fn e20_members_follow_sentinels_to_the_promoted_replica() -> Tested {
         members[1].until("ready").await?;
         place.until_waiting(1).await?;
         // Else an empty replica is trusted to be new.
-        primary.ask(&["WAIT", "1", "0"]).await?;
+        replica.until_caught_up(&primary).await?;
 
         let down = now();
         primary.crash().await?;
@@ -86,7 +86,7 @@ async fn e20_sentinels_promote_a_replica_that_lacks_the_last_writes() -> Tested 
             members.push(start("b")?);
             members[1].until("ready").await?;
             place.until_waiting(1).await?;
-            primary.ask(&["WAIT", "1", "0"]).await?;
+            replica.until_caught_up(&primary).await?;
             // From here on the replica hears nothing: of the next term it will not know.
             stream.set(Direction::Both, Mode::Hold);
             members[0].kill()?;
@@ -140,7 +140,7 @@ async fn i8_members_leave_a_primary_that_sentinels_have_replaced_while_it_runs()
         members.push(Member::start("b", &url, TTL, &[LEAD])?);
         members[1].until("ready").await?;
         place.until_waiting(1).await?;
-        primary.ask(&["WAIT", "1", "0"]).await?;
+        replica.until_caught_up(&primary).await?;
         // Sentinels replace it, as an operator asks: it is not gone.
         let command = ["SENTINEL", "FAILOVER", SENTINEL_NAME];
         sentinels.all()[0].ask(&command).await?;

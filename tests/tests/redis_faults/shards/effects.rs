@@ -11,7 +11,7 @@ use crate::common::shards::workers::{Worker, disturb};
 use crate::kit::{LONG, Place, SHARDS, Store as _, Tested, ms};
 
 /// So many events each shard has.
-const EVENTS: u64 = 2_000;
+const EVENTS: u64 = 3_000;
 
 fn hash(place: &Place) -> String {
     format!("{}:effects", place.name())

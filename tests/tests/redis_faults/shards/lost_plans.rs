@@ -23,7 +23,7 @@ async fn s12_owners_by_plans_that_a_promoted_replica_lacks_stop_and_join_anew() 
         let start = |name: &str| Member::start(name, &url, TTL, &[SERVE]);
         let mut members = vec![start("a")?];
         all_served(&mut members).await?;
-        primary.ask(&["WAIT", "1", "0"]).await?;
+        replica.until_caught_up(&primary).await?;
         // Of what is planned from here on the replica hears nothing.
         stream.set(Direction::Both, Mode::Hold);
         members.push(start("b")?);
