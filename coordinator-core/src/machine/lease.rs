@@ -67,6 +67,7 @@ struct Leading {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Draining {
+    since: Moment,
     deadline: Moment,
     next: Option<MemberId>,
 }
@@ -167,7 +168,7 @@ impl Lease {
             Event::Released { request } => self.released(request),
             Event::Failed { request, kind } => self.failed(now, request, kind),
             Event::Progress { at } => self.progressed(at),
-            Event::Drain { within, next } => self.drain(now + within, next),
+            Event::Drain { within, next } => self.drain(now, now + within, next),
             Event::TrustEnded { cause } => self.lose(cause),
             Event::WorkStopped => self.work_stopped(now),
         }
@@ -287,9 +288,11 @@ impl Lease {
         self.set_renewal(renewal);
     }
 
-    /// Whether the work has stalled (W3). While it drains, the drain deadline applies instead.
+    /// Whether the work has stalled (W3). The time of a drain does not count, because its deadline
+    /// applies instead. But a drain does not revive work that had stalled before.
     fn stalled(&self, now: Moment, term: &Leading) -> bool {
-        let limit = self.config.stall_limit.filter(|_| term.draining.is_none());
+        let now = term.draining.as_ref().map_or(now, |drain| drain.since);
+        let limit = self.config.stall_limit;
         limit.is_some_and(|limit| now.since(term.progress) > limit)
     }
 
@@ -453,7 +456,7 @@ impl Lease {
 
     /// Starts to drain the work. If that is requested twice, the earlier deadline holds, and the
     /// latest successor. The end of trust still comes before either (W2).
-    fn drain(&mut self, deadline: Moment, next: Option<MemberId>) {
+    fn drain(&mut self, since: Moment, deadline: Moment, next: Option<MemberId>) {
         let Phase::Leading(term) = &mut self.phase else {
             return;
         };
@@ -465,7 +468,13 @@ impl Lease {
                 }
                 draining.deadline = deadline;
             }
-            None => term.draining = Some(Draining { deadline, next }),
+            None => {
+                term.draining = Some(Draining {
+                    since,
+                    deadline,
+                    next,
+                })
+            }
         }
         self.actions.push(Action::Drain { deadline });
     }

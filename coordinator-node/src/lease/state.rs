@@ -35,6 +35,8 @@ pub(crate) struct LeaseState {
     /// Notified when the pause ends, and when the lease is lost.
     resumed: Notify,
     draining: CancellationToken,
+    /// The time of a drain does not count as a stall (W3).
+    draining_since: OnceLock<Moment>,
     /// The last progress, in nanoseconds since the clock's origin.
     progress: AtomicU64,
     /// The number of pending `until_drain` and `tick` calls: work that waits for input is not
@@ -75,6 +77,7 @@ impl LeaseState {
             paused: AtomicBool::new(false),
             resumed: Notify::new(),
             draining: CancellationToken::new(),
+            draining_since: OnceLock::new(),
             progress: AtomicU64::new(nanos(now)),
             waiting: AtomicU32::new(0),
             next_tick: Mutex::new(None),
@@ -145,6 +148,7 @@ impl LeaseState {
 
     /// Asks the work to finish.
     pub(crate) fn drain(&self) {
+        self.draining_since.get_or_init(|| self.clock.now());
         self.draining.cancel();
     }
 
@@ -358,7 +362,8 @@ impl LeaseState {
     }
 
     fn stalled(&self, now: Moment) -> bool {
-        let limit = self.stall_limit.filter(|_| !self.is_draining());
+        let now = self.draining_since.get().copied().unwrap_or(now);
+        let limit = self.stall_limit;
         limit.is_some_and(|limit| now.since(self.last_progress()) > limit)
     }
 

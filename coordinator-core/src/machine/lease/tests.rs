@@ -434,6 +434,23 @@ fn a_stalled_term_is_not_renewed_and_ends_within_the_limit_and_a_ttl() {
 
 /// W3.
 #[test]
+fn a_drain_renews_work_only_if_that_had_not_stalled_before() {
+    for (begins, is_renewed) in [(1.0, true), (3.0, false)] {
+        let stall_limit = Some(Duration::from_secs(2));
+        let mut lease = leader_of(Config {
+            stall_limit,
+            ..config(Patience::Wait)
+        });
+        let (within, next) = (Duration::from_secs(20), None);
+        drop(lease.step(at(begins), Event::Drain { within, next }));
+        let actions = lease.step(at(4.0), Event::Tick);
+        let renews = matches!(actions[..], [Action::Renew { .. }]);
+        assert_eq!(renews, is_renewed, "a drain after {begins} s");
+    }
+}
+
+/// W3.
+#[test]
 fn a_stalled_term_is_saved_by_progress_before_trust_ends() {
     let stall_limit = Some(Duration::from_secs(2));
     let mut lease = leader_of(Config {
