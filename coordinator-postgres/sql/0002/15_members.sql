@@ -69,27 +69,35 @@ begin
     end if;
     select * into told from {schema}.terms();
     moment := clock_timestamp();
-    -- Versions and lives are consistent, because one statement reads them.
+    -- Versions and lives are consistent, because one statement reads them. Every member asks after each
+    -- change, so the group is scanned only once, unless somebody is due.
     return query with asked as materialized (
         select g.members, g.reports,
             told.memory is distinct from known_memory or g.members < known_members or g.reports < known_reports as is_whole
         from {schema}.member_group as g where g.id = the_group
     ), unended as materialized ( -- else a plan without statistics counts them again for each life
-        select count(*) as unended, min(m.expires_at) filter (where m.expires_at > moment) as first_expiry
+        select count(*) as unended, min(m.expires_at) filter (where m.expires_at > moment) as first_expiry,
+            bool_or(m.expires_at <= moment) as has_due
         from {schema}.member as m where m.group_id = the_group and m.ended_at is null
     ), wanted as materialized (
         select c.member_id, c.incarnation from asked as a, {schema}.member_change as c
             where not a.is_whole and c.group_id = the_group and c.changed > known_members + known_reports
         union
-        select m.member_id, m.incarnation from asked as a, {schema}.member as m
-            where m.group_id = the_group and (a.is_whole or m.member_id = own or m.ended_at is null and m.expires_at <= moment)
+        select m.member_id, m.incarnation from {schema}.member as m where m.group_id = the_group and m.member_id = own
+        union
+        select m.member_id, m.incarnation from {schema}.member as m
+            where (select a.is_whole or u.has_due from asked as a, unended as u) and m.group_id = the_group
+                and ((select a.is_whole from asked as a) or m.ended_at is null and m.expires_at <= moment)
     )
     select told.memory, a.members, a.reports, a.is_whole, {schema}.clock_micros(moment), {schema}.clock_micros(u.first_expiry), u.unended,
         {schema}.clock_micros(coalesce(m.ended_at, m.expires_at)), m.name, m.incarnation, m.instance, m.fixed, m.evicted, m.ttl, m.beat,
         case when m.ended_at is not null then 'ended' when m.expires_at <= moment then 'due' else 'live' end, m.reason, m.flaps,
         m.metadata, m.zone, m.weight, m.keyspaces, m.format, m.report_keyspaces, m.report_seen, m.report_draining
     from asked as a cross join unended as u left join (
-        wanted as w join {schema}.member as m on m.group_id = the_group and m.member_id = w.member_id and m.incarnation = w.incarnation
+        wanted as w cross join lateral (
+            select * from {schema}.member as m where m.group_id = the_group and m.member_id = w.member_id and m.incarnation = w.incarnation
+            offset 0 -- by the primary key: a hash join would scan the group
+        ) as m
     ) on true;
 end $$;
 
