@@ -413,6 +413,7 @@ async fn a_writer_that_holds_a_start_up_is_evicted_where_that_is_asked_for() {
     let queued = tokio::spawn(async move { bystander.batch_execute(&queued).await });
     let blocks = "select from pg_locks where pg_backend_pid() = any(pg_blocking_pids(pid))";
     while writer.query(blocks, &[]).await.expect("locks").is_empty() {
+        assert!(!queued.is_finished(), "it has not waited");
         sleep(Duration::from_millis(5)).await;
     }
     // The mark of a clean release would wait behind the writer, as a start does.
@@ -428,9 +429,9 @@ async fn a_writer_that_holds_a_start_up_is_evicted_where_that_is_asked_for() {
         }
     };
     let later = timeout(AT_LAST, asks).await;
+    assert!(later.expect("the writer is ended") > token);
     let queued = queued.await.expect("its task");
     queued.expect("who only waits is not ended");
-    assert!(later.expect("the writer is ended") > token);
     let named = format!("writers=[{pid}]");
     let said = warnings.until(&[&named, "key=k "], SOON).await;
     assert!(said.contains("evicted=true"), "{said}");
