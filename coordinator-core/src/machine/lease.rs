@@ -153,11 +153,15 @@ impl Lease {
     /// Handles one event, and returns the actions to perform, in order.
     #[must_use]
     pub fn step(&mut self, now: Moment, event: Event) -> Vec<Action> {
+        // Progress is reported when a renewal is due, and must count for that renewal (W3).
+        if let Event::Progress { at } = event {
+            self.progressed(at);
+        }
         // Expired deadlines come first: an answer that was in the queue when trust ended extends
         // nothing (T2).
         self.tick(now);
         match event {
-            Event::Tick => {}
+            Event::Tick | Event::Progress { .. } => {}
             Event::Turn => self.turn(now),
             Event::Alarm => self.alarmed(now),
             Event::Withdraw => self.withdraw(now),
@@ -167,7 +171,6 @@ impl Lease {
             Event::Gone { request } => self.gone(now, request),
             Event::Released { request } => self.released(request),
             Event::Failed { request, kind } => self.failed(now, request, kind),
-            Event::Progress { at } => self.progressed(at),
             Event::Drain { within, next } => self.drain(now, now + within, next),
             Event::TrustEnded { cause } => self.lose(cause),
             Event::WorkStopped => self.work_stopped(now),
@@ -473,7 +476,7 @@ impl Lease {
                     since,
                     deadline,
                     next,
-                })
+                });
             }
         }
         self.actions.push(Action::Drain { deadline });

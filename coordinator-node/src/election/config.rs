@@ -35,8 +35,8 @@ pub struct ElectionConfig {
     /// How long the work has to finish when it is asked to; the node's drain timeout by default.
     pub drain_timeout: Option<Duration>,
     /// If set, this member leads only while the work reports progress at least this often, by
-    /// `progress` or `tick`. A stuck leader then leads no longer than this and a ttl. Off by
-    /// default.
+    /// `progress` or `tick`. A stuck leader then leads no longer than this and a ttl; if it is asked
+    /// to finish before the limit has passed, the drain timeout comes on top. Off by default.
     pub stall_limit: Option<Duration>,
     /// If set, the members elect the leader by vote over the bus, instead of asking the store for a
     /// lease. The ttl is then the window of the election, 2 s by default, and must be the same for

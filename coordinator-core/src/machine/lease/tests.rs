@@ -463,6 +463,19 @@ fn a_stalled_term_is_saved_by_progress_before_trust_ends() {
     assert!(matches!(actions[..], [Action::Renew { .. }]), "{actions:?}");
 }
 
+/// W3: the driver reports progress only at the machine's deadlines.
+#[test]
+fn work_that_makes_progress_is_renewed_however_short_its_stall_limit() {
+    let stall_limit = Some(Duration::from_millis(100));
+    let mut lease = leader_of(Config {
+        stall_limit,
+        ..config(Patience::Wait)
+    });
+    let now = lease.deadline().unwrap();
+    let actions = lease.step(now, Event::Progress { at: now });
+    assert!(matches!(actions[..], [Action::Renew { .. }]), "{actions:?}");
+}
+
 /// W4, E19.
 #[test]
 fn a_withdrawn_campaign_hands_back_a_grant_that_was_under_way() {
