@@ -9,6 +9,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// Each shard has so many keys.
 const KEYS: u64 = 5;
 
+/// So many events each shard has.
+pub const EVENTS: u64 = 3_000;
+
 /// The key of a shard's event with this number, counted from 1.
 pub fn key(shard: u16, number: u64) -> String {
     format!("{shard}.{}", number * 7_919 % KEYS)

@@ -196,8 +196,8 @@ impl Redis {
         said.map(Option::unwrap_or_default)
     }
 
-    /// Waits until this replica has all that its primary has now. `WAIT` would not do: since Redis 7.2
-    /// it waits only for the writes of its own connection.
+    /// Waits until this replica has all that its primary has now. `WAIT` would not do: it
+    /// promises to wait only for the writes of its own connection.
     pub async fn until_caught_up(&self, primary: &Self) -> Result<(), Error> {
         let offset = async |server: &Self| {
             let offset = server.info("replication", "master_repl_offset").await?;

@@ -38,7 +38,10 @@ pub(crate) async fn campaigning(place: &Place, names: &[&str]) -> Tested<Vec<Mem
 }
 
 /// The same, each with a ttl of its own.
-async fn campaigning_with(place: &Place, candidates: &[(&str, Duration)]) -> Tested<Vec<Member>> {
+pub(crate) async fn campaigning_with(
+    place: &Place,
+    candidates: &[(&str, Duration)],
+) -> Tested<Vec<Member>> {
     let mut members = Vec::new();
     for (number, (name, ttl)) in candidates.iter().enumerate() {
         let mut member = candidate(name, &place.url(), *ttl)?;
@@ -47,9 +50,10 @@ async fn campaigning_with(place: &Place, candidates: &[(&str, Duration)]) -> Tes
         } else {
             member.until("ready").await?;
         }
+        // One at a time, so that they wait in this order.
+        place.until_waiting(number).await?;
         members.push(member);
     }
-    place.until_waiting(candidates.len() - 1).await?;
     Ok(members)
 }
 

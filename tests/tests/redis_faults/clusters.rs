@@ -6,9 +6,10 @@ use coordinator_tests::servers::Redis;
 use coordinator_tests::servers::process::now;
 use coordinator_tests::servers::redis::Cluster;
 
+use crate::common::elections::candidate;
 use crate::kit::{
-    Member, Place, STEADY_LEAD, STEADY_TTL, Tested, all_served, first_of, gaps, got, ms,
-    one_at_a_time, one_owner_each, reigns, rise, until_promoted, wanted_clients,
+    Member, Place, RESTART_TTL, Tested, all_served, first_of, gaps, got, ms, one_at_a_time,
+    one_owner_each, reigns, rise, until_promoted, wanted_clients,
 };
 
 /// A ttl at which a test need not wait for long, and the longest.
@@ -196,23 +197,23 @@ async fn b8_a_live_topic_of_a_cluster_is_heard_from_the_next_primary() -> Tested
 #[tokio::test]
 async fn i1_a_slot_that_moves_is_a_new_memory_and_its_holder_leads_on() -> Tested {
     // So long that the quarantine outlasts the last lease of the holder.
-    let longest = STEADY_TTL * 2;
+    let longest = RESTART_TTL * 2;
     for client in wanted_clients() {
         let Some(cluster) = Cluster::start(3, &[]).await? else {
             return Ok(());
         };
         let url = Place::on(client, &cluster.nodes()[0])
-            .with("max_ttl_seconds", "6")
+            .max_ttl(longest)
             .with("trust_empty_store", "true")
             .at(&cluster.url());
-        let mut members = vec![Member::start("a", &url, STEADY_TTL, &[STEADY_LEAD])?];
+        let mut members = vec![candidate("a", &url, RESTART_TTL)?];
         members[0].until("elected x").await?;
-        members.push(Member::start("b", &url, STEADY_TTL, &[STEADY_LEAD])?);
+        members.push(candidate("b", &url, RESTART_TTL)?);
         members[1].until("ready").await?;
         let moved = now();
         cluster.move_slot_of(TAG).await?;
         let took = now().saturating_sub(moved);
-        members[0].listen(STEADY_TTL).await;
+        members[0].listen(RESTART_TTL).await;
         assert_eq!(
             members[0].count("lost x").await,
             0,

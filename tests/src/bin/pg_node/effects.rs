@@ -7,13 +7,10 @@ use std::time::Duration;
 use coordinator_node::{BoxError, Node, OwnedShard};
 use coordinator_redis::{RedisBackend, RedisConfig};
 use coordinator_servers::Talk;
-use coordinator_tests::effects::{Effect, key};
+use coordinator_tests::effects::{EVENTS, Effect, key};
 
 use crate::order::Order;
 use crate::{say, shards};
-
-/// So many events a shard has.
-const EVENTS: u64 = 3_000;
 
 /// Runs the shards that are this node's, and applies the events of each, a few at a time, to the hash
 /// that the setting `to` names. Other settings: `store`, the URL of the application's own way to the

@@ -3,7 +3,7 @@
 use coordinator_node::{Bytes, Node, Topic};
 use coordinator_tests::servers::{Direction, Mode, Proxy};
 
-use crate::kit::{Place, STEADY_TTL, Tested, wanted_clients};
+use crate::kit::{Place, RESTART_TTL, Tested, wanted_clients};
 
 /// What is large has a connection of its own: no renewal waits behind it.
 #[tokio::test]
@@ -16,7 +16,7 @@ async fn b7_a_large_message_on_a_slow_network_costs_no_lease() -> Tested {
             let place = place.with("durable", durable);
             let proxy = Proxy::before(place.server()).await?;
             let url = place.at(&proxy.url(place.server()));
-            let node = Node::builder("g").url(url).ttl(STEADY_TTL).start().await?;
+            let node = Node::builder("g").url(url).ttl(RESTART_TTL).start().await?;
             let held = node.lock("l").acquire().await?;
             proxy.set(Direction::ToServer, Mode::Throttle(1_000_000));
             let topic = Topic::<Bytes>::named("t".to_owned());

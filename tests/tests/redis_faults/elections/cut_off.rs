@@ -7,19 +7,17 @@ use tokio::time::timeout;
 
 use super::AT_ONCE;
 use crate::common::bus::until_it_succeeds;
-use crate::kit::{
-    LONG, MEMORY, Member, Place, STEADY_LEAD, STEADY_TTL, Store as _, Tested, ms, one_at_a_time,
-    reigns,
-};
+use crate::common::elections::candidate;
+use crate::kit::{LONG, MEMORY, Place, RESTART_TTL, Store as _, Tested, ms, one_at_a_time, reigns};
 
 /// E6: an administrator ends the leader's connections, or the network resets them. A lease is no
 /// connection: the leader is connected again before its trust has ended, and leads on.
 #[tokio::test]
 async fn e6_a_leader_whose_connections_are_ended_leads_on() -> Tested {
     for (server, place) in Place::each_on(MEMORY).await? {
-        let place = place.steady().with("trust_empty_store", "true");
+        let place = place.max_ttl(RESTART_TTL).with("trust_empty_store", "true");
         let proxy = Proxy::before(place.server()).await?;
-        let start = |name, url: String| Member::start(name, &url, STEADY_TTL, &[STEADY_LEAD]);
+        let start = |name, url: String| candidate(name, &url, RESTART_TTL);
         let mut members = vec![start("a", place.through(&proxy))?];
         members[0].until("elected x").await?;
         members.push(start("b", place.url())?);
@@ -34,7 +32,7 @@ async fn e6_a_leader_whose_connections_are_ended_leads_on() -> Tested {
                 }
             }
             // A renewal is due in each round.
-            members[0].listen(STEADY_TTL / 2).await;
+            members[0].listen(RESTART_TTL / 2).await;
         }
         members[1].listen(ms(1)).await;
         for member in &mut members {

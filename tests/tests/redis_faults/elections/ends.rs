@@ -1,17 +1,19 @@
 //! Leaders that end in turn.
 
 use super::AT_ONCE;
-use crate::kit::{
-    Member, Place, STEADY_LEAD, STEADY_TTL, Store as _, Tested, campaigning_steadily,
-    one_at_a_time, reigns,
-};
+use crate::common::elections::{campaigning_with, candidate};
+use crate::kit::{Place, RESTART_TTL, Store as _, Tested, one_at_a_time, reigns};
 
 /// L3, D2: those who wait lead in the order in which they came, each pushed by the one before.
 #[tokio::test]
 async fn l3_those_who_wait_lead_in_the_order_in_which_they_came() -> Tested {
     for place in Place::each() {
         // A waiter has a quarter of its ttl to take its turn.
-        let mut members = campaigning_steadily(&place, &["a", "b", "c", "d"]).await?;
+        let mut members = campaigning_with(
+            &place,
+            &["a", "b", "c", "d"].map(|name| (name, RESTART_TTL)),
+        )
+        .await?;
         for leader in 0..3 {
             members[leader].tell("resign x")?;
             let resigned = members[leader].until("resigned x").await?;
@@ -24,16 +26,11 @@ async fn l3_those_who_wait_lead_in_the_order_in_which_they_came() -> Tested {
         let order: Vec<_> = all.iter().map(|reign| reign.member.as_str()).collect();
         assert_eq!(order, ["a", "b", "c", "d"]);
         // And a death is noticed by the next one's own timer.
-        members.push(Member::start(
-            "e",
-            &place.url(),
-            STEADY_TTL,
-            &[STEADY_LEAD],
-        )?);
+        members.push(candidate("e", &place.url(), RESTART_TTL)?);
         place.until_waiting(1).await?;
         let killed = members[3].kill()?;
         let elected = members[4].until("elected x").await?;
-        assert!(elected.at.saturating_sub(killed) < STEADY_TTL + AT_ONCE);
+        assert!(elected.at.saturating_sub(killed) < RESTART_TTL + AT_ONCE);
     }
     Ok(())
 }

@@ -4,9 +4,9 @@ use coordinator_tests::servers::process::now;
 use coordinator_tests::servers::{Direction, Mode, Proxy, Redis};
 
 use super::{LEAD, TTL};
+use crate::common::elections::candidate;
 use crate::kit::{
-    Member, Place, STEADY_LEAD, STEADY_TTL, Store as _, Tested, ms, one_at_a_time, reigns,
-    wanted_clients,
+    Member, Place, RESTART_TTL, Store as _, Tested, ms, one_at_a_time, reigns, wanted_clients,
 };
 
 /// E20, I2, I6, I7, K1: the replica does not know of the last term when it is promoted, and takes the old
@@ -23,9 +23,9 @@ async fn e20_a_replica_that_knows_too_little_grants_nothing_until_all_trust_has_
             let replica = Redis::replica_of(&primary, stream.port(), &[]).await?;
             // What members reach: first the one, then the other.
             let front = Proxy::to(primary.address())?;
-            let place = Place::on(client, &primary).steady();
+            let place = Place::on(client, &primary).max_ttl(RESTART_TTL);
             let url = place.through(&front);
-            let start = |name: &str| Member::start(name, &url, STEADY_TTL, &[STEADY_LEAD]);
+            let start = |name: &str| candidate(name, &url, RESTART_TTL);
             let mut members = vec![start("a")?];
             members[0].until("elected x").await?;
             members.push(start("b")?);
@@ -46,7 +46,7 @@ async fn e20_a_replica_that_knows_too_little_grants_nothing_until_all_trust_has_
             let mut since = down;
             if survivor {
                 // It trusts still, and the store knows of nobody later: it leads on (I6).
-                members[1].listen(STEADY_TTL + ms(1_000)).await;
+                members[1].listen(RESTART_TTL + ms(1_000)).await;
                 assert_eq!(members[1].count("lost x").await, 0);
                 since = members[1].kill()?;
             } else {
@@ -56,10 +56,10 @@ async fn e20_a_replica_that_knows_too_little_grants_nothing_until_all_trust_has_
             let took = elected.at.saturating_sub(since);
             println!("E20 promoted to next, {client}, holder survives {survivor}: {took:?}");
             assert!(
-                elected.at.saturating_sub(down) >= STEADY_TTL,
+                elected.at.saturating_sub(down) >= RESTART_TTL,
                 "no quarantine"
             );
-            assert!(took < STEADY_TTL + ms(2_500), "{took:?}");
+            assert!(took < RESTART_TTL + ms(2_500), "{took:?}");
             members[2].listen(ms(300)).await;
             one_at_a_time(&reigns(&mut members, "x").await, 3);
         }

@@ -4,9 +4,9 @@ use coordinator_tests::servers::Redis;
 use coordinator_tests::servers::process::now;
 
 use super::campaigning;
+use crate::common::elections::campaigning_with;
 use crate::kit::{
-    MEMORY, Place, STEADY_TTL, Tested, campaigning_steadily, first_of, ms, one_at_a_time, reigns,
-    wanted_clients,
+    MEMORY, Place, RESTART_TTL, Tested, first_of, ms, one_at_a_time, reigns, wanted_clients,
 };
 
 /// The namespace's longest ttl, and so its quarantine.
@@ -53,18 +53,19 @@ async fn e7_after_each_restart_of_a_server_that_remembers_one_leads_and_nobody_h
 async fn e20_a_server_that_comes_back_empty_costs_no_term_and_grants_nothing_in_quarantine()
 -> Tested {
     for (server, place) in Place::each_on(&[]).await? {
-        let place = place.steady();
-        let mut members = campaigning_steadily(&place, &["a", "b", "c"]).await?;
+        let place = place.max_ttl(RESTART_TTL);
+        let mut members =
+            campaigning_with(&place, &["a", "b", "c"].map(|name| (name, RESTART_TTL))).await?;
         for _ in 0..2 {
             let down = now();
             server.restart().await?;
             let away = now().saturating_sub(down);
             // Until the quarantine has passed.
-            members[0].listen(STEADY_TTL + ms(1_000)).await;
+            members[0].listen(RESTART_TTL + ms(1_000)).await;
             let lost = members[0].count("lost x").await;
             assert_eq!(
                 lost, 0,
-                "the server was away for {away:?}, and the ttl is {STEADY_TTL:?}"
+                "the server was away for {away:?}, and the ttl is {RESTART_TTL:?}"
             );
         }
         let down = now();
@@ -75,8 +76,8 @@ async fn e20_a_server_that_comes_back_empty_costs_no_term_and_grants_nothing_in_
         let (_, elected) = first_of(&mut members[1..], "elected x").await?;
         let took = elected.at.saturating_sub(down);
         println!("E20 empty server to next, with a longest ttl of 3 s, {place}: {took:?}");
-        assert!(took >= STEADY_TTL, "no quarantine: {took:?}");
-        assert!(took < away + STEADY_TTL + ms(2_500), "{took:?}");
+        assert!(took >= RESTART_TTL, "no quarantine: {took:?}");
+        assert!(took < away + RESTART_TTL + ms(2_500), "{took:?}");
         for member in &mut members[1..] {
             member.listen(ms(300)).await;
         }
@@ -92,10 +93,11 @@ async fn e20_a_server_that_comes_back_empty_costs_no_term_and_grants_nothing_in_
 #[tokio::test]
 async fn e20_a_flush_costs_no_term_and_grants_nothing_in_quarantine() -> Tested {
     for (server, place) in Place::each_on(&[]).await? {
-        let place = place.steady();
-        let mut members = campaigning_steadily(&place, &["a", "b"]).await?;
+        let place = place.max_ttl(RESTART_TTL);
+        let mut members =
+            campaigning_with(&place, &["a", "b"].map(|name| (name, RESTART_TTL))).await?;
         server.ask(&["FLUSHALL"]).await?;
-        members[0].listen(STEADY_TTL + ms(1_000)).await;
+        members[0].listen(RESTART_TTL + ms(1_000)).await;
         assert_eq!(members[0].count("lost x").await, 0, "it leads on");
         members[0].kill()?;
         let down = now();
@@ -103,7 +105,7 @@ async fn e20_a_flush_costs_no_term_and_grants_nothing_in_quarantine() -> Tested 
         let elected = members[1].until("elected x").await?;
         let took = elected.at.saturating_sub(down);
         println!("E20 flush to next, with a longest ttl of 3 s, {place}: {took:?}");
-        assert!(took >= STEADY_TTL, "no quarantine: {took:?}");
+        assert!(took >= RESTART_TTL, "no quarantine: {took:?}");
         members[1].listen(ms(300)).await;
         one_at_a_time(&reigns(&mut members, "x").await, 2);
     }
@@ -139,8 +141,9 @@ async fn i5_an_empty_server_is_waited_for_unless_it_is_to_be_trusted() -> Tested
 #[tokio::test]
 async fn i6_a_server_that_restarts_faster_than_its_quarantine_grants_nothing() -> Tested {
     for (server, place) in Place::each_on(&[]).await? {
-        let place = place.steady();
-        let mut members = campaigning_steadily(&place, &["a", "b"]).await?;
+        let place = place.max_ttl(RESTART_TTL);
+        let mut members =
+            campaigning_with(&place, &["a", "b"].map(|name| (name, RESTART_TTL))).await?;
         members[0].kill()?;
         for _ in 0..5 {
             server.restart().await?;

@@ -4,18 +4,19 @@ use coordinator_node::{LockConfig, Node};
 use coordinator_servers::Talk;
 use tokio::time::timeout;
 
-use crate::kit::{LONG, Member, Place, STEADY_LEAD, STEADY_TTL, Store as _, Tested, chain, ms};
+use crate::common::elections::candidate;
+use crate::kit::{LONG, Place, RESTART_TTL, Store as _, Tested, chain, ms};
 
 /// Scripts that the server has forgotten are given to it again.
 #[tokio::test]
 async fn scripts_that_are_flushed_are_loaded_again_and_nobody_notices() -> Tested {
     for (server, place) in Place::each_on(&[]).await? {
         let place = place.with("trust_empty_store", "true");
-        let mut member = Member::start("a", &place.url(), STEADY_TTL, &[STEADY_LEAD])?;
+        let mut member = candidate("a", &place.url(), RESTART_TTL)?;
         member.until("elected x").await?;
         for _ in 0..10 {
             server.ask(&["SCRIPT", "FLUSH"]).await?;
-            member.listen(STEADY_TTL / 8).await;
+            member.listen(RESTART_TTL / 8).await;
         }
         assert_eq!(member.count("lost x").await, 0);
         assert_eq!(member.count("error").await, 0);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use anyhow::Context;
 use coordinator_servers::{Reply, Talk};
@@ -110,7 +111,15 @@ impl Store for Place {
     }
 }
 
+/// A ttl that outlasts a restart of the server on a busy machine: a holder has 1.7 s for each renewal.
+pub(crate) const RESTART_TTL: Duration = Duration::from_secs(3);
+
 impl Place {
+    /// Sets the longest ttl, in whole seconds, and so the quarantine.
+    pub(crate) fn max_ttl(self, ttl: Duration) -> Self {
+        self.with("max_ttl_seconds", &ttl.as_secs().to_string())
+    }
+
     /// In the server that all tests share, which is trusted to be new where it is empty; none without
     /// one.
     pub(crate) fn shared(client: &str) -> Option<Self> {

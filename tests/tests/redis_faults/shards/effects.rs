@@ -3,15 +3,12 @@
 use std::collections::BTreeMap;
 
 use coordinator_servers::Talk;
-use coordinator_tests::effects::{Effect, key};
+use coordinator_tests::effects::{EVENTS, Effect, key};
 use coordinator_tests::servers::process::now;
 use tokio::time::sleep;
 
 use crate::common::shards::workers::{Worker, disturb};
 use crate::kit::{LONG, Place, SHARDS, Store as _, Tested, ms};
-
-/// So many events each shard has.
-const EVENTS: u64 = 3_000;
 
 fn hash(place: &Place) -> String {
     format!("{}:effects", place.name())
