@@ -118,10 +118,8 @@ impl Endpoint {
         check_signs(url)?;
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let query = Query::parse(query)?;
-        let (rest, login) = match rest.rsplit_once('@') {
-            Some((login, rest)) => (rest, Login::parse(login)?),
-            None => (rest, query.login("user", "pass")),
-        };
+        let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
+        let login = Login::parse(login, &query)?;
         let (hosts, path) = rest.split_once('/').unwrap_or((rest, ""));
         let path = decoded(path)?;
         // Valkey speaks the same protocol, and has its own URL schemes.
@@ -188,13 +186,15 @@ impl Endpoint {
 }
 
 impl Login {
-    fn parse(text: &str) -> Result<Self, ConnectError> {
+    /// Parses `user:password`. The parameters `user` and `pass` supply what it leaves out.
+    fn parse(text: &str, query: &Query<'_>) -> Result<Self, ConnectError> {
+        let parameter = |name| query.get(name).map(str::to_owned);
         let (user, password) = match text.split_once(':') {
             Some((user, password)) => (user, Some(decoded(password)?)),
-            None => (text, None),
+            None => (text, parameter("pass")),
         };
         let user = Some(decoded(user)?).filter(|user| !user.is_empty());
-        Ok(Self::of(user, password))
+        Ok(Self::of(user.or_else(|| parameter("user")), password))
     }
 
     /// A user without a password gets an empty one, so that the client logs in: otherwise the
@@ -401,6 +401,18 @@ mod tests {
                 Endpoint::parse(url).unwrap().login,
                 login(Some("me"), Some(""))
             );
+        }
+    }
+
+    #[test]
+    fn parameters_supply_what_the_login_leaves_out() {
+        for url in [
+            "redis://me@h?pass=x",
+            "redis://:x@h?user=me",
+            "redis://me:x@h?user=other&pass=y",
+        ] {
+            let parsed = Endpoint::parse(url).unwrap();
+            assert_eq!(parsed.login, login(Some("me"), Some("x")), "{url}");
         }
     }
 
