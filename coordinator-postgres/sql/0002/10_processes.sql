@@ -100,10 +100,14 @@ create procedure {schema}.process_watch(the_lock bigint, patience bigint, inout 
 declare
     ends_at timestamptz := clock_timestamp() + patience * interval '1 millisecond';
     is_free boolean;
+    all_ended boolean := false;
 begin
-    perform {schema}.end_dead_members(500);
-    commit;
     loop
+        -- Only briefly, and again in each round: a locked group must not delay the news of the next death.
+        if not all_ended then
+            all_ended := {schema}.end_dead_members(10);
+            commit;
+        end if;
         perform pg_catalog.set_config('lock_timeout', least(patience, 500)::text, true);
         begin
             perform pg_catalog.pg_advisory_xact_lock(the_lock);

@@ -292,6 +292,10 @@ async fn a_death_whose_members_end_late(others: usize) {
         where query like '%process_watch%' and pid <> pg_backend_pid() and application_name like $1 || '/%'";
     let cancelled = server.query(watching, &[&schema.name()]).await;
     assert!(!cancelled.expect("cancelled").is_empty());
+    if others > 1 {
+        // Both have found the group locked, and have gone on to watch each other.
+        until_watched(&server, &schema, 2).await;
+    }
     server.batch_execute("commit").await.expect("committed");
     assert!(b.sees_dead_soon(&a).await);
 }
