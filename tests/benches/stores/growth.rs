@@ -28,7 +28,8 @@ pub(crate) async fn measure(
 ) -> anyhow::Result<Vec<Figure>> {
     let (few, many) = (100, if effort.is_quick { 1_000 } else { 10_000 });
     let rounds = effort.rounds(500);
-    let node = Node::builder("growth").backend(connect(url).await?);
+    let backend = connect(url).await?;
+    let node = Node::builder("growth").backend(backend.clone());
     let node = node.start().await?;
     let mut figures = Vec::new();
 
@@ -62,15 +63,19 @@ pub(crate) async fn measure(
         &pairs,
     ));
 
+    node.shutdown().await?;
+
     let few = 256;
     let many = if effort.is_quick { 2_560 } else { 25_600 };
-    let (of_few, of_many) = (serve(&node, few).await?, serve(&node, many).await?);
+    let mut pairs = Vec::new();
+    for turn in 0..TURNS {
+        let of_few = serve(&backend, turn, few).await?;
+        pairs.push((of_few, serve(&backend, turn, many).await?));
+    }
     figures.push(grown(
         &format!("until a member works on all shards of a new keyspace: of {few} (raw), of {many}"),
-        &[(of_few, of_many)],
+        &pairs,
     ));
-    // All work on shards is ended here, and not drained.
-    drop(node.shutdown().await);
     Ok(figures)
 }
 
@@ -137,7 +142,10 @@ async fn publish(node: &Node, rounds: usize) -> anyhow::Result<f64> {
     Ok(median(spans))
 }
 
-async fn serve(node: &Node, shards: u16) -> anyhow::Result<f64> {
+/// In a group of its own, so that no earlier keyspace is in the way.
+async fn serve(backend: &Backend, turn: usize, shards: u16) -> anyhow::Result<f64> {
+    let node = Node::builder(format!("serve-{turn}-{shards}")).backend(backend.clone());
+    let node = node.start().await?;
     let (begun, all) = (Arc::new(AtomicUsize::new(0)), Arc::new(Notify::new()));
     let (server, told) = (node.clone(), all.clone());
     let config = ShardConfig::new(format!("of-{shards}"), shards);
@@ -156,5 +164,7 @@ async fn serve(node: &Node, shards: u16) -> anyhow::Result<f64> {
     });
     let served = timeout(PATIENCE, all.notified()).await;
     served.context("not all shards are served")?;
-    Ok(began.elapsed().as_secs_f64())
+    let span = began.elapsed();
+    node.shutdown().await?;
+    Ok(span.as_secs_f64())
 }
