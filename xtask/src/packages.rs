@@ -179,7 +179,7 @@ fn build(project: &Path, arguments: &[String]) -> Result<Vec<Artifact>, Error> {
         "build",
         "--bins",
         "--examples",
-        "--config=profile.dev.package.'*'.debug=false",
+        "--config=profile.dev.debug=false",
     ]);
     build
         .current_dir(project)

@@ -19,7 +19,6 @@ const POSTGRES_SETTINGS: &[&str] = &[
     "fsync=off",
     "max_connections=500",
     "max_prepared_transactions=10",
-    "shared_preload_libraries=pg_stat_statements",
 ];
 
 /// A store that can be started.

@@ -102,21 +102,6 @@ impl Binaries {
         command.env("LC_ALL", "C");
         command
     }
-
-    /// Whether the server can preload a library.
-    pub fn has_library(&self, name: &str) -> bool {
-        let mut places = vec![
-            self.directory.join("../lib"),
-            self.directory.join("../lib/postgresql"),
-        ];
-        let said = programs::run(self.command("pg_config").arg("--pkglibdir"));
-        places.extend(said.ok().map(PathBuf::from));
-        let file =
-            |place: &PathBuf, ending: &str| place.join(name).with_extension(ending).is_file();
-        places
-            .iter()
-            .any(|place| file(place, "so") || file(place, "dylib"))
-    }
 }
 
 /// The directories at the usual places.

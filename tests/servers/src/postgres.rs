@@ -30,6 +30,8 @@ const SETTINGS: &[(&str, &str)] = &[
     // What is crashed here is processes, never the system, which keeps all that they wrote: syncing
     // would change nothing but the time that tests take.
     ("fsync", "off"),
+    // Each new session maps what it touches of them, and each dropped table searches them all.
+    ("shared_buffers", "16MB"),
     ("wal_level", "replica"),
     ("max_wal_senders", "10"),
     ("max_prepared_transactions", "10"),

@@ -43,7 +43,8 @@ impl Template {
             .env("HOME", folder.path());
         command.arg("--pgdata").arg(folder.path().join(DATA));
         command.arg("--pwfile").arg(file);
-        command.args(["--username=postgres", "--auth=password", "--encoding=UTF8"]);
+        // With SCRAM, the server would hash for 6 ms at each of a run's thousands of logins.
+        command.args(["--username=postgres", "--auth=md5", "--encoding=UTF8"]);
         command.args(["--locale=C", "--no-sync", "--no-instructions"]);
         Account::run(account.as_ref(), &mut command);
         programs::run(&mut command)?;

@@ -99,8 +99,11 @@ impl Outline {
                 }
                 end
             } else {
-                plain.push(byte);
-                at + 1
+                let rest = &bytes[at..];
+                let next = rest.iter().position(|it| matches!(it, b'@' | b'0'..=b'9'));
+                let words = &rest[..next.unwrap_or(rest.len())];
+                plain.extend(words);
+                at + words.len()
             };
             at = end;
         }

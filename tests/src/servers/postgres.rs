@@ -29,14 +29,8 @@ pub fn shared() -> Option<String> {
     if let Ok(url) = env::var(POSTGRES_URL) {
         return Some(url);
     }
-    let started = STARTED.get_or_init(|| {
-        let template = template().map_err(again)?;
-        let mut settings = SETTINGS.to_vec();
-        if template.binaries().has_library("pg_stat_statements") {
-            settings.push(("shared_preload_libraries", "pg_stat_statements"));
-        }
-        local::Postgres::start(template, &settings)
-    });
+    let start = || local::Postgres::start(template().map_err(again)?, SETTINGS);
+    let started = STARTED.get_or_init(start);
     skip::found("postgres", started.as_ref()).map(local::Postgres::url)
 }
 
@@ -118,11 +112,6 @@ impl Postgres {
             local::Postgres::standby_of(primary, port, &settings.borrowed())
         };
         primary.with(start).await.map(Self::from)
-    }
-
-    /// Whether servers here can preload a library, such as `pg_stat_statements`.
-    pub fn has_library(name: &str) -> bool {
-        template().is_ok_and(|template| template.binaries().has_library(name))
     }
 
     /// The URL of the superuser `postgres`, for the database `postgres`, over TCP.

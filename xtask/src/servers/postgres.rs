@@ -83,11 +83,7 @@ enum Source {
 impl Source {
     fn private(binaries: &Binaries) -> Result<Self, Error> {
         let template = Template::make(binaries.clone())?;
-        let mut settings = SETTINGS.to_vec();
-        if binaries.has_library("pg_stat_statements") {
-            settings.push(("shared_preload_libraries", "pg_stat_statements"));
-        }
-        let server = local::Postgres::start(&template, &settings)?;
+        let server = local::Postgres::start(&template, SETTINGS)?;
         Ok(Self::Private(Box::new((server, template))))
     }
 }

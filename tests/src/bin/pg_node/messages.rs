@@ -68,9 +68,9 @@ async fn due(pace: &mut Option<Interval>) {
 
 /// A number, filled up to a size.
 fn payload(number: u64, size: usize) -> Bytes {
-    let mut payload = number.to_string().into_bytes();
-    payload.resize(payload.len().max(size), b'.');
-    payload.into()
+    let number = number.to_string();
+    let filling = ".".repeat(size.saturating_sub(number.len()));
+    (number + &filling).into()
 }
 
 /// Subscribes; settings: `start=oldest`, or `after=CURSOR`; `capacity`.
@@ -87,7 +87,8 @@ pub(crate) async fn subscribe(node: Node, order: Order) -> Result<(), BoxError> 
         match incoming {
             Incoming::Message(message) => {
                 let text = String::from_utf8_lossy(&message.payload);
-                let number = text.trim_end_matches('.');
+                // Not trimmed from the end, which is slow for a large payload without optimisation.
+                let number = text.split_once('.').map_or(&*text, |(number, _)| number);
                 let cursor = message.cursor.map(|cursor| cursor.to_string());
                 let cursor = cursor.as_deref().unwrap_or("-");
                 say(format_args!(
