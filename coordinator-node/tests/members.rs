@@ -373,7 +373,7 @@ async fn a_member_that_is_out_when_the_store_falls_back_looks_on_at_a_measured_p
 
 /// Also where the node's tasks run beside its start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_node_that_has_started_sees_itself() {
+async fn a_node_that_has_started_sees_itself_in_real_time() {
     for _ in 0..200 {
         let store = MemoryStore::new();
         let a = node(&store, "a").await;

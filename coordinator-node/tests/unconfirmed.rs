@@ -334,7 +334,7 @@ async fn an_alarm_of_another_backend_pauses_nobody() {
 /// What a store takes for the life of a process ends with the backend; the work may last longer than
 /// the runtime.
 #[test]
-fn a_guard_keeps_its_backend_when_the_runtime_has_ended() {
+fn a_guard_keeps_its_backend_when_the_runtime_has_ended_in_real_time() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let store = Alarming::new(true);
     let kept: Weak<Alarming> = Arc::downgrade(&store);

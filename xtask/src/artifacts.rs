@@ -28,10 +28,22 @@ pub(crate) fn build(kind: &str, arguments: &[&str]) -> Result<Vec<Artifact>, Err
 
 /// As [`build`], by a command that is set up already.
 pub(crate) fn build_by(kind: &str, command: &mut Command) -> Result<Vec<Artifact>, Error> {
+    collect(command, |message| artifact(kind, message))
+}
+
+/// Builds by a `cargo test --no-run`, and returns the programs that contain tests.
+pub(crate) fn build_tests(command: &mut Command) -> Result<Vec<Artifact>, Error> {
+    collect(command, test_program)
+}
+
+fn collect(
+    command: &mut Command,
+    read: impl Fn(&str) -> Option<Artifact>,
+) -> Result<Vec<Artifact>, Error> {
     process::announce(command);
     command.arg("--message-format=json-render-diagnostics");
     let mut found = Vec::new();
-    let status = process::read_lines(command, |line| found.extend(artifact(kind, line)))?;
+    let status = process::read_lines(command, |line| found.extend(read(line)))?;
     process::succeeded(command, status)?;
     found.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(found)
@@ -39,13 +51,20 @@ pub(crate) fn build_by(kind: &str, command: &mut Command) -> Result<Vec<Artifact
 
 /// What one message of cargo says, if it is about a program of that kind.
 fn artifact(kind: &str, message: &str) -> Option<Artifact> {
+    program(message).filter(|_| message.contains(&format!(r#""kind":["{kind}"]"#)))
+}
+
+/// The same for a program that was built with the test harness, whatever the kind of its target.
+fn test_program(message: &str) -> Option<Artifact> {
+    let (_, profile) = message.split_once(r#""profile":"#)?;
+    program(message).filter(|_| profile.contains(r#""test":true"#))
+}
+
+fn program(message: &str) -> Option<Artifact> {
     if !message.starts_with(r#"{"reason":"compiler-artifact""#) {
         return None;
     }
     let target = &message[message.find(r#""target":"#)?..];
-    if !target.contains(&format!(r#""kind":["{kind}"]"#)) {
-        return None;
-    }
     let manifest = PathBuf::from(string(message, "manifest_path")?);
     Some(Artifact {
         name: string(target, "name")?,
@@ -93,6 +112,13 @@ mod tests {
             r#""executable":null"#,
         );
         assert_eq!(artifact("example", &library), None);
+    }
+
+    #[test]
+    fn a_program_has_tests_if_its_profile_says_so() {
+        let may_have_tests = MESSAGE.replace(r#""name""#, r#""test":true,"name""#);
+        assert_eq!(test_program(&may_have_tests), None);
+        assert!(test_program(&MESSAGE.replace(r#""test":false"#, r#""test":true"#)).is_some());
     }
 
     #[test]

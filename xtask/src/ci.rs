@@ -1,6 +1,6 @@
 //! `cargo xtask ci`: all that must pass before a change lands.
 //!
-//! Most tests wait, for leases that end. What only computes runs beside them, with the lowest priority.
+//! Many tests wait, for leases that end. What only computes runs beside them, with the lowest priority.
 //! Only the simulation and the models are optimised: all else uses the build of the tests.
 
 use std::env;
@@ -11,13 +11,13 @@ use crate::error::Error;
 use crate::process::{self, cargo};
 use crate::report::Steps;
 use crate::servers::{Servers, Store, install_extras};
-use crate::{docs, examples, models, packages, sim, targets, test};
+use crate::{docs, examples, models, packages, test};
 
 /// The faults and hand-offs of the demo differ with its seed.
 const SEEDS: [&str; 2] = ["1", "2"];
 
 /// How long fresh seeds are simulated.
-const SIMULATION: [&str; 2] = ["--minutes", "5"];
+const SIMULATION: [&str; 3] = ["sim", "--minutes", "5"];
 
 /// One seed of the soak, which has most kinds of faults; `release-check` has all. The store follows.
 const ONE_MINUTE: [&str; 5] = ["--minutes", "1", "--seed", "1", "--backend"];
@@ -41,11 +41,17 @@ fn everything() -> Result<(), Error> {
         process::run(&mut cargo(["fmt", "--all", "--check"]))
     });
     install_extras();
-    // Cargo locks the directory of a profile while it builds. With the tests built, they start at once.
-    steps.step("build of the tests", test::build);
-    let beside = start_beside_tests();
+    // Cargo locks the directory of a profile while it builds, so all is built before the lints start.
+    steps.step("build of the tests", || test::build().map(drop));
+    let mut built = Vec::new();
+    steps.step("build of the examples", || {
+        examples::build(&[]).map(|examples| built = examples)
+    });
+    let beside = start_idle("beside-tests", &["ci", BESIDE_TESTS]);
     steps.step("tests", test::run_as_command);
-    steps.step("examples", || examples::run(&[]));
+    // Not beside the tests: it runs by the clock, and they would leave it little of the processor.
+    let simulation = start_idle("simulation", &SIMULATION);
+    steps.step("examples", || examples::run_each(&built));
     let soak = |store| {
         let mut soak = process::built("debug", "soak");
         soak.args(ONE_MINUTE).arg(store);
@@ -60,25 +66,25 @@ fn everything() -> Result<(), Error> {
     steps.step("demo on Postgres", || demo_on("Postgres", Store::Postgres));
     steps.step("demo on Redis", || demo_on("Redis", Store::Redis));
     steps.step("packages", packages::run);
+    steps.step("simulation", || simulation?.finish());
     steps.step("beside the tests", || beside?.finish());
     steps.finish()
 }
 
-fn start_beside_tests() -> Result<Background, Error> {
+/// Starts another command of ours, with the lowest priority.
+fn start_idle(name: &'static str, arguments: &[&str]) -> Result<Background, Error> {
     let ours = env::current_exe().map_err(Error::io("find our own program"))?;
-    let mut command = background::idle(ours);
-    Background::start("beside-tests", command.args(["ci", BESIDE_TESTS]))
+    Background::start(name, background::idle(ours).args(arguments))
 }
 
 fn beside_tests() -> Result<(), Error> {
     let mut steps = Steps::default();
-    steps.step("simulation", || sim::run(&SIMULATION));
-    steps.step("models", || models::run(&[]));
+    steps.step("optimised build", || process::build_optimised(&[]));
     steps.step("lints", lints);
     // In this order, because each replaces what the other has written.
     steps.step("public API", || docs::api(&[]));
     steps.step("docs", docs::build);
-    steps.step("other platforms", other_platforms);
+    steps.step("models", || models::run(&[]));
     steps.finish()
 }
 
@@ -116,14 +122,4 @@ fn demo_on(name: &str, store: Store) -> Result<(), Error> {
         Some(url) => process::run_as(&format!("the demo on {name}"), command.arg(url)),
         None => Err(Error::Server("the server has no URL".to_owned())),
     }
-}
-
-/// One target of each system: what differs between those of one system is not in our code.
-fn other_platforms() -> Result<(), Error> {
-    let mut arguments = vec!["aarch64-apple-darwin", "x86_64-pc-windows-msvc"];
-    // A developer's toolchain is the developer's: only a machine that is there for this is changed.
-    if env::var_os("CI").is_some() {
-        arguments.push("--install");
-    }
-    targets::run(&arguments.into_iter().map(str::to_owned).collect::<Vec<_>>())
 }

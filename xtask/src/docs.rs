@@ -29,6 +29,8 @@ pub(crate) fn api(arguments: &[String]) -> Result<(), Error> {
 fn document(flags: &str) -> Result<(), Error> {
     let ours = env::current_exe().map_err(Error::io("find our own program"))?;
     let mut command = cargo(["doc", "--workspace", "--all-features", "--no-deps"]);
+    // With examples, cargo chooses the features that the lints have: their dependencies are checked already.
+    command.args(["--lib", "--bins", "--example", "leader"]);
     process::run(
         command
             .env("RUSTDOC", ours)

@@ -22,8 +22,13 @@ const ON_STORES: [(&str, Store); 2] = [("postgres_", Store::Postgres), ("redis_"
 const URL: &str = "COORDINATOR_URL";
 
 pub(crate) fn run(names: &[String]) -> Result<(), Error> {
+    run_each(&build(names)?)
+}
+
+/// Builds all examples, and returns those with these names, or all but the demo.
+pub(crate) fn build(names: &[String]) -> Result<Vec<Artifact>, Error> {
     let arguments = ["build", "--workspace", "--all-features", "--examples"];
-    run_each(&chosen(artifacts::build("example", &arguments)?, names)?)
+    chosen(artifacts::build("example", &arguments)?, names)
 }
 
 /// Runs each to its end, with the store that it needs.

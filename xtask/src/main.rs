@@ -85,10 +85,10 @@ usage: cargo xtask <command> [arguments]
                          form, and the released programs against the packed crates
   ci                     all that must pass before a change lands: format, lints, docs, tests, models,
                          five minutes of the simulation, a minute of the soak, examples, the demo (also on
-                         each store), the public API, packages, other platforms
+                         each store), the public API, packages
   release-check          what takes hours, before a release: the tests with both clients of Redis, the
-                         optimised demo, an hour of the simulation, all mutants, half an hour of the soak
-                         on each store
+                         optimised demo, other platforms, an hour of the simulation, all mutants, half an
+                         hour of the soak on each store
   help                   this text
 ";
 

@@ -67,13 +67,18 @@ pub(crate) fn run_optimised(
     features: &[&str],
     arguments: &[impl AsRef<OsStr>],
 ) -> Result<(), Error> {
+    build_optimised(features)?;
+    run_told(built("release", name).args(arguments))
+}
+
+/// Builds the programs of our tests, optimised.
+pub(crate) fn build_optimised(features: &[&str]) -> Result<(), Error> {
     let mut build = cargo(["build", "--quiet", "--release", "--bins"]);
     build.args(["--package", "coordinator-tests", "--no-default-features"]);
     build.arg(format!("--features={}", features.join(",")));
     // Not announced: with `--quiet` its last line is all there is.
     let status = build.status().map_err(Error::io("start `cargo build`"))?;
-    succeeded(&build, status)?;
-    run_told(built("release", name).args(arguments))
+    succeeded(&build, status)
 }
 
 /// A program of ours, by its path in the directory of a profile.

@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::process::{self, cargo};
 use crate::report::Steps;
-use crate::{mutants, packages, sim, soak};
+use crate::{mutants, packages, sim, soak, targets};
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     if let Some(argument) = arguments.first() {
@@ -17,6 +17,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
         process::run(&mut cargo(["run", "--release", "--example", "demo"]))
     });
     steps.step("each package by itself", packages::verify);
+    steps.step("other platforms", || targets::run(&[]));
     steps.step("simulation", || sim::run(&["--minutes", "60"]));
     steps.step("mutants", || mutants::run(&[]));
     steps.step("soak on Postgres", || soak::run(&["--backend", "postgres"]));

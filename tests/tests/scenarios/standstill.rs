@@ -11,7 +11,7 @@ const TTL: Duration = Duration::from_millis(500);
 
 /// Else a shard whose work computes for longer than a ttl is lost and begun again for ever, and the log says no more than "expired".
 #[tokio::test]
-async fn work_that_blocks_the_runtime_is_told_what_to_do() {
+async fn work_that_blocks_the_runtime_is_told_what_to_do_in_real_time() {
     let mut warnings = Warnings::listen();
     let node = Node::builder("g").url("memory:").ttl(TTL).start();
     let node = node.await.expect("it starts");
