@@ -1,4 +1,4 @@
-//! All parts of a [`Backend`] at once.
+//! Checks all parts of a [`Backend`].
 
 use std::sync::Arc;
 

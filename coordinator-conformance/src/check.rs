@@ -14,15 +14,15 @@ use crate::lab::Lab;
 use crate::report::{Failure, Outcome, Report, Stop, Verdict, broken};
 use crate::second_process;
 
-/// One clause of a contract, as something that a backend passes or fails.
+/// A test of one clause of a contract, which a backend passes or fails.
 pub struct Check<P: ?Sized + 'static> {
     /// The name of the test.
     pub name: &'static str,
-    /// The trait whose contract it is about: `lock`, `members`, ….
+    /// The trait whose contract it checks: `lock`, `members`, ….
     pub part: &'static str,
-    /// The clauses (`lock 3`), rules (`K1`) and scenarios (`L2`) that it stands for.
+    /// The clauses (`lock 3`), rules (`K1`) and scenarios (`L2`) that it covers.
     pub covers: &'static [&'static str],
-    /// What a backend that passes has shown.
+    /// The property that a passing backend has.
     pub shows: &'static str,
     #[doc(hidden)]
     pub(crate) run: for<'a> fn(&'a Lab<P>) -> LocalFuture<'a, Verdict>,
@@ -45,10 +45,10 @@ impl<P: ?Sized + 'static> Check<P> {
         let run = second_process::count_run();
         if let Some((wanted, namespace)) = second_process::task() {
             if run != wanted {
-                // The first process has judged this check; the second only passes by.
+                // The first process has already run this check, so the second skips it.
                 return Outcome::Passed;
             }
-            // Another seed gives other instances than those of the first process.
+            // Use a different seed, so that the instances differ from the first process's.
             let lab = Lab::new(fixture, namespace, !seed, run);
             let verdict = unless_it_panics((self.run)(&lab)).await;
             drop(lab);
@@ -98,7 +98,7 @@ pub(crate) async fn check_all<P: ?Sized + 'static>(
     report
 }
 
-/// Runs one check as a test: on a runtime of its own, with a line for a skip.
+/// Runs one check as a test, on its own runtime. Prints a line if the check is skipped.
 pub(crate) fn test_one<P: ?Sized + 'static>(
     checks: &[Check<P>],
     name: &str,
@@ -141,7 +141,7 @@ fn not_run(name: &str, expected: &str, seen: &str) -> Failure {
     }
 }
 
-/// What the check says; that the backend panicked, if it did.
+/// Runs the check, and turns a panic of the backend into a failure.
 async fn unless_it_panics(mut check: LocalFuture<'_, Verdict>) -> Verdict {
     poll_fn(|context| {
         let polled = catch_unwind(AssertUnwindSafe(|| check.as_mut().poll(context)));
@@ -161,7 +161,7 @@ fn panic_text(panic: &(dyn Any + Send)) -> String {
         .unwrap_or_else(|| "without words".to_owned())
 }
 
-/// A name that no other check has, of this run or of any other on the same store.
+/// Returns a namespace that no other check uses, in this run or any other on the same store.
 fn fresh_namespace() -> String {
     static COUNT: AtomicU64 = AtomicU64::new(0);
     let count = COUNT.fetch_add(1, Ordering::Relaxed);

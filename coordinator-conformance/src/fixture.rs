@@ -1,4 +1,4 @@
-//! What a backend's author gives: how to connect, and what the store lets a test do to it.
+//! The backend author's input: how to connect to the store, and which faults a test can inject.
 
 use std::fmt;
 use std::future::Future;
@@ -21,7 +21,7 @@ type Address = Rc<dyn Fn(&str) -> String>;
 
 type Connect<P> = Rc<dyn Fn(&str) -> LocalFuture<'static, Option<Arc<P>>>>;
 
-/// How the checks reach a store, made from a closure:
+/// Connects the checks to a store. Built from a closure:
 ///
 /// ```
 /// # use coordinator_conformance::Fixture;
@@ -32,12 +32,13 @@ type Connect<P> = Rc<dyn Fn(&str) -> LocalFuture<'static, Option<Arc<P>>>>;
 /// # }
 /// ```
 ///
-/// The closure makes one more connection to the store, in that namespace: a schema, a prefix, a
-/// database. A check calls it several times with one namespace, for several clients that share
-/// their leases and members, and with other namespaces, which share nothing with the first.
-/// Namespaces are fresh for each check and each run: 1 to 40 lower-case letters, digits and `_`.
+/// Each call of the closure opens a new connection to the store, in the given namespace (a schema,
+/// a prefix or a database). A check calls it several times with one namespace, to get clients that
+/// share leases and members. It also calls it with other namespaces, which share nothing with the
+/// first. Each check and each run gets fresh namespaces of 1 to 40 lower-case letters, digits and
+/// `_`.
 ///
-/// `P` is what a connection gives: `dyn LockBackend`, `dyn MembershipStore`, [`Planning`],
+/// `P` is the type of a connection: `dyn LockBackend`, `dyn MembershipStore`, [`Planning`],
 /// `dyn CheckpointStore`, `dyn ClusterBus`, or a whole [`Backend`].
 pub struct Fixture<P: ?Sized> {
     pub(crate) connect: Connect<P>,
@@ -47,7 +48,7 @@ pub struct Fixture<P: ?Sized> {
     pub(crate) address: Option<Address>,
 }
 
-/// The numbers of a [`Fixture`].
+/// The settings of a [`Fixture`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Settings {
     pub(crate) virtual_time: bool,
@@ -68,8 +69,8 @@ impl Default for Settings {
 }
 
 impl<P: ?Sized + 'static> Fixture<P> {
-    /// The fixture of a closure that gives shared parts; `None`: the store has no such part, and
-    /// no check of it can run ([`Skip::NoPart`]).
+    /// Builds a fixture from a closure that returns the part in an `Arc`. `None` means that the
+    /// store has no such part, so its checks cannot run ([`Skip::NoPart`]).
     pub fn shared<F>(connect: F) -> Self
     where
         F: AsyncFn(&str) -> Option<Arc<P>> + 'static,
@@ -88,54 +89,54 @@ impl<P: ?Sized + 'static> Fixture<P> {
         }
     }
 
-    /// The same, and the store can be hurt: see [`Faults`]. Without, such checks cannot run.
+    /// Sets how faults are injected: see [`Faults`]. Without this, the fault checks cannot run.
     pub fn faults(mut self, faults: impl Faults) -> Self {
         self.faults = Rc::new(faults);
         self
     }
 
-    /// The same, and checks may be skipped for these reasons too. A check that cannot run for any
-    /// other reason fails.
+    /// Adds reasons for which checks may be skipped. A check that cannot run for any other reason fails.
     pub fn expect_skips(mut self, reasons: impl IntoIterator<Item = Skip>) -> Self {
         self.expected_skips.extend(reasons);
         self
     }
 
-    /// The same, and a second process gets this text from
-    /// [`inherited_address`](crate::inherited_address): a URL, a path, or whatever else leads to the
-    /// store. The closure is called with the namespace, after the first connection to it.
+    /// Sets the text that a second process gets from
+    /// [`inherited_address`](crate::inherited_address): a URL, a path, or anything else that
+    /// locates the store. The closure is called with the namespace, after the first connection to
+    /// it.
     pub fn address(mut self, of_namespace: impl Fn(&str) -> String + 'static) -> Self {
         self.address = Some(Rc::new(of_namespace));
         self
     }
 
-    /// The same, and the store's clock is tokio's: the checks run in virtual time, where a minute
-    /// takes no time at all and only sleeping lets time pass.
+    /// Declares that the store uses tokio's clock. The checks then run in virtual time, where time
+    /// advances only during sleeps and a sleep takes no real time.
     pub fn virtual_time(mut self) -> Self {
         self.settings.virtual_time = true;
         self
     }
 
-    /// The same, with another limit for each call to the backend: an answer that takes longer is a
-    /// failure. 5 s by default.
+    /// Sets the timeout of each call to the backend. A call that takes longer fails the check. 5 s
+    /// by default.
     pub fn patience(mut self, limit: Duration) -> Self {
         self.settings.patience = limit;
         self
     }
 
-    /// The same, with another longest TTL of the namespace (rule I4). 30 s by default.
+    /// Sets the longest TTL of the namespace (rule I4). 30 s by default.
     pub fn max_ttl(mut self, ttl: Duration) -> Self {
         self.settings.max_ttl = ttl;
         self
     }
 
-    /// The same, with another seed for the checks' random choices. 1 by default.
+    /// Sets the seed for the checks' random choices. 1 by default.
     pub fn seed(mut self, seed: u64) -> Self {
         self.settings.seed = seed;
         self
     }
 
-    /// The fixture of a part of what this one connects to.
+    /// Derives the fixture for one part of this fixture's backend.
     pub(crate) fn part<Q: ?Sized + 'static>(&self, part: fn(&P) -> Option<Arc<Q>>) -> Fixture<Q> {
         let connect = Rc::clone(&self.connect);
         Fixture {
@@ -171,13 +172,13 @@ impl<P: ?Sized> fmt::Debug for Fixture<P> {
     }
 }
 
-/// Members and assignments of one store: what the checks of an [`AssignmentStore`] need, because a
-/// swap judges lives.
+/// The members and assignments of one store. The checks of an [`AssignmentStore`] need both,
+/// because a swap checks whether members have ended.
 #[derive(Clone)]
 pub struct Planning {
-    /// Who lives.
+    /// The membership store.
     pub members: Arc<dyn MembershipStore>,
-    /// What they are assigned, in the same store.
+    /// The members' assignments, in the same store.
     pub assignments: Arc<dyn AssignmentStore>,
 }
 
@@ -236,24 +237,25 @@ where
     }
 }
 
-/// Whether a fault was done.
+/// Whether a fault was injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// It is done.
+    /// The fault was injected.
     Done,
-    /// The fixture has no way to do it: the check cannot run. See [`Skip`].
+    /// The fixture cannot inject this fault, so the check cannot run. See [`Skip`].
     NotOffered,
 }
 
-/// What a test can do to the store of a namespace. Each default is [`Fault::NotOffered`].
+/// The faults that a test can inject into the store of a namespace. Each method returns
+/// [`Fault::NotOffered`] by default.
 ///
-/// `connection` counts the connections made in that namespace, from 0, in the order in which the
+/// `connection` is the index of a connection in that namespace: from 0, in the order in which the
 /// fixture was called.
 #[async_trait]
 pub trait Faults: 'static + Send + Sync {
     /// `async fn forget(&self, namespace: &str) -> Fault`
     ///
-    /// The store loses everything and comes back empty, under another memory identity (rule I1).
+    /// Wipes the store. It comes back empty, with a new memory identity (rule I1).
     async fn forget(&self, namespace: &str) -> Fault {
         let _ = namespace;
         Fault::NotOffered
@@ -261,7 +263,7 @@ pub trait Faults: 'static + Send + Sync {
 
     /// `async fn restart(&self, namespace: &str) -> Fault`
     ///
-    /// The store stops and starts again with all it knew.
+    /// Restarts the store without losing data.
     async fn restart(&self, namespace: &str) -> Fault {
         let _ = namespace;
         Fault::NotOffered
@@ -269,7 +271,7 @@ pub trait Faults: 'static + Send + Sync {
 
     /// `async fn mark(&self, namespace: &str) -> Fault`
     ///
-    /// Remembers the store's state, for [`Faults::roll_back`].
+    /// Saves the store's state, for [`Faults::roll_back`].
     async fn mark(&self, namespace: &str) -> Fault {
         let _ = namespace;
         Fault::NotOffered
@@ -277,8 +279,8 @@ pub trait Faults: 'static + Send + Sync {
 
     /// `async fn roll_back(&self, namespace: &str) -> Fault`
     ///
-    /// A fail-over that loses the last writes: the store returns to the mark, under another memory
-    /// identity.
+    /// Simulates a failover that loses the last writes: the store returns to the marked state, with
+    /// a new memory identity.
     async fn roll_back(&self, namespace: &str) -> Fault {
         let _ = namespace;
         Fault::NotOffered
@@ -286,7 +288,7 @@ pub trait Faults: 'static + Send + Sync {
 
     /// `async fn cut(&self, namespace: &str, connection: usize) -> Fault`
     ///
-    /// Nothing passes between this connection and the store any more.
+    /// Blocks all traffic between this connection and the store.
     async fn cut(&self, namespace: &str, connection: usize) -> Fault {
         let _ = (namespace, connection);
         Fault::NotOffered
@@ -294,14 +296,14 @@ pub trait Faults: 'static + Send + Sync {
 
     /// `async fn heal(&self, namespace: &str, connection: usize) -> Fault`
     ///
-    /// Ends a cut.
+    /// Restores a connection that was cut.
     async fn heal(&self, namespace: &str, connection: usize) -> Fault {
         let _ = (namespace, connection);
         Fault::NotOffered
     }
 }
 
-/// A store that cannot be hurt.
+/// Offers no faults.
 #[derive(Debug, Clone, Copy)]
 struct NoFaults;
 

@@ -1,4 +1,4 @@
-//! Many futures at once, on one task.
+//! Runs many futures concurrently on one task.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -9,7 +9,7 @@ enum Slot<'a, T> {
     Done(T),
 }
 
-/// All answers, in the order of the futures, which run side by side.
+/// Runs the futures concurrently, and returns their outputs in the same order.
 pub(crate) async fn join_all<'a, F>(futures: impl IntoIterator<Item = F>) -> Vec<F::Output>
 where
     F: Future + 'a,

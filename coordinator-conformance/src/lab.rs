@@ -1,4 +1,4 @@
-//! Where one check works: its namespace, its connections, its deadlines.
+//! The environment of one check: its namespace, connections and deadlines.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -17,26 +17,27 @@ use crate::skip::Skip;
 
 /// A TTL that outlasts every check.
 pub(crate) const LONG: Duration = Duration::from_secs(20);
-/// The first TTL of checks that wait for its end; doubled where a slow store made the look at it
-/// say nothing.
+/// The initial TTL of checks that wait for an expiry. It is doubled if a slow store made the
+/// attempt inconclusive.
 pub(crate) const SHORT: Duration = Duration::from_millis(300);
-/// Added to such a TTL, so that a store which rounds down to tenths of a second loses the most.
+/// Added to such a TTL, to maximize the error of a store that rounds down to tenths of a second.
 const UNEVEN: Duration = Duration::from_millis(99);
-/// How often such a check is tried again.
+/// The maximum number of attempts of such a check.
 const ATTEMPTS: u32 = 8;
-/// How long to pause between two looks at a store whose change is awaited.
+/// The poll interval while waiting for a change in the store.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// How long at least a store is away that loses its memory.
+/// The minimum downtime of a store that loses its data.
 const AWAY: Duration = Duration::from_millis(10);
 
-/// Ends the name of a namespace whose records must outlast thousands of requests.
+/// The suffix of a namespace whose records must outlast thousands of requests.
 const UNHURRIED: &str = "_u";
 pub(crate) const UNHURRIED_TTL: Duration = Duration::from_mins(10);
 
-/// The `max_ttl` with which to open a namespace: `usual`, as in [`Fixture::max_ttl`], but ten
-/// minutes where a check fills a group. Without it, a slow store or a busy machine loses the first
-/// members before the last have joined, and the check ends with [`Skip::TooSlow`].
+/// Returns the `max_ttl` with which to open a namespace. This is `usual`, as in
+/// [`Fixture::max_ttl`], or ten minutes if the check fills a group. Without it, on a slow store or
+/// a busy machine the first members expire before the last have joined, and the check ends with
+/// [`Skip::TooSlow`].
 ///
 /// ```
 /// # use std::time::Duration;
@@ -51,7 +52,7 @@ pub fn max_ttl_for(namespace: &str, usual: Duration) -> Duration {
     }
 }
 
-/// One check's place of work.
+/// The environment of one check.
 pub(crate) struct Lab<P: ?Sized> {
     pub(crate) fixture: Fixture<P>,
     /// How many checks this test has run before.
@@ -64,12 +65,12 @@ pub(crate) struct Lab<P: ?Sized> {
     attempt: Cell<u32>,
 }
 
-/// What a look taken within a time limit showed.
+/// The result of an observation that has a time limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Look {
-    /// What was looked for, in time.
+    /// The expected behaviour was observed in time.
     Told,
-    /// The store answered too late for the look to say anything.
+    /// The store answered too late, so the observation is inconclusive.
     TooLate,
 }
 
@@ -98,7 +99,7 @@ impl<P: ?Sized + 'static> Lab<P> {
         self.fixture.settings
     }
 
-    /// A TTL that outlasts the check, as far as the namespace allows one.
+    /// A TTL that outlasts the check, capped at the namespace's `max_ttl`.
     pub(crate) fn long(&self) -> Duration {
         LONG.min(self.settings().max_ttl)
     }
@@ -107,17 +108,17 @@ impl<P: ?Sized + 'static> Lab<P> {
         self.fixture.settings.patience
     }
 
-    /// One more connection in the check's own namespace.
+    /// Opens a new connection in the check's own namespace.
     pub(crate) async fn connect(&self) -> Result<Arc<P>, Stop> {
         self.dial(&self.namespace).await
     }
 
-    /// A connection in another namespace.
+    /// Opens a connection in another namespace.
     pub(crate) async fn connect_elsewhere(&self) -> Result<Arc<P>, Stop> {
         self.dial(&format!("{}_b", self.namespace)).await
     }
 
-    /// A connection in a namespace for which [`max_ttl_for`] gives a long TTL.
+    /// Opens a connection in a namespace for which [`max_ttl_for`] returns a long TTL.
     pub(crate) async fn connect_unhurried(&self) -> Result<Arc<P>, Stop> {
         self.dial(&format!("{}{UNHURRIED}", self.namespace)).await
     }
@@ -127,7 +128,7 @@ impl<P: ?Sized + 'static> Lab<P> {
         connected.await?.ok_or(Stop::Skip(Skip::NoPart))
     }
 
-    /// The answer, if it comes before patience ends.
+    /// Awaits the answer. Fails if it takes longer than the fixture's `patience`.
     pub(crate) async fn within<T>(
         &self,
         what: &str,
@@ -139,7 +140,7 @@ impl<P: ?Sized + 'static> Lab<P> {
             .map_err(|_| broken(format!("an answer to {what} within {patience:?}"), "none"))
     }
 
-    /// The answer; an error in its place is a failure.
+    /// Awaits the answer. Fails on an error too.
     pub(crate) async fn answer<T, E: fmt::Debug>(
         &self,
         what: &str,
@@ -149,7 +150,7 @@ impl<P: ?Sized + 'static> Lab<P> {
         answered.map_err(|error| broken(format!("an answer to {what}"), error))
     }
 
-    /// That the backend refuses for good.
+    /// Requires that the call fails with `Rejected`.
     pub(crate) async fn rejected<T: fmt::Debug, E: fmt::Debug>(
         &self,
         what: &str,
@@ -162,7 +163,7 @@ impl<P: ?Sized + 'static> Lab<P> {
         }
     }
 
-    /// That the backend refuses because its store lost its memory; says for how long still.
+    /// Requires that the call fails with `Quarantined`, and returns the remaining quarantine time.
     pub(crate) async fn quarantined<T: fmt::Debug, E: fmt::Debug>(
         &self,
         what: &str,
@@ -176,8 +177,8 @@ impl<P: ?Sized + 'static> Lab<P> {
         }
     }
 
-    /// Tries until `done` says so. `limit` is how long the contract lets the change take; patience
-    /// comes on top.
+    /// Polls until `done` returns true. The deadline is `limit`, the time that the contract allows
+    /// for the change, plus the fixture's `patience`.
     pub(crate) async fn eventually<F>(&self, what: &str, limit: Duration, mut done: F) -> Verdict
     where
         F: AsyncFnMut() -> Result<bool, Stop>,
@@ -195,8 +196,8 @@ impl<P: ?Sized + 'static> Lab<P> {
         Ok(())
     }
 
-    /// Runs an experiment that must look at the store within a short TTL; again with a longer one
-    /// while the store, or this machine, was too slow to tell.
+    /// Runs an experiment that must observe the store within a short TTL. Repeats it with a longer
+    /// TTL while the store or this machine is too slow for a conclusive result.
     pub(crate) async fn timed<'a, F>(&self, mut experiment: F) -> Verdict
     where
         F: FnMut(Duration, String) -> LocalFuture<'a, Result<Look, Stop>>,
@@ -215,8 +216,8 @@ impl<P: ?Sized + 'static> Lab<P> {
         ))
     }
 
-    /// Judges a TTL whose end was not seen in time. A slow machine or a store that rounds up explains
-    /// that for a short TTL, but not for the longest.
+    /// Handles a TTL whose expiry was not observed in time. For a short TTL, a slow machine or a
+    /// store that rounds up can explain this. For the longest TTL it is a failure.
     pub(crate) fn outlasted(&self, expected: &str, ttl: Duration) -> Result<Look, Stop> {
         if ttl * 2 < self.long() {
             return Ok(Look::TooLate);
@@ -227,7 +228,7 @@ impl<P: ?Sized + 'static> Lab<P> {
         ))
     }
 
-    /// Does a fault; skips the check where the fixture has no way to do it.
+    /// Injects a fault, or skips the check if the fixture does not offer it.
     pub(crate) async fn fault(
         &self,
         lacking: Skip,
@@ -242,7 +243,7 @@ impl<P: ?Sized + 'static> Lab<P> {
     pub(crate) async fn forget(&self) -> Verdict {
         self.fault(Skip::NoForget, async |faults, at| faults.forget(at).await)
             .await?;
-        // It is away for a moment: its clock is all that it has to go by afterwards (K4).
+        // Simulate a short downtime, because afterwards the store has only its clock to rely on (K4).
         sleep(AWAY).await;
         Ok(())
     }
@@ -278,21 +279,21 @@ impl<P: ?Sized + 'static> Lab<P> {
         .await
     }
 
-    /// A new instance, the next of the check's seed.
+    /// Returns a new instance, derived from the check's seed.
     pub(crate) fn instance(&self) -> Instance {
         let mut random = self.random.borrow_mut();
         let bits = (u128::from(random.next()) << 64) | u128::from(random.next());
         Instance::from_random(bits)
     }
 
-    /// A generator of its own for a random sequence.
+    /// Returns a separate generator, derived from the check's seed.
     pub(crate) fn random(&self) -> Random {
         Random::new(self.random.borrow_mut().next())
     }
 }
 
-/// Whether an answer that arrived just now arrived before `limit` had passed since `asked`. A
-/// hundredth is left to the difference of two clocks.
+/// Whether an answer that has just arrived came within `limit` of `asked`. Allows 1 % for drift
+/// between two clocks.
 pub(crate) fn told_within(asked: Instant, limit: Duration) -> Look {
     if asked.elapsed() + limit / 100 < limit {
         Look::Told
@@ -301,7 +302,7 @@ pub(crate) fn told_within(asked: Instant, limit: Duration) -> Look {
     }
 }
 
-/// Waits until so much has passed since `asked`: time itself is what is awaited.
+/// Sleeps until `asked + passed`. This waits for time to pass, not for an event.
 pub(crate) async fn until(asked: Instant, passed: Duration) {
     sleep_until(asked + passed).await;
 }

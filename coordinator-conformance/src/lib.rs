@@ -1,13 +1,13 @@
-//! Every clause of every backend trait of Coordinator, as a runnable check.
+//! Runnable checks for every clause of Coordinator's backend traits.
 //!
-//! The contracts stand in the documentation of the traits of `coordinator-core`, in numbered
-//! clauses. Here each clause is a *check* with a name: a test that a backend passes or fails, over
-//! nothing but the trait. Add this crate as a dev-dependency, say how to connect to your backend,
-//! and each check is a test of your own.
+//! The traits of `coordinator-core` document their contracts as numbered clauses. Each clause has a
+//! named *check* here: a test that uses only the trait, and that a backend passes or fails. Add
+//! this crate as a dev-dependency and say how to connect to your backend, and each check becomes a
+//! test in your crate.
 //!
 //! # How to test your own backend
 //!
-//! One macro in a test file, with no other dependency; here for locks:
+//! Call one macro in a test file. No other dependency is needed. For locks:
 //!
 //! ```
 //! # struct AcmeLocks;
@@ -25,35 +25,34 @@
 //! );
 //! ```
 //!
-//! | macro | for | the closure gives |
+//! | macro | for | the closure returns |
 //! |---|---|---|
 //! | [`lock_backend!`] | `LockBackend` | a connection |
 //! | [`membership_store!`] | `MembershipStore` | a connection |
 //! | [`assignment_store!`] | `AssignmentStore`, with the members in its store | a pair: members, assignments |
 //! | [`checkpoint_store!`] | `CheckpointStore` | a connection |
 //! | [`cluster_bus!`] | `ClusterBus` | a connection |
-//! | [`backend!`] | a whole `Backend`: all of these | what is `Into<Backend>` |
+//! | [`backend!`] | a whole `Backend`: all of these | any `Into<Backend>` |
 //!
-//! The closure makes *one more connection* to the store, in the namespace it is given. Each check
-//! has a namespace of its own, connects several times, and takes that for several processes; some
-//! ask for a second namespace, which must share nothing with the first. Nothing is cleaned up:
-//! a test against a server that is kept drops old namespaces itself.
+//! Each call of the closure opens *a new connection* to the store, in the given namespace. Each
+//! check has its own namespace and connects several times, to simulate several processes. Some
+//! checks ask for a second namespace, which must share nothing with the first. The checks clean
+//! nothing up, so a test against a persistent server must drop old namespaces itself.
 //!
-//! A store to which an emptied server looks like a new one, and which therefore waits when it first
-//! starts (rule I5), must be told to trust an empty one.
+//! A backend that cannot tell a wiped server from a new one waits when it first starts (rule I5).
+//! Configure such a backend to trust an empty store.
 //!
 //! # Time and faults
 //!
-//! The checks run in real time by default: TTLs of some hundred milliseconds, a deadline on every
-//! call ([`Fixture::patience`]) so that a backend that hangs fails, and experiments that repeat
-//! themselves with a longer TTL where the store answered too late to tell anything. If the store's
-//! clock is tokio's, say [`Fixture::virtual_time`]: then nothing is waited for, and more can be
-//! checked: that tombstones are kept for an hour, that random calls match a model to the
-//! millisecond.
+//! By default the checks run in real time, with TTLs of a few hundred milliseconds. Every call has
+//! a deadline ([`Fixture::patience`]), so a backend that hangs fails. If the store answers too late
+//! for a conclusive result, the experiment is repeated with a longer TTL. If the store uses tokio's
+//! clock, call [`Fixture::virtual_time`]. Waiting then takes no real time, and more can be checked:
+//! that tombstones are kept for an hour, and that random calls match a model to the millisecond.
 //!
-//! What a store does when it loses its memory, its last writes or a connection can be checked only
-//! if the fixture can do that to it: implement [`Faults`]. Such checks wait out the store's
-//! quarantine, in real time too. A [`proxy`] cuts TCP connections.
+//! To check how a store handles the loss of its data, its last writes or a connection, the fixture
+//! must be able to inject these faults: implement [`Faults`]. These checks wait for the store's
+//! quarantine to end, also in real time. A [`proxy`] can cut TCP connections.
 //!
 //! ```
 //! use coordinator_conformance::{Fault, Faults, Fixture, lock};
@@ -79,7 +78,7 @@
 //!     Fixture::from(async move |namespace: &str| connections.connect(namespace));
 //! let fixture = fixture.faults(Server(store)).virtual_time();
 //!
-//! // As a value, instead of as tests: how each check ended.
+//! // Run a check directly to get its outcome as a value.
 //! let a_check = &lock::CHECKS[0];
 //! println!("{}: {}", a_check.full_name(), a_check.shows);
 //! let outcome = a_check.run(fixture.locks()).await;
@@ -89,35 +88,36 @@
 //! # }
 //! ```
 //!
-//! `lock::check_all(fixture).await` runs all checks of a part and gives a [`Report`].
+//! `lock::check_all(fixture).await` runs all checks of a part and returns a [`Report`].
 //!
 //! # Skipped is not passed
 //!
-//! A check cannot run if the backend lacks something optional (waking waiters, keeping messages) or
-//! the fixture cannot do a fault. Such a check fails, and gives the line that lists its [`Skip`] in
-//! [`Fixture::expect_skips`]. Once the reason is listed, the test prints it and the report has an
-//! entry. Where the contract says how a lacking capability is refused, that refusal is checked.
+//! A check cannot run if the backend lacks an optional capability (waking waiters, keeping
+//! messages) or the fixture cannot inject a fault. Such a check fails, and prints the line that
+//! adds its [`Skip`] to [`Fixture::expect_skips`]. Once the reason is listed, the test prints it
+//! and the report records it. Where the contract says how a backend rejects a call that it does not
+//! support, that rejection is checked.
 //!
 //! # The second process
 //!
-//! Connections of one process share its statics and its clock, which hides errors that give two
+//! Connections in one process share its statics and its clock, which hides bugs that produce two
 //! leaders. So one check of each part starts its own test again as a second process. That process
 //! runs the test up to this check, connects to the same namespace, and exits. Outside the test
-//! harness the program is started again with its arguments.
+//! harness, the program is started again with its original arguments.
 //!
-//! A store at a fixed address needs nothing for this. A fixture that starts a server or chooses a
-//! file passes it on: see [`inherited_address`]. A store for one process lists
+//! A store at a fixed address needs no setup for this. A fixture that starts a server or chooses a
+//! file must pass the address on: see [`inherited_address`]. For a single-process store, list
 //! [`Skip::NoSecondProcess`].
 //!
-//! Both processes run on one machine. So no check notices a backend that reads the wall clock of the
-//! client's machine where it should read that of the server.
+//! Both processes run on one machine, so no check detects a backend that reads the client's wall
+//! clock where it should read the server's.
 //!
 //! # When a check fails
 //!
-//! A [`Failure`] says which clauses are broken, what was expected and what was seen, in which
-//! namespace and with which seed. [`Fixture::seed`] plays the same random choices again, or others.
+//! A [`Failure`] names the violated clauses, the expected and the observed behaviour, the namespace
+//! and the seed. Use [`Fixture::seed`] to repeat the same random choices, or to try others.
 
-// Macros are found by order of text: these come first.
+// Macros are resolved in textual order, so this module comes first.
 mod macros;
 
 pub mod assignments;

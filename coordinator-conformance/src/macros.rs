@@ -1,13 +1,13 @@
 //! The macros that make each check a test of its own.
 //!
-//! Names of functions are not hygienic: the function around the expression of the author has a name
-//! that cannot hide one of theirs.
+//! Function names are not hygienic. So the function that wraps the author's expression has a name
+//! that cannot shadow one of the author's.
 
 /// Tests of a [`LockBackend`](coordinator_core::LockBackend): `lock_backend!(name, fixture)` makes
 /// a module `name` with one `#[test]` per check of [`lock::CHECKS`](crate::lock::CHECKS).
 ///
-/// The fixture is anything that `Into<Fixture<dyn LockBackend>>` takes: a closure from a namespace
-/// to a connection, or a [`Fixture`](crate::Fixture). It is made anew for each test.
+/// The fixture is any `Into<Fixture<dyn LockBackend>>`: a closure from a namespace to a connection,
+/// or a [`Fixture`](crate::Fixture). The expression is evaluated again for each test.
 #[macro_export]
 macro_rules! lock_backend {
     ($name:ident, $fixture:expr $(,)?) => {
@@ -30,8 +30,8 @@ macro_rules! membership_store {
 /// store, like [`lock_backend!`]: one `#[test]` per check of
 /// [`assignments::CHECKS`](crate::assignments::CHECKS).
 ///
-/// The fixture's closure gives a pair: a connection to the members, and one to the assignments. Or
-/// it is a [`Fixture<Planning>`](crate::Planning).
+/// The fixture is a [`Fixture<Planning>`](crate::Planning), or a closure that returns a pair: a
+/// connection to the members, and one to the assignments.
 #[macro_export]
 macro_rules! assignment_store {
     ($name:ident, $fixture:expr $(,)?) => {
@@ -63,8 +63,7 @@ macro_rules! cluster_bus {
 /// `name` with a module for each part, and one `#[test]` per check in each. The checks of a part
 /// that the backend lacks are skipped, if [`Skip::NoPart`](crate::Skip::NoPart) is expected.
 ///
-/// The fixture's closure gives anything that is `Into<Backend>`; or it is a
-/// [`Fixture<Backend>`](crate::Fixture).
+/// The fixture is a [`Fixture<Backend>`](crate::Fixture), or a closure that returns any `Into<Backend>`.
 #[macro_export]
 macro_rules! backend {
     ($name:ident, $fixture:expr $(,)?) => {
@@ -139,7 +138,7 @@ macro_rules! table {
             $crate::check::check_all(CHECKS, fixture.into()).await
         }
 
-        /// Runs one check as a test, on a runtime of its own: what the macro calls.
+        /// Runs one check as a test, on its own runtime. The macro calls this.
         #[doc(hidden)]
         pub fn test(
             name: &str,

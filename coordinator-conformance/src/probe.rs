@@ -1,11 +1,11 @@
-//! What several parts probe a store with.
+//! Test inputs and helpers that several parts share.
 
 use std::future::{Future, poll_fn};
 use std::task::Poll;
 
 use coordinator_core::Bytes;
 
-/// Names that a careless store takes for each other, or for its own syntax.
+/// Names that a careless store confuses with each other, or with its own syntax.
 pub(crate) fn odd_names(longest: usize) -> Vec<String> {
     let mut names: Vec<String> = [
         "a",
@@ -52,7 +52,7 @@ pub(crate) fn odd_names(longest: usize) -> Vec<String> {
     names
 }
 
-/// Polls a future so often at most, letting others run in between, and drops it.
+/// Polls a future at most `polls` times, yielding in between, and then drops it.
 pub(crate) async fn poll_times(future: impl Future, polls: usize) {
     let mut future = Box::pin(future);
     for _ in 0..polls {
@@ -64,7 +64,7 @@ pub(crate) async fn poll_times(future: impl Future, polls: usize) {
     }
 }
 
-/// Bytes that a careless store changes: none, NUL, what is no UTF-8, what looks like syntax.
+/// Payloads that a careless store corrupts: empty, NUL, invalid UTF-8, and syntax-like text.
 pub(crate) fn bytes_of_all_kinds() -> Vec<Bytes> {
     let all: Vec<u8> = (0..=u8::MAX).collect();
     vec![

@@ -1,4 +1,4 @@
-//! A process of its own, as far as a client can tell.
+//! Simulates a separate client process.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -8,8 +8,8 @@ use tokio::task::spawn_blocking;
 
 use crate::report::{Stop, broken};
 
-/// An async runtime that can end while what was connected on it is kept: all its tasks are dropped
-/// then, and all their connections are closed, without a word to the store.
+/// An async runtime that can shut down while the clients that connected on it are kept. Shutdown
+/// drops all its tasks and closes their connections, without notifying the store.
 #[derive(Debug)]
 pub(crate) struct Process(Runtime);
 
@@ -42,9 +42,9 @@ impl Process {
         drop(self.0.spawn(future));
     }
 
-    /// Returns when the runtime has ended.
+    /// Shuts the runtime down, and returns when it has stopped.
     pub(crate) async fn end(self) -> Result<(), Stop> {
-        // A runtime waits for its threads, which an async task must not do.
+        // Dropping a runtime blocks on its threads, which an async task must not do.
         let ended = spawn_blocking(move || drop(self.0)).await;
         ended.map_err(|error| broken("a runtime that ends", error))
     }

@@ -1,7 +1,7 @@
-//! A TCP proxy that is the network between a client and a server, and breaks on demand.
+//! A TCP proxy between a client and a server that injects network faults on demand.
 //!
-//! It cannot imitate lost packets: the systems on both sides go on acknowledging, so that keepalives
-//! never fail through it. It needs tokio's real clock.
+//! It cannot simulate packet loss: the operating systems on both sides keep acknowledging, so
+//! keepalives never fail through it. It needs tokio's real clock.
 //!
 //! To offer [`Faults::cut`](crate::Faults::cut), give each connection of the fixture a proxy of its
 //! own, and keep the proxies of a namespace in the order in which they were made.
@@ -51,24 +51,23 @@ use connection::{Connection, Cut, Order};
 /// How one direction of all connections behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Mode {
-    /// At once.
+    /// Bytes pass without delay.
     #[default]
     Pass,
-    /// Nothing passes, not even the end of a connection: silence. What was sent meanwhile passes
-    /// afterwards.
+    /// Nothing passes, not even the end of a connection. Bytes sent meanwhile are delivered afterwards.
     Hold,
-    /// What is sent is lost, and so is the end of a connection.
+    /// Bytes are discarded, and the end of a connection is not forwarded.
     Lose,
-    /// Everything passes so much later, in order.
+    /// Everything is delayed by this duration, and stays in order.
     Delay(Duration),
-    /// So many bytes pass in a second, of each connection.
+    /// Each connection is limited to this many bytes per second.
     Throttle(u64),
-    /// So many more bytes pass of each connection, counted from now. Then it is reset.
+    /// Each connection passes this many more bytes, counted from now, and is then reset.
     CutAfter(u64),
 }
 
 impl Mode {
-    /// Whether anything comes out at the other end.
+    /// Whether anything is delivered to the receiver.
     fn is_open(self) -> bool {
         !matches!(self, Self::Hold | Self::Lose)
     }
@@ -81,7 +80,7 @@ pub enum Direction {
     ToServer,
     /// From the server to clients.
     ToClient,
-    /// Both.
+    /// Both directions.
     Both,
 }
 
@@ -94,7 +93,7 @@ pub struct Proxy {
     task: JoinHandle<()>,
 }
 
-/// What its connections share.
+/// The state that the proxy's connections share.
 #[derive(Debug)]
 struct Network {
     server: Mutex<SocketAddr>,
@@ -112,10 +111,10 @@ struct Way {
     passed: AtomicU64,
 }
 
-/// So many connections wait to be taken.
+/// The listen backlog.
 const WAITING: i32 = 1024;
 
-/// A word to whoever opens the door.
+/// A command to the accept task: stop or resume listening.
 #[derive(Debug)]
 enum Door {
     Close(oneshot::Sender<io::Result<()>>),
@@ -154,35 +153,35 @@ impl Proxy {
         Self::to(found.ok_or(io::ErrorKind::NotFound)?)
     }
 
-    /// The URL that leads through this proxy instead.
+    /// Rewrites the URL to point at this proxy.
     pub fn url(&self, url: &str) -> String {
         route::through(url, self.address)
     }
 
-    /// Where clients connect.
+    /// The address that clients connect to.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Its port on 127.0.0.1, the same for as long as it lives.
+    /// The proxy's port on 127.0.0.1. It never changes.
     pub fn port(&self) -> u16 {
         self.address.port()
     }
 
-    /// Changes how a direction behaves, of connections that are there and of those to come. What is
-    /// being written at this moment still passes.
+    /// Sets the mode of a direction, for existing and future connections. A write that is in
+    /// progress still completes.
     pub fn set(&self, direction: Direction, mode: Mode) {
         for way in self.network.ways(direction) {
             way.mode.send_replace(mode);
         }
     }
 
-    /// How many connections there are, to or from anybody.
+    /// The number of open connections.
     pub fn connections(&self) -> usize {
         self.network.connections().len()
     }
 
-    /// How many bytes have passed so far.
+    /// The number of bytes forwarded so far.
     pub fn passed(&self, direction: Direction) -> u64 {
         let ways = self.network.ways(direction).into_iter();
         ways.map(|way| way.passed.load(Ordering::Relaxed)).sum()
@@ -199,24 +198,24 @@ impl Proxy {
         self.network.is_cut.store(false, Ordering::SeqCst);
     }
 
-    /// Refuses new connections, as a host does on which nothing listens. Those that are there stay.
-    /// Needs Linux; [`Proxy::cut`] does not.
+    /// Refuses new connections, like a host on which nothing listens. Existing connections stay
+    /// open. Needs Linux; [`Proxy::cut`] does not.
     pub async fn refuse(&self) -> io::Result<()> {
         self.tell(Door::Close).await
     }
 
-    /// Takes new connections again.
+    /// Accepts new connections again.
     pub async fn accept(&self) -> io::Result<()> {
         self.tell(Door::Open).await
     }
 
-    /// Leads new connections to another server, as when its address is given to that one. Those that
-    /// are there stay.
+    /// Routes new connections to another server, as when the address moves to that server. Existing
+    /// connections stay open.
     pub fn lead_to(&self, server: SocketAddr) {
         *self.network.server() = server;
     }
 
-    /// Ends all connections in an orderly way, on both sides.
+    /// Closes all connections gracefully, on both sides.
     pub async fn close_all(&self) {
         self.end_all(Cut::Close).await;
     }
@@ -226,13 +225,13 @@ impl Proxy {
         self.end_all(Cut::Reset).await;
     }
 
-    /// Ends all connections towards the server alone: it knows that its clients are gone, and they
-    /// hear nothing, until they are cut off too.
+    /// Closes only the server side of all connections. The server sees that its clients are gone.
+    /// The clients receive nothing until their side is closed too.
     pub async fn close_server_side(&self) {
         self.end_all(Cut::ServerSide).await;
     }
 
-    /// Ends all connections towards clients alone: the server goes on serving nobody.
+    /// Closes only the client side of all connections. The server does not notice.
     pub async fn close_client_side(&self) {
         self.end_all(Cut::ClientSide).await;
     }
@@ -247,7 +246,7 @@ impl Proxy {
         result.await.map_err(|_| gone())?
     }
 
-    /// Gives an order to all that are there, and waits until it is carried out.
+    /// Sends a command to all existing connections, and waits until they have executed it.
     async fn end_all(&self, cut: Cut) {
         let told: Vec<_> = {
             let connections = self.network.connections();
@@ -259,7 +258,8 @@ impl Proxy {
             connections.values().filter_map(tell).collect()
         };
         for result in told {
-            // Nothing is ever sent: the order is dropped when it is done, or its connection has ended.
+            // Nothing is ever sent: the sender is dropped when the command is done or its
+            // connection has ended.
             drop(result.await);
         }
     }
@@ -292,8 +292,8 @@ impl Network {
     }
 }
 
-/// Chooses the port itself, below those of outgoing connections: a socket loses a port that the
-/// system chose when it stops listening.
+/// Chooses a port itself, below the range for outgoing connections, because a socket loses a
+/// system-assigned port when it stops listening.
 fn listen_on_free_port() -> io::Result<std::net::TcpListener> {
     let random = RandomState::new();
     (0..200)
@@ -302,7 +302,7 @@ fn listen_on_free_port() -> io::Result<std::net::TcpListener> {
         .ok_or_else(|| io::Error::other("found no free port on 127.0.0.1 for the proxy"))
 }
 
-/// Takes connections while the door is open.
+/// Accepts connections while listening, and handles commands to stop or resume.
 async fn attend(
     listener: TcpListener,
     mut words: mpsc::UnboundedReceiver<Door>,
@@ -323,7 +323,7 @@ async fn attend(
                     Some(word) => turn(&mut opening, word),
                     None => return,
                 },
-                // A client that is gone before it was taken.
+                // An error means that the client left before it was accepted.
                 accepted = accepted => if let Ok((client, _)) = accepted { break client },
             }
         };
@@ -340,9 +340,10 @@ async fn attend(
     }
 }
 
-/// What listens, or keeps the port meanwhile: else another test's server may be given it, and answer
-/// there. It is one socket all the time. A process that is just being started has a copy of each for a
-/// moment: a listener that was closed may listen on there, and is in the way of a new one.
+/// The proxy's socket. While it does not listen it keeps the port, or another test's server could
+/// get the port and answer on it. The socket is never replaced: a process that is being spawned
+/// briefly has a copy of every socket, so a closed listener could keep listening there and block a
+/// new one.
 enum Opening {
     Listens(TcpListener),
     Keeps(std::net::TcpListener),
@@ -350,7 +351,7 @@ enum Opening {
 }
 
 impl Opening {
-    /// On Linux this ends the listening of the socket, and of all copies, and leaves it its port.
+    /// On Linux this stops the socket and all its copies from listening, and keeps its port.
     fn close(self) -> io::Result<Self> {
         let Self::Listens(listener) = self else {
             return Ok(self);
@@ -375,6 +376,6 @@ fn turn(opening: &mut Opening, word: Door) {
         Door::Close(done) => (before.close(), done),
         Door::Open(done) => (before.open(), done),
     };
-    // Whoever asked may have gone.
+    // The caller may have stopped waiting.
     drop(done.send(after.map(|after| *opening = after)));
 }

@@ -1,4 +1,4 @@
-//! Seeded random choices, so that a failure can be played again.
+//! Seeded random choices, so that a failure can be reproduced.
 
 /// SplitMix64: small, and good enough to pick the next operation.
 #[derive(Debug, Clone)]
@@ -23,7 +23,6 @@ impl Random {
         usize::try_from(self.next() % below).unwrap_or(0)
     }
 
-    /// One of the choices.
     pub(crate) fn pick<'a, T>(&mut self, choices: &'a [T]) -> Option<&'a T> {
         choices.get(self.below(choices.len()))
     }

@@ -1,11 +1,11 @@
-//! What a check says: passed, skipped with a reason, or failed and how.
+//! The outcome of a check: passed, skipped with a reason, or failed with details.
 
 use std::error::Error;
 use std::fmt;
 
 use crate::skip::Skip;
 
-/// Why a check failed: which one, what it expected of the backend, and what it saw.
+/// A failed check: its name, what it expected of the backend, and what it observed.
 ///
 /// Its `Debug` is its `Display`, so that a test which returns it prints a sentence.
 #[derive(Clone, PartialEq, Eq)]
@@ -13,16 +13,15 @@ use crate::skip::Skip;
 pub struct Failure {
     /// The check, as `trait::check`.
     pub check: String,
-    /// The clauses of the contract, the rules and the scenarios that the check stands for. Empty if
-    /// the check did not run.
+    /// The contract clauses, rules and scenarios that the check covers. Empty if the check did not run.
     pub covers: &'static [&'static str],
-    /// What the contract demands at this place.
+    /// The behaviour that the contract requires.
     pub expected: String,
-    /// What the backend did.
+    /// The behaviour that was observed.
     pub seen: String,
-    /// The namespace in which it happened, for a look into the store.
+    /// The namespace of the check, for inspecting the store.
     pub namespace: String,
-    /// The seed of the check's random choices: the same seed makes the same ones.
+    /// The seed of the check's random choices. The same seed repeats them.
     pub seed: u64,
 }
 
@@ -48,25 +47,25 @@ impl fmt::Debug for Failure {
 
 impl Error for Failure {}
 
-/// How one check ended.
+/// The outcome of one check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     /// The backend did what the contract says.
     Passed,
-    /// The check does not concern this backend, as the fixture expected.
+    /// The check does not apply to this backend, and the fixture expected the skip.
     Skipped {
-        /// What is absent.
+        /// The reason why the check could not run.
         reason: String,
     },
     /// The backend broke the contract, or the fixture did not expect the check to be skipped.
     Failed(Failure),
 }
 
-/// How all checks of one trait ended, in the order of the list of checks.
+/// The outcomes of all checks of one trait, in the order of the list of checks.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Report {
-    /// Each check, as `trait::check`, and how it ended.
+    /// Each check, as `trait::check`, and its outcome.
     pub outcomes: Vec<(String, Outcome)>,
 }
 
@@ -81,7 +80,7 @@ impl Report {
             })
     }
 
-    /// The checks that did not concern the backend, each with the reason.
+    /// The skipped checks, each with the reason.
     pub fn skipped(&self) -> impl Iterator<Item = (&str, &str)> {
         self.outcomes
             .iter()
@@ -101,7 +100,7 @@ impl Report {
             })
     }
 
-    /// The first failure as an error: for a test that runs all checks and returns this.
+    /// Returns the first failure as an error, so that a test that runs all checks can return it.
     pub fn into_result(self) -> Result<(), Failure> {
         self.failures()
             .next()
@@ -125,21 +124,21 @@ impl fmt::Display for Report {
 /// Why a check ended early.
 #[derive(Debug)]
 pub(crate) enum Stop {
-    /// The check does not concern this backend.
+    /// The check does not apply to this backend.
     Skip(Skip),
     /// The backend broke the contract.
     Fail {
-        /// What the contract demands.
+        /// The behaviour that the contract requires.
         expected: String,
-        /// What the backend did.
+        /// The behaviour that was observed.
         seen: String,
     },
 }
 
-/// What a check returns.
+/// The result of a check.
 pub(crate) type Verdict = Result<(), Stop>;
 
-/// The failure to do `expected`, and to do `seen` instead.
+/// Builds the failure for a backend that did `seen` instead of `expected`.
 pub(crate) fn broken(expected: impl Into<String>, seen: impl fmt::Debug) -> Stop {
     Stop::Fail {
         expected: expected.into(),

@@ -1,8 +1,8 @@
-//! A second process: the test is started again, and sends requests to the store when it is asked to.
+//! Starts the test again as a second process, which sends requests to the store on command.
 //!
 //! Both processes run the same check. The second takes the branch that calls [`serve`]. A request
-//! is a line on its standard input, with a word and a number. An answer is a marked line among its
-//! output, with a number or none.
+//! is a line on its standard input, with a word and a number. An answer is a marked line in its
+//! output, with a number or `none`.
 
 use std::cell::Cell;
 use std::io::{self, BufRead, BufReader, Write};
@@ -20,13 +20,14 @@ use crate::skip::Skip;
 const TASK: &str = "COORDINATOR_CONFORMANCE_TASK";
 const ADDRESS: &str = "COORDINATOR_CONFORMANCE_ADDRESS";
 const ANSWER: &str = "the second process answers: ";
-/// A clock that starts with its process is at least so far behind in the second one.
+/// A clock that starts with its process lags by at least this much in the second process.
 const HEAD_START: Duration = Duration::from_secs(1);
-/// The time for the program to start, on top of the patience for the store.
+/// The time allowed for the program to start, in addition to the fixture's `patience`.
 const START_LIMIT: Duration = Duration::from_secs(60);
 
-/// In a second process, the text of the first one's [`Fixture::address`](crate::Fixture::address).
-/// `None` in the first process, which starts the server or creates the file.
+/// In a second process, returns the text of the first one's
+/// [`Fixture::address`](crate::Fixture::address). Returns `None` in the first process, which starts
+/// the server or creates the file.
 ///
 /// ```
 /// # use coordinator_conformance::{Fixture, inherited_address};
@@ -161,7 +162,7 @@ pub(crate) fn is_second() -> bool {
     task().is_some()
 }
 
-/// Answers the requests of the first process, until that closes the pipe or dies.
+/// Answers the first process's requests until it closes the pipe or dies.
 pub(crate) async fn serve(
     mut answer: impl AsyncFnMut(&str, u64) -> Result<Option<u64>, Stop>,
 ) -> Verdict {
@@ -190,13 +191,13 @@ pub(crate) fn exit(verdict: Verdict) -> ! {
     process::exit(1)
 }
 
-/// A TTL as the number of a request.
+/// Encodes a TTL as the number in a request.
 pub(crate) fn millis(ttl: Duration) -> u64 {
     u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn say(line: &str) {
-    // One write, so that no log gets into the line. It fails only if the first process is gone.
+    // Use one write, so that no log output splits the line. It fails only if the first process is gone.
     drop(io::stdout().write_all(format!("{line}\n").as_bytes()));
 }
 

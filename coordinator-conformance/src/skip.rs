@@ -31,8 +31,8 @@ pub enum Skip {
     Durable,
     /// The bus has no `payload_limit`.
     NoPayloadLimit,
-    /// The store lives in the memory of one process, or in its virtual time. If this is expected,
-    /// no second process is started.
+    /// The store exists only in the memory of one process, or in its virtual time. If this skip is
+    /// expected, no second process is started.
     NoSecondProcess,
     /// A group could not be filled within the longest TTL (see [`max_ttl_for`](crate::max_ttl_for)),
     /// thousands of leases could not be kept, or no waiter's turn could be taken in time. The checks
@@ -41,7 +41,7 @@ pub enum Skip {
 }
 
 impl Skip {
-    /// The reasons of a fixture without any [`Faults`](crate::Faults).
+    /// The skip reasons of a fixture without any [`Faults`](crate::Faults).
     pub const NO_FAULTS: [Self; 4] = [
         Self::NoForget,
         Self::NoRestart,

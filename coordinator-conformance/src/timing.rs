@@ -8,16 +8,17 @@ use tokio::time::{Instant, sleep};
 use crate::lab::{Look, SHORT, told_within, until};
 use crate::report::{Stop, Verdict, require};
 
-/// When a rival asks, in percent of the TTL.
+/// The times at which a rival asks, in percent of the TTL.
 const LOOKS: [u32; 6] = [40, 80, 86, 91, PROOF, 98];
-/// A TTL must be seen to last for so many percent. A holder trusts it for 90 (T1).
+/// The percentage of a TTL that must be observed to last. A holder trusts it for 90 % (T1).
 const PROOF: u32 = 95;
 
-/// Asks through the end of a TTL whose request was sent at `asked`, and was answered before now.
-/// `ended` gives the answer of the store if that says that the TTL is over.
+/// Probes the store repeatedly until a TTL is almost over. The request that began the TTL was sent
+/// at `asked` and has already been answered. `ended` returns the store's answer if that answer says
+/// that the TTL is over.
 ///
-/// An end counts against the store only if its answer came within the TTL from `asked`. A refusal
-/// counts for the store only by the time from now until its request was sent.
+/// An expiry fails the check only if its answer arrived within the TTL, counted from `asked`. A
+/// refusal proves only that the TTL lasted from the call of this function until the probe was sent.
 pub(crate) async fn lasts(
     what: &str,
     asked: Instant,
@@ -44,7 +45,7 @@ pub(crate) async fn lasts(
     Ok(look)
 }
 
-/// Demands that numbers grow with the time between them (K1), for a used name and for a new one.
+/// Requires that numbers grow with the time between them (K1), for a used name and for a new one.
 /// `next` gets the next number of a name. The origin of the store's clock does not matter.
 pub(crate) async fn follows_the_clock(
     what: &str,
@@ -54,7 +55,7 @@ pub(crate) async fn follows_the_clock(
     sleep(SHORT).await;
     for name in ["used", "new"] {
         let later = next(name).await?;
-        // Half is left to a clock that moves in steps.
+        // Require only half, to allow for a clock that advances in steps.
         let follows = Duration::from_millis(later.saturating_sub(first)) >= SHORT / 2;
         let expected = format!(
             "the {what} of `{name}` to be at least the store's clock in milliseconds, which has \

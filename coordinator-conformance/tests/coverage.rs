@@ -1,4 +1,4 @@
-//! No clause of a contract is without a check.
+//! Every clause of every contract has a check.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ fn all_covered() -> BTreeSet<&'static str> {
     .collect()
 }
 
-/// How many clauses the contract in a source file of core has: the highest number in its list.
+/// Counts the clauses of the contract in a source file of core: the highest number in its list.
 fn clauses(source: &str) -> usize {
     let contract = source.split("/// # Contract").nth(1).unwrap_or_default();
     let list = contract.split("/// # Fencing").next().unwrap_or_default();
@@ -70,7 +70,7 @@ fn every_clause_of_every_contract_has_a_check() {
     }
 }
 
-/// The scenarios for every backend that a backend's trait can show; the others are the runtime's.
+/// Covers the scenarios for every backend that its trait alone can test. The others need the runtime.
 #[test]
 fn every_scenario_that_a_trait_can_show_has_a_check() {
     let covered = all_covered();

@@ -6,7 +6,7 @@ use coordinator_conformance::{Fixture, Skip};
 use coordinator_core::Backend;
 use support::Stores;
 
-/// The memory backend in virtual time, with all its faults. The macros must not hide this name.
+/// The memory backend in virtual time, with all its faults. The macros must not shadow this name.
 fn fixture() -> Fixture<Backend> {
     let stores = Stores::default();
     let connections = stores.clone();

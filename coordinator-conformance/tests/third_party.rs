@@ -1,4 +1,4 @@
-//! A backend of somebody else's is tested in real time, with a closure and a list of what it lacks.
+//! Tests a third-party backend in real time, with a closure and a list of what it lacks.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -11,7 +11,7 @@ use coordinator_core::{
 };
 use coordinator_memory::MemoryStore;
 
-/// Somebody's locks: they wake nobody, and say so by saying nothing.
+/// A third party's locks. They do not wake waiters, and keep the default capabilities.
 struct AcmeLocks(Arc<dyn LockBackend>);
 
 impl fmt::Debug for AcmeLocks {
@@ -24,7 +24,7 @@ impl AcmeLocks {
     /// Connects to the server, which all tests of this process share.
     async fn dial(namespace: &str) -> io::Result<Self> {
         static SERVER: OnceLock<Mutex<BTreeMap<String, MemoryStore>>> = OnceLock::new();
-        // As a handshake would, it lets others run.
+        // Yield, as a real handshake would.
         tokio::task::yield_now().await;
         let server = SERVER.get_or_init(Mutex::default);
         let mut namespaces = server.lock().unwrap_or_else(PoisonError::into_inner);
@@ -66,7 +66,7 @@ impl LockBackend for AcmeLocks {
     }
 }
 
-/// The macro must not hide this name.
+/// The macro must not shadow this name.
 fn fixture(plain: Fixture<dyn LockBackend>) -> Fixture<dyn LockBackend> {
     plain.expect_skips(Skip::NO_FAULTS).expect_skips([
         Skip::NoWakes,
@@ -102,7 +102,7 @@ fn a_skip_fails_until_its_own_reason_is_listed() {
     run(Skip::NoRestart).unwrap();
 }
 
-/// What the backend lacks, and what its fixture cannot do, is skipped with a reason; no more.
+/// Only checks that the backend or its fixture cannot support are skipped, each with a reason.
 #[test]
 fn what_is_absent_is_reported_as_skipped() {
     let runtime = tokio::runtime::Builder::new_current_thread()

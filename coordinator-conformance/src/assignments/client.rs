@@ -1,5 +1,4 @@
-//! A planner's connection to a store of members and assignments, which takes no error for an
-//! answer.
+//! A planner's client of a store of members and assignments. It treats every error as a failed check.
 
 use std::sync::Arc;
 
@@ -15,7 +14,7 @@ use crate::report::{Stop, Verdict, broken, require_eq};
 
 pub(crate) type Plans = Lab<Planning>;
 
-/// A connection that plans, and sees the members.
+/// A planner's connection to the assignments and the members.
 pub(crate) struct Planner<'a> {
     pub(crate) lab: &'a Plans,
     pub(crate) store: Arc<dyn AssignmentStore>,
@@ -46,12 +45,12 @@ impl Plans {
 }
 
 impl Planner<'_> {
-    /// Names a request in a failure.
+    /// Describes a request for a failure message.
     fn call(&self, method: &str) -> String {
         format!("`{method}` of {} in {}", self.keyspace, self.fleet.group)
     }
 
-    /// A swap of the document that was stored under `expected`, by this planner.
+    /// Builds this planner's request to replace the document stored under `expected`.
     pub(crate) fn request(&self, expected: Option<Epoch>, document: &str) -> Swap {
         let document = Bytes::copy_from_slice(document.as_bytes());
         let group = self.fleet.group.clone();
@@ -60,7 +59,7 @@ impl Planner<'_> {
         swap
     }
 
-    /// The same, which counts these lives as ended.
+    /// Like `request`, but also declares these incarnations ended.
     pub(crate) fn request_ending(&self, expected: Option<Epoch>, lives: &[&Life]) -> Swap {
         let mut swap = self.request(expected, "after an end");
         swap.ended = names(lives);
@@ -73,7 +72,7 @@ impl Planner<'_> {
             .await
     }
 
-    /// Swaps what must be stored.
+    /// Sends a swap that must be stored.
     pub(crate) async fn stored(&self, swap: &Swap, why: &str) -> Result<Epoch, Stop> {
         match self.ask(swap).await? {
             Swapped::Stored(epoch) => Ok(epoch),
@@ -87,14 +86,14 @@ impl Planner<'_> {
         }
     }
 
-    /// Stores a document over the one under `expected`.
+    /// Replaces the document stored under `expected`.
     pub(crate) async fn put(&self, expected: Option<Epoch>, text: &str) -> Result<Epoch, Stop> {
         let swap = self.request(expected, text);
         self.stored(&swap, "the expected epoch is the stored one")
             .await
     }
 
-    /// Swaps what must be refused so, and demands that the document be as before.
+    /// Requires that the swap is refused with `wanted`, and that the document is unchanged.
     pub(crate) async fn refused(&self, swap: &Swap, wanted: Swapped, why: &str) -> Verdict {
         let before = self.load().await?;
         let answer = self.ask(swap).await?;
@@ -124,7 +123,7 @@ impl Planner<'_> {
     }
 }
 
-/// The lives as a swap names them.
+/// Converts incarnations to the form that a swap uses.
 pub(crate) fn names(lives: &[&Life]) -> Vec<(MemberId, Incarnation)> {
     lives
         .iter()

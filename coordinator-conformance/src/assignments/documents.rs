@@ -1,4 +1,4 @@
-//! What is stored, and where.
+//! Checks of the contents of documents, and of their scope.
 
 use coordinator_core::{Bytes, FencingToken, MAX_DOCUMENT_BYTES, MAX_NAME_BYTES, Swapped};
 
@@ -36,7 +36,7 @@ pub(super) async fn keyspaces_and_groups_do_not_touch_each_other(lab: &Plans) ->
     for (number, (group, keyspace)) in (0_u64..).zip(as_keyspaces.chain(as_groups).chain(split)) {
         planner.fleet.group = group.into();
         planner.keyspace = keyspace.into();
-        // Lower tokens than those of the keyspaces before.
+        // Each keyspace gets a lower token than the previous ones.
         planner.token = FencingToken::new(1_000 - number);
         require_eq(
             "the document of a new keyspace",

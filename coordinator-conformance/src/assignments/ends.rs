@@ -1,4 +1,4 @@
-//! Which lives a swap may count as ended.
+//! Checks of which incarnations a swap may declare ended.
 
 use std::time::Duration;
 
@@ -112,7 +112,7 @@ pub(super) async fn an_evicted_life_ends_with_its_ttl(lab: &Plans) -> Verdict {
             })
             .await?;
             fleet.gone(&life).await?;
-            // The last swap may have come after the end, and been stored.
+            // The last swap may have arrived after the expiry, and been stored.
             swap.expected = planner.load().await?.map(|stored| stored.epoch);
             planner.stored(&swap, "the last ttl has passed").await?;
             is_tombstone(&fleet.snapshot().await?, &life, EndReason::Evicted)?;

@@ -1,4 +1,4 @@
-//! Epochs, which only rise.
+//! Checks that epochs only increase.
 
 use coordinator_core::{Epoch, NUMBER_LIMIT, PlannerFence, Swapped};
 
@@ -7,7 +7,7 @@ use crate::report::{Verdict, require, require_eq};
 use crate::second_process::{SecondProcess, is_second, serve};
 use crate::timing::follows_the_clock;
 
-/// That the second epoch is higher, and both are exact in every reader.
+/// Requires that the second epoch is higher, and small enough for every reader to represent exactly.
 pub(super) fn rises(over: &str, before: Epoch, after: Epoch) -> Verdict {
     require(
         after > before && after.get() < NUMBER_LIMIT,

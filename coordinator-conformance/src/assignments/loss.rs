@@ -1,4 +1,4 @@
-//! A store that lost its memory.
+//! Checks of a store that lost its data.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Random calls against a plain model of documents.
+//! Compares random calls with a simple model of documents.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -12,11 +12,11 @@ use crate::report::{Verdict, broken};
 const STEPS: usize = 200;
 const KEYSPACES: [&str; 2] = ["orders", "users"];
 
-/// What a store knows of one keyspace.
+/// The model's state of one keyspace.
 #[derive(Debug, Default)]
 struct Known {
     stored: Option<StoredDocument>,
-    /// Every epoch there ever was: stale ones to try.
+    /// Every epoch so far, as a source of stale epochs.
     epochs: Vec<Epoch>,
     token: FencingToken,
 }

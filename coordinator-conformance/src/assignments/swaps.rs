@@ -1,4 +1,4 @@
-//! What may replace what.
+//! Checks of when a swap may replace a document.
 
 use coordinator_core::{Epoch, FencingToken, PlannerFence, Swapped};
 
@@ -103,7 +103,7 @@ pub(super) async fn a_lower_planner_is_fenced(lab: &Plans) -> Verdict {
         by: FencingToken::new(20),
     };
     require_eq("`lead` with a lower token", &told, &wanted)?;
-    // The same token again is no lower one.
+    // An equal token is not fenced.
     let led = new.lead(20).await?;
     require(
         matches!(led, PlannerFence::Led(_)),

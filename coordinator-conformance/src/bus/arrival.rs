@@ -1,4 +1,4 @@
-//! What arrives, and that it does.
+//! Checks that frames arrive, and arrive unchanged.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::report::{Stop, Verdict, require_eq};
 use crate::second_process::{SecondProcess, is_second, serve};
 use crate::skip::Skip;
 
-/// The largest payload that a bus is tried with, whatever it promises.
+/// The largest payload that is tried if the bus states no limit.
 const LARGE: usize = 200_000;
 
 pub(super) async fn a_frame_arrives_as_it_was_sent(lab: &Bus) -> Verdict {
@@ -53,10 +53,10 @@ pub(super) async fn sizes_around_every_limit_arrive(lab: &Bus) -> Verdict {
     let mut feed = bob.listen(&["news"]).await?;
     for size in sizes {
         let plain = ann.frame("news", vec![b'x'; size]);
-        // As many bytes, of half as many characters: limits count bytes.
+        // The same number of bytes in half as many characters, because limits count bytes.
         let wide = "é".repeat(size / 2) + if size % 2 == 1 { "x" } else { "" };
         let batch = [plain, ann.frame("news", wide)];
-        // Queues are bounded by bytes as well: several of the largest may be too many for one.
+        // Queues are also bounded by bytes, so several of the largest frames may overflow one.
         let at_once = if size > LARGE { 1 } else { batch.len() };
         for part in batch.chunks(at_once) {
             ann.publish(part).await?;
@@ -71,13 +71,13 @@ pub(super) async fn every_subscriber_gets_each_frame_once(lab: &Bus) -> Verdict 
     let mut feeds = Vec::new();
     for number in 0..4 {
         let peer = lab.peer(&format!("member-{number}")).await?;
-        // Two of one connection, and one of them with another topic.
+        // Two subscriptions on one connection, one of them with an extra topic.
         feeds.push(peer.listen(&["news"]).await?);
         feeds.push(peer.listen(&["news", "other"]).await?);
     }
     let batch = ann.frames("news", 20);
     ann.publish(&batch).await?;
-    // What comes once more comes before what is sent last.
+    // A duplicate would arrive before this last frame.
     let last = ann.frames("news", 1);
     ann.publish(&last).await?;
     for feed in &mut feeds {
@@ -101,7 +101,7 @@ pub(super) async fn the_publisher_gets_its_own_frames(lab: &Bus) -> Verdict {
 pub(super) async fn a_subscription_is_live_when_it_returns(lab: &Bus) -> Verdict {
     let (ann, bob) = (lab.peer("ann").await?, lab.peer("bob").await?);
     for round in 0..20 {
-        // A new topic, and one that others listen to already.
+        // Use a new topic, and one that already has subscribers.
         let fresh = format!("news-{round}");
         let mut feed = bob.listen(&[&fresh, "shared"]).await?;
         let batch = [ann.frame(&fresh, "first"), ann.frame("shared", "first")];

@@ -1,4 +1,4 @@
-//! Publishers and subscribers, which take nothing for granted.
+//! Publishers and subscribers that verify every answer of the bus.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -129,12 +129,12 @@ fn names(topics: &[Topic]) -> Vec<&str> {
 }
 
 impl Listener<'_> {
-    /// Says in a failure what this feed was allowed to yield.
+    /// Describes the allowed events of this feed for a failure message.
     pub(crate) fn to_yield(&self, allowed: &str) -> String {
         format!("the feed of {:?} to yield {allowed}", names(&self.topics))
     }
 
-    /// The next event, but for frames from before the subscription.
+    /// Returns the next event, skipping frames from before the subscription.
     pub(crate) async fn event(&mut self, allowed: &str) -> Result<FeedEvent, Stop> {
         let patience = self.lab.patience();
         let seen = loop {
@@ -161,7 +161,7 @@ impl Listener<'_> {
         is_earlier
     }
 
-    /// The next frame: nothing else may come before it.
+    /// Returns the next event, which must be a frame.
     pub(crate) async fn frame(&mut self, allowed: &str) -> Result<Frame, Stop> {
         match self.event(allowed).await? {
             FeedEvent::Frame { frame, .. } => Ok(frame),
@@ -172,7 +172,7 @@ impl Listener<'_> {
         }
     }
 
-    /// The next frames are these, in this order.
+    /// Requires that these frames come next, in this order.
     pub(crate) async fn gets(&mut self, wanted: &[Frame]) -> Verdict {
         for frame in wanted {
             let allowed = format!("{:?}", Short(frame));
@@ -182,7 +182,7 @@ impl Listener<'_> {
         Ok(())
     }
 
-    /// The next frames are these, in order for each publisher and topic.
+    /// Requires that these frames come next, in order for each publisher and topic.
     pub(crate) async fn gets_in_some_order(&mut self, wanted: &[Frame]) -> Verdict {
         let mut streams = BTreeMap::<_, Vec<&Frame>>::new();
         for frame in wanted.iter().rev() {
@@ -203,7 +203,7 @@ impl Listener<'_> {
     }
 }
 
-/// A frame that tells of itself without its whole payload.
+/// Formats a frame without its whole payload.
 #[derive(PartialEq)]
 pub(crate) struct Short<'a>(pub(crate) &'a Frame);
 

@@ -1,4 +1,4 @@
-//! Buses that keep messages, and those that do not.
+//! Checks of durable and non-durable buses.
 
 use coordinator_core::{BusError, Cursor, FeedEvent, Frame, Start, Topic};
 
@@ -15,7 +15,7 @@ async fn durable(lab: &Bus) -> Result<Peer<'_>, Stop> {
     }
 }
 
-/// The next frames are these, and each has a cursor.
+/// Requires that these frames come next, each with a cursor.
 async fn replays(feed: &mut Listener<'_>, wanted: &[Frame]) -> Result<Vec<Cursor>, Stop> {
     let mut cursors = Vec::new();
     for expected in wanted {

@@ -1,4 +1,4 @@
-//! A connection that is cut.
+//! Checks of a connection that is cut.
 
 use coordinator_core::FeedEvent;
 
@@ -25,7 +25,7 @@ pub(super) async fn a_cut_feed_says_so_and_comes_back(lab: &Bus) -> Verdict {
     ann.publish(&after).await?;
     spared.gets(&after).await?;
     let mut last = before.len();
-    // Of those sent during the cut some may have come through: in order, once, and none changed.
+    // Some frames sent during the cut may arrive. They must be in order, unique and unchanged.
     loop {
         match feed.event("frames, or a gap").await? {
             FeedEvent::Frame { frame, .. } => {
@@ -51,7 +51,7 @@ pub(super) async fn a_cut_feed_says_so_and_comes_back(lab: &Bus) -> Verdict {
     feed.gets(&fresh).await
 }
 
-/// Reads until the bus says this; frames that were on their way may come before.
+/// Reads until the event `wanted`. Frames that were in flight may come first.
 async fn waits_for(feed: &mut Listener<'_>, wanted: &FeedEvent) -> Result<(), Stop> {
     loop {
         let allowed = format!("`{wanted:?}`, after any frames and gaps");

@@ -11,7 +11,7 @@ mod topics;
 
 use coordinator_core::ClusterBus;
 
-/// The list of checks: name, what it covers, what it shows. One list makes the table and the tests.
+/// Lists each check's name, coverage and description. The table and the tests are generated from it.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __bus_checks {

@@ -1,4 +1,4 @@
-//! Random calls against a plain model of a bus.
+//! Compares random calls with a simple model of a bus.
 
 use coordinator_core::Frame;
 
@@ -8,11 +8,11 @@ use crate::report::Verdict;
 
 const STEPS: usize = 150;
 const TOPICS: [&str; 4] = ["a", "b", "ab", "a/b"];
-/// So many frames at most wait in a feed: fewer than any queue holds.
+/// The maximum number of unread frames in a feed. Every queue holds more.
 const UNREAD: usize = 40;
 
-/// A subscription, and what it still has to get.
-struct Ear<'a> {
+/// A subscription, and the frames that it has yet to receive.
+struct Subscriber<'a> {
     listener: Listener<'a>,
     topics: Vec<&'static str>,
     due: Vec<Frame>,
@@ -20,7 +20,7 @@ struct Ear<'a> {
 
 struct Run<'a> {
     peers: Vec<Peer<'a>>,
-    ears: Vec<Ear<'a>>,
+    subscribers: Vec<Subscriber<'a>>,
     random: Random,
 }
 
@@ -31,14 +31,14 @@ pub(super) async fn random_calls_match_the_model(lab: &Bus) -> Verdict {
             lab.peer("bob").await?,
             lab.peer("cid").await?,
         ],
-        ears: Vec::new(),
+        subscribers: Vec::new(),
         random: lab.random(),
     };
     for _ in 0..STEPS {
         run.step().await?;
     }
-    for ear in 0..run.ears.len() {
-        run.catch_up(ear).await?;
+    for subscriber in 0..run.subscribers.len() {
+        run.catch_up(subscriber).await?;
     }
     Ok(())
 }
@@ -47,13 +47,13 @@ impl Run<'_> {
     async fn step(&mut self) -> Verdict {
         match self.random.below(10) {
             0 | 1 => self.subscribe().await,
-            2 if !self.ears.is_empty() => {
-                let dropped = self.random.below(self.ears.len());
-                self.ears.swap_remove(dropped);
+            2 if !self.subscribers.is_empty() => {
+                let dropped = self.random.below(self.subscribers.len());
+                self.subscribers.swap_remove(dropped);
                 Ok(())
             }
-            3 | 4 if !self.ears.is_empty() => {
-                let reads = self.random.below(self.ears.len());
+            3 | 4 if !self.subscribers.is_empty() => {
+                let reads = self.random.below(self.subscribers.len());
                 self.catch_up(reads).await
             }
             _ => self.publish().await,
@@ -72,7 +72,7 @@ impl Run<'_> {
             topics.push(TOPICS[0]);
         }
         let listener = self.peers[peer].listen(&topics).await?;
-        self.ears.push(Ear {
+        self.subscribers.push(Subscriber {
             listener,
             topics,
             due: Vec::new(),
@@ -91,23 +91,23 @@ impl Run<'_> {
             batch.push(self.peers[peer].frame(topic, vec![b'x'; size]));
         }
         self.peers[peer].publish(&batch).await?;
-        for ear in &mut self.ears {
+        for subscriber in &mut self.subscribers {
             let heard = batch
                 .iter()
-                .filter(|frame| ear.topics.contains(&frame.topic.name()));
-            ear.due.extend(heard.cloned());
+                .filter(|frame| subscriber.topics.contains(&frame.topic.name()));
+            subscriber.due.extend(heard.cloned());
         }
-        for ear in 0..self.ears.len() {
-            if self.ears[ear].due.len() > UNREAD {
-                self.catch_up(ear).await?;
+        for subscriber in 0..self.subscribers.len() {
+            if self.subscribers[subscriber].due.len() > UNREAD {
+                self.catch_up(subscriber).await?;
             }
         }
         Ok(())
     }
 
-    async fn catch_up(&mut self, ear: usize) -> Verdict {
-        let ear = &mut self.ears[ear];
-        let due = std::mem::take(&mut ear.due);
-        ear.listener.gets_in_some_order(&due).await
+    async fn catch_up(&mut self, subscriber: usize) -> Verdict {
+        let subscriber = &mut self.subscribers[subscriber];
+        let due = std::mem::take(&mut subscriber.due);
+        subscriber.listener.gets_in_some_order(&due).await
     }
 }

@@ -1,4 +1,4 @@
-//! In which order frames arrive.
+//! Checks of the order in which frames arrive.
 
 use super::client::Bus;
 use crate::report::Verdict;

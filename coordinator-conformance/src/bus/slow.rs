@@ -1,4 +1,4 @@
-//! Feeds that nobody reads.
+//! Checks of feeds that nobody reads.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout};
 use super::client::{Bus, Listener, Short};
 use crate::report::{Stop, Verdict, broken, require};
 
-/// After so much silence a feed is read up.
+/// A feed counts as drained after it has been silent for this long.
 const QUIET: Duration = Duration::from_millis(500);
 const FLOOD: usize = 3_000;
 const BATCH: usize = 20;
@@ -19,7 +19,7 @@ pub(super) async fn a_slow_feed_holds_up_nobody(lab: &Bus) -> Verdict {
         lab.peer("bob").await?,
         lab.peer("cid").await?,
     );
-    // Of another connection, of the reader's own, and of the publisher's.
+    // Unread feeds on a third connection, on the reader's and on the publisher's.
     let _unread = [
         cid.listen(&["news"]).await?,
         bob.listen(&["news"]).await?,
@@ -52,7 +52,7 @@ pub(super) async fn what_a_slow_feed_misses_is_seen(lab: &Bus) -> Verdict {
         ann.publish(&batch).await?;
     }
     let (mut last, began) = (0, Instant::now());
-    // Reading up may take long, so the first markers do not count against the time.
+    // Draining may take long, so the time limit does not apply to the first markers.
     for markers in 0.. {
         if markers >= 5 && began.elapsed() > lab.patience() {
             break;
@@ -69,7 +69,8 @@ pub(super) async fn what_a_slow_feed_misses_is_seen(lab: &Bus) -> Verdict {
     ))
 }
 
-/// Reads until this frame comes, or nothing more does: then it was dropped, as the queue was full.
+/// Reads until the marker arrives. Returns false if the feed goes silent first: the queue was full,
+/// so the marker was dropped.
 async fn reads_up_to(
     slow: &mut Listener<'_>,
     last: &mut u64,
@@ -78,7 +79,7 @@ async fn reads_up_to(
     while let Ok(event) = timeout(QUIET, slow.feed.next()).await {
         match event {
             Some(FeedEvent::Frame { frame, .. }) => {
-                // Rising sequences make every hole visible: the marker's own is the highest.
+                // Increasing sequences make every gap visible, because the marker has the highest.
                 let wanted = format!("a frame after {last}, once and in order");
                 require(
                     frame.sequence > *last,

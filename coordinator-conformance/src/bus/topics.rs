@@ -1,4 +1,4 @@
-//! What arrives where, and what does not.
+//! Checks that frames reach the subscribers of their topic, and no others.
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -25,7 +25,7 @@ pub(super) async fn odd_topics_arrive(lab: &Bus) -> Verdict {
         ann.publish(&batch).await?;
         sent.push(batch);
     }
-    // Whatever of another topic is on its way comes before a last one.
+    // A frame that leaked from another topic would arrive before this last one.
     for (name, feed) in names.iter().zip(&mut feeds) {
         let last = ann.frames(name, 1);
         ann.publish(&last).await?;
@@ -82,7 +82,7 @@ pub(super) async fn a_dropped_subscription_hurts_nobody(lab: &Bus) -> Verdict {
         let passing = bob.listen(&["news", "other"]).await?;
         let batch = ann.frames("news", 3);
         ann.publish(&batch).await?;
-        // With frames in it that nobody has read.
+        // Drop the feed while it has unread frames.
         drop(passing);
         let more = ann.frames("other", 3);
         ann.publish(&more).await?;
@@ -116,7 +116,7 @@ pub(super) async fn namespaces_do_not_hear_each_other(lab: &Bus) -> Verdict {
 
 pub(super) async fn a_channel_carries_payloads_as_they_are(lab: &Bus) -> Verdict {
     let (ann, bob) = (lab.peer("ann").await?, lab.peer("bob").await?);
-    // The channels of a store are the same in all of its namespaces.
+    // All namespaces of a store share its channels.
     let name = format!("{}_news", lab.namespace());
     let channel = [Topic::channel_named(&*name)];
     let mut heard = bob.subscribe(channel.to_vec(), Start::Now).await?;
@@ -149,7 +149,7 @@ pub(super) async fn a_wait_for_a_frame_can_be_dropped(lab: &Bus) -> Verdict {
     let (first, second) = sent.split_at(20);
     ann.publish(first).await?;
     impatient(&mut feed, first).await?;
-    // Some dropped waits before there is anything to come.
+    // Drop a few waits while no frame is pending.
     for polls in [1, 2, 5] {
         poll_times(feed.feed.next(), polls).await;
     }
@@ -157,7 +157,7 @@ pub(super) async fn a_wait_for_a_frame_can_be_dropped(lab: &Bus) -> Verdict {
     impatient(&mut feed, second).await
 }
 
-/// Reads these frames by waits that are dropped as soon as they have to wait.
+/// Reads these frames, dropping each `next` future as soon as it returns `Pending`.
 async fn impatient(feed: &mut Listener<'_>, wanted: &[Frame]) -> Verdict {
     let lab = feed.lab;
     for frame in wanted {

@@ -1,4 +1,4 @@
-//! Who may work on a shard.
+//! Checks of which owner may work on a shard.
 
 use super::client::{Checkpoints, load_fenced, loaded, save_fenced};
 use crate::join::join_all;
@@ -27,7 +27,7 @@ pub(super) async fn loading_shuts_out_older_owners(lab: &Checkpoints) -> Verdict
     old.saved(5, 1, "page 1").await?;
     new.load_is(6, loaded(Some("page 1")), "an older owner saved it")
         .await?;
-    // The newer owner has saved nothing yet: its claim alone shuts out.
+    // The newer owner has not saved yet. Its claim alone fences the old one.
     let late = (5, 2, "page 2");
     old.save_is(late, save_fenced(Some(6)), "a higher token has loaded")
         .await?;

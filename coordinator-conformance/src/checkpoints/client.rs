@@ -1,4 +1,4 @@
-//! A worker's connection to a checkpoint store, which takes no error for an answer.
+//! A worker's client of a checkpoint store. It treats every error as a failed check.
 
 use std::sync::Arc;
 
@@ -36,19 +36,19 @@ impl Checkpoints {
     }
 }
 
-/// An answer of `load` that says there is this position.
+/// The answer of `load` that returns this position.
 pub(crate) fn loaded(position: Option<&str>) -> Load {
     Load::Loaded(position.map(Position::new))
 }
 
-/// An answer of `load` that says a higher token has claimed the shard.
+/// The answer of `load` when a higher token has claimed the shard.
 pub(crate) fn load_fenced(by: u64) -> Load {
     Load::Fenced {
         by: FencingToken::new(by),
     }
 }
 
-/// An answer of `save` that says who has claimed the shard.
+/// The answer of a fenced `save`, with the token that has claimed the shard.
 pub(crate) fn save_fenced(by: Option<u64>) -> Save {
     Save::Fenced {
         by: by.map(FencingToken::new),
@@ -56,7 +56,7 @@ pub(crate) fn save_fenced(by: Option<u64>) -> Save {
 }
 
 impl Worker<'_> {
-    /// Names a request in a failure.
+    /// Describes a request for a failure message.
     fn call(&self, method: &str) -> String {
         format!(
             "`{method}` of shard {} of {} in {}",
@@ -83,7 +83,7 @@ impl Worker<'_> {
         self.lab.answer(&self.call("load"), asked).await
     }
 
-    /// Loads, and demands this answer.
+    /// Loads, and requires the answer `wanted`.
     pub(crate) async fn load_is(&self, token: u64, wanted: Load, why: &str) -> Verdict {
         let answer = self.load(token).await?;
         require_eq(
@@ -100,7 +100,7 @@ impl Worker<'_> {
             .await
     }
 
-    /// Saves `position` as the `number`th under `token`, and demands this answer.
+    /// Saves `position` as the `number`th under `token`, and requires the answer `wanted`.
     pub(crate) async fn save_is(
         &self,
         (token, number, position): (u64, u64, &str),
@@ -115,7 +115,7 @@ impl Worker<'_> {
         require_eq(&what, &answer, &wanted)
     }
 
-    /// Saves what must be stored.
+    /// Saves, and requires the answer `Saved`.
     pub(crate) async fn saved(&self, token: u64, number: u64, position: &str) -> Verdict {
         let save = (token, number, position);
         self.save_is(save, Save::Saved, "the shard is claimed for it")

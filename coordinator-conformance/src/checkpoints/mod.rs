@@ -8,7 +8,7 @@ mod saves;
 
 use coordinator_core::CheckpointStore;
 
-/// The list of checks: name, what it covers, what it shows. One list makes the table and the tests.
+/// Lists each check's name, coverage and description. The table and the tests are generated from it.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __checkpoints_checks {

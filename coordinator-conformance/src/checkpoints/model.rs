@@ -1,4 +1,4 @@
-//! Random calls against a plain model of fences.
+//! Compares random calls with a simple model of fences.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -11,7 +11,7 @@ use crate::report::{Verdict, broken};
 
 const STEPS: usize = 300;
 
-/// What a store knows of one shard.
+/// The model's state of one shard.
 #[derive(Debug, Default)]
 struct Shard {
     /// The highest token that claimed, and its last save.
@@ -84,7 +84,7 @@ impl Run<'_> {
 
     async fn save(&mut self) -> Verdict {
         let (token, number) = (self.token(), 1 + self.random.next() % 6);
-        // Few positions, so that a number comes again with the same one and with another.
+        // Use few positions, so that a number is repeated both with the same position and with another.
         let position = format!("page {}", self.random.below(2));
         let answer = self.worker.save(token, number, &position).await?;
         self.log.push(format!(

@@ -1,4 +1,4 @@
-//! What is kept, where, and for how long.
+//! Checks of the contents, scope and retention of positions.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ pub(super) async fn shards_do_not_touch_each_other(lab: &Checkpoints) -> Verdict
         .chain(shards)
         .chain(split)
         .collect();
-    // Each has lower tokens than those before it.
+    // Each shard gets a lower token than the previous ones.
     for ((group, keyspace, shard), token) in all.iter().zip((1..10_000).rev()) {
         (worker.group, worker.keyspace) = ((*group).into(), (*keyspace).into());
         worker.shard = ShardId::new(*shard);
@@ -75,7 +75,7 @@ pub(super) async fn positions_outlast_leases(lab: &Checkpoints) -> Verdict {
     let worker = lab.worker().await?;
     worker.load(5).await?;
     worker.saved(5, 2, "page 2").await?;
-    // A year is nothing in virtual time. In real time: as long as the shortest leases.
+    // Wait a year in virtual time, which is free. In real time, wait as long as the shortest lease.
     sleep(if lab.settings().virtual_time {
         Duration::from_hours(24 * 365)
     } else {
@@ -117,7 +117,7 @@ pub(super) async fn too_long_a_position_is_rejected(lab: &Checkpoints) -> Verdic
     worker.load(5).await?;
     worker.saved(5, 1, "page 1").await?;
     let half = MAX_POSITION_BYTES / 2;
-    // Counted in bytes, not in characters.
+    // The limit counts bytes, not characters.
     for text in ["x".repeat(MAX_POSITION_BYTES + 1), "é".repeat(half + 1)] {
         let checkpoint = worker.checkpoint(5, 2, &text);
         let asked = worker.store.save(&checkpoint);

@@ -1,4 +1,4 @@
-//! What a save changes.
+//! Checks of the effects of a save.
 
 use coordinator_core::Save;
 
@@ -100,7 +100,7 @@ pub(super) async fn a_save_without_any_claim_is_refused(lab: &Checkpoints) -> Ve
             )
             .await?;
     }
-    // Refused, it has not claimed: a lower token may.
+    // The refused save did not claim the shard, so a lower token still can.
     worker
         .load_is(5, loaded(None), "nothing was ever saved")
         .await?;

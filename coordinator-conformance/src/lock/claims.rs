@@ -1,4 +1,4 @@
-//! Claims: what is one attempt, and what is another.
+//! Checks of claim identity: which requests are retries, and which are new attempts.
 
 use coordinator_core::{Acquisition, Key, Renewal};
 use tokio::time::Instant;
@@ -20,7 +20,7 @@ pub(super) async fn asking_again_is_the_same_grant(lab: &Locks) -> Verdict {
         let again = ann.acquire(&claim).await?;
         require_eq("the same claim again", &again, &Acquisition::Granted(token))?;
     }
-    // Over another connection, as after a reconnect.
+    // Retry over another connection, as after a reconnect.
     let elsewhere = lab.answer("acquire", bob.backend.acquire(&claim)).await?;
     let wanted = Acquisition::Granted(token);
     require_eq(
@@ -52,7 +52,7 @@ pub(super) async fn asking_again_prolongs_nothing(lab: &Locks) -> Verdict {
                 &Acquisition::Granted(token),
             )?;
             until(asked, ttl).await;
-            // Had the second asking prolonged the grant, it would last until a TTL after it.
+            // If the second request had extended the grant, it would last a full TTL from that request.
             while told_within(again, ttl) == Look::Told {
                 let rival = bob.claim(&key, ttl);
                 if let Acquisition::Granted(_) = bob.acquire(&rival).await? {
@@ -107,7 +107,7 @@ pub(super) async fn a_new_process_under_an_old_name_claims_anew(lab: &Locks) -> 
         )
         .await?;
     first.let_go(&claim, token).await?;
-    // Not `Rejected`: it was the other instance's claim of this number that was released.
+    // Not `Rejected`: the released claim has the same number, but belongs to the other instance.
     let after = second.granted(&twin).await?;
     rises("a release", token, after)
 }

@@ -1,4 +1,4 @@
-//! One client of a lock backend, which takes no error for an answer.
+//! A client of a lock backend that treats every error as a failed check.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ impl Locks {
         Ok(self.client_on(backend, owner))
     }
 
-    /// A client on a connection that is there.
+    /// A client on an existing connection.
     pub(crate) fn client_on(&self, backend: Arc<dyn LockBackend>, owner: &str) -> Client<'_> {
         Client {
             lab: self,
@@ -43,7 +43,7 @@ impl Locks {
 }
 
 impl Client<'_> {
-    /// A new claim.
+    /// Returns a claim with a new id.
     pub(crate) fn claim(&self, key: &Key, ttl: Duration) -> Claim {
         self.claims.set(self.claims.get() + 1);
         let id = ClaimId::new(self.claims.get());
@@ -57,7 +57,7 @@ impl Client<'_> {
             .await
     }
 
-    /// Acquires what must be free.
+    /// Acquires a key that must be free.
     pub(crate) async fn granted(&self, claim: &Claim) -> Result<FencingToken, Stop> {
         match self.acquire(claim).await? {
             Acquisition::Granted(token) => Ok(token),
@@ -68,7 +68,7 @@ impl Client<'_> {
         }
     }
 
-    /// Claims what must be free, for so long.
+    /// Acquires a key that must be free, with a new claim of this TTL.
     pub(crate) async fn take(
         &self,
         key: &Key,
@@ -79,7 +79,7 @@ impl Client<'_> {
         Ok((claim, token))
     }
 
-    /// Claims what must be held.
+    /// Tries to acquire a key that must be held, and returns the holder.
     pub(crate) async fn refused(&self, key: &Key, why: &str) -> Result<Holder, Stop> {
         let claim = self.claim(key, self.lab.long());
         match self.acquire(&claim).await? {
@@ -91,7 +91,7 @@ impl Client<'_> {
         }
     }
 
-    /// Claims it until it is free: at the latest after `limit`, and a little more.
+    /// Retries until the key is granted. Fails shortly after `limit`.
     pub(crate) async fn eventually_granted(
         &self,
         key: &Key,
@@ -122,7 +122,7 @@ impl Client<'_> {
             .await
     }
 
-    /// Renews, and demands this answer.
+    /// Renews, and requires the answer `wanted`.
     pub(crate) async fn renew_is(
         &self,
         claim: &Claim,
@@ -138,7 +138,7 @@ impl Client<'_> {
         )
     }
 
-    /// Releases, and demands this answer.
+    /// Releases, and requires the answer `wanted`.
     pub(crate) async fn release_is(
         &self,
         claim: &Claim,
@@ -152,7 +152,7 @@ impl Client<'_> {
         require_eq(&format!("{what}, where {why}"), &released, &wanted)
     }
 
-    /// Releases what is held.
+    /// Releases a lease that must still be held.
     pub(crate) async fn let_go(&self, claim: &Claim, token: FencingToken) -> Verdict {
         self.release_is(claim, token, Release::Released, "the grant lasts")
             .await
@@ -177,7 +177,7 @@ impl Client<'_> {
             .await
     }
 
-    /// Asks who holds the key, and demands that it be this grant.
+    /// Requires that this grant holds the key.
     pub(crate) async fn sees(&self, key: &Key, owner: &Client<'_>, token: FencingToken) -> Verdict {
         let seen = self.holder(key).await?;
         let facts = seen
@@ -187,7 +187,7 @@ impl Client<'_> {
         require_eq(&format!("the holder of {key}"), &facts, &wanted)
     }
 
-    /// Asks who holds the key, and demands that nobody do.
+    /// Requires that nobody holds the key.
     pub(crate) async fn sees_nobody(&self, key: &Key, why: &str) -> Verdict {
         let seen = self.holder(key).await?;
         require_eq(&format!("the holder of {key}, {why}"), &seen, &None)

@@ -1,4 +1,4 @@
-//! Many waiters, and many leases.
+//! Checks with many waiters or many leases.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -17,20 +17,21 @@ use crate::process::Process;
 use crate::report::{Stop, Verdict, broken, require, require_eq};
 use crate::skip::Skip;
 
-/// So many that a queue shows it if it is read in parts, or kept by process.
+/// Enough waiters to expose a queue that is read in parts, or kept per process.
 const WAITERS: usize = 50;
 const PROCESSES: usize = 5;
-/// How long a turn lasts that is not taken (clause 9).
+/// The duration of a turn that its waiter does not take (clause 9).
 const TURN: Duration = Duration::from_secs(1);
-/// So many leases that a backend shows it if it renews them one after the other.
+/// Enough leases to expose a backend that renews them sequentially.
 const LEASES: usize = 3_000;
-/// So many are acquired at once. The check is about keeping them: a store may refuse a larger burst.
+/// The limit on concurrent acquires. The check is about keeping leases, and a store may refuse a
+/// larger burst.
 const ACQUIRED_AT_ONCE: usize = 250;
-/// Their TTL, and the one for a machine that is too slow for the first.
+/// The TTL of these leases, and a fallback for a machine that is too slow for the first.
 const TTLS: [Duration; 2] = [Duration::from_millis(1_200), Duration::from_secs(10)];
 
-/// Returns when the store knows of a wait that was begun before on the same connection: a few
-/// answers later, for nothing tells.
+/// Returns when the store has registered a wait that began earlier on the same connection. There is
+/// no signal for that, so this waits for a few round trips.
 pub(super) async fn becomes_known(waiter: &Client<'_>, key: &Key) -> Verdict {
     sleep(Duration::from_millis(10)).await;
     for _ in 0..3 {
@@ -62,7 +63,7 @@ async fn served_in_order(lab: &Locks, count: usize, clients: usize, limit: Durat
         .await
 }
 
-/// Each waiter begins when the store knows of the one before it, and waits at most for `limit`.
+/// Each waiter starts once the store has registered the previous one, and waits at most `limit`.
 async fn serve(
     lab: &Locks,
     ann: &Client<'_>,
@@ -100,7 +101,7 @@ async fn serve(
     released?;
     waited.into_iter().collect::<Verdict>()?;
     let (served, in_order) = (served.take(), (0..count).collect::<Vec<_>>());
-    // A waiter that stood still for a whole turn is rightly passed over.
+    // The store is right to skip a waiter that stalled for a whole turn.
     let lapsed = |pair: &[Instant]| pair[1] - pair[0] >= TURN * 9 / 10;
     if served != in_order && releases.take().windows(2).any(lapsed) {
         return Ok(Look::TooLate);
@@ -110,12 +111,12 @@ async fn serve(
 
 async fn reaches(count: &watch::Sender<usize>, wanted: usize) {
     let mut count = count.subscribe();
-    // The sender outlives all who wait for it.
+    // The sender outlives all receivers.
     drop(count.wait_for(|count| *count >= wanted).await);
 }
 
-/// Before the waiter that counts there are one whose process has ended, two that are called and never
-/// ask, and one that has given up.
+/// These waiters are ahead of the one under test: one whose process has ended (in real time only),
+/// two that are woken but never acquire, and one that has given up.
 pub(super) async fn a_turn_that_is_not_taken_passes_on(lab: &Locks) -> Verdict {
     let (ann, key) = (lab.client("ann").await?, Key::new("k"));
     if !ann.backend.capabilities().wakes {
@@ -169,7 +170,7 @@ pub(super) async fn a_turn_that_is_not_taken_passes_on(lab: &Locks) -> Verdict {
     )
 }
 
-/// Waits in a process that ends without giving its place up.
+/// Waits in a process that ends without leaving the queue.
 async fn waits_and_dies(lab: &Locks, key: &Key) -> Verdict {
     let process = Process::start()?;
     let waiter = process.run(lab.client("joe")).await?;
@@ -211,8 +212,8 @@ pub(super) async fn thousands_of_leases_are_kept(lab: &Locks) -> Verdict {
     kept.map_err(|seen| broken(what, seen))
 }
 
-/// Takes a free lease, and renews it as a node does: every third of the TTL, each request with a
-/// deadline, and again until the TTL is over.
+/// Acquires a free lease and renews it as a node does: every third of the TTL, with a deadline on
+/// each request, and with retries until the TTL is over.
 async fn keep(
     backend: Arc<dyn LockBackend>,
     claim: Claim,
@@ -234,7 +235,7 @@ async fn keep(
     Ok(())
 }
 
-/// Renews a lease that lasts since `renewed`. Says when it was asked for.
+/// Renews a lease that was last renewed at `renewed`. Returns the time of the request.
 async fn renew(
     backend: &dyn LockBackend,
     claim: &Claim,

@@ -1,4 +1,4 @@
-//! Who gets a lease, and for how long.
+//! Checks of who is granted a lease, and for how long.
 
 use std::time::Duration;
 
@@ -91,7 +91,7 @@ pub(super) async fn a_grant_lasts_its_whole_ttl(lab: &Locks) -> Verdict {
     .await
 }
 
-/// Asks for the key through a TTL that began between `from` and now: nobody else may have it.
+/// Requires that a rival cannot acquire the key during a TTL that began between `from` and now.
 pub(super) async fn still_held(
     rival: &Client<'_>,
     key: &Key,
@@ -135,7 +135,7 @@ pub(super) async fn a_renewal_lasts_a_whole_ttl(lab: &Locks) -> Verdict {
     .await
 }
 
-/// As when `main` returns while work on another thread goes on, and holds its guard.
+/// Simulates `main` returning while another thread keeps working and holds its guard.
 pub(super) async fn a_lease_outlives_the_runtime_of_its_holder(lab: &Locks) -> Verdict {
     let (bob, key, ttl) = (
         lab.client("bob").await?,

@@ -1,4 +1,4 @@
-//! What is told, and what is only hinted at.
+//! Checks of holder information, which must be accurate, and of wake-ups, which are only hints.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use crate::probe::poll_times;
 use crate::report::{Stop, Verdict, broken, require};
 use crate::skip::Skip;
 
-/// How long a wake-up may take.
+/// The time allowed for a wake-up.
 pub(super) const SOON: Duration = Duration::from_secs(2);
-/// How long a waiter takes at most to be known to the store as one.
+/// The maximum time for the store to register a waiter.
 const BEGUN: Duration = Duration::from_millis(60);
-/// For so long at least a turn is its claim's alone.
+/// The minimum time for which a turn is reserved for its claim.
 const SHORTEST_TURN: Duration = Duration::from_millis(125);
 
 pub(super) async fn the_holder_is_told_truly(lab: &Locks) -> Verdict {
@@ -97,7 +97,7 @@ pub(super) async fn a_waiter_is_woken_by_a_release(lab: &Locks) -> Verdict {
     Ok(())
 }
 
-/// Waits for a turn and takes it, as often as it takes; only hints, no polling.
+/// Waits for a turn and tries to acquire, until it succeeds. Relies on hints and does not poll.
 pub(super) async fn take_turn(
     client: &Client<'_>,
     claim: &coordinator_core::Claim,
@@ -116,12 +116,12 @@ pub(super) async fn take_turn(
         if let Acquisition::Granted(token) = client.acquire(claim).await? {
             return Ok((token, Instant::now()));
         }
-        // A hint for no reason is allowed; do not spin on it.
+        // Spurious hints are allowed, so do not spin on them.
         sleep(Duration::from_millis(1)).await;
     }
 }
 
-/// A machine may be so slow that a turn is over before it is taken: then it is tried again.
+/// On a slow machine a turn may end before it is taken. The check is then repeated.
 pub(super) async fn a_turn_is_for_one_claim(lab: &Locks) -> Verdict {
     let (ann, bob) = (lab.client("ann").await?, lab.client("bob").await?);
     let capabilities = ann.backend.capabilities();
@@ -168,7 +168,7 @@ pub(super) async fn a_turn_is_for_one_claim(lab: &Locks) -> Verdict {
     ))
 }
 
-/// The two wait with one claim and ask with the next, each time.
+/// Both waiters always wait with one claim and then acquire with a new one.
 pub(super) async fn who_asks_with_another_claim_is_served(lab: &Locks) -> Verdict {
     let (ann, key) = (lab.client("ann").await?, &Key::new("k"));
     if !ann.backend.capabilities().wakes {
@@ -217,7 +217,7 @@ pub(super) async fn hints_grant_nothing(lab: &Locks) -> Verdict {
         poll_times(bob.backend.alarm(&claim, token), polls).await;
         bob.sees(&key, &ann, token).await?;
         ann.let_go(&claim, token).await?;
-        // A dropped wait may hold the turn for a moment, but not for its claim's TTL.
+        // A dropped wait may hold the turn briefly, but not for its claim's TTL.
         let (claim, token) = ann
             .eventually_granted(&key, lab.long(), SHORT, "a hint grants nothing")
             .await?;

@@ -1,4 +1,4 @@
-//! A store that lost its memory, its last writes, or a client.
+//! Checks of a store that lost its data, its last writes, or a client.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::client::{Client, Locks};
 use super::tokens::rises;
 use crate::report::{Stop, Verdict, broken, require};
 
-/// Claims what the store may not grant yet; says how long the quarantine still lasts.
+/// Requires that the claim fails with `Quarantined`, and returns the remaining quarantine time.
 async fn quarantined(client: &Client<'_>, claim: &Claim) -> Result<Duration, Stop> {
     let (lab, asked) = (client.lab, client.backend.acquire(claim));
     let ends_within = lab.quarantined("acquire", asked, LockError::kind).await?;
@@ -57,7 +57,7 @@ pub(super) async fn a_store_that_forgot_grants_nothing_at_first(lab: &Locks) -> 
     lab.forget().await?;
     let claim = bob.claim(&held, lab.long());
     quarantined(&bob, &claim).await?;
-    // A key that nobody had, too: the store cannot know that.
+    // This also applies to a key that nobody held, because the store cannot know that.
     quarantined(&bob, &bob.claim(&fresh, lab.long())).await?;
     let left = quarantined(&bob, &claim).await?;
     granted_after(&bob, &claim, left).await?;
@@ -189,7 +189,7 @@ pub(super) async fn a_cut_client_is_not_answered(lab: &Locks) -> Verdict {
     );
     lab.cut(0).await?;
     let claim = ann.claim(&key, lab.long());
-    // Silence is no answer, too: whoever asks has deadlines of its own.
+    // Not answering is allowed too, because callers have their own deadlines.
     let asked = timeout(lab.patience() / 5, ann.backend.acquire(&claim)).await;
     match asked
         .as_ref()

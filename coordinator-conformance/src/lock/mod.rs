@@ -14,7 +14,7 @@ mod tokens;
 
 use coordinator_core::LockBackend;
 
-/// The list of checks: name, what it covers, what it shows. One list makes the table and the tests.
+/// Lists each check's name, coverage and description. The table and the tests are generated from it.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __lock_checks {

@@ -1,4 +1,4 @@
-//! Random calls against a plain model of leases.
+//! Compares random calls with a simple model of leases.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::report::{Verdict, broken, require};
 
 const STEPS: usize = 250;
 
-/// What a store knows of one key.
+/// The model's state of one key.
 #[derive(Debug, Default)]
 struct Lease {
     last: FencingToken,
@@ -34,7 +34,7 @@ struct Run<'a> {
     clients: Vec<Client<'a>>,
     keys: Vec<Key>,
     leases: BTreeMap<Key, Lease>,
-    /// Every grant ever made: stale tokens to try.
+    /// Every grant so far, as a source of stale tokens.
     grants: Vec<Grant>,
     random: Random,
     log: Vec<String>,
@@ -87,7 +87,7 @@ impl Run<'_> {
         self.leases.entry(key.clone()).or_default()
     }
 
-    /// Ends what has expired: only virtual time passes here, and exactly.
+    /// Removes expired grants. Leases expire only in virtual time here, which is exact.
     fn expire(&mut self) {
         let now = Instant::now();
         for lease in self.leases.values_mut() {
@@ -116,7 +116,7 @@ impl Run<'_> {
     }
 
     async fn pass_time(&mut self) {
-        // In real time nobody can tell how much passes within a call: there the leases are long.
+        // In real time the duration of a call is unknown, so the leases are long and never expire.
         if self.lab.settings().virtual_time {
             let span = Duration::from_millis(self.random.next() % 1_500);
             self.log.push(format!("{span:?} pass"));
@@ -164,7 +164,7 @@ impl Run<'_> {
                 .is_rejected(&grant.claim, "the claim was released")
                 .await;
         }
-        // Older claims may be forgotten: what they get is not promised.
+        // The store may forget older claims, so the answer to them is unspecified.
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! Keys, namespaces, and what is no key.
+//! Checks of keys, namespaces and invalid keys.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Leases between two processes.
+//! Checks of leases across two processes.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub(super) async fn two_processes_share_their_leases(lab: &Locks) -> Verdict {
         .await;
     }
     let (ann, key) = (&lab.client("ann").await?, Key::new("k"));
-    // A clock of the process may start with the first request.
+    // A process-local clock may start only with the first request.
     ann.take(&Key::new("early"), lab.long()).await?;
     SecondProcess::with(lab, async |bob| {
         let take = &async |key: &str, ttl| {

@@ -1,4 +1,4 @@
-//! What renews, what releases, and what comes after.
+//! Checks of renewals, releases, and the state after them.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::lab::{Look, SHORT, told_within, until};
 use crate::report::{Stop, Verdict, broken, require};
 use crate::skip::Skip;
 
-/// So long a lease is kept for a successor (clause 7).
+/// The time for which a lease is reserved for a successor (clause 7).
 const KEPT: Duration = Duration::from_secs(1);
 
 pub(super) async fn only_the_grant_itself_is_renewed(lab: &Locks) -> Verdict {
@@ -48,7 +48,7 @@ pub(super) async fn an_expired_grant_is_not_renewed(lab: &Locks) -> Verdict {
     ann.renew_is(&claim, token, Renewal::Lost, "the grant has expired")
         .await?;
     bob.sees_nobody(&key, "after a late renewal").await?;
-    // Asked again, the claim is refused or is a new grant: never the old one.
+    // A retry of the claim is refused or gets a new grant, never the old one.
     let again = lab.within("acquire", ann.backend.acquire(&claim)).await?;
     match again {
         Ok(Acquisition::Granted(new)) => rises("an expiry", token, new),
@@ -172,8 +172,8 @@ pub(super) async fn a_release_after_a_loss_is_answered(lab: &Locks) -> Verdict {
     ann.let_go(&claim, token).await
 }
 
-/// Releases for a successor; skips the check where the lease is not kept. `None`: the rival came
-/// too late to tell.
+/// Releases for a successor, and skips the check if the lease is not reserved. Returns `None` if
+/// the rival was too late for a conclusive result.
 async fn kept_for(
     lab: &Locks,
     key: &Key,

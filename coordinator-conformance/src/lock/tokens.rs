@@ -1,4 +1,4 @@
-//! Tokens, which only rise.
+//! Checks that fencing tokens only increase.
 
 use coordinator_core::{FencingToken, Key, NUMBER_LIMIT};
 
@@ -7,7 +7,7 @@ use crate::lab::SHORT;
 use crate::report::{Verdict, require};
 use crate::timing::follows_the_clock;
 
-/// That the second token is higher, and both are exact in every reader.
+/// Requires that the second token is higher, and small enough for every reader to represent exactly.
 pub(super) fn rises(over: &str, before: FencingToken, after: FencingToken) -> Verdict {
     require(
         after > before && after.get() < NUMBER_LIMIT,
@@ -64,7 +64,7 @@ pub(super) async fn tokens_exceed_the_floor(lab: &Locks) -> Verdict {
     let (ann, key) = (lab.client("ann").await?, Key::new("k"));
     let (claim, first) = ann.take(&key, lab.long()).await?;
     ann.let_go(&claim, first).await?;
-    // An hour ahead, of a number that is at least the store's clock in milliseconds, or counts.
+    // One hour ahead, whether tokens follow the store's clock in milliseconds or are a counter.
     let floor = FencingToken::new(first.get() + 60 * 60 * 1000);
     let claim = ann.claim(&key, lab.long()).floor(Some(floor));
     let second = ann.granted(&claim).await?;

@@ -1,4 +1,4 @@
-//! Heartbeats, and what they report.
+//! Checks of heartbeats and their reports.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +41,7 @@ pub(super) async fn an_old_heartbeat_changes_nothing(lab: &Members) -> Verdict {
             sent?;
             let record = fleet.record(&life).await?;
             until(newest, ttl * 7 / 10).await;
-            // The same number again with other contents, and a lower one.
+            // Send the same heartbeat number with different contents, and a lower number.
             let mut forged = with(second.clone(), report(9, &[9]));
             let mut profile = coordinator_core::Profile::new();
             profile.weight = 9;
@@ -70,7 +70,7 @@ pub(super) async fn an_old_heartbeat_changes_nothing(lab: &Members) -> Verdict {
                 &facts(&after),
                 &facts(&record),
             )?;
-            // Had they prolonged the life, it would last until a TTL after them.
+            // If these heartbeats had extended the membership, it would last a full TTL from them.
             until(newest, ttl).await;
             while told_within(late, ttl) == Look::Told {
                 if !fleet.is_live(&life).await? {

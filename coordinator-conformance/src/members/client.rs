@@ -1,4 +1,4 @@
-//! One connection to a membership store, which takes no error for an answer.
+//! A client of a membership store that treats every error as a failed check.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub(crate) struct Fleet<'a, P: ?Sized> {
     pub(crate) group: Group,
 }
 
-/// One life of a member, as the member itself knows it.
+/// One incarnation of a member, from the member's own point of view.
 #[derive(Debug)]
 pub(crate) struct Life {
     pub(crate) id: MemberId,
@@ -33,7 +33,7 @@ pub(crate) struct Life {
 }
 
 impl Members {
-    /// A connection of its own.
+    /// Opens a new connection.
     pub(crate) async fn fleet(&self) -> Result<Fleet<'_, dyn MembershipStore>, Stop> {
         Ok(Fleet {
             lab: self,
@@ -44,12 +44,12 @@ impl Members {
 }
 
 impl<P: ?Sized + 'static> Fleet<'_, P> {
-    /// Names a request in a failure.
+    /// Describes a request for a failure message.
     fn call(&self, method: &str, id: &MemberId) -> String {
         format!("`{method}` of {id} in {}", self.group)
     }
 
-    /// A request to join, of a new instance.
+    /// A join request with a new instance.
     pub(crate) fn request(&self, id: &str, ttl: Duration) -> Join {
         Join::new(self.group.clone(), id.into(), self.lab.instance(), ttl)
     }
@@ -94,7 +94,7 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
         Ok(self.enter(&request).await?.0)
     }
 
-    /// Asks for a name until it is free.
+    /// Retries joining until the name is free.
     pub(crate) async fn join_after(
         &self,
         id: &str,
@@ -109,11 +109,11 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
                 Ok(matches!(joined, Joined::Member { .. }))
             })
             .await?;
-        // The same request again: the same life.
+        // Repeating the request returns the same incarnation.
         Ok(self.enter(&request).await?.0)
     }
 
-    /// The next heartbeat of a life.
+    /// The next heartbeat of an incarnation.
     pub(crate) fn next_beat(&self, life: &Life) -> Heartbeat {
         life.beats.set(life.beats.get() + 1);
         Heartbeat::new(
@@ -132,7 +132,7 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
             .await
     }
 
-    /// Beats for a life that must be live; gives the news.
+    /// Sends a heartbeat for an incarnation that must be live, and returns the snapshot, if any.
     pub(crate) async fn send(&self, heartbeat: &Heartbeat) -> Result<Option<Snapshot>, Stop> {
         match self.ask_beat(heartbeat).await? {
             HeartbeatOutcome::Alive { news, .. } => Ok(news),
@@ -143,12 +143,12 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
         }
     }
 
-    /// A plain heartbeat of a life that must be live.
+    /// Sends a plain heartbeat for an incarnation that must be live.
     pub(crate) async fn beat(&self, life: &Life) -> Verdict {
         self.send(&self.next_beat(life)).await.map(drop)
     }
 
-    /// A plain heartbeat, and the only answer to it that the contract allows.
+    /// Sends a plain heartbeat, and requires the answer `wanted`.
     pub(crate) async fn beat_is(
         &self,
         life: &Life,
@@ -195,7 +195,7 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
         Ok(self.snapshot().await?.versions)
     }
 
-    /// The record of a life, which must be there.
+    /// Returns the record of an incarnation, which must exist.
     pub(crate) async fn record(&self, life: &Life) -> Result<Member, Stop> {
         let snapshot = self.snapshot().await?;
         let record = snapshot.get(&life.id, life.incarnation).cloned();
@@ -226,7 +226,7 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
         require(!live, format!("{} not to be live, {why}", life.id), state)
     }
 
-    /// Waits until a life's TTL has passed.
+    /// Waits until an incarnation's TTL has passed.
     pub(crate) async fn gone(&self, life: &Life) -> Verdict {
         let what = format!("{} to be live no longer", life.id);
         let ttl = life.ttl;

@@ -1,4 +1,4 @@
-//! How a life ends: left, put out, expired.
+//! Checks of how an incarnation ends: by leaving, eviction or expiry.
 
 use std::time::Duration;
 
@@ -88,7 +88,7 @@ pub(super) async fn an_evicted_member_is_refused_and_lives_out_its_ttl(lab: &Mem
                 Ok((!lives).then(|| format!("{state:?}")))
             })
             .await?;
-            // Its refused heartbeats have prolonged nothing.
+            // The refused heartbeats must not have extended the TTL.
             fleet.gone(&life).await?;
             fleet
                 .beat_is(
@@ -188,7 +188,7 @@ pub(super) async fn tombstones_are_kept(lab: &Members) -> Verdict {
             TOMBSTONE_RETENTION * 99 / 100,
         ]
     } else {
-        // An hour is too long to wait for: what can be seen is that it ages.
+        // An hour is too long to wait in real time, so only check that the tombstone ages.
         [
             Duration::from_millis(1),
             Duration::from_millis(50),
@@ -197,7 +197,7 @@ pub(super) async fn tombstones_are_kept(lab: &Members) -> Verdict {
     };
     for wait in waits {
         until(left, wait).await;
-        // Whoever comes and goes must not push it out.
+        // Other members that join and leave must not displace the tombstone.
         let passer = fleet.join("bob", lab.long()).await?;
         fleet.leave(&passer).await?;
         let told = left.elapsed();
@@ -205,7 +205,7 @@ pub(super) async fn tombstones_are_kept(lab: &Members) -> Verdict {
         let MemberState::Ended { ago, .. } = state else {
             return Err(broken("a tombstone", state));
         };
-        // A hundredth is left to the difference of two clocks.
+        // Allow 1 % for drift between two clocks.
         let slack = told / 100 + Duration::from_millis(1);
         let (least, most) = (told.saturating_sub(slack), asked.elapsed() + slack);
         require(
@@ -229,7 +229,7 @@ pub(super) async fn expiries_are_counted(lab: &Members) -> Verdict {
         old = next;
     }
     if lab.settings().virtual_time {
-        // Ten minutes later they count no longer.
+        // After ten minutes the expiries no longer count.
         sleep(Duration::from_secs(601)).await;
         let alone = fleet.join("ann", SHORT).await?;
         sleep(Duration::from_secs(601)).await;

@@ -1,4 +1,4 @@
-//! Names, lives, and their numbers.
+//! Checks of joins, member names and incarnation numbers.
 
 use coordinator_core::{EndReason, Incarnation, Joined, MemberState, NUMBER_LIMIT};
 
@@ -8,7 +8,8 @@ use crate::lab::SHORT;
 use crate::report::{Verdict, broken, require, require_eq};
 use crate::timing::follows_the_clock;
 
-/// That the second incarnation is higher, and both are exact in every reader.
+/// Requires that the second incarnation is higher, and small enough for every reader to represent
+/// exactly.
 pub(super) fn rises(over: &str, before: Incarnation, after: Incarnation) -> Verdict {
     require(
         after > before && after.get() < NUMBER_LIMIT,
@@ -165,7 +166,7 @@ pub(super) async fn a_due_name_is_free_and_leaves_a_tombstone(lab: &Members) -> 
     Ok(())
 }
 
-/// That a snapshot has a tombstone of this life, with this reason.
+/// Requires that the snapshot has a tombstone of this incarnation, with this reason.
 pub(crate) fn is_tombstone(
     snapshot: &coordinator_core::Snapshot,
     life: &Life,

@@ -1,4 +1,4 @@
-//! Names, groups, and what is too much.
+//! Checks of names, groups and limits.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub(super) async fn groups_do_not_see_each_other(lab: &Members) -> Verdict {
         fleet.group = Group::new(name.clone());
         let before = fleet.snapshot().await?;
         require_eq("the members of a new group", &before.members, &Vec::new())?;
-        // The same name in each group, and one that no other group has.
+        // Join with a name that is in every group, and with one that is unique to this group.
         lives.push((
             fleet.group.clone(),
             fleet.join("ann", lab.long()).await?,
@@ -124,7 +124,7 @@ pub(super) async fn a_ttl_out_of_bounds_is_rejected(lab: &Members) -> Verdict {
     Ok(())
 }
 
-/// A profile whose metadata has so many bytes.
+/// A profile with `bytes` bytes of metadata.
 fn heavy(bytes: usize) -> Profile {
     let mut profile = Profile::new();
     let value = "é".repeat((bytes - 4) / 2);
@@ -159,9 +159,9 @@ pub(super) async fn too_much_metadata_is_rejected(lab: &Members) -> Verdict {
     )
 }
 
-/// So many requests are under way at once while a group is filled.
+/// The number of concurrent requests while a group is filled.
 const WAVE: usize = 128;
-/// Twice as many members race for these last places of a group.
+/// The number of final free slots in a group. Twice as many members race for them.
 const LAST_PLACES: usize = 8;
 
 pub(super) async fn a_full_group_takes_nobody_more(lab: &Members) -> Verdict {
@@ -187,8 +187,8 @@ pub(super) async fn a_full_group_takes_nobody_more(lab: &Members) -> Verdict {
     let (early, late) = ids.split_at(MAX_MEMBERS - LAST_PLACES);
     let joined = join_all(early[..WAVE].iter().map(|id| fleet.join(id.as_str(), ttl))).await;
     let lives = joined.into_iter().collect::<Result<Vec<_>, _>>()?;
-    // Each join is answered with all members: eight million records for a whole group. The eviction
-    // of an unknown incarnation takes a place too (clause 6), and has a short answer.
+    // Each join returns all members, which adds up to eight million records for a full group.
+    // Evicting an unknown incarnation also takes a slot (clause 6), and has a short answer.
     for wave in early[WAVE..].chunks(WAVE) {
         let enter =
             |id| fleet.evict_is(id, lives[0].incarnation, Eviction::Entered, "it is unknown");

@@ -1,4 +1,4 @@
-//! How long a member lives.
+//! Checks of how long a member stays live.
 
 use std::time::Duration;
 
@@ -58,14 +58,14 @@ pub(super) async fn a_member_lives_for_its_whole_ttl(lab: &Members) -> Verdict {
     .await
 }
 
-/// As when `main` returns while work on another thread goes on, and holds the guard of a shard.
+/// Simulates `main` returning while another thread keeps working and holds a shard's guard.
 pub(super) async fn a_life_outlives_the_runtime_of_its_member(lab: &Members) -> Verdict {
     let (bob, ttl) = (lab.fleet().await?, Duration::from_secs(2));
     let process = Process::start()?;
     let ann = process.run(lab.fleet()).await?;
     let asked = Instant::now();
     let life = process.run(ann.join("ann", ttl)).await?;
-    // With a heartbeat a store may be told what shows that the process lives.
+    // A backend may use a heartbeat to send the store evidence that the process is alive.
     process.run(ann.beat(&life)).await?;
     process.end().await?;
     while told_within(asked, ttl) == Look::Told {
@@ -86,7 +86,7 @@ pub(super) async fn a_life_outlives_the_runtime_of_its_member(lab: &Members) -> 
     Ok(())
 }
 
-/// Asks for a name through a TTL that began between `from` and now: its member stays live.
+/// Requires that the member stays live and keeps its name during a TTL that began between `from` and now.
 pub(super) async fn still_live<P: ?Sized + 'static>(
     fleet: &Fleet<'_, P>,
     (id, incarnation): (&MemberId, Incarnation),

@@ -1,4 +1,4 @@
-//! A store that stopped, or lost its memory.
+//! Checks of a store that stopped or lost its data.
 
 use coordinator_core::{ErrorKind, HeartbeatOutcome, Joined, MemberState, MembershipError};
 
@@ -49,7 +49,7 @@ pub(super) async fn a_store_that_forgot_says_so(lab: &Members) -> Verdict {
             "the store forgot the member",
         )
         .await?;
-    // In quarantine, too, members may join and beat.
+    // Members may join and send heartbeats during the quarantine too.
     let after = fleet.join("ann", lab.long()).await?;
     require(
         after.memory != before.memory,
@@ -91,8 +91,8 @@ pub(super) async fn a_store_that_forgot_ends_nobody_at_first(lab: &Members) -> V
     let silent = fleet.join("bob", SHORT).await?;
     fleet.gone(&silent).await?;
     not_ended(&fleet, &silent).await?;
-    // Whether another may join under the name meanwhile is the store's choice; the old life may
-    // not become a tombstone by it.
+    // The store may or may not let a rival join under the name meanwhile, but that must not turn
+    // the old incarnation into a tombstone.
     let rival = fleet.request("bob", SHORT);
     match lab.within("join", fleet.store.join(&rival)).await? {
         Ok(Joined::Taken(_) | Joined::Member { .. }) => {}

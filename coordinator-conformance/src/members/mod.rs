@@ -15,7 +15,7 @@ use coordinator_core::MembershipStore;
 
 pub(crate) use joins::is_tombstone;
 
-/// The list of checks: name, what it covers, what it shows. One list makes the table and the tests.
+/// Lists each check's name, coverage and description. The table and the tests are generated from it.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __members_checks {

@@ -1,4 +1,4 @@
-//! Random calls against a plain model of members.
+//! Compares random calls with a simple model of members.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -17,15 +17,15 @@ use crate::report::{Verdict, broken, require};
 const STEPS: usize = 250;
 const NAMES: [&str; 3] = ["ann", "bob", "cid"];
 
-/// What a store knows of one name.
+/// The model's state of one name.
 #[derive(Debug, Default)]
 struct Name {
     last: Incarnation,
-    /// The join that began the newest life, and that life as the store has it.
+    /// The join that began the newest incarnation, and the store's state of that incarnation.
     life: Option<(Join, Kept)>,
 }
 
-/// A life that has not ended: it may be due.
+/// An incarnation that has not ended. Its TTL may have passed.
 #[derive(Debug, Clone)]
 struct Kept {
     incarnation: Incarnation,
@@ -37,7 +37,7 @@ struct Kept {
 struct Run<'a> {
     fleet: Fleet<'a, dyn MembershipStore>,
     names: BTreeMap<&'static str, Name>,
-    /// Every life ever begun: old ones go on beating and leaving.
+    /// Every incarnation so far. Old ones keep sending heartbeats and leave requests.
     lives: Vec<Life>,
     random: Random,
     log: Vec<String>,
@@ -77,7 +77,7 @@ impl Run<'_> {
     }
 
     async fn pass_time(&mut self) {
-        // In real time nobody can tell how much passes within a call: there the lives are long.
+        // In real time the duration of a call is unknown, so the TTLs are long and never pass.
         if self.in_virtual_time() {
             let span = Duration::from_millis(self.random.next() % 1_500);
             self.log.push(format!("{span:?} pass"));
@@ -85,7 +85,7 @@ impl Run<'_> {
         }
     }
 
-    /// Whether a life has its TTL left: exact, because only virtual time ends one here.
+    /// Whether an incarnation has TTL left. This is exact, because TTLs pass only in virtual time here.
     fn lasts(&self, life: &Kept) -> bool {
         !self.in_virtual_time() || life.until > Instant::now()
     }
@@ -115,7 +115,7 @@ impl Run<'_> {
         let kept = self.names.get(name).and_then(|name| name.life.clone());
         match kept {
             Some((join, life)) if self.lasts(&life) => self.ask_join(name, join).await,
-            // Of the same instance, but no repetition: the life it began has ended.
+            // The incarnation that this join began has ended, so sending it again is not a retry.
             Some(_) | None => Ok(()),
         }
     }
@@ -156,7 +156,7 @@ impl Run<'_> {
         }
     }
 
-    /// A repeated join may prolong the life, or not; but what it says of that is true.
+    /// A repeated join may or may not extend the TTL, but the state that it reports must be accurate.
     fn joined_again(
         &mut self,
         name: &'static str,
@@ -190,7 +190,7 @@ impl Run<'_> {
         incarnation: Incarnation,
         asked: Instant,
     ) -> Verdict {
-        // Again, for the life as a client has it: a repetition, which changes nothing.
+        // Repeat the join, which changes nothing, to get the client's view of the incarnation.
         let (life, _) = self.fleet.enter(&join).await?;
         self.lives.push(life);
         let kept = Kept {
@@ -205,7 +205,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// The life that the store knows, if it is this one and lasts.
+    /// Returns the stored incarnation, if it is this one and has TTL left.
     fn kept(&self, id: &MemberId, incarnation: Incarnation) -> Option<Kept> {
         let known = self.names.get(id.as_str())?;
         let (_, life) = known.life.as_ref()?;
@@ -283,7 +283,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Compares all who live, and what they have reported.
+    /// Compares the live members and their reports with the model.
     async fn look(&mut self) -> Verdict {
         let snapshot = self.fleet.snapshot().await?;
         let told: BTreeMap<_, _> = snapshot

@@ -1,4 +1,4 @@
-//! Members of two processes.
+//! Checks of membership across two processes.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub(super) async fn two_processes_share_their_members(lab: &Members) -> Verdict 
         })
         .await;
     }
-    // A clock of the process may start with the first request.
+    // A process-local clock may start only with the first request.
     fleet.join("early", lab.long()).await?;
     SecondProcess::with(lab, async |second| {
         fleet.join("ann", lab.long()).await?;

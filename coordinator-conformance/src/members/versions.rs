@@ -1,4 +1,4 @@
-//! Versions, and news.
+//! Checks of versions, and of the snapshots that heartbeats return.
 
 use coordinator_core::{Eviction, HeartbeatOutcome, Profile, Versions};
 
@@ -8,7 +8,7 @@ use crate::lab::SHORT;
 use crate::probe::poll_times;
 use crate::report::{Stop, Verdict, require, require_eq};
 
-/// That a change was told by the version of the members, and by nothing else.
+/// Requires that a change raised the members version, and not the reports version.
 async fn members_grew<P: ?Sized + 'static>(
     fleet: &Fleet<'_, P>,
     by: &str,
@@ -27,7 +27,7 @@ pub(super) async fn versions_grow_with_each_change(lab: &Members) -> Verdict {
     let empty = fleet.versions().await?;
     let ann = fleet.join("ann", lab.long()).await?;
     let mut known = fleet.versions().await?;
-    // The first join may begin the group's record, with both versions.
+    // The first join may create the group's record, and so raise both versions.
     require(
         known.members > empty.members,
         format!("more than {empty:?}"),
@@ -121,7 +121,7 @@ pub(super) async fn reports_have_a_version_of_their_own(lab: &Members) -> Verdic
     Ok(())
 }
 
-/// A heartbeat that knows so much; whether its answer has news, and which versions.
+/// Sends a heartbeat with the versions `known`. Returns the versions of the answer's snapshot, if any.
 async fn news<P: ?Sized + 'static>(
     fleet: &Fleet<'_, P>,
     life: &Life,
@@ -141,7 +141,7 @@ pub(super) async fn news_comes_when_there_is_news(lab: &Members) -> Verdict {
         fleet.join("ann", lab.long()).await?,
         fleet.join("bob", lab.long()).await?,
     );
-    // Its own report is a change, too: told before anything is compared.
+    // The member's own report is a change too, so send it before comparing anything.
     news(&fleet, &life, Versions::default(), true).await?;
     let known = fleet.versions().await?;
     for wants_reports in [false, true] {

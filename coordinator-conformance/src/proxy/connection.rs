@@ -1,4 +1,4 @@
-//! One connection through the proxy, with its two ways.
+//! One connection through the proxy, in both directions.
 
 use std::future::pending;
 use std::io;
@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::Network;
 use super::pump::{Broken, pump};
 
-/// How long a connection to the server that is being made may take when it is to be cut.
+/// How long a cut waits for a connection to the server that is still being established.
 const JUST_BEING_MADE: Duration = Duration::from_millis(100);
 
 /// How connections are cut.
@@ -25,7 +25,7 @@ pub(super) enum Cut {
     ClientSide,
 }
 
-/// What a connection is told. It is carried out when this is dropped.
+/// A command to a connection. Dropping it signals that it was executed.
 #[derive(Debug)]
 pub(super) struct Order {
     pub(super) cut: Cut,
@@ -39,7 +39,7 @@ pub(super) struct Connection {
     orders: mpsc::UnboundedReceiver<Order>,
 }
 
-/// What is left of it: a side that is closed is none.
+/// The sockets of a connection. A closed side is `None`.
 struct Sides {
     client: Option<TcpStream>,
     server: Option<TcpStream>,
@@ -58,7 +58,7 @@ impl Connection {
         }
     }
 
-    /// Carries bytes until both ways have ended, or an order ends them.
+    /// Forwards bytes until both directions have ended, or a command ends them.
     pub(super) async fn serve(mut self, client: TcpStream) {
         let mut sides = Sides {
             client: Some(client),
@@ -73,7 +73,7 @@ impl Connection {
                 None
             }
             order = self.orders.recv() => {
-                // The server may know of it already: then it is cut on both sides.
+                // The server may have accepted the connection already. If so, cut both sides.
                 let server = timeout(JUST_BEING_MADE, reached).await;
                 sides.server = server.ok().and_then(Result::ok);
                 Some(order)
@@ -103,11 +103,11 @@ impl Connection {
 }
 
 impl Network {
-    /// Connects to the server, as soon as what clients send can reach it.
+    /// Connects to the server, as soon as the direction to the server is open.
     async fn reach_server(&self) -> io::Result<TcpStream> {
         let mut mode = self.to_server.mode.subscribe();
         let open = mode.wait_for(|mode| mode.is_open()).await;
-        // The sender is ours.
+        // This cannot fail, because `self` owns the sender.
         drop(open.map_err(io::Error::other)?);
         let server = *self.server();
         TcpStream::connect(server).await
@@ -115,8 +115,8 @@ impl Network {
 }
 
 impl Sides {
-    /// Carries bytes both ways until both have ended. With one side left there is nothing to carry,
-    /// nobody to tell, and no end.
+    /// Forwards bytes in both directions until both have ended. With only one side left there is
+    /// nothing to forward, and this never returns.
     async fn carry(&mut self, network: &Network) -> Result<(), Broken> {
         let (Some(client), Some(server)) = (&mut self.client, &mut self.server) else {
             return pending().await;
@@ -133,7 +133,7 @@ impl Sides {
     }
 
     async fn obey(&mut self, order: Option<Order>) {
-        // Without one the proxy is gone.
+        // `None` means that the proxy was dropped.
         match order.as_ref().map_or(Cut::Close, |order| order.cut) {
             Cut::Close => {
                 close(self.client.take()).await;
@@ -156,12 +156,12 @@ impl Sides {
     }
 }
 
-/// Ends a side in an orderly way: unread bytes would make it a reset.
+/// Closes a side gracefully. Drains it first, because unread bytes would cause a reset.
 async fn close(side: Option<TcpStream>) {
     let Some(mut side) = side else { return };
     let mut unread = [0; 4096];
     while matches!(side.try_read(&mut unread), Ok(read) if read > 0) {}
     let ended: io::Result<()> = side.shutdown().await;
-    // The other side may have been faster.
+    // The peer may have closed first.
     drop(ended);
 }

@@ -1,4 +1,4 @@
-//! Carries the bytes of one connection one way, as its mode says.
+//! Forwards the bytes of one connection in one direction, according to its mode.
 
 use std::cmp;
 use std::collections::VecDeque;
@@ -13,37 +13,37 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{Mode, Way};
 
-/// The most that is read at once.
+/// The maximum number of bytes in one read.
 const CHUNK: usize = 16 * 1024;
-/// The most that is under way: a network has room for so much, and then the sender waits.
+/// The maximum number of bytes in flight. As on a real network, the sender then has to wait.
 const ROOM: usize = 4 * 1024 * 1024;
-/// So many pieces a second a throttled way is cut into.
+/// The number of pieces per second into which a throttled direction is split.
 const PIECES: u64 = 50;
 
 /// The connection was reset, and the other side must be too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Broken;
 
-/// How the sender has ended.
+/// How the sender ended the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
     Closed,
     Reset,
 }
 
-/// What is under way.
-struct Line {
+/// The bytes that were read from the sender and not yet delivered.
+struct InFlight {
     mode: Mode,
     pieces: VecDeque<(Instant, Vec<u8>)>,
     bytes: usize,
     end: Option<End>,
-    /// Bytes taken in since the mode was set.
+    /// Bytes read since the mode was set.
     taken: u64,
     /// When the last piece is due.
     last: Instant,
 }
 
-/// What happens next.
+/// The next event of the pump.
 enum Next {
     Changed,
     Due,
@@ -51,35 +51,35 @@ enum Next {
     Ended(End),
 }
 
-/// Carries bytes until the sender has ended and its end was passed on.
+/// Forwards bytes until the sender has ended the connection and that end was forwarded.
 pub(super) async fn pump(
     mut from: ReadHalf<'_>,
     mut to: WriteHalf<'_>,
     way: &Way,
 ) -> Result<(), Broken> {
     let mut mode = way.mode.subscribe();
-    let mut line = Line::new(*mode.borrow_and_update());
+    let mut in_flight = InFlight::new(*mode.borrow_and_update());
     let mut buffer = vec![0; CHUNK];
     let mut receiver_gone = false;
     loop {
-        if let Some(end) = line.end_is_due() {
+        if let Some(end) = in_flight.end_is_due() {
             if end == End::Reset {
                 return Err(Broken);
             }
-            // A receiver that is gone needs no word.
+            // Ignore errors: a receiver that is gone need not be notified.
             drop(to.shutdown().await);
             return Ok(());
         }
-        match next(&line, &mut mode, &mut from, &mut buffer).await {
-            Next::Changed => line.set(*mode.borrow_and_update()),
-            Next::Read(count) => line.take(&buffer[..count]),
-            Next::Ended(end) => line.finish(end),
+        match next(&in_flight, &mut mode, &mut from, &mut buffer).await {
+            Next::Changed => in_flight.set(*mode.borrow_and_update()),
+            Next::Read(count) => in_flight.take(&buffer[..count]),
+            Next::Ended(end) => in_flight.finish(end),
             Next::Due => {
-                let Some(piece) = line.deliver() else {
+                let Some(piece) = in_flight.deliver() else {
                     continue;
                 };
-                // What is sent to a receiver that is gone is lost. That it is gone is told on the
-                // other way, which may be held.
+                // Bytes for a receiver that is gone are dropped. The sender learns of this through
+                // the other direction, which may be on hold.
                 receiver_gone = receiver_gone || to.write_all(&piece).await.is_err();
                 if !receiver_gone {
                     way.passed.fetch_add(piece.len() as u64, Ordering::Relaxed);
@@ -90,19 +90,19 @@ pub(super) async fn pump(
 }
 
 async fn next(
-    line: &Line,
+    in_flight: &InFlight,
     mode: &mut watch::Receiver<Mode>,
     from: &mut ReadHalf<'_>,
     buffer: &mut [u8],
 ) -> Next {
     let due = async {
-        match line.due() {
+        match in_flight.due() {
             Some(due) => sleep_until(due).await,
             None => pending().await,
         }
     };
     let read = async {
-        match line.room() {
+        match in_flight.room() {
             0 => pending().await,
             room => from.read(&mut buffer[..room]).await,
         }
@@ -123,7 +123,7 @@ async fn next(
     }
 }
 
-impl Line {
+impl InFlight {
     fn new(mode: Mode) -> Self {
         Self {
             mode,
@@ -140,7 +140,7 @@ impl Line {
         self.taken = 0;
     }
 
-    /// How much may be read now.
+    /// The number of bytes that may be read now.
     fn room(&self) -> usize {
         if self.end.is_some() || self.mode == Mode::Hold {
             return 0;
@@ -152,7 +152,7 @@ impl Line {
         most.min(CHUNK).min(ROOM.saturating_sub(self.bytes))
     }
 
-    /// Takes in what was sent.
+    /// Queues bytes from the sender, according to the mode.
     fn take(&mut self, sent: &[u8]) {
         let now = Instant::now();
         let before = self.taken;
@@ -172,7 +172,7 @@ impl Line {
         self.pieces.push_back((self.last, sent.to_vec()));
     }
 
-    /// Takes in the sender's end, which is as late as bytes would be.
+    /// Records the sender's end of the connection, which is delayed like bytes.
     fn finish(&mut self, end: End) {
         self.end = Some(end);
         if let Mode::Delay(delay) = self.mode {
@@ -181,7 +181,7 @@ impl Line {
         }
     }
 
-    /// The beginning that still passes; with what follows the connection ends.
+    /// Returns the prefix that fits in `left` bytes. Reaching the limit resets the connection.
     fn until<'a>(&mut self, sent: &'a [u8], left: u64) -> &'a [u8] {
         let left = usize::try_from(left).unwrap_or(usize::MAX);
         if sent.len() < left {
@@ -191,12 +191,12 @@ impl Line {
         &sent[..left]
     }
 
-    /// How long until what is under way has come out.
+    /// The time until all queued bytes are due.
     fn behind(&self, now: Instant) -> Duration {
         self.last.saturating_duration_since(now)
     }
 
-    /// When the next piece comes out.
+    /// The time at which the next piece is delivered.
     fn due(&self) -> Option<Instant> {
         let (due, _) = self.pieces.front()?;
         self.mode.is_open().then_some(*due)
@@ -208,14 +208,14 @@ impl Line {
         Some(piece)
     }
 
-    /// The sender's end, when all before it has come out.
+    /// Returns the sender's end, once everything before it has been delivered.
     fn end_is_due(&self) -> Option<End> {
         self.end
             .filter(|_| self.pieces.is_empty() && self.mode.is_open())
     }
 }
 
-/// How long so many bytes take.
+/// The time that `bytes` take at `rate` bytes per second.
 fn span(bytes: usize, rate: u64) -> Duration {
     let nanos = bytes as u128 * 1_000_000_000 / u128::from(rate.max(1));
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
@@ -227,59 +227,59 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_throttled_way_takes_as_long_as_its_rate_says() {
-        let mut line = Line::new(Mode::Throttle(1_000));
+        let mut in_flight = InFlight::new(Mode::Throttle(1_000));
         let began = Instant::now();
-        assert_eq!(line.room(), 20);
+        assert_eq!(in_flight.room(), 20);
         for _ in 0..50 {
-            line.take(&[0; 20]);
+            in_flight.take(&[0; 20]);
         }
-        assert_eq!(line.last - began, Duration::from_secs(1));
+        assert_eq!(in_flight.last - began, Duration::from_secs(1));
     }
 
     #[tokio::test(start_paused = true)]
     async fn what_is_delayed_stays_in_order_when_the_delay_ends() {
-        let mut line = Line::new(Mode::Delay(Duration::from_secs(3)));
+        let mut in_flight = InFlight::new(Mode::Delay(Duration::from_secs(3)));
         let began = Instant::now();
-        line.take(b"first");
-        line.set(Mode::Pass);
-        line.take(b"second");
-        assert_eq!(line.due(), Some(began + Duration::from_secs(3)));
-        line.deliver();
-        assert_eq!(line.due(), Some(began + Duration::from_secs(3)));
+        in_flight.take(b"first");
+        in_flight.set(Mode::Pass);
+        in_flight.take(b"second");
+        assert_eq!(in_flight.due(), Some(began + Duration::from_secs(3)));
+        in_flight.deliver();
+        assert_eq!(in_flight.due(), Some(began + Duration::from_secs(3)));
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_end_is_delayed_as_bytes_are() {
-        let mut line = Line::new(Mode::Delay(Duration::from_secs(3)));
+        let mut in_flight = InFlight::new(Mode::Delay(Duration::from_secs(3)));
         let began = Instant::now();
-        line.finish(End::Closed);
-        assert_eq!(line.end_is_due(), None);
-        assert_eq!(line.due(), Some(began + Duration::from_secs(3)));
-        assert!(line.deliver().unwrap().is_empty());
-        assert_eq!(line.end_is_due(), Some(End::Closed));
+        in_flight.finish(End::Closed);
+        assert_eq!(in_flight.end_is_due(), None);
+        assert_eq!(in_flight.due(), Some(began + Duration::from_secs(3)));
+        assert!(in_flight.deliver().unwrap().is_empty());
+        assert_eq!(in_flight.end_is_due(), Some(End::Closed));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_cut_comes_after_exactly_so_many_bytes() {
-        let mut line = Line::new(Mode::CutAfter(7));
-        line.take(b"12345");
-        assert_eq!(line.end, None);
-        line.take(b"67890");
-        assert_eq!(line.end, Some(End::Reset));
-        assert_eq!(line.deliver().unwrap(), b"12345");
-        assert_eq!(line.end_is_due(), None);
-        assert_eq!(line.deliver().unwrap(), b"67");
-        assert_eq!(line.end_is_due(), Some(End::Reset));
+        let mut in_flight = InFlight::new(Mode::CutAfter(7));
+        in_flight.take(b"12345");
+        assert_eq!(in_flight.end, None);
+        in_flight.take(b"67890");
+        assert_eq!(in_flight.end, Some(End::Reset));
+        assert_eq!(in_flight.deliver().unwrap(), b"12345");
+        assert_eq!(in_flight.end_is_due(), None);
+        assert_eq!(in_flight.deliver().unwrap(), b"67");
+        assert_eq!(in_flight.end_is_due(), Some(End::Reset));
     }
 
     #[tokio::test(start_paused = true)]
     async fn nothing_comes_out_of_a_way_that_is_held_not_even_the_end() {
-        let mut line = Line::new(Mode::Pass);
-        line.take(b"under way");
-        line.end = Some(End::Closed);
-        line.set(Mode::Hold);
-        assert_eq!((line.due(), line.room()), (None, 0));
-        line.set(Mode::Pass);
-        assert!(line.due().is_some());
+        let mut in_flight = InFlight::new(Mode::Pass);
+        in_flight.take(b"under way");
+        in_flight.end = Some(End::Closed);
+        in_flight.set(Mode::Hold);
+        assert_eq!((in_flight.due(), in_flight.room()), (None, 0));
+        in_flight.set(Mode::Pass);
+        assert!(in_flight.due().is_some());
     }
 }

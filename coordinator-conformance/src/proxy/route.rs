@@ -1,10 +1,10 @@
-//! URLs of servers: where they lead, and how they lead elsewhere.
+//! Reads and replaces the host and port of server URLs.
 
 use std::io;
 use std::net::SocketAddr;
 use std::ops::Range;
 
-/// Where servers of Postgres and of Redis listen if nothing else is said.
+/// The default ports of Postgres and Redis.
 const OF_POSTGRES: u16 = 5432;
 const OF_REDIS: u16 = 6379;
 
@@ -19,19 +19,19 @@ pub(super) fn host_and_port(url: &str) -> io::Result<(String, u16)> {
         _ => (authority, None),
     };
     let host = host.trim_matches(['[', ']']);
-    // Neither a folder of sockets nor a list of hosts can be led through one proxy.
+    // One proxy cannot serve a Unix socket directory or a list of hosts.
     let port = port.filter(|_| !host.is_empty() && !host.contains(['%', '/', ',']));
     Ok((host.to_owned(), port.ok_or_else(unusable)?))
 }
 
-/// The same URL, to another address.
+/// Replaces the URL's host and port with `address`.
 pub(super) fn through(url: &str, address: SocketAddr) -> String {
     let mut url = url.to_owned();
     url.replace_range(place(&url), &address.to_string());
     url
 }
 
-/// Where host and port stand.
+/// The byte range of the host and port in the URL.
 fn place(url: &str) -> Range<usize> {
     let start = url.find("://").map_or(0, |at| at + 3);
     let end = url[start..]

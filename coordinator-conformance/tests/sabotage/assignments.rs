@@ -1,4 +1,4 @@
-//! Sabotaged assignment stores, with honest members beside them.
+//! Sabotaged assignment stores, paired with correct membership stores.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +17,7 @@ use crate::support::{Harm, Stores};
 
 crate::saboteurs! {
     "assignments":
-    /// Breaks nothing: what rejects the others is their flaw, not the go-between.
+    /// Has no flaw. Shows that the others fail because of their flaws, not because of the wrapper.
     an_honest_go_between_is_not_rejected = Nothing => [];
     /// Swaps whatever epoch is stored.
     the_expected_epoch_is_ignored = SwapsBlindly => [
@@ -34,36 +34,36 @@ crate::saboteurs! {
         a_swap_is_all_or_nothing,
         random_calls_match_the_model,
     ];
-    /// Counts whom it is told as ended, without a look.
+    /// Accepts every incarnation that a swap declares ended, without checking.
     the_living_are_ended = EndsAnybody => [
         a_life_that_lasts_is_not_ended,
         a_life_that_left_has_ended,
         a_swap_is_all_or_nothing,
     ];
-    /// Lets due lives go on as due.
+    /// Leaves due incarnations due instead of ending them.
     due_lives_are_not_ended = BuriesNobody => [
         a_due_life_becomes_a_tombstone,
         an_evicted_life_ends_with_its_ttl,
     ];
-    /// Counts only due lives as ended, no tombstones.
+    /// Counts only due incarnations as ended, not tombstones.
     tombstones_do_not_count = DistrustsTombstones => [
         a_due_life_becomes_a_tombstone,
         a_life_that_left_has_ended,
         lives_of_other_groups_are_unknown,
     ];
-    /// Counts who was put out as ended at once.
+    /// Counts an evicted member as ended immediately.
     an_eviction_is_an_end = EvictionIsAnEnd => [
         a_life_without_a_record_is_not_ended,
         an_evicted_life_ends_with_its_ttl,
     ];
-    /// Ends due lives though it refuses the swap.
+    /// Ends due incarnations even though it refuses the swap.
     a_refused_swap_ends_lives = BuriesFirst => [a_swap_is_all_or_nothing];
-    /// Takes the lack of a record for an end.
+    /// Treats a missing record as an ended incarnation.
     absence_is_an_end = AbsenceIsAnEnd => [
         a_life_without_a_record_is_not_ended,
         lives_of_other_groups_are_unknown,
     ];
-    /// Numbers later documents lower.
+    /// Gives later documents lower epochs.
     epochs_fall = EpochsFall => [
         epochs_exceed_the_floor,
         epochs_follow_the_clock,
@@ -72,7 +72,7 @@ crate::saboteurs! {
         epochs_rise_over_a_restart,
         random_calls_match_the_model,
     ];
-    /// Gives one epoch again.
+    /// Reuses an epoch.
     epochs_repeat = EpochsRepeat => [
         a_swap_replaces_only_what_is_expected,
         epochs_exceed_the_floor,
@@ -82,7 +82,7 @@ crate::saboteurs! {
         epochs_rise_over_a_restart,
         random_calls_match_the_model,
     ];
-    /// Does not look at the floor.
+    /// Ignores the floor.
     the_floor_is_ignored = FloorIgnored => [epochs_exceed_the_floor];
     /// Loses its documents when it restarts.
     a_restart_forgets = RestartForgets => [epochs_rise_over_a_restart];
@@ -99,20 +99,20 @@ crate::saboteurs! {
         a_document_is_kept_byte_for_byte,
         too_large_a_document_is_rejected,
     ];
-    /// Takes upper case for lower case.
+    /// Ignores the case of keyspace names.
     keyspaces_fold_case = KeyspacesFold => [keyspaces_and_groups_do_not_touch_each_other];
-    /// Keeps no namespaces apart.
+    /// Does not isolate namespaces.
     namespaces_are_one = OneNamespace => [
         members_and_assignments_are_one_store,
         namespaces_do_not_touch_each_other,
     ];
-    /// Trusts its memory though it lost it.
+    /// Skips the quarantine after losing its data.
     a_store_that_forgot_swaps = NoQuarantine => [a_store_that_forgot_refuses_swaps_at_first];
-    /// Cuts documents that are too large.
+    /// Truncates documents that are too large.
     large_documents_are_cut = CutsDocuments => [too_large_a_document_is_rejected];
-    /// Stores the document anew when somebody waits for a change.
+    /// Stores the document again when a client waits for a change.
     a_hint_is_a_change = HintsAreChanges => [hints_change_nothing];
-    /// Names each connection a store.
+    /// Reports a different store identity for each connection.
     each_connection_is_a_store = StoresAreConnections => [members_and_assignments_are_one_store];
 }
 
@@ -143,13 +143,13 @@ fn sabotaged(flaw: Flaw) -> (Fixture<Planning>, Stores) {
     (fixture, stores)
 }
 
-/// What the saboteurs of one namespace know together.
+/// The state that the saboteurs of one namespace share.
 #[derive(Debug, Default)]
 struct Notes {
     connections: AtomicU64,
     burials: AtomicU64,
     overlap: Overlap,
-    /// The true epoch behind a told one, by keyspace.
+    /// Maps a reported epoch to the real one, by keyspace.
     epochs: Mutex<BTreeMap<(Group, Keyspace, Epoch), Epoch>>,
 }
 
@@ -165,11 +165,11 @@ struct Saboteur {
 const CEILING: u64 = 1 << 52;
 
 impl Saboteur {
-    /// A true epoch, as it is told.
+    /// Converts a real epoch to the reported one.
     fn number(&self, group: &Group, keyspace: &Keyspace, epoch: Epoch) -> Epoch {
         let told = match self.flaw {
             Flaw::EpochsFall => CEILING.abs_diff(epoch.get()),
-            // All documents of a minute have one number.
+            // All documents within a minute get the same epoch.
             Flaw::EpochsRepeat => epoch.get() - epoch.get() % 60_000,
             _ => return epoch,
         };
@@ -182,7 +182,7 @@ impl Saboteur {
         told
     }
 
-    /// The true epoch behind a told one: the newest, where several have one number.
+    /// Converts a reported epoch to the real one: the newest, if several match.
     fn truth(&self, group: &Group, keyspace: &Keyspace, told: Epoch) -> Epoch {
         let epochs = self.notes.epochs.lock().unwrap();
         let known = epochs.get(&(group.clone(), keyspace.clone(), told));
@@ -227,7 +227,7 @@ impl Saboteur {
         }
     }
 
-    /// The request as the saboteur passes it on.
+    /// Alters the request before it is forwarded.
     async fn bend(&self, swap: &Swap) -> Swap {
         let mut swap = swap.clone();
         swap.keyspace = self.bend_keyspace(&swap.keyspace);
@@ -261,7 +261,7 @@ impl Saboteur {
         snapshot.get(id, life).map(|record| record.state)
     }
 
-    /// Ends the due lives of a swap, whatever becomes of the swap.
+    /// Ends the due incarnations of a swap, whether or not the swap succeeds.
     async fn bury(&self, swap: &Swap) {
         for (id, incarnation) in &swap.ended {
             if self.state(&swap.group, id, *incarnation).await == Some(MemberState::Due) {
@@ -279,7 +279,7 @@ impl Saboteur {
         }
     }
 
-    /// Stores the document again, as it is.
+    /// Stores the document again, unchanged.
     async fn stamp(&self, group: &Group, keyspace: &Keyspace) -> Result<(), AssignmentError> {
         if let Some(stored) = self.inner.load(group, keyspace).await? {
             let token = FencingToken::new(1_000_000);

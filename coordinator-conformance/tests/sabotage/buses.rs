@@ -17,23 +17,23 @@ use crate::support::{Harm, Stores};
 
 crate::saboteurs! {
     "bus":
-    /// Breaks nothing: what rejects the others is their flaw, not the go-between.
+    /// Has no flaw. Shows that the others fail because of their flaws, not because of the wrapper.
     an_honest_go_between_is_not_rejected = Nothing => [];
-    /// Keeps messages, and breaks nothing either.
+    /// Is durable, and has no flaw either.
     an_honest_log_is_not_rejected = Log => [];
-    /// Forgets how old a stream is.
+    /// Drops the age of a stream.
     a_field_is_lost = LosesAge => [a_frame_arrives_as_it_was_sent];
-    /// Cuts large payloads.
+    /// Truncates large payloads.
     large_payloads_are_cut = CutsPayloads => [
         a_frame_arrives_as_it_was_sent,
         sizes_around_every_limit_arrive,
         too_large_a_payload_is_rejected,
     ];
-    /// Takes upper case for lower case.
+    /// Ignores the case of topic names.
     topics_fold_case = TopicsFold => [odd_topics_arrive];
     /// Listens on a channel of the store, but publishes on the topic of that name.
     channels_are_topics = ChannelsAreTopics => [a_channel_carries_payloads_as_they_are];
-    /// Sends a batch from its end.
+    /// Sends a batch in reverse order.
     batches_are_reversed = Reverses => [
         a_batch_arrives_in_order,
         a_cut_feed_says_so_and_comes_back,
@@ -75,7 +75,7 @@ crate::saboteurs! {
         the_publisher_gets_its_own_frames,
         what_a_slow_feed_misses_is_seen,
     ];
-    /// Keeps a publisher's frames from itself.
+    /// Does not deliver a publisher's frames to the publisher itself.
     own_frames_are_left_out = LeavesOutOwn => [
         a_cut_feed_says_so_and_comes_back,
         a_frame_arrives_as_it_was_sent,
@@ -86,7 +86,7 @@ crate::saboteurs! {
         the_past_is_rejected_by_a_bus_that_keeps_nothing,
         the_publisher_gets_its_own_frames,
     ];
-    /// Begins to listen when it is first read.
+    /// Subscribes only when the feed is first read.
     a_subscription_begins_late = SubscribesLate => [
         a_batch_arrives_in_order,
         a_channel_carries_payloads_as_they_are,
@@ -109,7 +109,7 @@ crate::saboteurs! {
         the_publisher_gets_its_own_frames,
         too_large_a_payload_is_rejected,
     ];
-    /// Delivers more than was asked for.
+    /// Delivers frames of other topics.
     topics_leak = Leaks => [nothing_arrives_from_other_topics];
     /// Silences all feeds of a connection when one of them ends.
     a_dropped_feed_silences_others = DropSilences => [
@@ -117,20 +117,20 @@ crate::saboteurs! {
         a_subscription_is_live_when_it_returns,
         random_calls_match_the_model,
     ];
-    /// Keeps no namespaces apart.
+    /// Does not isolate namespaces.
     namespaces_are_one = OneNamespace => [namespaces_do_not_hear_each_other];
-    /// Says nothing of a cut.
+    /// Does not report a cut connection.
     cuts_are_hidden = HidesCuts => [a_cut_feed_says_so_and_comes_back];
     /// Keeps messages, and skips one when it replays.
     a_log_skips = LogSkips => [a_durable_bus_replays_from_its_cursors];
-    /// Keeps messages, and forgets them for who comes late.
+    /// Keeps messages, but does not replay them to late subscribers.
     a_log_forgets = LogForgets => [a_durable_bus_keeps_what_was_published];
-    /// Lets publishers wait for the slowest feed.
+    /// Makes publishers wait for the slowest feed.
     a_slow_feed_holds_up_publishers = Waits => [
         a_slow_feed_holds_up_nobody,
         what_a_slow_feed_misses_is_seen,
     ];
-    /// Delivers again what a slow feed has had already.
+    /// Redelivers frames that a slow feed has already received.
     a_slow_feed_reads_twice = SlowReadsTwice => [
         rapid_messages_all_arrive,
         what_a_slow_feed_misses_is_seen,
@@ -140,14 +140,14 @@ crate::saboteurs! {
         rapid_messages_all_arrive,
         what_a_slow_feed_misses_is_seen,
     ];
-    /// Loses a frame now and then, and says nothing.
+    /// Silently drops a frame now and then.
     frames_are_lost = Loses => [
         a_slow_feed_holds_up_nobody,
         rapid_messages_all_arrive,
     ];
     /// Publishes nothing more after a payload that was too large.
     a_large_payload_poisons = Poisoned => [too_large_a_payload_is_rejected];
-    /// Takes payloads over its limit.
+    /// Accepts payloads over its limit.
     the_limit_is_ignored = IgnoresLimit => [too_large_a_payload_is_rejected];
     /// Starts now, when it is asked to start in the past.
     the_past_is_now = PretendsToRemember => [the_past_is_rejected_by_a_bus_that_keeps_nothing];
@@ -155,7 +155,7 @@ crate::saboteurs! {
     a_dropped_wait_loses_a_frame = DropLoses => [a_wait_for_a_frame_can_be_dropped];
     /// Delivers the last frames from before a subscription, as clause 4 allows.
     earlier_frames_may_arrive = LogStartsEarly => [];
-    /// Takes an empty list of topics for a wildcard.
+    /// Treats an empty list of topics as a wildcard.
     no_topic_is_any_topic = EmptyIsWildcard => [a_subscription_to_no_topic_gets_nothing];
 }
 
@@ -194,7 +194,7 @@ fn sabotaged(flaw: Flaw) -> (Fixture<dyn ClusterBus>, Stores) {
     (fixture, stores)
 }
 
-/// What the saboteurs of one namespace know together.
+/// The state that the saboteurs of one namespace share.
 #[derive(Debug, Default)]
 struct Shared {
     log: Mutex<Vec<Frame>>,
@@ -202,7 +202,7 @@ struct Shared {
     backlogs: Mutex<Vec<Arc<AtomicUsize>>>,
 }
 
-/// What the feeds of one connection know together.
+/// The state that the feeds of one connection share.
 #[derive(Debug, Default)]
 struct Own {
     instances: Mutex<Vec<Instance>>,
@@ -217,7 +217,7 @@ struct Saboteur {
     poisoned: AtomicBool,
 }
 
-/// A slow feed has so many frames before it.
+/// The backlog, in frames, at which a feed counts as slow.
 const BACKLOG: usize = 500;
 
 impl Saboteur {
@@ -248,7 +248,7 @@ impl Saboteur {
         self.flaw == Flaw::Loses && self.shared.sent.fetch_add(1, Ordering::SeqCst) % 500 == 499
     }
 
-    /// Waits until no feed has too much before it.
+    /// Waits until no feed has too large a backlog.
     async fn wait_for_the_slow(&self) {
         let slow = || {
             let backlogs = self.shared.backlogs.lock().unwrap();
@@ -261,7 +261,7 @@ impl Saboteur {
         }
     }
 
-    /// Where in the log a subscription starts.
+    /// The log position at which a subscription starts.
     fn place(&self, start: &Start) -> usize {
         let end = self.shared.log.lock().unwrap().len();
         match start {
@@ -369,7 +369,7 @@ struct BentFeed {
     topics: Vec<Topic>,
     shared: Arc<Shared>,
     own: Arc<Own>,
-    /// The next place in the log.
+    /// The next position in the log.
     place: usize,
     backlog: Arc<AtomicUsize>,
     again: VecDeque<FeedEvent>,
@@ -444,7 +444,7 @@ impl Feed for BentFeed {
                     return Some(event);
                 }
                 match self.ring().await? {
-                    // Only a notification: what is delivered comes from the log.
+                    // This is only a notification. Delivered frames come from the log.
                     FeedEvent::Frame { .. } => {}
                     other => return Some(other),
                 }

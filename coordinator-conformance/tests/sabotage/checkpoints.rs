@@ -18,9 +18,9 @@ use crate::support::{Harm, Stores};
 
 crate::saboteurs! {
     "checkpoints":
-    /// Breaks nothing: what rejects the others is their flaw, not the go-between.
+    /// Has no flaw. Shows that the others fail because of their flaws, not because of the wrapper.
     an_honest_go_between_is_not_rejected = Nothing => [];
-    /// Gives the first position that was ever saved.
+    /// Returns the first position that was ever saved.
     the_first_position_is_loaded = LoadsTheFirst => [
         a_late_duplicate_moves_nothing_back,
         a_position_is_kept_as_it_is,
@@ -32,15 +32,15 @@ crate::saboteurs! {
         random_calls_match_the_model,
         too_long_a_position_is_rejected,
     ];
-    /// Reads without a claim: only a save shuts older owners out.
+    /// Loads without claiming, so only a save fences older owners.
     loading_claims_nothing = LoadClaimsNothing => [
         loading_shuts_out_older_owners,
         of_many_claims_the_highest_stays,
         random_calls_match_the_model,
     ];
-    /// Looks at the fence first, and raises it later.
+    /// Reads the fence first, and raises it later.
     claims_at_once_overwrite_each_other = ClaimsInARace => [of_many_claims_the_highest_stays];
-    /// Refuses a save, and keeps its position.
+    /// Refuses a save, but stores its position.
     refused_saves_are_kept = KeepsRefused => [
         a_refused_save_changes_nothing,
         a_save_above_the_fence_claims,
@@ -55,7 +55,7 @@ crate::saboteurs! {
         loading_again_does_not_count_anew,
         random_calls_match_the_model,
     ];
-    /// Numbers saves of all owners together.
+    /// Uses one sequence of save numbers for all owners.
     numbers_outlive_their_token = NumbersOutlive => [
         a_save_above_the_fence_claims,
         a_saved_position_is_loaded,
@@ -69,12 +69,12 @@ crate::saboteurs! {
         loading_again_does_not_count_anew,
         random_calls_match_the_model,
     ];
-    /// Lets a save with a higher token shut nobody out.
+    /// Does not fence older owners when a higher token saves.
     saving_claims_nothing = SaveClaimsNothing => [
         a_save_above_the_fence_claims,
         random_calls_match_the_model,
     ];
-    /// Takes a save where nobody has claimed.
+    /// Accepts a save for a shard that nobody has claimed.
     a_blind_save_is_taken = TakesBlindSaves => [
         a_save_without_any_claim_is_refused,
         a_store_that_forgot_refuses_its_old_owners,
@@ -82,22 +82,22 @@ crate::saboteurs! {
         random_calls_match_the_model,
         shards_do_not_touch_each_other,
     ];
-    /// Knows shards by their low byte.
+    /// Identifies shards by their low byte.
     shards_wrap_around = ShardsWrap => [shards_do_not_touch_each_other];
-    /// Keeps no namespaces apart.
+    /// Does not isolate namespaces.
     namespaces_are_one = OneNamespace => [
         connections_name_their_store,
         namespaces_do_not_touch_each_other,
     ];
-    /// Sweeps positions away after a day.
+    /// Deletes positions after a day.
     positions_expire = Expires => [positions_outlast_leases];
     /// Loses its positions when it restarts.
     a_restart_forgets = RestartForgets => [positions_survive_a_restart];
-    /// Cuts positions that are too long.
+    /// Truncates positions that are too long.
     long_positions_are_cut = CutsPositions => [too_long_a_position_is_rejected];
     /// Trims positions.
     positions_are_trimmed = Trims => [a_position_is_kept_as_it_is];
-    /// Names each connection a store.
+    /// Reports a different store identity for each connection.
     each_connection_is_a_store = StoresAreConnections => [connections_name_their_store];
 }
 
@@ -124,7 +124,7 @@ fn sabotaged(flaw: Flaw) -> (Fixture<dyn CheckpointStore>, Stores) {
 
 type Place = (Group, Keyspace, ShardId);
 
-/// What the saboteurs of one namespace know together.
+/// The state that the saboteurs of one namespace share.
 #[derive(Debug, Default)]
 struct Notes {
     connections: AtomicU64,
@@ -132,13 +132,13 @@ struct Notes {
     places: Mutex<BTreeMap<Place, Note>>,
 }
 
-/// What they know of one shard.
+/// The saboteurs' state of one shard.
 #[derive(Debug, Default, Clone)]
 struct Note {
     first: Option<Position>,
-    /// What is loaded in place of the truth.
+    /// The position that `load` returns instead of the real one.
     instead: Option<Position>,
-    /// The highest token that saved, and the highest number of any.
+    /// The highest token that saved, and the highest save number of any token.
     saved: Option<FencingToken>,
     number: u64,
     loaded: Option<FencingToken>,
@@ -189,7 +189,7 @@ impl Saboteur {
         checkpoint
     }
 
-    /// What the saboteur says of a save that the store refused.
+    /// Alters the answer to a save that the store refused.
     fn bend_refusal(&self, place: &Place, checkpoint: &Checkpoint, refusal: Save) -> Save {
         let (note, token) = (self.note(place), checkpoint.token);
         let fenced_by = match refusal {
@@ -203,7 +203,7 @@ impl Saboteur {
             Flaw::SaveClaimsNothing => fenced_by.is_some() && unloaded,
             Flaw::ClaimsInARace => fenced_by.is_some() && note.raced,
             Flaw::DuplicatesCount => refusal == Save::Superseded,
-            // Since the last save its own owner has loaded, which has cleared the number.
+            // The same owner has loaded since the last save, which cleared the number.
             Flaw::LoadForgetsNumber => {
                 refusal == Save::Superseded && note.number == 0 && note.loaded == Some(token)
             }

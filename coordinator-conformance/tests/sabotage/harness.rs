@@ -9,13 +9,14 @@ use coordinator_core::trust::{MAX_TTL, MIN_TTL};
 
 use crate::support::Stores;
 
-/// They make thousands of members, or leases: no saboteur but their own waits for that.
+/// These checks are slow because they create thousands of members or leases. They run only for the
+/// saboteurs meant to fail them.
 const LONG_CHECKS: [&str; 2] = [
     "a_full_group_takes_nobody_more",
     "thousands_of_leases_are_kept",
 ];
 
-/// That exactly these checks reject the backend.
+/// Asserts that exactly these checks reject the backend.
 pub(crate) fn assert_rejected_by<P: ?Sized + 'static>(
     checks: &[Check<P>],
     (fixture, stores): (Fixture<P>, Stores),
@@ -62,7 +63,7 @@ pub(crate) fn run<P: ?Sized + 'static>(
     runtime.unwrap().block_on(check.run(fixture))
 }
 
-/// That the check failed under this clause, and with these words.
+/// Asserts that the check failed under this clause, with these words in its message.
 pub(crate) fn assert_breaks(outcome: Outcome, clause: &str, words: &str) {
     let Outcome::Failed(failure) = outcome else {
         panic!("expected a breach of {clause}, got {outcome:?}");
@@ -71,7 +72,7 @@ pub(crate) fn assert_breaks(outcome: Outcome, clause: &str, words: &str) {
     assert!(failure.to_string().contains(words), "{failure}");
 }
 
-/// A TTL cut to so many percent. Requests out of bounds stay so, and others stay within them.
+/// Cuts a TTL to `percent` percent. An invalid TTL stays invalid, and a valid one stays valid.
 pub(crate) fn percent(ttl: Duration, percent: u32) -> Duration {
     if (MIN_TTL..=MAX_TTL).contains(&ttl) {
         (ttl * percent / 100).max(MIN_TTL)
@@ -80,7 +81,7 @@ pub(crate) fn percent(ttl: Duration, percent: u32) -> Duration {
     }
 }
 
-/// A TTL cut to whole tenths of a second, unless it is too long.
+/// Rounds a TTL down to tenths of a second, unless it is too long.
 pub(crate) fn whole_tenths(ttl: Duration) -> Duration {
     if ttl > MAX_TTL {
         return ttl;
@@ -88,8 +89,8 @@ pub(crate) fn whole_tenths(ttl: Duration) -> Duration {
     Duration::new(ttl.as_secs(), ttl.subsec_millis() / 100 * 100_000_000)
 }
 
-/// Makes a second test of the subtle saboteurs, in real time and without any faults: the check that
-/// catches each, the clause, and words of the message.
+/// Generates a second test for each subtle saboteur, in real time and without faults. An entry
+/// names the check that catches it, the clause, and words of the message.
 #[macro_export]
 macro_rules! in_real_time {
     ($($flaw:ident => $check:ident, $clause:literal, $words:literal;)*) => {
@@ -105,12 +106,12 @@ macro_rules! in_real_time {
     };
 }
 
-/// Counts calls that overlap: where a careless backend looks first and acts later.
+/// Counts overlapping calls, to simulate a backend with a check-then-act race.
 #[derive(Debug, Default)]
 pub(crate) struct Overlap(AtomicUsize);
 
 impl Overlap {
-    /// Begins a call, lets others begin theirs, and says whether any is under way at its end.
+    /// Begins a call, lets others begin theirs, and returns whether any is in progress at its end.
     pub(crate) async fn race<T>(&self, call: impl Future<Output = T>) -> (T, bool) {
         self.0.fetch_add(1, Ordering::SeqCst);
         tokio::task::yield_now().await;
@@ -120,12 +121,12 @@ impl Overlap {
     }
 }
 
-/// Makes a test of each saboteur: its name, and the checks that reject it. The list of all these
-/// checks, with their part, is `rejecting`.
+/// Generates a test for each saboteur, from its name and the checks that reject it. `rejecting`
+/// lists all these checks, with their part.
 #[macro_export]
 macro_rules! saboteurs {
     ($part:literal: $($(#[$doc:meta])* $test:ident = $flaw:ident => [$($check:ident),* $(,)?];)*) => {
-        /// One broken promise.
+        /// One violated guarantee.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         enum Flaw { $($(#[$doc])* $flaw,)* }
 

@@ -19,11 +19,11 @@ use crate::support::{Harm, Stores};
 
 crate::saboteurs! {
     "lock":
-    /// Breaks nothing: what rejects the others is their flaw, not the go-between.
+    /// Has no flaw. Shows that the others fail because of their flaws, not because of the wrapper.
     an_honest_go_between_is_not_rejected = Nothing => [];
-    /// Looks whether the key is free first, and takes it later.
+    /// Checks whether the key is free first, and takes it later.
     two_claims_at_once_both_win = GrantsInARace => [of_many_claims_at_once_one_is_granted];
-    /// Takes a second claim of the holder for the first one.
+    /// Treats the holder's second claim as its first.
     a_holder_gets_a_second_grant = OwnClaimsAreOne => [
         a_rival_is_refused_and_told_who_holds,
         a_turn_is_for_one_claim,
@@ -57,12 +57,12 @@ crate::saboteurs! {
         asking_again_prolongs_nothing,
         random_calls_match_the_model,
     ];
-    /// Prolongs by less than a TTL.
+    /// Renews for less than a TTL.
     renewals_end_early = RenewsForLess => [
         a_renewal_lasts_a_whole_ttl,
         random_calls_match_the_model,
     ];
-    /// Lets every lease last as long as any may.
+    /// Gives every lease the maximum TTL.
     the_ttl_is_ignored = TtlIgnored => [
         a_lease_is_said_to_last_no_longer_than_its_ttl,
         a_lease_outlives_the_runtime_of_its_holder,
@@ -75,7 +75,7 @@ crate::saboteurs! {
         the_holder_is_told_truly,
         tokens_rise_over_expiry,
     ];
-    /// Gives the token of a released grant again.
+    /// Reuses the token of a released grant.
     tokens_repeat_after_a_release = RepeatsAfterRelease => [
         a_floor_from_far_ahead_is_ignored,
         a_holder_registers_again_after_a_loss_of_memory,
@@ -90,39 +90,39 @@ crate::saboteurs! {
         tokens_rise_over_a_restart,
         tokens_rise_over_releases,
     ];
-    /// Gives the token of an expired grant again.
+    /// Reuses the token of an expired grant.
     tokens_repeat_after_an_expiry = RepeatsAfterExpiry => [
         a_stale_token_releases_nothing,
         an_expired_grant_is_not_renewed,
         random_calls_match_the_model,
         tokens_rise_over_expiry,
     ];
-    /// Gives the token of a forgotten grant again.
+    /// Reuses the token of a grant that the store lost.
     tokens_repeat_after_a_loss = RepeatsAfterLoss => [
         a_holder_registers_again_after_a_loss_of_memory,
         tokens_rise_over_a_loss_of_memory,
         tokens_rise_over_lost_writes,
     ];
-    /// Does not look at the floor.
+    /// Ignores the floor.
     the_floor_is_ignored = FloorIgnored => [tokens_exceed_the_floor];
-    /// Believes any floor.
+    /// Accepts any floor.
     any_floor_is_believed = FloorBelieved => [a_floor_from_far_ahead_is_ignored];
     /// Loses its leases when it restarts.
     a_restart_forgets = RestartForgets => [tokens_rise_over_a_restart];
-    /// Grants anew when it is asked again.
+    /// Makes a new grant on a retry.
     a_retry_is_a_second_grant = RetryIsNew => [
         asking_again_is_the_same_grant,
         asking_again_prolongs_nothing,
         random_calls_match_the_model,
     ];
-    /// Prolongs the grant when it is asked again.
+    /// Extends the grant on a retry.
     a_retry_prolongs = RetryProlongs => [asking_again_prolongs_nothing];
     /// Grants a claim again that was released.
     a_released_claim_comes_back = ReleasedComesBack => [
         a_released_claim_is_never_granted_again,
         random_calls_match_the_model,
     ];
-    /// Knows a claim by owner and number, not by instance.
+    /// Identifies a claim by owner and number, ignoring the instance.
     a_restart_is_taken_for_a_retry = ForgetsInstance => [
         a_new_process_under_an_old_name_claims_anew,
         random_calls_match_the_model,
@@ -136,7 +136,7 @@ crate::saboteurs! {
     ];
     /// Revives an expired grant, if nobody has the key.
     a_late_renewal_revives = RenewRevives => [an_expired_grant_is_not_renewed];
-    /// Says `Renewed` to who was superseded.
+    /// Answers `Renewed` to a superseded holder.
     a_superseded_holder_renews = RenewsSuperseded => [
         a_new_process_under_an_old_name_claims_anew,
         a_superseded_grant_is_not_renewed,
@@ -160,7 +160,7 @@ crate::saboteurs! {
         of_many_claims_at_once_one_is_granted,
         tokens_rise_over_a_restart,
     ];
-    /// Says `Released`, and keeps the lease.
+    /// Answers `Released`, but keeps the lease.
     a_release_is_lost = LostRelease => [
         a_dropped_acquire_can_be_withdrawn,
         a_floor_from_far_ahead_is_ignored,
@@ -195,11 +195,11 @@ crate::saboteurs! {
         a_stale_token_releases_nothing,
         random_calls_match_the_model,
     ];
-    /// Keeps a lease from the very member that it is kept for.
+    /// Refuses a reserved lease to the successor that it is reserved for.
     a_successor_is_refused = SuccessorRefused => [a_lease_kept_for_a_successor_is_its];
-    /// Keeps a lease for a member that never comes.
+    /// Reserves a lease forever for a successor that never claims it.
     a_lease_is_kept_for_ever = KeptForEver => [a_lease_is_not_kept_for_long];
-    /// Tells of holders that there never were.
+    /// Reports holders that never existed.
     a_holder_is_guessed = GuessesHolder => [
         a_cut_client_is_not_answered,
         a_ttl_out_of_bounds_is_rejected,
@@ -210,7 +210,7 @@ crate::saboteurs! {
     ];
     /// Says that leases last longer than they do.
     free_in_is_too_long = FreeInTooLong => [a_lease_is_said_to_last_no_longer_than_its_ttl];
-    /// Says that it wakes, and does not.
+    /// Declares that it wakes waiters, but does not.
     nobody_is_woken = NeverWakes => [
         a_turn_that_is_not_taken_passes_on,
         a_waiter_is_woken_by_a_release,
@@ -218,14 +218,14 @@ crate::saboteurs! {
         waiters_are_served_in_order,
         who_asks_with_another_claim_is_served,
     ];
-    /// Keeps a turn that nobody takes as long as a lease.
+    /// Keeps an unused turn for as long as a lease.
     a_turn_lasts_a_ttl = TurnsLast => [
         a_turn_that_is_not_taken_passes_on,
         who_asks_with_another_claim_is_served,
     ];
-    /// Renews one lease after the other.
+    /// Renews leases sequentially.
     renewals_wait_for_each_other = RenewsOneByOne => [thousands_of_leases_are_kept];
-    /// Takes the end of the holder's async runtime for the end of its process.
+    /// Treats the shutdown of the holder's async runtime as the end of its process.
     a_lease_ends_with_a_runtime = EndsWithRuntime => [a_lease_outlives_the_runtime_of_its_holder];
     /// Wakes the latest waiter first.
     the_latest_waiter_is_served_first = LatestFirst => [
@@ -233,44 +233,44 @@ crate::saboteurs! {
         many_waiters_are_served_in_order,
         waiters_are_served_in_order,
     ];
-    /// Takes the lease for who only waits.
+    /// Acquires the lease for a client that only waits.
     a_wait_takes_the_lease = WaitTakes => [
         a_waiter_is_woken_by_a_release,
         hints_grant_nothing,
     ];
-    /// Trusts its memory though it lost it.
+    /// Skips the quarantine after losing its data.
     a_store_that_forgot_grants = NoQuarantine => [
         a_holder_registers_again_after_a_loss_of_memory,
         a_store_that_forgot_grants_nothing_at_first,
         an_older_holder_does_not_register_over_a_newer,
         tokens_rise_over_lost_writes,
     ];
-    /// Lets nobody register again.
+    /// Lets no holder register again.
     a_holder_cannot_register_again = NoRegistration => [
         a_holder_registers_again_after_a_loss_of_memory,
         an_older_holder_does_not_register_over_a_newer,
     ];
     /// Registers any old holder again.
     any_old_holder_registers = RegistersAnyone => [an_older_holder_does_not_register_over_a_newer];
-    /// Registers who does not trust its grant, too.
+    /// Also registers a holder that does not trust its grant.
     trust_is_not_asked_for = RegistersUntrusted => [a_grant_without_trust_does_not_register];
-    /// Says `Unavailable`, and does it nevertheless.
+    /// Answers `Unavailable`, but executes the request.
     what_was_unavailable_happened = DoesTheUnavailable => [a_cut_client_is_not_answered];
-    /// Takes upper case for lower case.
+    /// Ignores the case of keys.
     keys_fold_case = KeysFold => [keys_do_not_touch_each_other];
-    /// Keeps no namespaces apart.
+    /// Does not isolate namespaces.
     namespaces_are_one = OneNamespace => [
         connections_name_their_store,
         namespaces_do_not_touch_each_other,
     ];
-    /// Names each connection a store.
+    /// Reports a different store identity for each connection.
     each_connection_is_a_store = StoresAreConnections => [connections_name_their_store];
-    /// Mends malformed keys.
+    /// Repairs malformed keys instead of rejecting them.
     any_key_is_taken = TakesAnyKey => [
         a_malformed_key_is_rejected,
         keys_do_not_touch_each_other,
     ];
-    /// Mends TTLs.
+    /// Repairs invalid TTLs instead of rejecting them.
     any_ttl_is_taken = TakesAnyTtl => [a_ttl_out_of_bounds_is_rejected];
     /// Takes 10 % off the TTL of a grant.
     grants_are_10_percent_short = Grant10Short => [
@@ -338,7 +338,7 @@ fn sabotaged(flaw: Flaw) -> (Fixture<dyn LockBackend>, Stores) {
     (fixture, stores)
 }
 
-/// What the saboteurs of one namespace know together.
+/// The state that the saboteurs of one namespace share.
 #[derive(Debug, Default)]
 struct Notes {
     connections: AtomicU64,
@@ -350,18 +350,18 @@ struct Notes {
     renewing: tokio::sync::Mutex<()>,
 }
 
-/// What they know of one key.
+/// The saboteurs' state of one key.
 #[derive(Debug, Default, Clone)]
 struct Note {
-    /// The last grant: its claim, and its true token.
+    /// The last grant: its claim, and its real token.
     grant: Option<(Claim, FencingToken)>,
-    /// The token that was told for it.
+    /// The token that was reported for it.
     told: Option<FencingToken>,
     released: bool,
     losses: usize,
     kept: Option<(MemberId, Instant)>,
     waiting: Option<Claim>,
-    /// Who was woken last, and when.
+    /// The claim that was woken last, and when.
     turn: Option<(Claim, Instant)>,
 }
 
@@ -375,7 +375,7 @@ struct Saboteur {
     notes: Arc<Notes>,
 }
 
-/// Notes the end of the runtime that a grant was made on.
+/// Records the shutdown of the runtime that a grant was made on.
 struct Ends {
     notes: Arc<Notes>,
     claim: Claim,
@@ -390,7 +390,7 @@ impl Drop for Ends {
     }
 }
 
-/// Strands the key of a call that is dropped.
+/// Leaves the key locked if the call is dropped.
 struct Strand<'a>(&'a Saboteur, Option<Key>);
 
 impl Drop for Strand<'_> {
@@ -417,7 +417,7 @@ impl Saboteur {
         change(self.keys().entry(key.clone()).or_default());
     }
 
-    /// The request as the saboteur passes it on.
+    /// Alters the request before it is forwarded.
     fn bend(&self, claim: &Claim) -> Claim {
         let mut claim = claim.clone();
         let allowed = (MIN_TTL..=MAX_TTL).contains(&claim.ttl);
@@ -447,7 +447,7 @@ impl Saboteur {
         }
     }
 
-    /// The token as it is told.
+    /// Converts a real token to the reported one.
     fn tell(&self, claim: &Claim, token: FencingToken) -> FencingToken {
         let losses = self.stores.losses(&self.namespace);
         let before = self.note(&claim.key);
@@ -479,7 +479,7 @@ impl Saboteur {
         told
     }
 
-    /// The true token behind a told one.
+    /// Converts a reported token to the real one.
     fn truth(&self, key: &Key, told: FencingToken) -> FencingToken {
         let note = self.note(key);
         match note.grant {
@@ -501,14 +501,14 @@ impl Saboteur {
         holder
     }
 
-    /// The same claim, as another one of its instance.
+    /// Copies the claim with a different claim id.
     fn anew(claim: &Claim) -> Claim {
         let mut claim = claim.clone();
         claim.id = ClaimId::new(claim.id.get() + 1_000_000 + u64::from(claim.ttl.subsec_nanos()));
         claim
     }
 
-    /// What the saboteur makes of a refusal.
+    /// Alters the answer to a claim that the store refused.
     async fn bend_refusal(&self, claim: &Claim, holder: Holder, raced: bool) -> Acquisition {
         let own = holder.instance == claim.instance;
         let note = self.note(&claim.key);
@@ -740,7 +740,7 @@ impl LockBackend for Saboteur {
         match self.flaw {
             Flaw::NeverWakes => std::future::pending().await,
             Flaw::LatestFirst => {
-                // The later the connection, the sooner it looks again.
+                // Later connections poll sooner.
                 let late = u32::try_from(self.number).unwrap_or(u32::MAX).min(20);
                 sleep(Duration::from_millis(100) / (1 + late * late)).await;
                 Ok(())

@@ -1,7 +1,7 @@
-//! The suite proves itself: each sabotaged backend is rejected by the checks meant for it, and by
-//! no others; and each check rejects at least one.
+//! Tests the suite itself: each sabotaged backend fails exactly the checks meant for it, and each
+//! check rejects at least one backend.
 //!
-//! A saboteur stands between the checks and the memory backend, and breaks one promise.
+//! A saboteur wraps the memory backend and violates one guarantee.
 
 #[cfg(test)]
 #[path = "../support/mod.rs"]

@@ -19,21 +19,21 @@ use crate::support::{Harm, Stores};
 
 crate::saboteurs! {
     "members":
-    /// Breaks nothing: what rejects the others is their flaw, not the go-between.
+    /// Has no flaw. Shows that the others fail because of their flaws, not because of the wrapper.
     an_honest_go_between_is_not_rejected = Nothing => [];
-    /// Does not keep what a member tells about itself.
+    /// Drops members' profiles.
     profiles_are_lost = LosesProfiles => [
         a_member_is_listed_from_its_join,
         too_much_metadata_is_rejected,
     ];
-    /// Lets a life end before its TTL.
+    /// Ends an incarnation before its TTL.
     lives_end_early = EndsEarly => [
         a_member_is_listed_from_its_join,
         a_member_lives_for_its_whole_ttl,
         a_ttl_out_of_bounds_is_rejected,
         random_calls_match_the_model,
     ];
-    /// Prolongs by less than a TTL.
+    /// Extends a membership by less than a TTL.
     heartbeats_prolong_too_little = BeatsForLess => [
         a_heartbeat_prolongs_to_a_whole_ttl,
         a_life_outlives_the_runtime_of_its_member,
@@ -41,7 +41,7 @@ crate::saboteurs! {
         an_evicted_member_is_refused_and_lives_out_its_ttl,
         an_old_heartbeat_changes_nothing,
     ];
-    /// Tells of the silent as if they lived.
+    /// Reports silent members as live.
     members_never_expire = NeverExpires => [
         a_due_name_is_free_and_leaves_a_tombstone,
         a_missing_record_is_entered_as_evicted,
@@ -56,13 +56,13 @@ crate::saboteurs! {
         versions_grow_with_each_change,
         versions_rest_without_changes,
     ];
-    /// Says `Alive` to a life that is due.
+    /// Answers `Alive` to an incarnation that is due.
     an_expired_member_is_revived = Revives => [
         an_expired_member_is_never_revived,
         random_calls_match_the_model,
         versions_rest_without_changes,
     ];
-    /// Numbers later lives lower.
+    /// Gives later incarnations lower numbers.
     incarnations_fall = IncarnationsFall => [
         a_due_name_is_free_and_leaves_a_tombstone,
         a_missing_record_is_entered_as_evicted,
@@ -74,7 +74,7 @@ crate::saboteurs! {
         incarnations_rise_over_a_restart,
         random_calls_match_the_model,
     ];
-    /// Numbers every life of a name alike.
+    /// Gives every incarnation of a name the same number.
     incarnations_repeat = IncarnationsRepeat => [
         a_due_name_is_free_and_leaves_a_tombstone,
         a_static_name_waits_for_the_end_of_the_quarantine,
@@ -90,21 +90,21 @@ crate::saboteurs! {
         leaving_touches_only_its_own_life,
         random_calls_match_the_model,
     ];
-    /// Does not look at the floor.
+    /// Ignores the floor.
     the_floor_is_ignored = FloorIgnored => [
         a_static_name_waits_for_the_end_of_the_quarantine,
         incarnations_exceed_the_floor,
     ];
     /// Loses its members when it restarts.
     a_restart_forgets = RestartForgets => [incarnations_rise_over_a_restart];
-    /// Begins a new life at each join.
+    /// Begins a new incarnation at each join.
     each_join_is_a_life = EachJoinIsALife => [
         joining_twice_is_one_life,
         random_calls_match_the_model,
     ];
-    /// Looks whether the name is free first, and takes it later.
+    /// Checks whether the name is free first, and takes it later.
     two_joins_at_once_both_win = JoinsInARace => [of_many_that_join_under_one_name_one_does];
-    /// Lets a newcomer end who is live under its name.
+    /// Lets a newcomer replace the live member of that name.
     a_newcomer_takes_the_name = TakesOver => [
         a_heartbeat_prolongs_to_a_whole_ttl,
         a_live_name_is_taken,
@@ -122,7 +122,7 @@ crate::saboteurs! {
         leaving_ends_a_life_at_once,
         tombstones_are_kept,
     ];
-    /// Takes late heartbeats for new ones.
+    /// Treats late heartbeats as new ones.
     old_heartbeats_count = OldBeatsCount => [
         an_old_heartbeat_changes_nothing,
         draining_is_taken_from_the_newest_heartbeat,
@@ -135,7 +135,7 @@ crate::saboteurs! {
         random_calls_match_the_model,
         seen_never_goes_back,
     ];
-    /// Says `Left`, and lets the life run out.
+    /// Answers `Left`, but lets the incarnation run until it expires.
     a_leave_is_lost = LosesLeaves => [
         evicting_the_ended_changes_nothing,
         expiries_are_counted,
@@ -150,19 +150,19 @@ crate::saboteurs! {
         tombstones_are_kept,
         versions_grow_with_each_change,
     ];
-    /// Ends whoever has the name.
+    /// Ends the name's current incarnation, whichever one asked to leave.
     a_leave_is_by_name = LeavesByName => [
         leaving_touches_only_its_own_life,
         random_calls_match_the_model,
     ];
-    /// Ends a life the moment it is put out.
+    /// Ends an incarnation as soon as it is evicted.
     an_eviction_ends_at_once = EvictsAtOnce => [
         a_missing_record_is_entered_as_evicted,
         an_evicted_member_is_refused_and_lives_out_its_ttl,
     ];
-    /// Takes the lack of a record for an end.
+    /// Treats a missing record as an ended incarnation.
     absence_is_an_end = AbsenceIsAnEnd => [a_missing_record_is_entered_as_evicted];
-    /// Says that it puts out who has ended.
+    /// Reports an eviction for an incarnation that has already ended.
     tombstones_are_evicted = EvictsTombstones => [evicting_the_ended_changes_nothing];
     /// Stays at its first version.
     versions_stand_still = VersionsStandStill => [
@@ -191,38 +191,38 @@ crate::saboteurs! {
         expiries_are_counted,
         tombstones_are_kept,
     ];
-    /// Counts no expiries.
+    /// Does not count expiries.
     expiries_are_not_counted = CountsNothing => [expiries_are_counted];
-    /// Takes upper case for lower case.
+    /// Ignores the case of group names.
     groups_fold_case = GroupsFold => [groups_do_not_see_each_other];
-    /// Keeps no namespaces apart.
+    /// Does not isolate namespaces.
     namespaces_are_one = OneNamespace => [
         connections_name_their_store,
         namespaces_do_not_see_each_other,
     ];
-    /// Names each connection a store.
+    /// Reports a different store identity for each connection.
     each_connection_is_a_store = StoresAreConnections => [connections_name_their_store];
-    /// Has one memory identity for ever.
+    /// Never changes its memory identity.
     a_loss_of_memory_is_hidden = HidesLosses => [a_store_that_forgot_says_so];
-    /// Trusts its memory though it lost it.
+    /// Skips the quarantine after losing its data.
     a_store_that_forgot_ends_members = NoQuarantine => [
         a_static_name_waits_for_the_end_of_the_quarantine,
         a_store_that_forgot_ends_nobody_at_first,
     ];
-    /// Mends malformed names.
+    /// Repairs malformed names instead of rejecting them.
     any_name_is_taken = TakesAnyName => [
         a_malformed_name_is_rejected,
         groups_do_not_see_each_other,
     ];
-    /// Mends TTLs.
+    /// Repairs invalid TTLs instead of rejecting them.
     any_ttl_is_taken = TakesAnyTtl => [a_ttl_out_of_bounds_is_rejected];
-    /// Drops metadata that is too much.
+    /// Drops oversized metadata instead of rejecting it.
     any_metadata_is_taken = TakesAnyMetadata => [too_much_metadata_is_rejected];
-    /// Says `Member` to who does not fit in any more.
+    /// Answers `Member` to a join when the group is full.
     a_full_group_takes_everybody = TakesEverybody => [a_full_group_takes_nobody_more];
     /// Counts the waits for a change as changes.
     a_hint_is_a_change = HintsAreChanges => [hints_change_nothing];
-    /// Takes the end of a member's async runtime for the end of its process.
+    /// Treats the shutdown of a member's async runtime as the end of its process.
     a_life_ends_with_a_runtime = EndsWithRuntime => [a_life_outlives_the_runtime_of_its_member];
     /// Takes 10 % off the TTL of a join.
     joins_are_10_percent_short = Join10Short => [
@@ -264,11 +264,11 @@ crate::saboteurs! {
         incarnations_exceed_the_floor,
         incarnations_follow_the_clock,
     ];
-    /// Says `Expired` to a life that is both evicted and due.
+    /// Answers `Expired` to an incarnation that is both evicted and due.
     an_eviction_is_forgotten_when_due = DueHidesEviction => [
         an_evicted_member_is_refused_and_lives_out_its_ttl,
     ];
-    /// Says `Left` to a life that is due.
+    /// Answers `Left` to an incarnation that is due.
     a_due_life_leaves = DueLeaves => [
         leaving_touches_only_its_own_life,
         random_calls_match_the_model,
@@ -312,7 +312,7 @@ fn sabotaged(flaw: Flaw) -> (Fixture<dyn MembershipStore>, Stores) {
     (fixture, stores)
 }
 
-/// What the saboteurs of one namespace know together.
+/// The state that the saboteurs of one namespace share.
 #[derive(Debug, Default)]
 struct Notes {
     connections: AtomicU64,
@@ -323,11 +323,11 @@ struct Notes {
     reports: Mutex<BTreeMap<(MemberId, Incarnation), Report>>,
     first: Mutex<Option<Versions>>,
     numbers: Mutex<BTreeMap<(MemberId, Incarnation), Incarnation>>,
-    /// Lives whose runtime has ended.
+    /// Incarnations whose runtime has shut down.
     ended: Mutex<Vec<(MemberId, Incarnation)>>,
 }
 
-/// Notes the end of the runtime that a life began on.
+/// Records the shutdown of the runtime that an incarnation began on.
 struct Ends(Arc<Notes>, MemberId, Incarnation);
 
 impl Drop for Ends {
@@ -348,11 +348,11 @@ struct Saboteur {
 const CEILING: u64 = 1 << 52;
 
 impl Saboteur {
-    /// A true incarnation, as it is told.
+    /// Converts a real incarnation to the reported one.
     fn number(&self, id: &MemberId, incarnation: Incarnation) -> Incarnation {
         let told = match self.flaw {
             Flaw::IncarnationsFall => CEILING.abs_diff(incarnation.get()),
-            // All lives of a minute have one number.
+            // All incarnations within a minute get the same number.
             Flaw::IncarnationsRepeat => incarnation.get() - incarnation.get() % 60_000,
             Flaw::IncarnationsCount => {
                 let numbers = self.notes.numbers.lock().unwrap();
@@ -370,7 +370,7 @@ impl Saboteur {
         told
     }
 
-    /// The true incarnation behind a told one: the newest, where several have one number.
+    /// Converts a reported incarnation to the real one: the newest, if several match.
     fn truth(&self, id: &MemberId, told: Incarnation) -> Incarnation {
         let numbers = self.notes.numbers.lock().unwrap();
         numbers.get(&(id.clone(), told)).copied().unwrap_or(told)
@@ -511,7 +511,7 @@ impl Saboteur {
     }
 }
 
-/// A name as short as it must be, and no emptier.
+/// Repairs a name, so that it is neither too long nor empty.
 fn short(name: &str) -> String {
     let start: String = name.chars().take(200).collect();
     if start.is_empty() {

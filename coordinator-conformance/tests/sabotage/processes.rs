@@ -49,7 +49,7 @@ fn members_by_the_clock_of_the_process_are_rejected() {
     assert_breaks(lives("lives", process_clock), "members 1", "whole ttl");
 }
 
-/// Both in one test: the second process of the later check has to pass the earlier one by.
+/// Runs both in one test, so that the later check's second process has to skip the earlier check.
 #[test]
 fn the_same_store_passes_with_a_shared_clock() {
     assert_eq!(leases("honest-leases", wall_clock), Outcome::Passed);
@@ -99,8 +99,8 @@ fn process_clock() -> Duration {
     START.elapsed()
 }
 
-/// A file for each name, with its last number and its expiry. Enough for the checks of two
-/// processes, which take turns and neither renew nor end a life.
+/// One file for each name, with its last number and its expiry. That is enough for the two-process
+/// checks, which take turns and neither renew nor end a membership.
 struct Files {
     folder: PathBuf,
     clock: Clock,
@@ -125,7 +125,7 @@ impl Files {
         .unwrap();
     }
 
-    /// A new number, or else that of the holder.
+    /// Returns a new number, or the holder's number as an error.
     fn take(&self, name: &str, ttl: Duration) -> Result<u64, u64> {
         let (last, held) = self.read(name);
         if held {

@@ -7,24 +7,24 @@ use coordinator_conformance::{Fault, Faults};
 use coordinator_core::{Backend, async_trait};
 use coordinator_memory::{MemoryStore, Replica};
 
-/// What payloads are limited to, so that the limit can be looked at.
+/// A payload limit, so that the check of the limit can run.
 const PAYLOAD_LIMIT: usize = 300_000;
 
-/// One memory store for each namespace, made when it is first asked for.
+/// One memory store for each namespace, created on first use.
 #[derive(Clone, Default)]
 pub(crate) struct Stores {
     places: Arc<Mutex<BTreeMap<String, Place>>>,
     harm: Harm,
 }
 
-/// What no store may do.
+/// Contract violations that a test can enable.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Harm {
-    /// A store that forgot grants at once.
+    /// A store that lost its data grants without a quarantine.
     pub(crate) trusts_empty: bool,
     /// A restart loses everything.
     pub(crate) forgets_in_restarts: bool,
-    /// All namespaces of a check are one.
+    /// All namespaces of a check share their data.
     pub(crate) one_namespace: bool,
 }
 
@@ -64,7 +64,7 @@ impl Stores {
         act(place)
     }
 
-    /// Each connection is a link of its own, so that each can be cut.
+    /// Each connection has its own link, so that each can be cut.
     pub(crate) fn connect(&self, namespace: &str) -> Backend {
         self.with(namespace, |place| {
             let name = link_name(place.connections);
@@ -79,7 +79,7 @@ impl Stores {
         self.with(namespace, |place| place.store.connect("aside"))
     }
 
-    /// How often the store has lost writes, or all its memory.
+    /// The number of times that the store has lost writes or all its data.
     #[allow(dead_code, reason = "the memory backend's own tests need not know")]
     pub(crate) fn losses(&self, namespace: &str) -> usize {
         self.with(namespace, |place| place.losses)
