@@ -1,4 +1,4 @@
-//! Bad input: each a typed error that says what was given, and what is allowed.
+//! Bad input: each case gives a typed error that names the given value and the allowed ones.
 
 use std::error::Error;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A store of which one call hangs or panics.
+//! A store in which one call hangs or panics.
 
 use std::collections::BTreeMap;
 use std::future::pending;

@@ -25,8 +25,8 @@ async fn pair(seed: u64) -> (MemoryStore, Node, Node) {
 
 async fn subscribe(node: &Node) -> Subscription<String> {
     let subscription = node.bus().subscribe(&NUMBERS).capacity(10_000).await;
-    // Nothing takes time here, and a stream that begins in the very moment in which we are live
-    // would be one whose start we saw.
+    // Operations take no time here. Without this delay, a stream could begin at the instant at which the subscription
+    // goes live, and would count as seen from its start.
     sleep(Duration::from_millis(1)).await;
     subscription.unwrap()
 }
@@ -38,8 +38,8 @@ fn publish(node: &Node, numbers: Range<u64>) {
     }
 }
 
-/// What a subscriber of numbers was told until nothing came for so long: from where the next message
-/// must go on, and how many of those before it are missing, by cause.
+/// Summarizes what a subscriber received until its feed went quiet: the next expected number, and the number of missing
+/// messages before it, by cause.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Account {
     next: u64,
@@ -127,7 +127,7 @@ async fn every_loss_is_reported_with_its_size_whatever_the_bus_does() {
     }
 }
 
-/// B9, B13: a hundred cuts repeat nothing, and what each of them swallowed is counted.
+/// B9, B13: a hundred network cuts cause no duplicates, and the messages lost in each are counted.
 #[tokio::test(start_paused = true)]
 async fn a_hundred_reconnects_repeat_nothing_and_lose_nothing_in_silence() {
     let (store, a, b) = pair(3).await;
@@ -165,7 +165,7 @@ async fn a_subscription_made_during_an_outage_is_live_after_it() {
     assert_eq!(Account::of(&mut inbox, SILENCE).await.next, 5);
 }
 
-/// E16: what waits through an outage for too long is not sent afterwards.
+/// E16: a message that waits too long during an outage is not sent afterwards.
 #[tokio::test(start_paused = true)]
 async fn nothing_that_was_published_in_an_outage_arrives_long_after_it() {
     let (store, a, b) = pair(5).await;
@@ -188,7 +188,7 @@ async fn nothing_that_was_published_in_an_outage_arrives_long_after_it() {
     assert_eq!(texts, ["news"]);
 }
 
-/// W4's neighbour for messages: a reply that is lost makes no second message.
+/// The counterpart of W4 for messages: a lost reply causes no duplicate.
 #[tokio::test(start_paused = true)]
 async fn a_message_whose_reply_was_lost_arrives_once() {
     let (store, a, b) = pair(6).await;
@@ -284,8 +284,8 @@ async fn a_lost_tail_is_reported_by_a_beacon() {
     assert_eq!(gap.topic, Some(NUMBERS.untyped()));
 }
 
-/// U4: an age is measured by the clock that never runs ahead. One that jumped would make a stream
-/// look older than the subscription, and what it lost at its beginning would not be missed.
+/// U4: a stream's age is measured by the clock that never runs ahead. A clock that jumps would make the stream look
+/// older than the subscription, and a loss at its beginning would go unreported.
 #[tokio::test(start_paused = true)]
 async fn a_publishers_clock_that_jumps_hides_no_loss_at_the_beginning_of_its_stream() {
     let (store, a, b) = pair(1).await;

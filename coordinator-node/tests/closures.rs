@@ -1,4 +1,4 @@
-//! The forms in which people write their work compile, and run.
+//! The usual ways to write a work closure compile and run.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicU32, Ordering};

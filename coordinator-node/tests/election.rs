@@ -60,7 +60,7 @@ async fn a_resignation_hands_over_by_push() {
     assert!(successor.token().unwrap() > token, "E15");
 }
 
-/// E4, E5, T1: whoever is cut off stops by its own clock before its successor starts.
+/// E4, E5, T1: a leader that is cut off stops by its own clock before its successor starts.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_is_cut_off_steps_down_before_its_successor_starts() {
     let store = MemoryStore::new();
@@ -94,7 +94,7 @@ async fn a_leader_that_was_paused_past_its_lease_has_lost_it_when_it_wakes() {
     let first = lead(&a.election("e")).await;
     store.link("a").pause();
     let second = lead(&b.election("e")).await;
-    // What a task of the paused process would see first of all:
+    // This is the first thing that a task of the paused process would see.
     assert!(first.token().is_err());
     store.link("a").resume();
     pass(30.0).await;
@@ -445,7 +445,7 @@ async fn the_short_program_can_be_spawned() {
     assert_eq!(ticks.load(Ordering::Relaxed), 3);
 }
 
-/// Who resigns may say a last word; not one that outlives the node.
+/// Work may continue after it resigns, but not after its node has ended.
 #[tokio::test(start_paused = true)]
 async fn work_that_goes_on_after_it_has_resigned_ends_with_its_node() {
     let store = MemoryStore::new();

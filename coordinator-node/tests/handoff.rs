@@ -1,5 +1,5 @@
-//! Fleets that share shards by themselves, through joins, leaves, crashes, cuts and pauses: at no
-//! instant two owners, and in the end every shard has one. In virtual time.
+//! Fleets that balance their shards through joins, leaves, crashes, network cuts and pauses, in virtual time. No shard
+//! ever has two owners, and in the end every shard has one.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -67,7 +67,7 @@ async fn shards_follow_members_that_come_and_go() {
     log.check_one_owner();
 }
 
-/// H4: each in turn, the planner's included.
+/// H4: each member crashes in turn, including the planner.
 #[tokio::test(start_paused = true)]
 async fn the_shards_of_a_member_that_crashed_are_taken_over_whoever_planned() {
     let names = ["a", "b", "c"];
@@ -116,7 +116,7 @@ async fn the_shards_of_a_deleted_record_are_granted_only_after_its_trust_has_end
     let _a = join(&store, &log, "a", QUICK).await;
     let _b = join(&store, &log, "b", QUICK).await;
     within(30.0, until(|| balanced(&log, &["a", "b"]))).await;
-    // Cut off as well: it cannot even learn of it, and works on until its own deadline.
+    // It is also cut off, so it cannot learn of the deletion, and works until its own deadline.
     store.link("b").cut();
     store.erase_member("test", "b");
     within(120.0, until(|| log.held_by("a") == all())).await;
@@ -143,7 +143,7 @@ async fn a_fail_over_that_lost_a_hand_over_leaves_no_shard_with_two_owners() {
     log.check_one_owner();
 }
 
-/// S4: work that does not end costs its member its life, and then its shards.
+/// S4: if work does not end, its member is evicted and then loses its shards.
 #[tokio::test(start_paused = true)]
 async fn a_wedged_shard_is_taken_over_after_its_member_was_put_out() {
     let (store, log) = (MemoryStore::new(), Log::default());
@@ -160,7 +160,7 @@ async fn a_wedged_shard_is_taken_over_after_its_member_was_put_out() {
     within(30.0, until(|| kept.lock().unwrap().len() == 12)).await;
     let watch = Watch::start();
     let _b = join(&store, &log, "b", QUICK).await;
-    // Drain timeout, ttl of patience, ttl until the member is due, and two rounds.
+    // The drain timeout, one ttl until the eviction, one ttl until the member is due, and two rounds.
     within(120.0, until(|| log.held_by("b").len() >= 6)).await;
     assert!(
         (20.0..45.0).contains(&watch.seconds()),
@@ -235,7 +235,7 @@ async fn a_slow_shutdown_within_the_grace_period_moves_no_shard_either() {
     log.check_one_owner();
 }
 
-/// A keyspace that is served no longer goes to the others, and its member lives on.
+/// When a member stops serving a keyspace, its shards move to the others, and the member stays alive.
 #[tokio::test(start_paused = true)]
 async fn a_keyspace_that_a_member_stops_serving_goes_to_the_others() {
     let (store, log) = (MemoryStore::new(), Log::default());
@@ -301,7 +301,8 @@ async fn dense_cuts_follow_the_members_and_never_overlap() {
     log.check_one_cut();
 }
 
-/// S5, S11: a restart within the grace period is no matter of the others, and the member has its own part back, under a higher token.
+/// S5, S11: a restart within the grace period does not affect the others, and the member gets its part back under a
+/// higher token.
 #[tokio::test(start_paused = true)]
 async fn a_dense_part_is_kept_for_a_member_that_restarts() {
     let (store, parts) = (MemoryStore::new(), Arc::new(Mutex::new(Vec::new())));
@@ -347,7 +348,7 @@ async fn a_dense_part_is_kept_for_a_member_that_restarts() {
     assert!(higher > token, "a late write of its former life is refused");
 }
 
-/// S11, `immediate`: who accepts overlap does not wait for the old cut.
+/// S11, `immediate`: if overlap is accepted, the new cut does not wait for the old one.
 #[tokio::test(start_paused = true)]
 async fn with_immediate_handoff_a_new_cut_starts_while_the_old_one_drains() {
     let (store, kept) = (MemoryStore::new(), Arc::new(Mutex::new(Vec::new())));

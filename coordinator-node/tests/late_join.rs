@@ -1,4 +1,4 @@
-//! A join that was given up, and takes effect behind the one that was answered.
+//! A join that was abandoned takes effect after the join that succeeded.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use coordinator_node::core::{
 };
 use coordinator_node::{Backend, Group, MemberId, Node};
 
-/// Every join is followed by an older one of the same process, from when it had nothing to tell.
+/// After every join, applies an older join of the same process that has no announcements yet.
 struct LateJoins(Arc<dyn MembershipStore>);
 
 #[async_trait]
@@ -58,8 +58,8 @@ impl MembershipStore for LateJoins {
     }
 }
 
-/// G3. Found by the simulation: a member whose word that it serves a keyspace was overwritten so got
-/// no shard of it, for ever.
+/// G3. Found by the simulation: if a late join overwrote a member's announcement that it serves a keyspace, the member
+/// never got a shard of it.
 #[tokio::test(start_paused = true)]
 async fn what_a_late_join_has_overwritten_is_announced_again() {
     let store = MemoryStore::new();

@@ -1,4 +1,4 @@
-//! Leases where their surroundings misbehave: odd backends, odd clocks, odd spans, dropped futures.
+//! Leases with misbehaving backends, jumping clocks, extreme durations and dropped futures.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
@@ -16,7 +16,7 @@ use coordinator_node::{
 };
 use futures_util::FutureExt;
 
-/// What is asked of a backend.
+/// The calls to a backend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Call {
     Acquire,
@@ -29,7 +29,7 @@ enum Call {
 /// How it misbehaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Oddity {
-    /// It behaves.
+    /// It works normally.
     None,
     Panics,
     NeverAnswers,
@@ -48,13 +48,13 @@ enum Oddity {
 
 type Mood = Box<dyn Fn(Call) -> Oddity + Send + Sync>;
 
-/// The locks of the memory backend, in a mood.
+/// The locks of the memory backend, with an injected misbehaviour.
 struct Odd {
     inner: Arc<dyn LockBackend>,
     mood: Mood,
     acquires: AtomicU32,
     renewing: AtomicBool,
-    /// Whether a release left while a renewal was under way.
+    /// Whether a release was sent while a renewal was in flight.
     overtaken: AtomicBool,
 }
 
@@ -171,8 +171,8 @@ async fn odd_node(
     (start(name, backend).await, odd)
 }
 
-/// A `false` from `tick` means "finish", and the work obeys; that it was a loss, and no wish to
-/// end, must not end the run as well.
+/// The work finishes when `tick` returns `false`. If the cause was a lost lease and not a request to stop, the run must
+/// continue.
 #[tokio::test(start_paused = true)]
 async fn work_that_sees_the_loss_before_its_run_does_is_led_again() {
     let store = MemoryStore::new();
@@ -223,7 +223,7 @@ async fn work_that_was_frozen_in_its_shutdown_is_dropped_all_the_same() {
     }
 }
 
-/// W1, A-RATE: by the slow clock of its machine a long drain is not over when its node gives up.
+/// W1, A-RATE: on a machine with a slow clock, a long drain has not timed out yet when the node stops waiting.
 #[tokio::test(start_paused = true)]
 async fn work_that_a_slow_clock_would_let_run_on_is_dropped_when_its_node_ends() {
     let store = MemoryStore::new();
@@ -249,7 +249,7 @@ fn was_cut_short(error: &RunError) -> bool {
     matches!(error, RunError::Lost(lost) if lost.cause == LostCause::Overran)
 }
 
-/// "No limit" is a span like any other.
+/// "No limit" is handled like any other duration.
 #[tokio::test(start_paused = true)]
 async fn spans_without_an_end_overflow_nowhere() {
     let store = MemoryStore::new();
@@ -334,7 +334,7 @@ async fn a_shutdown_by_signal_waits_for_nothing_but_the_work() {
     assert!(watch.seconds() < 2.6, "{}", watch.seconds());
 }
 
-/// A start that is dropped must not go on as a member that nobody ends.
+/// A dropped start must not leave a member running that nobody can stop.
 #[tokio::test(start_paused = true)]
 async fn a_start_that_is_dropped_leaves_no_member_that_beats_for_ever() {
     let store = MemoryStore::new();
@@ -385,7 +385,7 @@ async fn a_campaign_that_is_dropped_late_hands_back_its_last_grant() {
     let held = lead(&b.election("e")).await;
     let election = a.election("e");
     let campaign = tokio::spawn(async move { election.campaign().await });
-    // One acquire of long ago was never answered, and neither is the one that is granted.
+    // An earlier acquire got no answer, and the one that is granted gets none either.
     pass(4.0).await;
     mute.store(false, Ordering::Relaxed);
     pass(60.0).await;
@@ -404,8 +404,8 @@ async fn a_campaign_that_is_dropped_late_hands_back_its_last_grant() {
     assert!(watch.seconds() < 3.0, "{} after {owner:?}", watch.seconds());
 }
 
-/// T3, I6: a grant has expired when its holder hears of it. The store has forgotten it, and the later
-/// one, whose holder trusts it.
+/// T3, I6: a grant has expired by the time its answer arrives. The store has forgotten both this grant and a later one,
+/// whose holder still trusts it.
 #[tokio::test(start_paused = true)]
 async fn a_grant_that_comes_late_is_not_brought_back_while_another_leads() {
     let store = MemoryStore::new();
@@ -427,8 +427,8 @@ async fn a_grant_that_comes_late_is_not_brought_back_while_another_leads() {
     drop(within(60.0, late).await.expect("it leads when it may"));
 }
 
-/// T2, W1: whoever looks may see the end of trust a moment before the driver does. Then the lease is
-/// not renewed behind the back of a guard that knows that it is lost.
+/// T2, W1: a guard may see the end of trust just before the driver does. The lease must then not be renewed, because
+/// the guard has already reported it as lost.
 #[tokio::test(start_paused = true)]
 async fn a_clock_that_jumps_between_any_two_readings_leaves_no_lease_that_nobody_trusts() {
     struct Jumps {
@@ -486,7 +486,7 @@ async fn a_clock_that_jumps_between_any_two_readings_leaves_no_lease_that_nobody
             pass(0.5).await;
             drop(kept.token());
         }
-        // Beyond the trust from before the renewal, and within the one that it gives.
+        // The clock is past the old trust deadline, but before the one that the renewal would give.
         let Err(lost) = kept.token() else { continue };
         losses += 1;
         assert_eq!(lost.cause, LostCause::Expired, "{reading}");
@@ -496,7 +496,7 @@ async fn a_clock_that_jumps_between_any_two_readings_leaves_no_lease_that_nobody
     assert!(losses > 0, "some readings decide");
 }
 
-/// A backend's panic is a request without an answer.
+/// A panic in the backend counts as a request without an answer.
 #[tokio::test(start_paused = true)]
 async fn a_backend_that_panics_costs_answers_and_no_driver() {
     let store = MemoryStore::new();
@@ -542,7 +542,7 @@ async fn a_backend_that_panics_costs_answers_and_no_driver() {
         .expect("nothing is held any more");
 }
 
-/// E13: whatever a backend does or does not, waiting can be given up, and a node be shut down.
+/// E13: however a backend behaves, a wait can be cancelled and the node can shut down.
 #[tokio::test(start_paused = true)]
 async fn no_backend_keeps_a_node_from_its_shutdown() {
     let odd = [
@@ -608,7 +608,7 @@ async fn senseless_hints_make_no_hot_loop() {
     }
 }
 
-/// E10, L3: one wake-up a release, however many wait.
+/// E10, L3: each release causes one wake-up, however many wait.
 #[tokio::test(start_paused = true)]
 async fn a_thousand_waiters_are_no_herd() {
     let store = MemoryStore::new();
@@ -646,7 +646,7 @@ async fn a_thousand_waiters_are_no_herd() {
     );
 }
 
-/// E17: an observer gets over a request that is never answered.
+/// E17: an observer recovers from a request that is never answered.
 #[tokio::test(start_paused = true)]
 async fn an_observer_gets_over_an_answer_that_never_comes() {
     let store = MemoryStore::new();

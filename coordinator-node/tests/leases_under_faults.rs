@@ -1,8 +1,10 @@
-//! Elections and locks of a fleet under random faults: pauses, cuts, crashes, losses of memory,
-//! clocks that differ, work that misbehaves. Every promise is checked in true time.
+//! Elections and locks of a fleet under random faults: pauses, network cuts, crashes, data loss in the store, clock
+//! skew and misbehaving work. Every guarantee is checked in true time.
 //!
-//! `COORDINATOR_SEEDS` sets how many seeds are run (by default a few, for a quick check), and
-//! `COORDINATOR_SEED` the first one: a failure names its own.
+//! Unlike the simulation, this covers work that leaves its guard behind or ignores a drain.
+//!
+//! `COORDINATOR_SEEDS` sets the number of seeds (by default a few, for a quick check), and `COORDINATOR_SEED` the first
+//! one. A failure prints its seed.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -22,21 +24,21 @@ use tokio::time::{Instant, sleep, timeout};
 
 const MEMBERS: [&str; 5] = ["a", "b", "c", "d", "e"];
 const TTL: Duration = Duration::from_secs(2);
-/// What a store that lost its memory waits for.
+/// The quarantine of a store that has lost its data.
 const MAX_TTL: Duration = Duration::from_secs(4);
 const DRAIN: Duration = Duration::from_millis(1_500);
 const CHAOS: Duration = Duration::from_secs(45);
-/// From the end of all faults to a leader: a quarantine, the rest of a lease, a guard that outlives
-/// its term, a cool-down and a pause between two attempts.
+/// The bound from the end of all faults to a leader: a quarantine, the rest of a lease, a guard that outlives its term,
+/// a cool-down and a pause between two attempts.
 const RECOVERY: Duration = Duration::from_millis(4_000 + 2 * 2_000 + 1_500 + 1_000 + 2_000);
-/// A shutdown: the drain, what its deadline needs, the last words of leases and of the bus.
+/// The bound for a shutdown: the drain, the slack for its deadline, and the final requests of leases and of the bus.
 const SHUTDOWN: Duration = Duration::from_millis(1_500 + 2_000 + 2_000 + 2_000 + 5_000);
 
 const WILD: u8 = 0;
 const CALM: u8 = 1;
 const OVER: u8 = 2;
 
-/// One term, as somebody outside of all processes sees it.
+/// One term, as an outside observer sees it.
 struct Seen {
     key: &'static str,
     by: &'static str,
@@ -106,7 +108,7 @@ impl World {
         let token = view.token()?;
         let mut written = self.written.lock().unwrap();
         let highest = written.entry(key).or_insert(token);
-        // FENCED, from the other side: who is trusted at this instant is never refused.
+        // The converse of FENCED: a holder that trusts its lease at this instant is never refused.
         assert!(
             *highest <= token,
             "seed {}: at {:?} `{key}` is trusted with {token}, and {highest} was there before",
@@ -123,7 +125,7 @@ impl World {
             .any(|term| term.key == "leader" && term.view.token().is_ok())
     }
 
-    /// TOKENS-RISE, by the store's own account.
+    /// Checks TOKENS-RISE against the store's history.
     fn check_tokens(&self) {
         let mut last = BTreeMap::new();
         for entry in self.store.history() {
@@ -139,7 +141,7 @@ impl World {
     }
 }
 
-/// What runs in one process.
+/// The application in one process.
 struct App {
     world: Arc<World>,
     node: Node,
@@ -187,7 +189,7 @@ impl App {
         let began_wild = self.world.is(WILD);
         let mut ended = timeout(SHUTDOWN, self.node.shutdown()).await;
         if began_wild && !self.world.is(WILD) && ended.is_err() {
-            // A process that was frozen is late without its doing: the bound begins anew.
+            // A frozen process is not to blame for the delay, so the timeout starts again.
             ended = timeout(SHUTDOWN, self.node.shutdown()).await;
         }
         if self.world.is(WILD) {
@@ -263,7 +265,7 @@ impl App {
     }
 }
 
-/// Work that behaves, or not.
+/// Work that may misbehave.
 async fn lead(
     world: Arc<World>,
     name: &'static str,
@@ -283,7 +285,7 @@ async fn lead(
             return Err("the work has failed".into());
         }
         2 => {
-            // Deaf to the drain: dropped at its deadline.
+            // Ignores the drain request, and is dropped at its deadline.
             loop {
                 sleep(Duration::from_millis(100)).await;
                 term.progress();
@@ -327,7 +329,7 @@ async fn hold(
     Ok(())
 }
 
-/// Starts a member again and again, as whatever supervises processes does.
+/// Restarts a member again and again, as a process supervisor does.
 async fn supervise(world: Arc<World>, name: &'static str, index: u64) {
     let link = world.store.link(name);
     let mut starts = 0;
@@ -359,7 +361,7 @@ async fn supervise(world: Arc<World>, name: &'static str, index: u64) {
     }
 }
 
-/// One random fault after the other, then none.
+/// Injects random faults one after the other, then stops.
 async fn torment(world: &World) {
     let mut random = StdRng::seed_from_u64(world.seed);
     let (store, began) = (&world.store, Instant::now());
@@ -390,7 +392,7 @@ async fn torment(world: &World) {
                     store.fail_over(replica);
                 }
             }
-            // A-STEP: together with what timers are late, less than the margin, once a ttl.
+            // A-STEP: at most one step per ttl. The step plus timer delays stays below the margin.
             21 if stepped.elapsed() > TTL * 2 => {
                 store.step_forward(some / 8);
                 stepped = Instant::now();
@@ -457,7 +459,7 @@ async fn run_seed(seed: u64) -> u32 {
     }
     world.check();
     world.check_tokens();
-    // What the store itself still carries: late replies, and lines that nobody stands in.
+    // Waits for the store's own tasks to end: late replies and empty wait queues.
     sleep(Duration::from_mins(1)).await;
     assert_eq!(
         alive(),

@@ -150,8 +150,8 @@ async fn groups_are_isolated() {
     assert!(b.lock("l").try_acquire().await.unwrap().is_some());
 }
 
-/// I2, I6: a store that forgot everything costs a holder nothing, and grants nobody else anything
-/// while the holder may trust.
+/// I2, I6: if the store loses all data, the holder keeps its lock, and nobody else is granted it while the holder may
+/// trust it.
 #[tokio::test(start_paused = true)]
 async fn a_store_that_forgot_everything_does_not_make_two_holders() {
     let store = MemoryStore::new();
@@ -171,8 +171,8 @@ async fn a_store_that_forgot_everything_does_not_make_two_holders() {
     );
 }
 
-/// W6: a job that blocks its thread for longer than the ttl cannot be dropped in time. That it came to its end is no success: another may
-/// have held the lock meanwhile.
+/// W6: a job that blocks its thread for longer than the ttl cannot be dropped in time. Its completion does not count as
+/// success, because another member may have held the lock meanwhile.
 #[tokio::test(start_paused = true)]
 async fn work_that_outlives_the_lock_is_told_as_a_loss() {
     let store = MemoryStore::new();
@@ -181,7 +181,7 @@ async fn work_that_outlives_the_lock_is_told_as_a_loss() {
     let ended = a
         .lock("report")
         .run(async |guard| {
-            // As a long computation does, of which the runtime knows nothing.
+            // Simulates a long computation that does not yield to the runtime.
             link.clock_jump(Duration::from_secs(30));
             drop(guard);
             Ok("done")

@@ -1,4 +1,5 @@
-//! Whole nodes on the memory backend, in virtual time. One program: many take longer to link than to run.
+//! Whole nodes on the memory backend, in virtual time. This is one test binary, because many would take longer to link
+//! than to run.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -52,7 +52,7 @@ async fn members_see_each_other_join_leave_and_die() {
     );
 }
 
-/// M2, G1: who comes back is another life.
+/// M2, G1: a member that returns has a new incarnation.
 #[tokio::test(start_paused = true)]
 async fn a_member_that_expired_comes_back_as_another_incarnation() {
     let store = MemoryStore::new();
@@ -137,7 +137,7 @@ async fn after_a_long_outage_everybody_comes_back() {
     .await;
 }
 
-/// G3: the others hear of it at once, and it survives a new life.
+/// G3: the others see the metadata at once, and it carries over to a new incarnation.
 #[tokio::test(start_paused = true)]
 async fn announced_metadata_reaches_the_others_and_stays_through_a_new_life() {
     let store = MemoryStore::new();
@@ -176,8 +176,8 @@ async fn announced_metadata_reaches_the_others_and_stays_through_a_new_life() {
     assert_eq!((error.given, error.most), (20_001, 16_384));
 }
 
-/// G3, I2: what a store has lost is announced again. Found by the simulation: a member whose word that it
-/// serves a keyspace was lost got no shard of it, for ever.
+/// G3, I2: announcements that a store has lost are repeated. Found by the simulation: if a member's announcement that
+/// it serves a keyspace was lost, the member never got a shard of it.
 #[tokio::test(start_paused = true)]
 async fn what_a_store_has_lost_in_a_fail_over_is_announced_again() {
     let store = MemoryStore::new();
@@ -219,7 +219,7 @@ async fn a_static_name_that_lives_elsewhere_is_refused() {
     assert!(watch.seconds() < 11.0, "{}", watch.seconds());
 }
 
-/// G2: a restart under a static name waits for the end of the life before.
+/// G2: a restart under a static name waits until the previous incarnation has ended.
 #[tokio::test(start_paused = true)]
 async fn a_restart_after_a_crash_waits_for_its_own_old_life() {
     let store = MemoryStore::new();
@@ -248,8 +248,8 @@ async fn a_start_without_a_store_gives_up_and_says_why() {
     assert!(watch.seconds() < 15.0, "{}", watch.seconds());
 }
 
-/// I5, I2: a store that has lost its memory, or is new and cannot tell, names the end of its quarantine:
-/// a start under a static name waits for it, however short its own ttl is.
+/// I5, I2: a store that has lost its data, or is new and cannot know that, reports when its quarantine ends. A start
+/// under a static name waits until then, however short its own ttl is.
 #[tokio::test(start_paused = true)]
 async fn a_start_under_a_static_name_waits_for_the_end_of_a_quarantine() {
     let store = MemoryStore::new();
@@ -262,7 +262,7 @@ async fn a_start_under_a_static_name_waits_for_the_end_of_a_quarantine() {
     assert!((29.0..32.0).contains(&waited), "{waited}");
 }
 
-/// I2: whoever does not get a lease is told why, and for how long.
+/// I2: a node that gets no lease reports why, and for how long.
 #[tokio::test(start_paused = true)]
 async fn a_store_that_grants_nothing_shows_in_the_health() {
     let store = MemoryStore::new();
@@ -345,8 +345,7 @@ async fn groups_do_not_see_each_other() {
     assert_eq!(names(&other.members()), ["a"]);
 }
 
-/// Versions are compared only within one memory of the store: after a fail-over they may be lower,
-/// and yet be the newest.
+/// Versions are comparable only within one memory identity of the store: after a fail-over, the newest may be lower.
 #[tokio::test(start_paused = true)]
 async fn a_member_that_is_out_when_the_store_falls_back_looks_on_at_a_measured_pace() {
     let store = MemoryStore::new();
@@ -361,7 +360,7 @@ async fn a_member_that_is_out_when_the_store_falls_back_looks_on_at_a_measured_p
     store.fail_over(replica);
     pass(60.0).await;
     store.link("a").resume();
-    // Time itself would stand still if it read the store again and again.
+    // Virtual time would stop if the node read the store in a hot loop.
     pass(60.0).await;
     let names: Vec<String> = members
         .current()
@@ -371,7 +370,7 @@ async fn a_member_that_is_out_when_the_store_falls_back_looks_on_at_a_measured_p
     assert_eq!(names, ["a", "b"]);
 }
 
-/// Also where the node's tasks run beside its start.
+/// This also holds if the node's tasks run in parallel with its start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_node_that_has_started_sees_itself_in_real_time() {
     for _ in 0..200 {
@@ -381,7 +380,8 @@ async fn a_node_that_has_started_sees_itself_in_real_time() {
     }
 }
 
-/// As many as a group may have, of whom some are whole nodes: nobody is lost, and one more is told why not.
+/// A group of maximum size, in which some members are whole nodes: no member is lost, and one more is refused with the
+/// reason.
 #[tokio::test(start_paused = true)]
 async fn a_full_group_lives() {
     let store = MemoryStore::new();

@@ -1,4 +1,4 @@
-//! Members where there is a bus and nothing else, in virtual time.
+//! Membership over a bus alone, without a store, in virtual time.
 
 #[cfg(feature = "metrics")]
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use coordinator_node::{
     Standing, Start, StartError, Topic,
 };
 
-/// Nothing but the store's bus; and its clock, its executor and its seed.
+/// Keeps only the bus, the clock, the executor and the seed of a backend.
 fn only_bus(all: Backend) -> Backend {
     Backend {
         locks: None,
@@ -71,7 +71,7 @@ fn is_isolated(node: &Node) -> bool {
     node.health().membership == Standing::Listening { isolated: true }
 }
 
-/// M1, G6: who joins is known in a moment, who leaves is gone at once, who crashes after a ttl.
+/// M1, G6: a join is seen promptly, a leave at once, and a crash after a ttl.
 #[tokio::test(start_paused = true)]
 async fn members_see_each_other_join_leave_and_die_with_nothing_but_a_bus() {
     let store = MemoryStore::new();
@@ -109,7 +109,7 @@ async fn members_see_each_other_join_leave_and_die_with_nothing_but_a_bus() {
     );
 }
 
-/// G6: who is cut off suspects itself, and drops nobody; the others drop it after a ttl.
+/// G6: a member that is cut off considers itself isolated and drops nobody. The others drop it after a ttl.
 #[tokio::test(start_paused = true)]
 async fn who_is_cut_off_suspects_itself_and_the_others_miss_it() {
     let store = MemoryStore::new();
@@ -132,7 +132,7 @@ async fn who_is_cut_off_suspects_itself_and_the_others_miss_it() {
     }
 }
 
-/// The same where no broker says that the connection is gone: not even its own beats come back.
+/// The same, if the broker does not report the disconnect: the member's own heartbeats do not come back.
 #[tokio::test(start_paused = true)]
 async fn who_hears_nothing_without_being_told_why_suspects_itself_too() {
     let store = MemoryStore::new();
@@ -152,7 +152,7 @@ async fn who_hears_nothing_without_being_told_why_suspects_itself_too() {
     assert_eq!(names(&nodes[2].members()), ["a", "b", "c"]);
 }
 
-/// G6: where the bus is parted, each side sees its own half; and afterwards all see all.
+/// G6: during a partition of the bus each side sees its own half. Afterwards all members see each other.
 #[tokio::test(start_paused = true)]
 async fn the_views_of_two_halves_differ_and_meet_again() {
     let store = MemoryStore::new();
@@ -198,8 +198,8 @@ async fn counted(store: &MemoryStore, name: &str, published: &Arc<AtomicUsize>) 
     node.start().await.expect("nothing is asked of the store")
 }
 
-/// M7, G6: the whole bus is out for six ttl. Nobody is missed by anybody, and on return each beats
-/// once, spread over a second.
+/// M7, G6: the whole bus is down for six ttls. No member is dropped, and on recovery each sends one heartbeat, spread
+/// over a second.
 #[tokio::test(start_paused = true)]
 async fn an_outage_of_the_whole_bus_costs_nobody_its_place_and_ends_without_a_storm() {
     let (store, published) = (MemoryStore::new(), Arc::default());
@@ -235,8 +235,7 @@ async fn an_outage_of_the_whole_bus_costs_nobody_its_place_and_ends_without_a_st
     }
 }
 
-/// M5: a short pause costs nothing; a long one the pausing member's place, for as long as it
-/// lasts, and nobody else's.
+/// M5: a short pause has no effect. During a long one the others drop the paused member, and nobody else is dropped.
 #[tokio::test(start_paused = true)]
 async fn a_paused_member_is_missed_and_misses_nobody() {
     let store = MemoryStore::new();
@@ -263,7 +262,7 @@ async fn a_paused_member_is_missed_and_misses_nobody() {
     assert!(change.await.is_err(), "it never missed anybody");
 }
 
-/// M4: its clock jumps by an hour: no false end, on either side, and no hot loop.
+/// M4: a clock jump of an hour causes no false expiry on either side, and no hot loop.
 #[tokio::test(start_paused = true)]
 async fn a_clock_that_jumps_by_an_hour_costs_nobody_its_place() {
     let (store, published) = (MemoryStore::new(), Arc::default());
@@ -317,8 +316,8 @@ async fn two_groups_on_one_bus_are_two_fleets() {
     assert_eq!(seen[3], ["c"]);
 }
 
-/// G6: 50 that start at once know each other within two seconds, at a few beats each;
-/// and idle, each beats three times a ttl, or a little more for the jitter.
+/// G6: 50 members that start at once see each other within two seconds, with a few heartbeats each. When idle, each
+/// sends three heartbeats per ttl, or slightly more because of jitter.
 #[tokio::test(start_paused = true)]
 async fn fifty_members_know_each_other_at_a_bounded_price() {
     let (store, published) = (MemoryStore::new(), Arc::<AtomicUsize>::default());
@@ -389,7 +388,7 @@ async fn an_announcement_is_heard_by_all() {
     assert_eq!(port(&c.members()).unwrap().metadata["port"], "8080");
 }
 
-/// What the bus cannot carry is refused, not silently unheard.
+/// Metadata that is too large for the bus is refused instead of being lost silently.
 #[tokio::test(start_paused = true)]
 async fn metadata_that_the_bus_cannot_carry_is_refused() {
     let store = MemoryStore::builder().payload_limit(300).build();
@@ -407,7 +406,7 @@ async fn metadata_that_the_bus_cannot_carry_is_refused() {
     assert!(matches!(refused.await, Err(StartError::Rejected { .. })));
 }
 
-/// A restart under a static name replaces the life before at once; its last one is no other life.
+/// A restart under a static name replaces the previous incarnation at once, and that one does not count as a duplicate.
 #[tokio::test(start_paused = true)]
 async fn a_restart_under_the_same_name_takes_its_place_at_once() {
     let store = MemoryStore::new();
@@ -439,7 +438,7 @@ fn sign(group: &str, id: &str, word: MessageKind) -> Bytes {
     sign.to_bytes()
 }
 
-/// Rubbish, another group's and a later version's beats are dropped, and change nothing.
+/// Malformed heartbeats, and those of another group or a later version, are dropped without effect.
 #[tokio::test(start_paused = true)]
 async fn what_is_no_beat_of_the_group_is_dropped() {
     let store = MemoryStore::new();
@@ -474,7 +473,7 @@ async fn what_is_no_beat_of_the_group_is_dropped() {
     }
     pass(1.0).await;
     assert_eq!(names(&nodes[0].members()), ["a", "b"]);
-    // The topic was the right one: a true beat is heard there.
+    // A valid heartbeat is received, which shows that the topic was the right one.
     publish(beat("test", "z")).await;
     sees(&mut nodes[0].members(), &["a", "b", "z"]).await;
 }
@@ -535,7 +534,7 @@ async fn a_shutdown_does_not_wait_for_a_bus_that_is_gone() {
     sees(&mut nodes[2].members(), &["c"]).await;
 }
 
-/// G6: what needs a store of members still says so.
+/// G6: features that need a membership store still report that it is missing.
 #[tokio::test(start_paused = true)]
 async fn shards_are_never_run_on_hearsay() {
     let store = MemoryStore::new();
@@ -561,7 +560,7 @@ async fn shards_are_never_run_on_hearsay() {
     assert_eq!(part, "members");
 }
 
-/// The same seed, the same run: who was seen when.
+/// The same seed gives the same membership history.
 #[tokio::test(start_paused = true)]
 async fn runs_repeat() {
     async fn history(seed: u64) -> Vec<(Duration, Vec<String>)> {

@@ -1,4 +1,4 @@
-//! Each declared metric moves, and no other does.
+//! Every declared metric is recorded, and no other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,7 +22,7 @@ struct Seen {
 }
 
 impl Seen {
-    /// Histograms and gauges are taken when read: look at every phase.
+    /// Reading drains histograms and gauges, so call this after every phase.
     fn look(&mut self, snapshotter: &Snapshotter) {
         for (key, _, _, value) in snapshotter.snapshot().into_vec() {
             let name = key.key().name().to_owned();
@@ -51,7 +51,7 @@ async fn shard(shard: OwnedShard, failing: bool) -> Result<(), coordinator_node:
     Ok(())
 }
 
-/// A day in the life of a fleet, with all that is counted in it.
+/// Runs a fleet through all events that have metrics.
 async fn day(store: &MemoryStore, mut look: impl FnMut()) {
     let (a, b) = (node(store, "a").await, node(store, "b").await);
 
@@ -131,7 +131,7 @@ async fn vote(a: &Node, b: &Node) {
     term.resign().await.expect("nobody is in the way");
 }
 
-/// One member never gives a shard back, and is put out (S4).
+/// One member never gives a shard back, and is evicted (S4).
 async fn wedge(a: &Node, b: &Node) {
     let config = || ShardConfig::new("wedged", 2);
     let mut shards = b.shards(config()).await.expect("nothing is in the way");
@@ -144,7 +144,7 @@ async fn wedge(a: &Node, b: &Node) {
     drop((kept, other));
 }
 
-/// Nodes with nothing but a bus, two of them under one name, and a beat that is none (G6).
+/// Bus-only nodes, two of them with the same name, and a malformed heartbeat (G6).
 async fn hearsay(store: &MemoryStore) {
     let only_bus = |name: &str| {
         let backend = Backend {

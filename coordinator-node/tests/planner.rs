@@ -11,8 +11,7 @@ use tokio::task::JoinHandle;
 
 const SHARDS: u16 = 12;
 
-/// Who works on what, as the work itself tells it. Two at once on one shard is a failure there and
-/// then (ONE-OWNER).
+/// The owners of the shards, as the work reports them. Two owners of one shard fail the test at once (ONE-OWNER).
 #[derive(Clone, Default)]
 struct Floor(Arc<Mutex<State>>);
 
@@ -53,7 +52,7 @@ impl Floor {
         names.iter().map(count).collect()
     }
 
-    /// Waits until these, and nobody else, work on so many shards each.
+    /// Waits until exactly these members work, each on the given number of shards.
     async fn settles(&self, names: &[&str], counts: &[usize]) {
         let everyone: BTreeSet<_> = names.iter().map(ToString::to_string).collect();
         within(120.0, async {

@@ -1,4 +1,4 @@
-//! What an idle fleet costs its store: BOUNDED, and no hot loop anywhere.
+//! The load that an idle fleet puts on its store: it is BOUNDED, and there is no hot loop.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

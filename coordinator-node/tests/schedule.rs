@@ -1,4 +1,4 @@
-//! Work by the clock.
+//! Scheduled work.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Shards under a planner by hand: what a member does with each document, in virtual time.
+//! How a member reacts to each assignment document, with the test as the planner, in virtual time.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -131,7 +131,7 @@ async fn a_guard_that_outlives_its_work_is_never_acked_and_is_named_at_shutdown(
     assert_eq!(names, ["shard orders/0"]);
 }
 
-/// H5, T1, S1: it stops by its own deadline, and comes back with nothing.
+/// H5, T1, S1: the member stops by its own deadline, and rejoins without shards.
 #[tokio::test(start_paused = true)]
 async fn a_member_that_is_cut_off_stops_at_the_end_of_trust_and_comes_back_with_nothing() {
     let store = MemoryStore::new();
@@ -162,7 +162,7 @@ async fn a_member_that_is_cut_off_stops_at_the_end_of_trust_and_comes_back_with_
     log.check_one_owner();
 }
 
-/// T5, S3: frozen past the end of trust, it finds on waking that everything is over.
+/// T5, S3: a member that is frozen past its trust deadline finds all its shards lost when it resumes.
 #[tokio::test(start_paused = true)]
 async fn a_member_that_was_frozen_past_its_lease_finds_everything_lost_on_waking() {
     let store = MemoryStore::new();
@@ -299,7 +299,7 @@ async fn a_checkpoint_is_claimed_by_the_new_owner_and_refused_from_the_old() {
     let old = within(5.0, by_a.next()).await.expect("a shard");
     assert_eq!(old.load::<u64>().await.unwrap(), None);
     old.save(7).await.unwrap();
-    // Against all rules: the store says that `b` owns it while `a` still holds its guard.
+    // Violates the protocol on purpose: the store names `b` as the owner while `a` still holds its guard.
     plan.say(&[Say::Owned("b"), Say::Free]).await;
     let new = within(5.0, by_b.next()).await.expect("a shard");
     assert_eq!(new.load::<u64>().await.unwrap(), Some(7));
@@ -311,7 +311,7 @@ async fn a_checkpoint_is_claimed_by_the_new_owner_and_refused_from_the_old() {
     assert!(matches!(malformed, SaveError::Malformed { ref found, .. } if found == "8"));
 }
 
-/// A save is retried with the same number until the store answers; dropped, it goes on.
+/// A save is retried with the same number until the store answers. It continues if its future is dropped.
 #[tokio::test(start_paused = true)]
 async fn a_save_outlives_an_outage_and_its_own_future() {
     let store = MemoryStore::new();
@@ -497,7 +497,7 @@ async fn a_dropped_run_drops_its_work_at_once_and_acks_in_the_background() {
     within(5.0, plan.acked("a")).await;
 }
 
-/// S12: swaps are lost in a fail-over; who acted upon them stops, leaves and joins anew.
+/// S12: a fail-over loses swaps. A member that acted on them stops, leaves and rejoins.
 #[tokio::test(start_paused = true)]
 async fn a_member_whose_grant_the_store_forgot_stops_and_joins_anew() {
     let store = MemoryStore::new();
@@ -521,7 +521,7 @@ async fn a_member_whose_grant_the_store_forgot_stops_and_joins_anew() {
     assert!(log.held_by("a").is_empty());
 }
 
-/// S12: nothing was lost that was acted upon: the fail-over costs no shard.
+/// S12: if a fail-over loses no swap that was acted on, no shard is lost.
 #[tokio::test(start_paused = true)]
 async fn a_fail_over_that_lost_no_swap_costs_no_shard() {
     let store = MemoryStore::new();

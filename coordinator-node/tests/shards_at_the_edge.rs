@@ -1,4 +1,4 @@
-//! Shards where work, documents and stores misbehave, in virtual time.
+//! Shards with misbehaving work, documents and stores, in virtual time.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -22,7 +22,7 @@ fn orders() -> ShardConfig {
     ShardConfig::new("orders", 6)
 }
 
-/// Serves `orders`: the first works keep their guards here and never end, later ones work.
+/// Serves `orders`. The first `first` runs store their guards in the result and never end. Later ones work normally.
 fn wedge(node: &Node, log: &Log, first: usize) -> Arc<Mutex<Vec<OwnedShard>>> {
     let kept: Arc<Mutex<Vec<OwnedShard>>> = Arc::default();
     let (node, log, keeping) = (node.clone(), log.clone(), kept.clone());
@@ -48,8 +48,8 @@ fn wedge(node: &Node, log: &Log, first: usize) -> Arc<Mutex<Vec<OwnedShard>>> {
     kept
 }
 
-/// H12, S4: work that never ends costs its member its life. The next life is given no shard that
-/// it could not serve, until what is left of the old work is gone.
+/// H12, S4: work that never ends gets its member evicted. Until the old work is gone, the next incarnation is given no
+/// shard that it could not serve.
 #[tokio::test(start_paused = true)]
 async fn a_member_with_wedged_work_of_an_earlier_life_is_given_no_shards_until_that_is_gone() {
     let (store, log) = (MemoryStore::new(), Log::default());
@@ -59,7 +59,7 @@ async fn a_member_with_wedged_work_of_an_earlier_life_is_given_no_shards_until_t
     let b = node(&store, "b").await;
     drop(serve(&b, &log, orders(), QUICK));
     within(120.0, until(|| log.held_by("b").len() == 6)).await;
-    // Rejoined long since; whatever it were given would be owned and idle.
+    // It rejoined long ago. Any shard that it was given would be owned but idle.
     pass(120.0).await;
     assert_eq!(
         log.held_by("b").len(),
@@ -108,8 +108,7 @@ async fn a_dense_part_that_is_stuck_leaves_the_next_cut_to_the_others() {
     drop(a);
 }
 
-/// ALL-OWNED: a node that takes its time to shut down hands on at once what it works on no longer,
-/// where nothing is to be kept for its return.
+/// ALL-OWNED: without a grace period, a node that shuts down slowly hands each stopped shard over at once.
 #[tokio::test(start_paused = true)]
 async fn a_slow_shutdown_without_grace_period_keeps_no_shard_unserved() {
     let (store, log, mails) = (MemoryStore::new(), Log::default(), Log::default());
@@ -132,7 +131,7 @@ async fn a_slow_shutdown_without_grace_period_keeps_no_shard_unserved() {
 async fn overwrite(store: &MemoryStore, keyspace: &str, document: &'static [u8]) -> Epoch {
     let assignments = store.connect("meddler").assignments.unwrap();
     let (group, keyspace) = (Group::from("test"), Keyspace::from(keyspace));
-    // Above every planner's: none of them overwrites it.
+    // This token is higher than every planner's, so none of them overwrites the document.
     let token = FencingToken::new((1 << 53) - 1);
     let Ok(PlannerFence::Led(stored)) = assignments.lead(&group, &keyspace, token).await else {
         panic!("nobody leads with a higher token");
@@ -145,8 +144,8 @@ async fn overwrite(store: &MemoryStore, keyspace: &str, document: &'static [u8])
     }
 }
 
-/// S10: a document of a version that is not known, or one that is damaged, is neither acted upon
-/// nor acked; who holds shards goes on with them, and nobody panics.
+/// S10: a damaged document, or one of an unknown version, is neither applied nor acked. Owners keep their shards, and
+/// nothing panics.
 #[tokio::test(start_paused = true)]
 async fn a_document_that_cannot_be_read_is_not_acked_and_costs_no_shard() {
     let texts: [&[u8]; 4] = [&[2, 7, 7, 7], &[], &[1, 0xff, 0xff], b"{\"version\": 3}"];
@@ -168,7 +167,7 @@ async fn a_document_that_cannot_be_read_is_not_acked_and_costs_no_shard() {
         assert_eq!(plan.report("a").await.seen, seen, "not acked");
         assert_eq!(log.held_by("a").len(), 6, "nothing told it to stop");
         assert_eq!(router.owner_of("k"), Some(a.id().clone()));
-        // Who comes new is told why it cannot serve.
+        // A new member is told why it cannot serve.
         let b = crate::fleet::node(&store, "b").await;
         let refused = within(30.0, serve(&b, &log, orders(), QUICK))
             .await
@@ -247,8 +246,8 @@ async fn a_service_that_is_dropped_and_begun_again_at_once_is_served() {
     log.check_one_owner();
 }
 
-/// By hand: dropped with shards taken and others waiting, all of them are handed on, the taken
-/// ones when their guards are dropped.
+/// If the manual API's handle is dropped with some shards taken and others waiting, all are handed over: the taken ones
+/// when their guards are dropped.
 #[tokio::test(start_paused = true)]
 async fn shards_by_hand_that_are_dropped_in_the_middle_are_all_handed_on() {
     let (store, log) = (MemoryStore::new(), Log::default());
@@ -272,7 +271,7 @@ async fn shards_by_hand_that_are_dropped_in_the_middle_are_all_handed_on() {
     log.check_one_owner();
 }
 
-/// S8: a group of members that take nothing owns nothing, quietly; whoever takes some gets all.
+/// S8: members of weight zero own nothing and cause no planning. A member with any weight gets all shards.
 #[tokio::test(start_paused = true)]
 async fn members_of_weight_zero_own_nothing_and_plan_nothing() {
     let (store, log) = (MemoryStore::new(), Log::default());
@@ -304,7 +303,7 @@ async fn members_of_weight_zero_own_nothing_and_plan_nothing() {
     assert!(swaps(store.history()) <= 6, "{}", swaps(store.history()));
 }
 
-/// H14, C1: after the loss nothing is saved; what is stored and no position is never taken for none.
+/// H14, C1: nothing is saved after the loss. An unreadable position is an error, and is never treated as absent.
 #[tokio::test(start_paused = true)]
 async fn a_save_after_the_loss_is_refused_and_an_unreadable_position_is_an_error() {
     let store = MemoryStore::new();
@@ -341,7 +340,7 @@ async fn a_save_after_the_loss_is_refused_and_an_unreadable_position_is_an_error
     );
 }
 
-/// Its hints come at once, whether there is news or not: allowed by contract.
+/// Returns hints at once, whether anything changed or not. The contract allows this.
 struct Jumpy {
     inner: Arc<dyn AssignmentStore>,
     loads: Arc<AtomicU32>,

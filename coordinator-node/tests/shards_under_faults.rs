@@ -1,8 +1,11 @@
-//! Fleets that share a fixed and a dense keyspace, under random faults of members, links and the
-//! store, from a seed: what must never happen, and what must be so again when the faults are over.
+//! Fleets that share a fixed and a dense keyspace, under seeded random faults of members, links and the store. Safety
+//! is checked throughout, and recovery after the faults end.
 //!
-//! A failure names its seed: `COORDINATOR_SEED=7` plays that one again, `COORDINATOR_SEEDS=2000`
-//! plays so many.
+//! Unlike the simulation, this covers work that leaves its guard behind or ignores a drain, and shards that are run
+//! through the manual API.
+//!
+//! A failure prints its seed. `COORDINATOR_SEED=7` replays that seed, and `COORDINATOR_SEEDS=2000` sets the number of
+//! seeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,12 +29,12 @@ const SEEDS: u64 = 5;
 const DRAIN: Duration = Duration::from_secs(3);
 /// After the last fault: the quarantine, the end of every lease, elections, drains, evictions.
 const OWNED_WITHIN: Duration = Duration::from_secs(110);
-/// Who died often gets nothing new for up to five minutes (S7).
+/// A member that died often gets no new shards for up to five minutes (S7).
 const BALANCED_WITHIN: Duration = Duration::from_mins(8);
-/// What the last faults did shows at the next heartbeats, and a quarantine later at most.
+/// The effects of the last faults show at the next heartbeats, or one quarantine later at most.
 const STEADY_FOR: Duration = Duration::from_secs(60);
 
-/// What the work itself tells.
+/// The state that the work reports.
 #[derive(Default)]
 struct Witness {
     /// Every guard that was ever given out, until it is lost or its process died.
@@ -41,9 +44,9 @@ struct Witness {
     sinks: BTreeMap<u16, Sink>,
     /// The highest position whose save was confirmed.
     saved: BTreeMap<u16, u64>,
-    /// How often the store forgot something.
+    /// How often the store lost data.
     losses: u64,
-    /// Guards that are kept, whatever happens, until then.
+    /// Guards that are kept until the given time, whatever happens.
     wedged: Vec<(Instant, OwnedShard)>,
     random: Option<StdRng>,
     calm: bool,
@@ -74,9 +77,9 @@ impl Holder {
     }
 }
 
-/// Of each fixed shard.
+/// The owner of each fixed shard.
 type Owners = BTreeMap<u16, &'static str>;
-/// Of each part of a cut: of how many, and who works on it.
+/// For each part of a dense cut: the number of parts, and its owner.
 type Parts = BTreeMap<u16, (u16, &'static str)>;
 type Shared = Arc<Mutex<Witness>>;
 
@@ -196,7 +199,7 @@ struct Fleet {
     grace: Duration,
     replica: Option<Replica>,
     stepped: Instant,
-    /// What every message takes, as long as there are faults.
+    /// The delay of every message while faults last.
     delay: Duration,
 }
 
@@ -403,7 +406,7 @@ impl Fleet {
         (fixed, dense)
     }
 
-    /// What is not as it should be in a fleet without faults.
+    /// Describes how the fleet differs from a healthy one, if it does.
     fn trouble(&self, members: usize) -> Option<String> {
         let (fixed, dense) = self.owners();
         let mut held: BTreeMap<_, u16> = self.seats[..members]
@@ -532,7 +535,7 @@ async fn order(shard: OwnedShard, me: Me) -> WorkResult {
     std::future::pending().await
 }
 
-/// By hand nobody starts the work again: it must go on by itself until it is asked to end.
+/// The manual API does not restart work, so it must keep running until it is asked to end.
 async fn order_by_hand(shard: OwnedShard, me: Me) {
     let count = shard.count().get();
     let Some((_working, token)) = witness(&me, &shard, count, shard.view()) else {
@@ -546,7 +549,7 @@ async fn order_by_hand(shard: OwnedShard, me: Me) {
     }
 }
 
-/// Works until it is asked to finish; `false`: it wants to be stuck.
+/// Works until it is asked to finish. Returns `false` to simulate stuck work.
 async fn work(shard: &OwnedShard, token: u64, me: &Me) -> Result<bool, BoxError> {
     let number = shard.id().get();
     let mut position: u64 = shard.load().await?.unwrap_or(0);
@@ -659,8 +662,7 @@ async fn settle(seed: u64, fleet: &mut Fleet, all: usize) {
     }
 }
 
-/// H10, S6: where nothing changes nothing is planned; and one who leaves costs its shards' moves
-/// only (LEAST-MOVED).
+/// H10, S6: without changes nothing is planned, and when a member leaves, only its shards move (LEAST-MOVED).
 async fn stay_calm(seed: u64, fleet: &mut Fleet, all: usize) {
     let before = (fleet.swaps(), fleet.owners());
     sleep(Duration::from_mins(2)).await;

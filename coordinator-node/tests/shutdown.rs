@@ -1,4 +1,4 @@
-//! How a node ends, by a signal or with its runtime, in virtual time.
+//! How a node shuts down, on a signal or with its runtime, in virtual time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ async fn a_node_ends_by_its_signal_and_no_later_than_its_work() {
     });
     within(60.0, led).await.expect("the work ends well");
     within(60.0, b.shutdown()).await.expect("nothing overruns");
-    // Ten until the signal, three for the work: the end itself waits for nothing.
+    // Ten seconds until the signal and three for the work. The shutdown itself adds no delay.
     assert!(
         (12.9..13.1).contains(&watch.seconds()),
         "{}",
@@ -65,7 +65,7 @@ async fn what_would_run_on_a_node_that_shuts_down_ends_well() {
         .expect("a shutdown is no error");
 }
 
-/// P16: the backend has the connections by which the store sees that the process lives.
+/// P16: the backend owns the connections that prove to the store that the process is alive.
 #[test]
 fn a_view_that_still_trusts_keeps_the_backend_when_the_runtime_has_ended() {
     for (of_shard, shuts_down) in [(false, false), (false, true), (true, false), (true, true)] {

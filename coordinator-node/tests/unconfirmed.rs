@@ -1,4 +1,4 @@
-//! Holders whose store may have taken them for dead: they pause until they know.
+//! Holders that the store may have declared dead pause until their lease is confirmed.
 
 use std::future::pending;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -148,7 +148,7 @@ impl Work {
     }
 }
 
-/// All ways to work under a lease, each with its own.
+/// Starts separate work for each way to work under a lease.
 async fn at_work(node: &Node) -> Vec<(&'static str, Work, LeaseView)> {
     let (seen, mut views) = tokio::sync::mpsc::unbounded_channel();
     let mut all = Vec::new();
@@ -227,7 +227,7 @@ async fn work_rests_from_the_alarm_until_a_later_renewal_is_answered() {
     }
 }
 
-/// An alarm that is heard once, and then never again, would leave the second loss unnoticed.
+/// If only the first alarm were handled, a second loss would go unnoticed.
 #[tokio::test(start_paused = true)]
 async fn each_alarm_of_a_term_pauses() {
     let store = Alarming::new(true);
@@ -331,8 +331,7 @@ async fn an_alarm_of_another_backend_pauses_nobody() {
     assert!(guard.token().is_ok());
 }
 
-/// What a store takes for the life of a process ends with the backend; the work may last longer than
-/// the runtime.
+/// The store's evidence that a process is alive ends with the backend, and the work may outlast the runtime.
 #[test]
 fn a_guard_keeps_its_backend_when_the_runtime_has_ended_in_real_time() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");

@@ -1,4 +1,4 @@
-//! Elections by vote: over the bus alone, over the bus and a store, and over whoever is seen.
+//! Elections by vote: over the bus alone, over the bus and a store, and among the visible members.
 
 use std::time::Duration;
 
@@ -232,7 +232,8 @@ async fn live_has_one_leader_while_the_bus_is_split_and_both_sides_reach_the_sto
     let (other, name) = if at == 0 { (&eb, "b") } else { (&ea, "a") };
     store.link(name).cut_bus();
     let mut campaign = Box::pin(other.campaign());
-    // The other side sees itself as the whole once the members tell so, and asks: in vain.
+    // Once membership reflects the partition, the other side considers itself the whole group and asks for the lease,
+    // without success.
     let patience = tokio::time::timeout(Duration::from_secs(120), &mut campaign);
     if let Ok(next) = patience.await {
         let next = next.expect("it leads");

@@ -1,5 +1,4 @@
-//! Elections by vote where their surroundings misbehave: odd buses, odd names, many campaigns of
-//! one node, dropped futures.
+//! Elections by vote with misbehaving buses, unusual names, many campaigns on one node, and dropped futures.
 
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -43,11 +42,11 @@ const ALL: [Oddity; 8] = [
     Oddity::FeedEnds,
 ];
 
-/// The memory bus, in a mood that may change.
+/// The memory bus, with an injected misbehaviour that can change.
 struct Odd {
     inner: Arc<dyn ClusterBus>,
     mood: Arc<AtomicU8>,
-    /// So much rubbish comes before all else, at once.
+    /// The number of junk frames that are delivered immediately, before all others.
     flood: Arc<AtomicU32>,
 }
 
@@ -164,7 +163,7 @@ async fn first(elections: &[Election]) -> Leadership {
     leads.expect("somebody leads")
 }
 
-/// E7, E14: whatever the bus did to all voters when they started, it ends nobody's voter.
+/// E7, E14: a bus that misbehaves while all voters start does not stop any voter.
 #[tokio::test(start_paused = true)]
 async fn a_bus_that_misbehaved_at_the_start_costs_no_election() {
     for oddity in ALL {
@@ -207,8 +206,7 @@ async fn a_bus_that_misbehaves_in_a_term_costs_the_term_at_most() {
     }
 }
 
-/// E3: rubbish on the topic, without end as far as anybody can see, keeps no leader from
-/// resigning, and no thread to itself.
+/// E3: an endless flood of junk on the topic neither keeps a leader from resigning nor monopolizes a thread.
 #[tokio::test(start_paused = true)]
 async fn a_flood_of_rubbish_holds_up_no_wish() {
     let store = MemoryStore::new();
@@ -220,7 +218,7 @@ async fn a_flood_of_rubbish_holds_up_no_wish() {
         .position(|name| leads.term().leader == (*name).into());
     let flood = &voters[at.expect("it is a voter")].flood;
     flood.store(1_000_000, Ordering::Relaxed);
-    // Something has to wake the ear.
+    // Something has to wake the receiving task.
     pass(1.0).await;
     let before = flood.load(Ordering::Relaxed);
     flood.store(1_000_000, Ordering::Relaxed);
@@ -230,7 +228,7 @@ async fn a_flood_of_rubbish_holds_up_no_wish() {
     assert!(after > 0, "{before}, {after}: the flood came first");
 }
 
-/// Tokens rise over all that were ever led under.
+/// Records a term, and checks that tokens rise across all terms.
 fn note(reigns: &Mutex<Vec<(u64, &'static str)>>, token: u64, leader: &'static str, seed: u64) {
     let mut reigns = reigns.lock().expect("nobody panicked");
     let taken = reigns.iter().find(|(term, _)| *term >= token).copied();
@@ -238,8 +236,8 @@ fn note(reigns: &Mutex<Vec<(u64, &'static str)>>, token: u64, leader: &'static s
     reigns.push((token, leader));
 }
 
-/// E2, E15, E19, V7: claims of one node come and go at every moment. A term that one of them gave back is
-/// nobody's, for its promises are void: no other claim may sit down in it.
+/// E2, E15, E19, V7: claims of one node start and end at arbitrary times. If one releases a term, the promises for it
+/// are void, so no other claim may take that term over.
 #[tokio::test(start_paused = true)]
 async fn campaigns_of_one_node_never_share_a_term() {
     for seed in 0..4 {
@@ -279,7 +277,7 @@ async fn campaigns_of_one_node_never_share_a_term() {
     }
 }
 
-/// V9: names as long as they may be make topics that no bus takes, unless that is minded.
+/// V9: names of maximum length would give topic names that no bus accepts, unless they are handled specially.
 #[tokio::test(start_paused = true)]
 async fn the_longest_names_elect_too() {
     let store = MemoryStore::new();
@@ -291,7 +289,7 @@ async fn the_longest_names_elect_too() {
     within(10.0, leads.resign()).await.expect("it led");
 }
 
-/// V9: a bus that takes no vote is told of, instead of an election that never ends.
+/// V9: a bus whose payload limit is too small for a vote causes an error instead of an endless election.
 #[tokio::test(start_paused = true)]
 async fn a_bus_that_is_too_small_for_a_vote_is_refused() {
     let store = MemoryStore::builder().payload_limit(64).build();

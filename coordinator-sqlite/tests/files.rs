@@ -1,4 +1,4 @@
-//! What people do to the file, and what they write for its name.
+//! Operations that users perform on the database file, and the ways to write its path.
 #![cfg(unix)]
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! The documents speak of what is there: paths and links lead somewhere, and tables are the code's.
+//! Checks the documents against the tree: paths and links resolve, and tables match the code.
 
 use std::env;
 use std::error::Error;

@@ -1,4 +1,4 @@
-//! The models in a small scope: every state they can reach, and every planted defect found.
+//! Checks the models exhaustively in a small scope, and checks that every planted defect is found.
 
 #![allow(clippy::panic, reason = "a failed check is a failed test")]
 

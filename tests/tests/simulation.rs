@@ -1,5 +1,5 @@
-//! The simulation itself: a few seeds of every kind of world, the exact replay, and that a violation
-//! is found, told, and made small. The long runs are `cargo xtask sim`.
+//! Tests of the simulation itself: a few seeds for every kind of world, exact replay, and that a violation is found,
+//! reported and minimized. The long runs are `cargo xtask sim`.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! What the tests of the node share: fleets on one memory store, in virtual time.
+//! Helpers for the node tests: fleets on one memory store, in virtual time.
 
 use std::time::Duration;
 
@@ -20,12 +20,12 @@ pub(crate) async fn node(store: &MemoryStore, name: &str) -> Node {
         .expect("a healthy store takes every member")
 }
 
-/// Virtual time passes.
+/// Lets virtual time pass.
 pub(crate) async fn pass(seconds: f64) {
     tokio::time::sleep(Duration::from_secs_f64(seconds)).await;
 }
 
-/// The virtual clock, in seconds.
+/// A stopwatch on the virtual clock, in seconds.
 pub(crate) struct Watch(tokio::time::Instant);
 
 impl Watch {
@@ -38,7 +38,7 @@ impl Watch {
     }
 }
 
-/// Leads, with a deadline, so that a hang is a failure.
+/// Campaigns until elected. A deadline turns a hang into a failure.
 pub(crate) async fn lead(election: &Election) -> Leadership {
     within(120.0, election.campaign())
         .await
@@ -53,7 +53,7 @@ pub(crate) async fn within<F: Future>(seconds: f64, f: F) -> F::Output {
         .expect("it happens in time")
 }
 
-/// Waits until somebody leads that `wanted` accepts.
+/// Waits for a term that `wanted` accepts.
 pub(crate) async fn sees_leader(election: &Election, wanted: impl Fn(&Term) -> bool) -> Term {
     let mut observer = election.observe();
     within(120.0, async {

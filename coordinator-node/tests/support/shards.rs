@@ -1,4 +1,4 @@
-//! What the tests of shards share: a planner by hand, and a log of who worked on what, and when.
+//! Helpers for the shard tests: a manual planner, and a log of which member worked on which shard, and when.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use coordinator_node::{
 };
 use tokio::time::Instant;
 
-/// Plans by hand: says who owns what, and the store obeys.
+/// A manual planner: it writes the assignment that the test chooses to the store.
 pub(crate) struct Plan {
     backend: Backend,
     keyspace: Keyspace,
@@ -23,7 +23,7 @@ pub(crate) struct Plan {
     pub(crate) epoch: Option<Epoch>,
 }
 
-/// Gives no lease to anybody, so that no member plans: the test does.
+/// Grants no lease, so that no member becomes the planner and the test can plan.
 struct NobodyLeads;
 
 #[async_trait]
@@ -71,12 +71,12 @@ pub(crate) async fn node(store: &MemoryStore, name: &str) -> Node {
     started.expect("a healthy store takes every member")
 }
 
-/// What a test says of one shard.
+/// The state that a test assigns to one shard.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Say {
     Free,
     Owned(&'static str),
-    /// With the epoch of the grant, as it was.
+    /// Keeps the epoch of the earlier grant.
     Still(&'static str, Epoch),
     Revoking(&'static str, Epoch),
 }
@@ -105,7 +105,7 @@ impl Plan {
             .expect("the memory store has assignments")
     }
 
-    /// The newest lives of all members that live.
+    /// The newest incarnations of all live members.
     async fn lives(&self) -> Vec<MemberLife> {
         let snapshot = self
             .members()
@@ -118,14 +118,14 @@ impl Plan {
             .collect()
     }
 
-    /// The present life of a member.
+    /// The current incarnation of a member.
     pub(crate) async fn life(&self, name: &str) -> Incarnation {
         let lives = self.lives().await;
         let found = lives.iter().find(|(id, _)| id.as_str() == name);
         found.expect("it lives").1
     }
 
-    /// Stores a document; `ended` are lives to be counted as over.
+    /// Stores a document. `ended` lists the incarnations that count as ended.
     pub(crate) async fn swap(&mut self, said: &[Say], ended: Vec<MemberLife>) -> Swapped {
         let mut document = Document::new(FencingToken::new(1), self.layout, Routing::Fnv1a64);
         document.members = self.lives().await;
@@ -148,7 +148,7 @@ impl Plan {
             .expect("a healthy store")
     }
 
-    /// Stores a document, which the store must take.
+    /// Stores a document, which must succeed.
     pub(crate) async fn say(&mut self, said: &[Say]) -> Epoch {
         match self.swap(said, Vec::new()).await {
             Swapped::Stored(epoch) => {
@@ -159,7 +159,7 @@ impl Plan {
         }
     }
 
-    /// What a member reports of the keyspace.
+    /// A member's report for the keyspace.
     pub(crate) async fn report(&self, name: &str) -> KeyspaceReport {
         let snapshot = self
             .members()
@@ -208,7 +208,7 @@ fn slot(members: &[MemberLife], say: Say) -> Slot {
     }
 }
 
-/// Some work on a shard: from when to when, by the virtual clock.
+/// One period of work on a shard, by the virtual clock.
 #[derive(Debug, Clone)]
 pub(crate) struct Stint {
     pub(crate) member: MemberId,
@@ -216,19 +216,19 @@ pub(crate) struct Stint {
     pub(crate) token: u64,
     pub(crate) from: Instant,
     pub(crate) to: Option<Instant>,
-    /// The end of trust, as the work last saw it. A frozen process works no longer, though its
-    /// stint ends only when it thaws.
+    /// The trust deadline that the work last saw. A frozen process does no work, although its stint only ends when it
+    /// resumes.
     pub(crate) trusted: Instant,
 }
 
 impl Stint {
-    /// When the work can have done its last effect.
+    /// The latest time at which the work can have had an effect.
     fn end(&self) -> Instant {
         self.to.map_or(self.trusted, |to| to.min(self.trusted))
     }
 }
 
-/// Who worked on what.
+/// Records which member worked on which shard.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Log(Arc<Mutex<Vec<Stint>>>);
 
@@ -260,7 +260,7 @@ impl Log {
         self.0.lock().expect("no panic under the lock").clone()
     }
 
-    /// The shards that a member works on now, rising.
+    /// The shards that a member works on now, in ascending order.
     pub(crate) fn held_by(&self, name: &str) -> Vec<u16> {
         let stints = self.stints();
         let open = stints
@@ -327,8 +327,8 @@ impl Drop for Working {
     }
 }
 
-/// Serves a keyspace of `shards` in the background: each shard works until it is to finish, and
-/// then takes `drain` to do so.
+/// Serves a keyspace of `shards` in the background. Each shard works until it is asked to finish, and then takes
+/// `drain` to do so.
 pub(crate) fn serve(
     node: &Node,
     log: &Log,

@@ -1,4 +1,4 @@
-//! What the documents define, and the tables that say where each of it is kept and shown.
+//! The ids that the documents define, and the tables that list the code and the tests for each.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,8 @@
-//! What code and tests cite is what the documents define, and the documents point at what is there.
+//! Checks that code and tests cite exactly the ids that the documents define, and that the documents refer to existing
+//! code and tests.
 //!
 //! `docs/protocols.md` defines rules, `docs/scenarios.md` scenarios; sources cite their ids. With
-//! `COORDINATOR_UPDATE_DOCS=1` the tests write the tables of both documents anew.
+//! `COORDINATOR_UPDATE_DOCS=1` the tests regenerate the tables of both documents.
 
 mod index;
 mod scan;

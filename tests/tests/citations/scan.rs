@@ -1,4 +1,4 @@
-//! Finds the ids that sources cite, and in which test each citation stands.
+//! Finds the ids that sources cite, and the test that contains each citation.
 
 use std::fs;
 use std::io;

@@ -1,4 +1,4 @@
-//! B: connections that break while messages are under way.
+//! B: connections that break while messages are in flight.
 
 use std::time::Duration;
 

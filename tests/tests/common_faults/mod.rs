@@ -1,5 +1,5 @@
-//! Scenarios that are the same on all stores. Each test program for one store has this module; what differs is said by its
-//! places, as the trait [`Store`](crate::kit::Store) lists it.
+//! Scenarios that are the same on all stores. Each store's test binary includes this module, and supplies the
+//! differences by implementing [`Store`](crate::kit::Store) for its `Place`.
 
 pub(crate) mod bus;
 pub(crate) mod elections;

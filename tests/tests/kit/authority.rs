@@ -1,4 +1,4 @@
-//! Who signs certificates, for one test.
+//! A certificate authority for one test.
 
 use std::path::{Path, PathBuf};
 
@@ -7,7 +7,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 
 use super::Tested;
 
-/// An authority, and a folder with all that it has signed. Dropping it removes that.
+/// A certificate authority, and a folder with the certificates it has signed. Dropping it removes the folder.
 pub(crate) struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
     ca: PathBuf,
@@ -25,18 +25,18 @@ impl Authority {
         Ok(Self { issuer, ca, folder })
     }
 
-    /// The file of its own certificate.
+    /// The path of the CA certificate.
     pub(crate) fn ca(&self) -> &Path {
         &self.ca
     }
 
-    /// The file of the key to it.
+    /// Writes the CA's private key to a file, and returns the path.
     pub(crate) fn key(&self) -> Tested<PathBuf> {
         let key = self.issuer.key().serialize_pem();
         Ok(self.folder.write("ca.key", &key, None)?)
     }
 
-    /// The files of a certificate for these names, and of its key.
+    /// Issues a certificate for these names. Returns the paths of the certificate and its key.
     pub(crate) fn certify(&self, file: &str, names: &[&str]) -> Tested<(PathBuf, PathBuf)> {
         let names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
         let key = KeyPair::generate()?;

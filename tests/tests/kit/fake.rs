@@ -1,4 +1,4 @@
-//! Servers that only seem to be some.
+//! Fake servers.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
-/// One that does the same with everybody. Dropping it ends it.
+/// A server that handles every connection in the same way. Dropping it stops it.
 pub(crate) struct Fake {
     address: SocketAddr,
     task: JoinHandle<()>,

@@ -12,19 +12,19 @@ use tokio::time::{timeout, timeout_at};
 
 use super::{LONG, Place, Store as _, Tested};
 
-/// A process that runs one node, and all it has said.
+/// A process that runs one node, and the events it has printed.
 pub(crate) struct Member {
     pub(crate) name: String,
     url: String,
     program: Program,
     said: Vec<Event>,
-    /// So many of these were asked for, or passed over.
+    /// The number of events that were consumed or skipped.
     read: usize,
     pub(crate) killed: Option<Duration>,
 }
 
 impl Member {
-    /// Starts one, and lets it do these things.
+    /// Starts a member, and sends it these commands.
     pub(crate) fn start(name: &str, url: &str, ttl: Duration, orders: &[&str]) -> io::Result<Self> {
         let mut command = Command::new(env!("CARGO_BIN_EXE_pg_node"));
         command
@@ -46,12 +46,12 @@ impl Member {
         self.program.tell(order)
     }
 
-    /// The next event that begins so, behind those that were asked for before.
+    /// Waits for the next unconsumed event with this prefix.
     pub(crate) async fn until(&mut self, beginning: &str) -> Tested<Event> {
         self.until_within(beginning, LONG).await
     }
 
-    /// The same, with a limit of its own. Cancel safe.
+    /// Like `until`, with a custom timeout. Cancel safe.
     pub(crate) async fn until_within(&mut self, beginning: &str, limit: Duration) -> Tested<Event> {
         let deadline = tokio::time::Instant::now() + limit;
         loop {
@@ -73,7 +73,7 @@ impl Member {
         }
     }
 
-    /// What it says until that long from now.
+    /// Collects its events for `span`.
     pub(crate) async fn listen(&mut self, span: Duration) {
         let deadline = tokio::time::Instant::now() + span;
         while let Ok(Some(event)) = timeout_at(deadline, self.program.next()).await {
@@ -81,12 +81,12 @@ impl Member {
         }
     }
 
-    /// Passes over all it has said so far.
+    /// Skips all events so far.
     pub(crate) async fn skip(&mut self) {
         self.read = self.said().await.len();
     }
 
-    /// All it has said so far.
+    /// All events so far.
     pub(crate) async fn said(&mut self) -> &[Event] {
         self.program.catch_up();
         while let Ok(Some(event)) = timeout(Duration::ZERO, self.program.next()).await {
@@ -95,7 +95,7 @@ impl Member {
         &self.said
     }
 
-    /// How many events have begun so, so far.
+    /// The number of events with this prefix so far.
     pub(crate) async fn count(&mut self, beginning: &str) -> usize {
         let said = self.said().await;
         said.iter()
@@ -128,7 +128,7 @@ impl Member {
         Ok(())
     }
 
-    /// What it has said beside that it acts, for an error.
+    /// Its events for an error message, without the periodic reports that it acts.
     fn words(&self) -> String {
         let words = self
             .said
@@ -142,7 +142,7 @@ impl Member {
     }
 }
 
-/// The first of these members that says something that begins so: its place, and what it said.
+/// Waits until one of these members prints an event with this prefix. Returns the member's index and the event.
 pub(crate) async fn first_of(members: &mut [Member], beginning: &str) -> Tested<(usize, Event)> {
     let waits = members
         .iter_mut()

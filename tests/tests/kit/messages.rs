@@ -1,10 +1,10 @@
-//! What a member says of messages.
+//! Parses a member's events about messages.
 
 use std::collections::BTreeMap;
 
 use super::Member;
 
-/// The numbers that a member got on a topic, in the order in which it got them.
+/// The message numbers that a member received on a topic, in order of arrival.
 pub(crate) async fn got(member: &mut Member, topic: &str) -> Vec<u64> {
     let beginning = format!("got {topic} ");
     let said = member.said().await;
@@ -16,8 +16,7 @@ pub(crate) async fn got(member: &mut Member, topic: &str) -> Vec<u64> {
     numbers.collect()
 }
 
-/// The gaps that a member was told of on a topic, by cause: how many, and the sum of those whose size
-/// is known.
+/// The gaps that a member reported on a topic, by cause: their count, and the sum of the known sizes.
 pub(crate) async fn gaps(member: &mut Member, topic: &str) -> BTreeMap<String, (u64, u64)> {
     let beginning = format!("gap {topic} ");
     let mut gaps = BTreeMap::new();
@@ -37,7 +36,7 @@ pub(crate) async fn gaps(member: &mut Member, topic: &str) -> BTreeMap<String, (
     gaps
 }
 
-/// Asserts that they rise: nothing came twice, nothing out of order.
+/// Asserts that the numbers strictly increase: no duplicates and no reordering.
 pub(crate) fn rise(numbers: &[u64]) {
     let wrong: Vec<_> = numbers
         .windows(2)

@@ -1,4 +1,4 @@
-//! What the tests of faults need, whatever the store: places, members, and the measure of overlap.
+//! Helpers for the fault tests of all stores: test locations, member processes, and overlap measurement.
 
 mod authority;
 mod fake;
@@ -28,7 +28,7 @@ pub(crate) use store::Store;
 
 pub(crate) type Tested<T = ()> = anyhow::Result<T>;
 
-/// Longer than anything here takes.
+/// A timeout that no operation in these tests should reach.
 pub(crate) const LONG: Duration = Duration::from_secs(30);
 
 pub(crate) fn ms(milliseconds: u64) -> Duration {
@@ -46,7 +46,7 @@ pub(crate) fn chain(error: &(dyn Error + 'static)) -> String {
     text
 }
 
-/// Asks again and again until this is the answer.
+/// Polls `ask` until it returns `wanted`.
 pub(crate) async fn until_answer<T: PartialEq>(
     wanted: T,
     what: &str,

@@ -1,4 +1,4 @@
-//! Who owns the shards of the keyspace `k`, and since when.
+//! Tracks the owners of the shards of the keyspace `k`.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use coordinator_tests::servers::process::now;
 
 use super::{LONG, Member, Tested, longest_overlap, ms, reigns};
 
-/// Each keyspace `k` of these tests has so many.
+/// The number of shards of the keyspace `k`.
 pub(crate) const SHARDS: usize = 6;
 
-/// Waits until each shard has an owner that trusts, and gives the moment.
+/// Waits until each shard has an owner that trusts its lease, and returns that time.
 pub(crate) async fn all_served(members: &mut [Member]) -> Tested<Duration> {
     let deadline = now() + LONG;
     loop {
@@ -41,7 +41,7 @@ pub(crate) async fn one_owner_each(members: &mut [Member]) -> usize {
         let all = reigns(members.iter_mut(), &format!("k/{shard}")).await;
         let overlap = longest_overlap(&all);
         assert!(overlap.is_zero(), "shard {shard}, {overlap:?}: {all:#?}");
-        // An owner whose renewal is answered only after its trust has ended goes on under the same grant.
+        // If a renewal is answered after the trust window has ended, the owner resumes under the same grant.
         let rise = all.windows(2).all(|pair| {
             let (one, next) = (&pair[0], &pair[1]);
             one.token < next.token || (one.token == next.token && one.member == next.member)

@@ -1,22 +1,22 @@
-//! Where the nodes of a test meet.
+//! The store location that the nodes of a test share.
 
 use std::any::Any;
 use std::fmt;
 
 use coordinator_tests::servers::Proxy;
 
-/// A schema or a namespace of a server, and how nodes use it.
+/// A schema or a namespace on a server, and the URL parameters with which nodes use it.
 pub(crate) struct Place {
     server: String,
     name: String,
-    /// Ours, for each node. The first one names the schema or the namespace.
+    /// The URL parameters for each node. The first one names the schema or the namespace.
     parameters: Vec<(String, String)>,
-    /// Removes in the end what is there; a server of the test's own takes it with it.
+    /// Removes the test's data on drop. A private server needs none, because its data is removed with it.
     _cleaner: Option<Box<dyn Any>>,
 }
 
 impl Place {
-    /// `kind` is what the URLs of this store call a name like this one.
+    /// `kind` is the URL parameter that takes `name` for this store.
     pub(crate) fn new(
         server: String,
         kind: &str,
@@ -31,40 +31,40 @@ impl Place {
         }
     }
 
-    /// The same, with one more parameter for each node.
+    /// Adds a URL parameter for each node.
     pub(crate) fn with(mut self, name: &str, value: &str) -> Self {
         self.parameters.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    /// For connections of the test.
+    /// The server's URL, for the test's own connections.
     pub(crate) fn server(&self) -> &str {
         &self.server
     }
 
-    /// Of the schema or the namespace.
+    /// The name of the schema or the namespace.
     pub(crate) fn name(&self) -> &str {
         &self.name
     }
 
-    /// For a node.
+    /// The URL for a node.
     pub(crate) fn url(&self) -> String {
         self.at(self.server())
     }
 
-    /// For a node behind a proxy.
+    /// The URL for a node behind a proxy.
     pub(crate) fn through(&self, proxy: &Proxy) -> String {
         self.at(&proxy.url(self.server()))
     }
 
-    /// For a node that reaches the server by another URL.
+    /// The URL for a node that reaches the server at another address.
     pub(crate) fn at(&self, server: &str) -> String {
         let begin = if server.contains('?') { '&' } else { '?' };
         format!("{server}{begin}{}", pairs(&self.parameters))
     }
 }
 
-/// The store and its parameters, so that the figures of one test can be told apart.
+/// Shows the store and its parameters, to distinguish the measurements that one test prints.
 impl fmt::Display for Place {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (store, _) = self.server.split_once(':').unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What must not come about, and says why.
+//! Helpers for operations that must fail with an explanation.
 
 use std::error::Error;
 use std::time::Duration;
@@ -8,10 +8,10 @@ use tokio::time::timeout;
 
 use super::{LONG, chain};
 
-/// A password that must show nowhere.
+/// A password that must not appear in any output.
 pub(crate) const SECRET: &str = "open-sesame";
 
-/// The error of what must not come about, and its words. It comes within this limit.
+/// Expects `made` to fail within `limit`. Returns the error and its text.
 pub(crate) async fn refused<T, E: Error + 'static>(
     limit: Duration,
     made: impl Future<Output = Result<T, E>>,
@@ -24,7 +24,7 @@ pub(crate) async fn refused<T, E: Error + 'static>(
     (error, text)
 }
 
-/// The same of a node.
+/// Like `refused`, for the start of a node.
 pub(crate) async fn start_refusal(url: &str) -> (StartError, String) {
     refused(LONG, Node::builder("g").url(url).start()).await
 }

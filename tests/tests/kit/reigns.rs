@@ -1,25 +1,25 @@
-//! Who trusted to hold what, and when: the measure of overlap.
+//! Reconstructs when each member trusted a lease, to measure overlap.
 
 use std::time::Duration;
 
 use super::Member;
 
-/// From when until when a member trusted to hold something.
+/// The period in which a member trusted that it held a lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Reign {
     pub(crate) member: String,
     pub(crate) token: u64,
     pub(crate) from: Duration,
-    /// The end of its trust, or of the process, whichever came first. Suspension ends neither.
+    /// The end of its trust or of the process, whichever came first. Suspension ends neither.
     pub(crate) to: Duration,
-    /// How it was lost, if it was.
+    /// The cause of the loss, if it was lost.
     pub(crate) lost: Option<String>,
-    /// When it was paused in between, because the store might have taken it for dead. The last one may have no end.
+    /// The periods in which it was paused because the store might have declared it dead. The last may be open-ended.
     pub(crate) pauses: Vec<(Duration, Duration)>,
 }
 
 impl Reign {
-    /// The spans in which it trusted.
+    /// The periods in which it trusted the lease.
     fn spans(&self) -> impl Iterator<Item = (Duration, Duration)> {
         let resumed = self.pauses.iter().map(|(_, end)| *end);
         let paused = self.pauses.iter().map(|(begin, _)| *begin);
@@ -28,7 +28,7 @@ impl Reign {
             .zip(paused.chain([self.to]))
     }
 
-    /// How long each of its pauses took that has ended.
+    /// The durations of its completed pauses.
     #[allow(dead_code, reason = "not every store pauses its holders")]
     pub(crate) fn paused_for(&self) -> impl Iterator<Item = Duration> {
         let ended = self.pauses.iter().filter(|(_, end)| *end != Duration::MAX);
@@ -41,7 +41,7 @@ impl Reign {
             .filter(|(_, end)| *end == Duration::MAX)
     }
 
-    /// How long both trusted at once, at worst.
+    /// The longest period in which both trusted the lease.
     pub(crate) fn overlap(&self, other: &Self) -> Duration {
         let both = self.spans().flat_map(|(from, to)| {
             let others = other.spans();
@@ -51,7 +51,7 @@ impl Reign {
     }
 }
 
-/// All reigns over one name, by their begin.
+/// All holding periods of one name, sorted by start.
 pub(crate) async fn reigns(
     members: impl IntoIterator<Item = &mut Member>,
     name: &str,
@@ -113,7 +113,7 @@ fn note(reigns: &mut Vec<Reign>, member: &str, name: &str, at: Duration, text: &
     }
 }
 
-/// How long two members trusted at once, at worst.
+/// The longest period in which two members trusted the lease at once.
 pub(crate) fn longest_overlap(reigns: &[Reign]) -> Duration {
     let pairs = reigns.iter().enumerate().flat_map(|(place, one)| {
         let later = reigns[place + 1..].iter();
@@ -122,7 +122,7 @@ pub(crate) fn longest_overlap(reigns: &[Reign]) -> Duration {
     pairs.max().unwrap_or_default()
 }
 
-/// Asserts that no two overlap and that tokens rise, of at least so many.
+/// Asserts that there are `at_least` periods or more, that no two overlap, and that tokens rise.
 pub(crate) fn one_at_a_time(reigns: &[Reign], at_least: usize) {
     assert!(reigns.len() >= at_least, "only {reigns:?}");
     let overlap = longest_overlap(reigns);

@@ -1,4 +1,4 @@
-//! What differs between the stores.
+//! The differences between the stores.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,40 +8,40 @@ use coordinator_tests::servers::{Program, Proxy};
 
 use super::Tested;
 
-/// What a test needs to know of a store, and to do to it. Each test program implements this for its own store, and runs the
+/// The store-specific queries and faults that tests need. Each test binary implements this for its store, and runs the
 /// scenarios of `tests/tests/common_faults` on it.
 pub(crate) trait Store: Sized {
     /// A private server.
     type Server;
 
-    /// Five members that come back after an outage send fewer requests than this in 2 s.
+    /// Five members that return after an outage must send fewer requests than this in 2 s.
     const STORM: u64;
 
-    /// Places in the server that all tests share, one for each client that nodes may use. None without a server.
+    /// One place on the shared server for each client library. Empty if there is no server.
     fn each() -> impl Iterator<Item = Self>;
 
-    /// The same, one for each kind of lease as well.
+    /// Like `each`, also for each kind of lease.
     fn each_kind_of_lease() -> impl Iterator<Item = Self> {
         Self::each()
     }
 
-    /// The same, where messages are kept, one for each way to number them as well.
+    /// Like `each`, with durable messages, also for each way to number them.
     fn each_durable() -> impl Iterator<Item = Self>;
 
-    /// The same as `each`, each in a server of its own that keeps what it has acknowledged.
+    /// Like `each`, but each place has a private server that persists acknowledged writes.
     async fn each_alone() -> Tested<Vec<(Self::Server, Self)>>;
 
-    /// How many requests a server has had since it was started.
+    /// The number of requests that a server has received since it started.
     async fn requests(server: &Self::Server) -> Tested<u64>;
 
     /// Makes a server read only, until it is promoted.
     async fn demote(server: &Self::Server) -> Tested;
 
-    /// Whether the store learns of a holder's death from the end of its connections. If not, its lease lasts until its ttl has
-    /// passed.
+    /// Whether the store detects a holder's death from its closed connections. If not, the lease lasts until its ttl
+    /// has passed.
     fn sees_deaths(&self) -> bool;
 
-    /// What a URL becomes for the member of this name.
+    /// Adapts a URL for the member with this name.
     fn url_of(_member: &str, url: &str) -> String {
         url.to_owned()
     }
@@ -51,13 +51,13 @@ pub(crate) trait Store: Sized {
         program.suspend()
     }
 
-    /// Waits until so many wait for leases here, no more and no fewer.
+    /// Waits until exactly `wanted` processes wait for leases here.
     async fn until_waiting(&self, wanted: usize) -> Tested;
 
-    /// Who has the one lease here.
+    /// The holder of the only lease here.
     async fn holder(&self) -> Tested<String>;
 
-    /// Ends all connections of this member. Nobody else is behind this proxy.
+    /// Closes all connections of this member, which must be the only client of this proxy.
     async fn disconnect(&self, _member: &str, proxy: &Proxy) -> Tested {
         proxy.close_all().await;
         Ok(())
@@ -66,6 +66,6 @@ pub(crate) trait Store: Sized {
     /// Deletes the record of this member.
     async fn forget(&self, member: &str) -> Tested;
 
-    /// How many heartbeats each life of a member has made.
+    /// The number of heartbeats of each member incarnation.
     async fn heartbeats(&self) -> Tested<BTreeMap<String, i64>>;
 }

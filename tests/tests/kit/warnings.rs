@@ -1,4 +1,4 @@
-//! What a node and its backend warn of, which an operator reads in the log and a test reads here.
+//! Captures the warnings that a node and its backend log, so that tests can check them.
 
 use std::fmt::{Debug, Write as _};
 use std::sync::{Once, PoisonError};
@@ -10,7 +10,7 @@ use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
-/// The warnings of this process since the first of this was made, those of other tests among them.
+/// The warnings of this process since the first `Warnings` was created, including those of other tests.
 pub(crate) struct Warnings(watch::Receiver<Vec<String>>);
 
 impl Warnings {
@@ -28,7 +28,7 @@ impl Warnings {
         Self(receiver.expect("it was made"))
     }
 
-    /// Waits until one says all of these; gives it.
+    /// Waits for a warning that contains all of these texts, and returns it.
     pub(crate) async fn until(&mut self, said: &[&str], within: Duration) -> String {
         let texts = self.0.clone();
         let is_it = |text: &&String| said.iter().all(|part| text.contains(part));

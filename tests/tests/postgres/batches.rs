@@ -1,4 +1,4 @@
-//! Leases that are asked for together.
+//! Lease requests that are batched.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Deaths of members that the server sees: all sessions of a process end, and nothing less.
+//! Crash detection: a member counts as dead when all sessions of its process end, and not when only some do.
 
 use std::process::Command;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Schemas that are dropped under those who use them, and made again: a new one must not grant what holders
-//! of the old one trust still.
+//! Schemas that are dropped while in use, and recreated. The new schema must not grant a lease that a holder from the
+//! old one still trusts.
 
 use std::sync::Arc;
 use std::time::Duration;

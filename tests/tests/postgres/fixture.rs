@@ -1,4 +1,4 @@
-//! Connections to schemas that end with the test, for the checks of conformance and for others.
+//! Connections to temporary schemas, for the conformance checks and other tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,13 +10,13 @@ use coordinator_postgres::{PostgresBackend, PostgresConfig, Spill, migration_sql
 use coordinator_tests::servers::{Schema, fresh_schema, shared};
 use tokio_postgres::{Client, NoTls};
 
-/// The longest TTL of conformance's schemas: checks that wait out a quarantine wait for so long.
+/// The maximum TTL in conformance schemas. Checks that wait out a quarantine wait this long.
 pub(crate) const MAX_TTL: Duration = Duration::from_secs(20);
 
-/// How long a call may take: a group of the greatest size answers joins with all its members each.
+/// The timeout of a call. It is long because, in a group of maximum size, each join returns all members.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A client of the server, for what a test does behind the backend's back.
+/// A plain client, for statements that bypass the backend.
 pub(crate) async fn client(url: &str) -> Client {
     let (client, connection) = tokio_postgres::connect(url, NoTls)
         .await
@@ -25,7 +25,7 @@ pub(crate) async fn client(url: &str) -> Client {
     client
 }
 
-/// Connects to a schema, which is made if need be.
+/// Connects to a schema, and creates it if necessary.
 pub(crate) async fn connect(schema: &Schema, config: PostgresConfig) -> PostgresBackend {
     let config = config.schema(schema.name());
     PostgresBackend::connect(config)
@@ -33,21 +33,21 @@ pub(crate) async fn connect(schema: &Schema, config: PostgresConfig) -> Postgres
         .expect("a server that runs takes connections")
 }
 
-/// Schemas by the namespaces that checks name. Dropped with the last fixture.
+/// Maps the namespaces of the checks to schemas, which are dropped with the last fixture.
 #[derive(Debug, Clone, Default)]
 struct Schemas(Arc<Mutex<BTreeMap<String, Schema>>>);
 
-/// Who connects.
+/// The role that connects.
 #[derive(Debug, Clone)]
 enum Who {
-    /// The owner of the schema, who makes it.
+    /// The role that creates and owns the schema.
     Owner,
     /// A role that is granted what `role_sql` prints, in the schemas of these namespaces.
     Guest(Arc<tokio::sync::Mutex<BTreeSet<String>>>),
 }
 
 impl Who {
-    /// What to connect with, once the owner has made the schema and let the guest in.
+    /// Returns the configuration to connect with, after the owner has created the schema and granted the guest access.
     async fn config(
         &self,
         schemas: &Schemas,
@@ -76,7 +76,7 @@ impl Who {
 }
 
 impl Schemas {
-    /// URL and name of a namespace's schema; none where there is no server.
+    /// The URL and name of a namespace's schema, or `None` if there is no server.
     fn of(&self, namespace: &str) -> Option<(String, String)> {
         if let Some(address) = inherited_address() {
             let (schema, url) = address.split_once(' ')?;
@@ -110,18 +110,18 @@ impl Schemas {
     }
 }
 
-/// What the checks of conformance reach: a schema for each namespace.
+/// The fixture for the conformance checks, with a schema for each namespace.
 pub(crate) fn store(change: fn(PostgresConfig) -> PostgresConfig) -> Fixture<Backend> {
     store_for(Who::Owner, change)
 }
 
-/// The same, by a role that has no more rights than it needs.
+/// Like `store`, with a least-privilege role.
 pub(crate) fn store_of_guest(change: fn(PostgresConfig) -> PostgresConfig) -> Fixture<Backend> {
     store_for(Who::Guest(Arc::default()), change)
 }
 
 fn store_for(who: Who, change: fn(PostgresConfig) -> PostgresConfig) -> Fixture<Backend> {
-    // Where this process starts the server, it takes a moment.
+    // This takes a moment if this process has to start the server.
     let has_server = inherited_address().or_else(shared).is_some();
     let of_bus: &[Skip] = match change(PostgresConfig::new("")).spill {
         Spill::Always => &[Skip::Durable, Skip::NoPayloadLimit],
@@ -155,8 +155,8 @@ fn store_for(who: Who, change: fn(PostgresConfig) -> PostgresConfig) -> Fixture<
         .patience(PATIENCE)
 }
 
-/// Everything but the history of migrations and the identity. Rows are deleted, for nodes are at work: `truncate` would lock whole tables, and
-/// could meet a statement of theirs in a deadlock.
+/// All tables except the migration history and the identity. Their rows are deleted, because nodes are running:
+/// `truncate` would lock whole tables, and could deadlock with a node's statement.
 const TABLES: &str = "select tablename from pg_catalog.pg_tables \
     where schemaname = '{schema}' and tablename not in ('history', 'identity') and tablename not like 'mark\\_%'";
 
@@ -179,7 +179,7 @@ impl Faults for Schemas {
         self.run(namespace, &statements).await
     }
 
-    /// As if a standby had been promoted that had the rows of the mark.
+    /// Simulates the promotion of a standby that has the rows saved by `mark`.
     async fn roll_back(&self, namespace: &str) -> Fault {
         let statements = "do $do$ declare t text; begin for t in {tables} loop \
                 execute format('delete from {schema}.%I', t); \

@@ -1,5 +1,5 @@
-//! A role that has no more rights than `role_sql` gives it, in a schema that another has made: what conformance
-//! asks of every backend.
+//! Runs the conformance checks as a role that has only the rights from `role_sql`, in a schema that another role
+//! created.
 
 use coordinator_postgres::{Cursors, PostgresConfig, Spill};
 

@@ -1,5 +1,5 @@
-//! What the janitor forgets, and what it keeps (K3). Time passes by moving every stamp and number of the
-//! schema into the past.
+//! Which rows the janitor deletes and which it keeps (K3). The tests simulate elapsed time by moving every timestamp
+//! and number in the schema into the past.
 
 use std::sync::Arc;
 use std::time::Duration;

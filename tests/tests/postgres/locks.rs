@@ -1,4 +1,4 @@
-//! Leases: what conformance asks of every backend, under both policies.
+//! The conformance checks for leases, under both policies.
 
 use coordinator_postgres::Takeover;
 

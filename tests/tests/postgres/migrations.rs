@@ -1,4 +1,4 @@
-//! The statements that an administrator applies where programs may not.
+//! The statements that an administrator applies where programs may not migrate the schema.
 
 use coordinator_postgres::{PostgresBackend, PostgresConfig, migration_sql};
 use coordinator_tests::servers::fresh_schema;

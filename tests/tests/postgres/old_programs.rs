@@ -1,4 +1,5 @@
-//! Programs of schema version 1 that hold leases by session locks, beside those of this build: played here by the statements that they send.
+//! Programs of schema version 1, which hold leases by session locks, running alongside this build. The tests emulate
+//! them by sending their statements.
 
 use std::sync::Arc;
 use std::time::Duration;

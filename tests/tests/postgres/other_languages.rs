@@ -1,4 +1,4 @@
-//! The statements of `docs/other-languages.md`, as the page has them.
+//! Runs the statements of `docs/other-languages.md` verbatim.
 
 use std::time::Duration;
 

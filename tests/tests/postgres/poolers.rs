@@ -1,4 +1,4 @@
-//! Fenced transactions that hold a take-over up, and what works behind poolers.
+//! Fenced transactions that delay a take-over, and operation behind poolers.
 
 use std::sync::Arc;
 use std::time::Duration;

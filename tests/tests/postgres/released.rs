@@ -1,4 +1,4 @@
-//! Data of a released version opens whole in this build. `tests/data/README.md` says what is in it.
+//! This build reads all data written by a released version. `tests/data/README.md` describes the data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Take-overs: sessions that end, holders that learn of it, and successors that start no sooner than they may.
+//! Take-overs: sessions end, their holders notice, and successors never start too early.
 
 use std::sync::Arc;
 use std::thread;

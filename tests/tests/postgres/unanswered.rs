@@ -1,4 +1,4 @@
-//! Requests that bring no answer, and what others in the same statement have of it.
+//! Requests that get no answer, and the effect on other requests in the same statement.
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
-//! A rolling upgrade: processes of this build beside those of a newer one, whose steps have been applied to
-//! the schema.
+//! A rolling upgrade: processes of this build run alongside a newer build that has migrated the schema.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! E: elections by lease, where Postgres alone is concerned.
+//! E: elections by lease, scenarios specific to Postgres.
 
 mod cut_off;
 mod ends;

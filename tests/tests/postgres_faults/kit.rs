@@ -1,4 +1,4 @@
-//! What these tests need beside what those of all stores do: the server's statements and sessions.
+//! Postgres-specific test helpers: the server's statements and sessions.
 
 mod place;
 mod sessions;
@@ -14,10 +14,10 @@ pub(crate) use sessions::Sessions;
 pub(crate) use shared::*;
 pub(crate) use warnings::Warnings;
 
-/// A connection of the test's own.
+/// Opens a separate connection for the test.
 pub(crate) async fn connect(url: &str) -> Tested<Client> {
     let (client, connection) = timeout(LONG, tokio_postgres::connect(url, NoTls)).await??;
-    // Its error is the next statement's.
+    // A connection error shows up in the next statement.
     tokio::spawn(async move { drop(connection.await) });
     Ok(client)
 }

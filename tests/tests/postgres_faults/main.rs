@@ -1,7 +1,7 @@
-//! What real servers, networks and processes do to a fleet on Postgres, each by its scenario's name.
+//! Faults of real servers, networks and processes in a fleet on Postgres. Tests are named after their scenarios.
 //!
-//! Nodes run as processes of their own where processes are killed or suspended, or where several are
-//! compared. Overlap is measured by what they say of their trust, with moments of one clock.
+//! Nodes run as separate processes if a test kills, suspends or compares them. Overlap is measured from the trust
+//! periods that they report, all on one clock.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -1,4 +1,4 @@
-//! Encrypted connections: who answers is believed as far as the URL says, by the sessions and by the pool.
+//! TLS connections: both the sessions and the pool verify the server as strictly as the URL demands.
 
 use std::fs;
 use std::path::PathBuf;

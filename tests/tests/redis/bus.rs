@@ -1,4 +1,4 @@
-//! The bus, in both its modes; and what a durable one tells of messages that are gone.
+//! The bus in both modes, and how a durable bus reports lost messages.
 
 use std::sync::Arc;
 use std::time::Duration;

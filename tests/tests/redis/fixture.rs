@@ -1,4 +1,4 @@
-//! Connections to namespaces that end with the test, for the checks of conformance.
+//! Connections to temporary namespaces, for the conformance checks.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,13 +10,13 @@ use coordinator_redis::{ClientKind, RedisBackend, RedisConfig};
 use coordinator_servers::{Error, Talk};
 use coordinator_tests::servers::redis::{Space, fresh_space, shared};
 
-/// The longest TTL of conformance's namespaces: checks that wait out a quarantine wait for so long.
+/// The maximum TTL in conformance namespaces. Checks that wait out a quarantine wait this long.
 const MAX_TTL: Duration = Duration::from_secs(20);
 
-/// How long a call may take: a group of the greatest size answers each join with all its members.
+/// The timeout of a call. It is long because, in a group of maximum size, each join returns all members.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// How a store is used.
+/// Adjusts the store's configuration.
 pub(crate) type Change = fn(RedisConfig) -> RedisConfig;
 
 /// Both clients.
@@ -32,12 +32,12 @@ pub(crate) fn by_fred(config: RedisConfig) -> RedisConfig {
     config.client(ClientKind::Fred)
 }
 
-/// Namespaces of the store by those that checks name. Their keys go with the last fixture.
+/// Maps the namespaces of the checks to those in the store. Their keys are deleted with the last fixture.
 #[derive(Debug, Clone, Default)]
 struct Spaces(Arc<Mutex<BTreeMap<String, Space>>>);
 
 impl Spaces {
-    /// Does something with a namespace; none where there is no server.
+    /// Runs `work` on a namespace. Returns `None` if there is no server.
     fn with<T>(&self, namespace: &str, work: impl FnOnce(&Space) -> T) -> Option<T> {
         let mut spaces = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if !spaces.contains_key(namespace) {
@@ -71,10 +71,10 @@ impl Spaces {
     }
 }
 
-/// What the checks of conformance reach: a namespace for each that they name, in a server that is
-/// trusted to be new where it is empty.
+/// The fixture for the conformance checks, with a namespace for each that they name. An empty store is trusted to be
+/// new.
 pub(crate) fn store(change: Change) -> Fixture<Backend> {
-    // Where this process starts the server, it takes a moment.
+    // This takes a moment if this process has to start the server.
     let has_server = inherited_address().or_else(shared).is_some();
     let durable = change(RedisConfig::new("")).durable;
     let spaces = Spaces::default();
@@ -112,21 +112,21 @@ struct Keys<'a> {
     space: &'a Space,
 }
 
-/// What keeps the state of a mark.
+/// The prefix of the keys that hold the copy made by `mark`.
 const MARK: &str = "mark:";
 
-/// What is in the name of a key that says which store it is.
+/// The part of a key's name that identifies it as the store's identity.
 const IDENTITY: &str = ":identity:";
 
 impl Keys<'_> {
-    /// Those that are ours, or those that keep a mark.
+    /// Lists the store's keys, or with `marks` their saved copies.
     fn all(&self, marks: bool) -> Result<Vec<String>, Error> {
         let mut keys = self.space.keys()?;
         keys.retain(|key| key.starts_with(MARK) == marks);
         Ok(keys)
     }
 
-    /// Removes all but what says which store it is.
+    /// Removes all keys except the store's identity.
     fn remove(&mut self) -> Result<(), Error> {
         for key in self.all(false)? {
             if !key.contains(IDENTITY) {
@@ -136,7 +136,7 @@ impl Keys<'_> {
         Ok(())
     }
 
-    /// Keeps a copy of all.
+    /// Saves a copy of all keys.
     fn mark(&mut self) -> Result<(), Error> {
         for key in self.all(true)? {
             self.talk.ask(&["DEL", &key])?;
@@ -157,7 +157,7 @@ impl Keys<'_> {
         Ok(())
     }
 
-    /// Makes it a store that was on another server until now.
+    /// Makes the store look as if it had just moved here from another server.
     fn move_to_another_server(&mut self) -> Result<(), Error> {
         let here = self.talk.info("server", "run_id")?.unwrap_or_default();
         for key in self.all(false)? {
@@ -194,7 +194,7 @@ impl Faults for Spaces {
         self.fault(namespace, |keys| keys.mark())
     }
 
-    /// As if a replica had been promoted that had the keys of the mark.
+    /// Simulates the promotion of a replica that has the keys saved by `mark`.
     async fn roll_back(&self, namespace: &str) -> Fault {
         self.fault(namespace, |keys| {
             keys.remove()?;
@@ -204,7 +204,7 @@ impl Faults for Spaces {
     }
 }
 
-/// Connects to a namespace, in a server that is trusted to be new where it is empty.
+/// Connects to a namespace. An empty store is trusted to be new.
 pub(crate) async fn connect(client: Change, space: &Space) -> RedisBackend {
     let config = RedisConfig::new(space.url()).namespace(space.name());
     let backend = RedisBackend::connect(client(config.trust_empty_store(true))).await;

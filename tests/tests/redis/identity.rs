@@ -1,4 +1,4 @@
-//! What a namespace remembers: I2, I5.
+//! How a namespace detects that it has lost its data: I2, I5.
 
 use std::sync::Arc;
 use std::time::Duration;

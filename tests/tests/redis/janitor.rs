@@ -1,4 +1,4 @@
-//! What is forgotten, and what is kept: K3, I6.
+//! Which keys the janitor deletes and which it keeps: K3, I6.
 
 use std::time::{Duration, Instant, SystemTime};
 

@@ -1,4 +1,4 @@
-//! Leases: D1 to D3, and what conformance asks of every backend.
+//! Leases: D1 to D3, and the conformance checks.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

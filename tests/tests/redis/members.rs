@@ -1,4 +1,4 @@
-//! Members, assignments and checkpoints: what conformance asks of every backend, and what is Redis' own.
+//! Members, assignments and checkpoints: the conformance checks, and behaviour specific to Redis.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};

@@ -1,4 +1,4 @@
-//! The commands of `docs/other-languages.md`, as the page has them.
+//! Runs the commands of `docs/other-languages.md` verbatim.
 
 use coordinator_node::{Incoming, Node, Topic};
 use coordinator_redis::{RedisBackend, RedisConfig};

@@ -1,4 +1,4 @@
-//! Clusters of which a primary fails, or a slot moves.
+//! Clusters in which a primary fails or a slot moves.
 
 use std::collections::BTreeSet;
 

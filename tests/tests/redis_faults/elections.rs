@@ -1,4 +1,4 @@
-//! E: elections, by lease and by vote, where Redis alone is concerned.
+//! E: elections by lease and by vote, scenarios specific to Redis.
 
 mod cut_off;
 mod ends;

@@ -1,4 +1,4 @@
-//! What cannot work says what to do: soon, without a panic, and without a password in its words.
+//! Errors arrive promptly and say what to do, without a panic and without revealing a password.
 
 mod clusters;
 mod fake;

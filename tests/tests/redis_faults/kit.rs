@@ -1,4 +1,4 @@
-//! What these tests need beside what those of all stores do: the server's keys, and clients.
+//! Redis-specific test helpers: the server's keys, and clients.
 
 mod place;
 mod promotion;

@@ -1,4 +1,4 @@
-//! Encrypted connections: they work for whoever is trusted, and whoever is not is told what to do.
+//! TLS connections work with a trusted certificate. Otherwise the error says what to do.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Where a subscription begins in a cluster, whose topics lie on different nodes.
+//! The starting point of a subscription in a cluster whose topics are on different nodes.
 
 use std::collections::BTreeSet;
 

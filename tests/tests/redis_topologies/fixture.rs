@@ -1,4 +1,4 @@
-//! Connections to namespaces in servers that end with the process, for the checks of conformance.
+//! Connections to namespaces on servers that stop with the process, for the conformance checks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,22 +8,22 @@ use coordinator_core::Backend;
 use coordinator_redis::{ClientKind, RedisBackend, RedisConfig};
 use coordinator_tests::servers::redis::wanted_clients;
 
-/// The longest TTL of conformance's namespaces.
+/// The maximum TTL in conformance namespaces.
 const MAX_TTL: Duration = Duration::from_secs(20);
 
 /// How long a call may take.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// How a store is used.
+/// Adjusts the store's configuration.
 pub(crate) type Change = fn(RedisConfig) -> RedisConfig;
 
-/// A namespace for each that checks name. None of the client that this run leaves out.
+/// The fixture, with a namespace for each that the checks name. It has none if this run excludes the client.
 pub(crate) fn store(
     client: ClientKind,
     url: fn() -> Option<String>,
     change: Change,
 ) -> Fixture<Backend> {
-    // Where this process starts the servers, they take a moment.
+    // This takes a moment if this process has to start the servers.
     let url = inherited_address().or_else(|| clients().contains(&client).then(url).flatten());
     let address = url.clone();
     let durable = change(RedisConfig::new("")).durable;

@@ -1,7 +1,7 @@
-//! A store of several servers: a cluster, and a primary that Sentinels know. What conformance asks of every backend, by both
-//! clients, and what only they can do.
+//! Stores of several servers: a cluster, and a primary behind Sentinels. Runs the conformance checks with both clients,
+//! and tests specific to these topologies.
 //!
-//! Faults of the store are left to one server and to the tests of fail-over: what a check cannot have, it is skipped without.
+//! Store faults are covered by the single-server and fail-over tests. Checks that need such a fault are skipped here.
 
 #![allow(
     clippy::expect_used,

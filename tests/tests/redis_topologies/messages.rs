@@ -1,4 +1,4 @@
-//! A bus of a cluster, and what is sent over it.
+//! Helpers to create a bus on a cluster and to send messages over it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

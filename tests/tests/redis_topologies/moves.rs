@@ -1,4 +1,4 @@
-//! Slots that move from node to node under subscriptions.
+//! Slots that move between nodes while subscriptions are active.
 
 use std::time::Duration;
 

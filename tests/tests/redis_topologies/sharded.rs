@@ -1,4 +1,4 @@
-//! Which channels a bus uses in a cluster: one decision for all, which the store keeps.
+//! The choice between sharded and plain channels in a cluster: it is made once for all processes, and stored.
 
 use std::time::Duration;
 

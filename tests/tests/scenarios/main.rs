@@ -1,8 +1,7 @@
-//! The scenarios that are shown by simulation, each by its name: whole fleets in virtual time, with
-//! all invariants checked at every step, and with nothing but the faults that make the scenario.
-//! Each test also proves that its scenario came about.
+//! The scenarios that are tested by simulation, each under its name. Whole fleets run in virtual time with only the
+//! scenario's faults, and all invariants are checked at every step. Each test also checks that its scenario occurred.
 //!
-//! `COORDINATOR_SEEDS=100` plays so many seeds of each kind of world instead of a few.
+//! `COORDINATOR_SEEDS=100` runs 100 seeds for each kind of world instead of a few.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -1,4 +1,4 @@
-//! M: members whose clocks are wrong, whose heartbeats are lost, and whose store is away.
+//! M: members with wrong clocks, lost heartbeats, or an unavailable store.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Plays one scenario: some seeds of some kinds of worlds, with nothing but the faults that make
-//! it, and a witness of its own beside all invariants.
+//! Runs one scenario: a few seeds for some kinds of world, with only the scenario's faults, and with its own observer
+//! in addition to all invariants.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -16,7 +16,7 @@ use coordinator_tests::sim::scene::Scene;
 use coordinator_tests::sim::seen::Seen;
 use coordinator_tests::sim::worlds::{Kind, World};
 
-/// How often what happened, by name.
+/// Event counts, by name.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Counts(Arc<Mutex<BTreeMap<&'static str, u64>>>);
 
@@ -34,7 +34,7 @@ impl Counts {
     }
 }
 
-/// What a scenario looks at by itself: it counts what happened, and says what is wrong.
+/// A scenario's own observer: it counts events and reports violations.
 type See = Box<dyn FnMut(&Scene, &Seen, &Counts) -> Verdict + Send>;
 
 struct Watch {
@@ -52,10 +52,10 @@ impl Invariant for Watch {
     }
 }
 
-/// For how long faults last, at the least and the most.
+/// The minimum and maximum duration of faults.
 type Lasting = fn(&Terms) -> (Duration, Duration);
 
-/// Which worlds, and which faults.
+/// The kinds of world and the classes of faults to run.
 pub(crate) struct Scenario {
     kinds: Vec<Kind>,
     classes: Vec<Class>,
@@ -65,7 +65,7 @@ pub(crate) struct Scenario {
 }
 
 impl Scenario {
-    /// Two seeds of each kind of world, in which nothing happens but this.
+    /// Runs two seeds for each kind of world, with only these faults.
     pub(crate) fn of(kinds: &[Kind], classes: &[Class]) -> Self {
         Self {
             kinds: kinds.into(),
@@ -76,25 +76,25 @@ impl Scenario {
         }
     }
 
-    /// Of each kind so many seeds.
+    /// Sets the number of seeds for each kind.
     pub(crate) fn seeds(mut self, seeds: usize) -> Self {
         self.seeds = seeds;
         self
     }
 
-    /// For how long faults last.
+    /// Sets how long faults last.
     pub(crate) fn lasting(mut self, lasting: Lasting) -> Self {
         self.lasting = Some(lasting);
         self
     }
 
-    /// Only in worlds that fit.
+    /// Restricts the scenario to worlds that `fits` accepts.
     pub(crate) fn fitting(mut self, fits: fn(&dyn World) -> bool) -> Self {
         self.fits = fits;
         self
     }
 
-    /// Plays it. Whatever is violated ends the test, with the command that replays it.
+    /// Runs the scenario. A violation fails the test, and prints the command that replays it.
     pub(crate) fn play<F>(&self, watch: impl Fn() -> F) -> Played
     where
         F: FnMut(&Scene, &Seen, &Counts) -> Verdict + Send + 'static,
@@ -144,7 +144,7 @@ impl Scenario {
     }
 }
 
-/// What happened in all of its runs.
+/// The totals of all runs of a scenario.
 #[derive(Debug, Default)]
 pub(crate) struct Played {
     pub(crate) runs: u64,
@@ -158,19 +158,19 @@ impl Played {
         self.figures.faults.get(&class).copied().unwrap_or(0)
     }
 
-    /// How often the scenario's own witness counted something.
+    /// How often the scenario's observer counted this event.
     pub(crate) fn count(&self, what: &str) -> u64 {
         self.counts.all().get(what).copied().unwrap_or(0)
     }
 
-    /// It has really happened, so often at least.
+    /// Asserts that the event occurred at least `often` times.
     pub(crate) fn at_least(&self, often: u64, what: &str) {
         let count = self.count(what);
         assert!(count >= often, "{what}: {count} times in {self:#?}");
     }
 }
 
-/// Fails unless it holds.
+/// Returns an error unless the condition holds.
 pub(crate) fn that(holds: bool, otherwise: impl FnOnce() -> String) -> Verdict {
     if holds { Ok(()) } else { Err(otherwise()) }
 }

@@ -1,4 +1,5 @@
-//! What a node says of work that blocks its runtime: in real time, for virtual time stands still with it.
+//! The warning that a node logs when work blocks its runtime. This runs in real time, because such work also stops
+//! virtual time.
 
 use std::thread;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A leader that runs, and can reach whom it needs, stays.
+//! A running leader that can reach the peers it needs keeps its term.
 
 use std::time::Duration;
 

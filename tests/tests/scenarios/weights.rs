@@ -1,4 +1,4 @@
-//! H7: how shards are shared out.
+//! H7: how shards are distributed.
 
 use coordinator_node::core::{Candidate, MemberIndex, PlacementInput, Sticky, Strategy};
 use coordinator_tests::sim::faults::Class;

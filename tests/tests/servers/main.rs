@@ -1,4 +1,4 @@
-//! The servers and faults that tests are made of, tested themselves.
+//! Tests of the test servers and the fault injection themselves.
 #![cfg(unix)]
 
 mod poolers;

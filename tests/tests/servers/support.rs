@@ -1,4 +1,4 @@
-//! Connections, and questions to the server.
+//! Helpers to connect to the server and query it.
 
 use std::time::Duration;
 
@@ -8,17 +8,17 @@ use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
 pub(crate) type Tested = anyhow::Result<()>;
 
-/// Longer than anything here takes.
+/// A timeout that no operation in these tests should reach.
 pub(crate) const LONG: Duration = Duration::from_secs(30);
 
 pub(crate) async fn connect(url: &str) -> anyhow::Result<Client> {
     let (client, connection) = timeout(LONG, tokio_postgres::connect(url, NoTls)).await??;
-    // Its error is the next statement's.
+    // A connection error shows up in the next statement.
     tokio::spawn(async move { drop(connection.await) });
     Ok(client)
 }
 
-/// The one value that a statement gives. The simple protocol goes through every pooler.
+/// The single value that a statement returns. Uses the simple protocol, which works through every pooler.
 pub(crate) async fn value(client: &Client, statement: &str) -> anyhow::Result<String> {
     let messages = timeout(LONG, client.simple_query(statement)).await??;
     let row = messages.iter().find_map(|message| match message {

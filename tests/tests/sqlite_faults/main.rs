@@ -1,4 +1,4 @@
-//! The scenarios of all stores, as far as a file can show them, and kills in the middle of writes.
+//! The common fault scenarios that apply to a file, and kills in the middle of writes.
 #![cfg(unix)]
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! A file as the place of a test.
+//! A database file as the test location.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -1,7 +1,7 @@
-//! Lets few scenarios run at a time.
+//! Limits the number of scenarios that run at a time.
 //!
-//! A process that waits for the processor while it holds the file stalls its whole fleet. With a dozen
-//! fleets on two cores, that outlasts the TTLs of the scenarios.
+//! A process that waits for the processor while it holds the file stalls its whole fleet. With a dozen fleets on two
+//! cores, that outlasts the TTLs of the scenarios.
 
 use std::cell::OnceCell;
 use std::sync::{Condvar, Mutex};

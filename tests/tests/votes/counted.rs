@@ -1,4 +1,4 @@
-//! A bus that counts what goes through it, and one that speaks like a later release.
+//! A bus that counts its messages, and one that writes messages as a later release would.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

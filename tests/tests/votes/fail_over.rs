@@ -1,7 +1,7 @@
-//! How long a fleet is without a leader whose leader was killed.
+//! How long a fleet has no leader after its leader is killed.
 //!
-//! `COORDINATOR_CRASHES=10000 cargo test --release -p coordinator-tests --test votes killed -- --nocapture`
-//! kills ten thousand leaders, and prints how long it took to replace them.
+//! `COORDINATOR_CRASHES=10000 cargo test --release -p coordinator-tests --test votes killed -- --nocapture` kills ten
+//! thousand leaders, and prints how long it took to replace them.
 
 use std::env;
 use std::time::Duration;

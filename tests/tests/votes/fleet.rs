@@ -1,4 +1,4 @@
-//! A fleet whose members vote, and a witness of every term.
+//! A fleet whose members vote, and an observer that records every term.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 
 pub(crate) const WINDOW: Duration = Duration::from_millis(500);
 
-/// One term, as its own work tells it.
+/// One term, as its work reports it.
 #[derive(Clone)]
 pub(crate) struct Begun {
     pub(crate) member: String,
@@ -24,7 +24,7 @@ pub(crate) struct Begun {
     view: LeaseView,
 }
 
-/// All terms whose leader may still trust itself, and what was wrong with any.
+/// All terms whose leader may still trust its leadership, and the violations found.
 #[derive(Default)]
 pub(crate) struct Witness {
     terms: Vec<Begun>,
@@ -42,17 +42,17 @@ impl Witness {
         self.terms.push(begun);
     }
 
-    /// Who trusts itself to lead at this moment.
+    /// The members that currently consider themselves the leader.
     pub(crate) fn leaders(&self) -> Vec<&str> {
         let trusting = self.terms.iter().filter(|term| term.view.token().is_ok());
         trusting.map(|term| term.member.as_str()).collect()
     }
 }
 
-/// How a member's bus differs from the store's.
+/// Wraps the store's bus for one member.
 pub(crate) type Wrap = Arc<dyn Fn(&str, Arc<dyn ClusterBus>) -> Arc<dyn ClusterBus> + Send + Sync>;
 
-/// What members start with.
+/// The settings with which members start.
 #[derive(Clone)]
 pub(crate) struct Plan {
     pub(crate) quorum: Quorum,

@@ -1,5 +1,5 @@
-//! Elections by vote, of whole fleets in virtual time: how fast, how chatty, and what a list of
-//! voters, a release or a split bus may do to them.
+//! Elections by vote in whole fleets, in virtual time: speed, message counts, and the effects of a changed voter list,
+//! a new release or a partitioned bus.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -1,7 +1,7 @@
-//! What a split bus does to elections over whoever is seen.
+//! The effect of a partitioned bus on elections among the visible members.
 //!
-//! `COORDINATOR_SEEDS=20 cargo test --release -p coordinator-tests --test votes splits -- --nocapture`
-//! prints the figures that the documentation of `Quorum::Urgent` gives.
+//! `COORDINATOR_SEEDS=20 cargo test --release -p coordinator-tests --test votes splits -- --nocapture` prints the
+//! figures that the documentation of `Quorum::Urgent` gives.
 
 use std::time::Duration;
 

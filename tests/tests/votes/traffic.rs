@@ -1,4 +1,4 @@
-//! What an election costs in messages.
+//! The number of messages that an election needs.
 
 use std::sync::Arc;
 use std::time::Duration;

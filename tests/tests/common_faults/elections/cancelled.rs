@@ -1,4 +1,4 @@
-//! Acquires that are given up.
+//! Acquires that are cancelled.
 
 use std::future::poll_fn;
 use std::pin::pin;

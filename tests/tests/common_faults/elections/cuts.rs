@@ -1,4 +1,4 @@
-//! Networks that fail for a while, again and again.
+//! Repeated temporary network failures.
 
 use std::env;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! How far the work has come.
+//! Checkpoints of shards.
 
 use std::sync::Arc;
 

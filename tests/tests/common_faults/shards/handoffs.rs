@@ -1,4 +1,4 @@
-//! Shards that are handed on.
+//! Shard handoffs.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Members whose work has effects, and what disturbs them.
+//! Members whose work has side effects, and the faults that are injected into them.
 
 use std::slice;
 

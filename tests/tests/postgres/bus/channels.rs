@@ -1,4 +1,4 @@
-//! Other channels of the server: triggers, `psql` and programs of any kind notify each other there.
+//! Plain NOTIFY channels, which triggers, `psql` and other programs use.
 
 use std::time::Duration;
 

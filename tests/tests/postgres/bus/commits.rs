@@ -1,4 +1,4 @@
-//! Transactions that end in another order than they began, or not for a long time.
+//! Transactions that commit out of order, or stay open for a long time.
 
 use std::time::Duration;
 

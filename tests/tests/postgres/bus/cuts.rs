@@ -1,4 +1,4 @@
-//! Listening sessions that end in the middle of things.
+//! Listener sessions that are terminated while in use.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Messages that are published by SQL, by a session that knows no Rust.
+//! Messages that are published with plain SQL, without this library.
 
 use std::time::Duration;
 

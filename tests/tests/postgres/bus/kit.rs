@@ -1,4 +1,4 @@
-//! Buses in a schema of the test, and what is published and seen there.
+//! Helpers to create buses in a test schema, and to publish and receive on them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio_postgres::Client;
 
 use crate::fixture;
 
-/// Whatever is awaited comes within this time, on a machine that does much else.
+/// The timeout for expected events. It allows for a busy machine.
 pub(super) const SOON: Duration = Duration::from_secs(20);
 
 pub(super) const MODES: [Cursors; 2] = [Cursors::Watermark, Cursors::Counter];
@@ -26,23 +26,23 @@ pub(super) struct Kit {
 }
 
 impl Kit {
-    /// `None`: there is no server.
+    /// Returns `None` if there is no server.
     pub(super) fn new(change: impl FnOnce(PostgresConfig) -> PostgresConfig) -> Option<Self> {
         Some(Self::at(fresh_schema()?, change))
     }
 
-    /// In a server of the test's own.
+    /// Uses a schema on a private server.
     pub(super) fn at(
         schema: Schema,
         change: impl FnOnce(PostgresConfig) -> PostgresConfig,
     ) -> Self {
         let config = change(PostgresConfig::new(schema.url()).schema(schema.name()));
-        // Its sessions are told from those of other tests by this.
+        // The application name distinguishes its sessions from those of other tests.
         let config = config.application_name(schema.name());
         Self { schema, config }
     }
 
-    /// A proxy before the server, and a bus behind it.
+    /// Returns a proxy in front of the server, and a bus that connects through it.
     pub(super) async fn behind_proxy(&self) -> (Proxy, Arc<dyn ClusterBus>) {
         let proxy = Proxy::before(self.schema.url()).await.expect("a proxy");
         let mut far = self.config.clone();
@@ -64,17 +64,17 @@ impl Kit {
         bus_of(self.backend().await)
     }
 
-    /// A client beside the backend.
+    /// A plain client, independent of the backend.
     pub(super) async fn client(&self) -> Client {
         fixture::client(self.schema.url()).await
     }
 
-    /// A statement with the schema's name in it.
+    /// Substitutes the schema's name into a statement.
     pub(super) fn sql(&self, statement: &str) -> String {
         statement.replace("{schema}", self.schema.name())
     }
 
-    /// Ends the listening sessions of this schema, on the server's side, and waits until it lists them no more; says how many.
+    /// Terminates this schema's listener sessions on the server, and waits until they are gone. Returns their number.
     pub(super) async fn end_listeners(&self, client: &Client) -> usize {
         let ended = client
             .query(
@@ -150,7 +150,7 @@ impl Reader {
         event.expect("an event in time").expect("an open feed")
     }
 
-    /// The next frame; nothing but frames may come.
+    /// The next event, which must be a frame.
     pub(super) async fn frame(&mut self) -> Frame {
         match self.event().await {
             FeedEvent::Frame { frame, .. } => frame,
@@ -158,7 +158,7 @@ impl Reader {
         }
     }
 
-    /// The next frame and its cursor, whatever comes before.
+    /// The next frame and its cursor. Skips other events.
     pub(super) async fn with_cursor(&mut self) -> (Frame, Cursor) {
         loop {
             match self.event().await {
@@ -169,14 +169,14 @@ impl Reader {
         }
     }
 
-    /// Nothing comes for so long.
+    /// Asserts that no event arrives for `span`.
     pub(super) async fn silent(&mut self, span: Duration) {
         let event = timeout(span, self.0.next()).await;
         assert!(event.is_err(), "nothing, not {event:?}");
     }
 }
 
-/// The texts of payloads.
+/// The payload as text.
 pub(super) fn text(frame: &Frame) -> String {
     String::from_utf8_lossy(&frame.payload).into_owned()
 }

@@ -1,4 +1,4 @@
-//! U20: processes that publish in different ways hear each other.
+//! U20: processes with different publishing modes receive each other's messages.
 
 use coordinator_core::{Group, Start, Topic};
 use coordinator_postgres::{Cursors, PostgresBackend, Spill};

@@ -1,4 +1,4 @@
-//! Sizes around the limits of NOTIFY, and what does not fit.
+//! Payload sizes around the limits of NOTIFY, and payloads that do not fit.
 
 use coordinator_core::{Bytes, ErrorKind, Start, Topic};
 use coordinator_node::Node;

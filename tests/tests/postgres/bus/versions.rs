@@ -1,4 +1,4 @@
-//! Packets and notifications of a newer build, while both are in the fleet.
+//! Packets and notifications from a newer build in a mixed fleet.
 
 use coordinator_core::{FeedEvent, Start};
 

@@ -1,4 +1,4 @@
-//! Many that begin at once, and publishes that are refused.
+//! Concurrent schema creation, and rejected publishes.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! Leaders whose sessions end at the server alone.
+//! Leaders whose sessions are closed only on the server's side.
 
 use std::time::Duration;
 

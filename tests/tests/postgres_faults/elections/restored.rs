@@ -1,4 +1,4 @@
-//! An older copy of the data takes the place of the newer.
+//! The data is replaced by an older copy.
 
 use coordinator_tests::servers::process::now;
 use coordinator_tests::servers::{Postgres, Stop};

@@ -1,4 +1,4 @@
-//! Processes that stand still, and work that does.
+//! Suspended processes and stalled work.
 
 use super::{TTL, campaigning};
 use crate::kit::{Member, Place, Store as _, Tested, ms, one_at_a_time, reigns};

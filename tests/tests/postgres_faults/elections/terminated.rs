@@ -1,4 +1,4 @@
-//! Sessions that an administrator ends.
+//! Sessions that an administrator terminates.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A server that speaks just enough of the protocol to be refused.
+//! A fake server that implements just enough of the protocol to test failed connections.
 
 use std::io;
 

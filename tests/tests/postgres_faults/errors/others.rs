@@ -1,5 +1,5 @@
-//! What a server says in mid-work: a full disk, a lost table. It is made to say it by triggers, with the
-//! codes that it has for them.
+//! Server errors during operation: a full disk, a dropped table. Triggers raise the errors, with the server's own error
+//! codes.
 
 use coordinator_node::{Node, SaveError};
 use coordinator_postgres::PostgresBackend;

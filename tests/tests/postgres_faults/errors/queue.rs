@@ -1,5 +1,5 @@
-//! A server whose queue of notifications is full: somebody listens, and sits in a transaction. Whoever
-//! notifies is refused from then on, in every database of the server.
+//! A server whose notification queue is full, because a listener stays in a transaction. Every NOTIFY then fails, in
+//! all databases of the server.
 
 use std::env;
 

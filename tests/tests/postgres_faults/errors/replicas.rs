@@ -1,4 +1,4 @@
-//! Servers that only read.
+//! Read-only servers.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Roles, and what others have made under our names.
+//! Role privileges, and foreign objects that use our names.
 
 use coordinator_node::{ElectionConfig, LockConfig, Node, Topic};
 use coordinator_postgres::{

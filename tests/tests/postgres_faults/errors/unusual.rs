@@ -1,4 +1,4 @@
-//! Servers that are set up in other ways than most: they are used as they are.
+//! Servers with unusual settings work without being reconfigured.
 
 use coordinator_node::{Bytes, Guarantee, Node, Topic};
 use coordinator_postgres::{PostgresBackend, PostgresConfig};

@@ -1,4 +1,4 @@
-//! Places in a Postgres server: schemas.
+//! Test locations on a Postgres server: schemas.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use coordinator_tests::servers::{Postgres, Proxy, Stop, fresh_schema};
 
 use super::{Place, Sessions, Store, Tested, connect, until_answer};
 
-/// How many processes wait for a lease of the schema, and were not called yet.
+/// Counts the processes that wait for a lease in the schema and have not been notified yet.
 const WAITING: &str = "\
     select count(*) from {schema}.lease_waiter where called_at is null and until > clock_timestamp()";
 
@@ -69,7 +69,7 @@ impl Store for Place {
         !self.url().contains("leases=row")
     }
 
-    /// It names the member's sessions as `sessions_of` has it: tests share a server, and names of members.
+    /// Names the member's sessions as `sessions_of` expects, because tests share a server and reuse member names.
     fn url_of(member: &str, url: &str) -> String {
         let schema = url.split("schema=").nth(1).unwrap_or_default();
         let schema = schema.split('&').next().unwrap_or_default();
@@ -87,7 +87,7 @@ impl Store for Place {
         Ok(client.query_one(&self.sql(HOLDER), &[]).await?.get(0))
     }
 
-    /// As an administrator does it.
+    /// Terminates the sessions, as an administrator would.
     async fn disconnect(&self, member: &str, _: &Proxy) -> Tested {
         let sessions = Sessions::of(self).await?;
         sessions.terminate(&sessions.all(member).await?).await
@@ -108,39 +108,39 @@ impl Store for Place {
 }
 
 impl Place {
-    /// In the server that all tests share; none without one.
+    /// A place on the shared server, or `None` if there is no server.
     pub(crate) fn shared() -> Option<Self> {
         let schema = fresh_schema()?;
         let (server, name) = (schema.url().to_owned(), schema.name().to_owned());
         Some(Self::new(server, "schema", name, Some(Box::new(schema))))
     }
 
-    /// In a server of the test's own.
+    /// A place on a private server.
     pub(crate) fn on(server: &Postgres) -> Self {
         Self::new(server.url(), "schema", "ours".to_owned(), None)
     }
 
-    /// The same, with leases of this kind.
+    /// Selects the kind of leases.
     pub(crate) fn leases(self, kind: &str) -> Self {
         let place = self.with("leases", kind);
         match kind {
-            // It is to be trusted: nobody had a schema of this name before (I5).
+            // The empty store can be trusted: no schema had this name before (I5).
             "row" => place.with("trust_empty_store", "true"),
             _ => place,
         }
     }
 
-    /// For a statement, where `{schema}` stands for the schema.
+    /// Replaces `{schema}` in a statement with the schema's name.
     pub(crate) fn sql(&self, statement: &str) -> String {
         statement.replace("{schema}", self.name())
     }
 
-    /// What the server calls the sessions of a member that was started with a URL of this place.
+    /// The application name of the sessions of a member that was started with this place's URL.
     pub(crate) fn sessions_of(&self, member: &str) -> String {
         format!("{}_{member}", self.name())
     }
 
-    /// For a node in this process.
+    /// The configuration for a node in this process.
     pub(crate) fn config(&self) -> PostgresConfig {
         PostgresConfig::from_url(&self.url()).expect("its parameters are right")
     }

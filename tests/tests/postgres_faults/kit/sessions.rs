@@ -1,4 +1,4 @@
-//! The sessions of a member, as the server sees them, and what its store knows of those who wait.
+//! Inspects a member's sessions on the server, and the waiters in its store.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use tokio_postgres::Client;
 
 use super::{LONG, Place, Tested, connect};
 
-/// Those of the member that bears this name at the server.
+/// Selects all sessions with this application name.
 const ALL: &str = "select pid from pg_stat_activity where application_name = $1";
 
-/// The two sessions that prove that the process of a member lives: they share the lock that its row names. The control session comes first;
-/// the listener holds one more lock, which says that the schema is in use.
+/// Selects the two sessions that prove that a member's process is alive: they share the lock that its row names. The
+/// control session comes first. The listener holds one more lock, which marks the schema as in use.
 const PROOF: &str = "\
     select l.pid from pg_locks l join pg_stat_activity a using (pid) \
     where a.application_name = $1 and l.locktype = 'advisory' and l.granted \
@@ -20,7 +20,7 @@ const PROOF: &str = "\
     having bool_or((l.classid::bigint << 32) | l.objid::bigint in (select lock from {schema}.process where not dead)) \
     order by count(*)";
 
-/// Looks into the server, and ends sessions.
+/// Inspects and terminates sessions on the server.
 pub(crate) struct Sessions<'a> {
     pub(crate) client: Client,
     place: &'a Place,
@@ -40,12 +40,13 @@ impl<'a> Sessions<'a> {
         self.found(ALL, member).await
     }
 
-    /// Waits until the store has proof that this member lives, and gives the sessions that it rests on: control session and listener.
+    /// Waits until the store has proof that this member is alive. Returns the sessions that provide it: the control
+    /// session and the listener.
     pub(crate) async fn proof(&self, member: &str) -> Tested<[i32; 2]> {
         self.proof_without(member, &[]).await
     }
 
-    /// The same, with none of these sessions.
+    /// Like `proof`, but waits for a proof that uses none of the `ended` sessions.
     pub(crate) async fn proof_without(&self, member: &str, ended: &[i32]) -> Tested<[i32; 2]> {
         let search = async {
             loop {
@@ -63,13 +64,13 @@ impl<'a> Sessions<'a> {
             .context("nothing proves that it lives")?
     }
 
-    /// The member that has the one lease of the schema, trusted or not.
+    /// The member that holds the schema's only lease, whether it still trusts it or not.
     pub(crate) async fn holder(&self) -> Tested<String> {
         let holder = self.place.sql("select owner from {schema}.row_lease");
         Ok(self.client.query_one(&holder, &[]).await?.get(0))
     }
 
-    /// Ends these at one moment, as an administrator does.
+    /// Terminates these sessions in one statement, as an administrator would.
     pub(crate) async fn terminate(&self, pids: &[i32]) -> Tested {
         let ended = "select pg_terminate_backend(pid) from unnest($1::int[]) as pid";
         self.client.query(ended, &[&pids]).await?;

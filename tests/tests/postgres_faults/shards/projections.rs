@@ -1,4 +1,4 @@
-//! Effects that are fenced with their positions.
+//! Side effects that are fenced together with their checkpoints.
 
 use coordinator_tests::servers::process::now;
 use tokio::time::sleep;

@@ -1,4 +1,4 @@
-//! Connections that break while messages are under way.
+//! Connections that break while messages are in flight.
 
 use coordinator_tests::servers::{Direction, Mode, Proxy};
 use tokio::time::sleep;

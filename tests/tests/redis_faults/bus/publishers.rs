@@ -1,4 +1,4 @@
-//! Many that begin at once, publishes that are refused, and connections that come and go.
+//! Concurrent starts, rejected publishes, and repeated reconnects.
 
 use std::time::Instant;
 

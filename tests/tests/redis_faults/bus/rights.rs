@@ -1,4 +1,4 @@
-//! Channels that the user may not hear, and a listener that is not there: who is told, of what, and who is not.
+//! Channels that the user may not subscribe to, and a missing listener: which subscribers get which error.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Durable topics: what many publish at once, and what a server forgets.
+//! Durable topics: concurrent publishers, and data loss on the server.
 
 use std::collections::BTreeSet;
 

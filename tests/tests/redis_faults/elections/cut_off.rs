@@ -1,4 +1,4 @@
-//! Leaders whose connections are ended.
+//! Leaders whose connections are closed.
 
 use coordinator_core::Key;
 use coordinator_tests::servers::process::now;

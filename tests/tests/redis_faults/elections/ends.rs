@@ -1,4 +1,4 @@
-//! Leaders that end in turn.
+//! Leaders that end one after the other.
 
 use super::AT_ONCE;
 use crate::common::elections::{campaigning_with, candidate};

@@ -1,4 +1,4 @@
-//! Servers that restart, with and without their memory.
+//! Servers that restart, with and without their data.
 
 use coordinator_tests::servers::Redis;
 use coordinator_tests::servers::process::now;

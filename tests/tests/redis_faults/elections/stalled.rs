@@ -1,4 +1,4 @@
-//! Processes and servers that stand still, and work that does.
+//! Suspended processes and servers, and stalled work.
 
 use coordinator_tests::servers::process::now;
 

@@ -1,4 +1,4 @@
-//! Clusters in pieces, and what is none.
+//! Partly failed clusters, and servers that are not clusters.
 
 use coordinator_node::{Bytes, Incoming, Node, Topic, connect};
 use coordinator_redis::fred;

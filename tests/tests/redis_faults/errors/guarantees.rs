@@ -1,4 +1,4 @@
-//! What the server guarantees: demanded, refused, and looked at again.
+//! Server guarantees: requiring them, failing without them, and rechecking them.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What a server says in mid-work: no memory, no script, a value of another type.
+//! Server errors during operation: out of memory, a missing script, a value of the wrong type.
 
 use coordinator_node::{LockConfig, Node};
 use coordinator_servers::Talk;

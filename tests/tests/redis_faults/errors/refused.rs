@@ -1,4 +1,4 @@
-//! No connection, or no server that will do.
+//! Failed connections and unsuitable servers.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};

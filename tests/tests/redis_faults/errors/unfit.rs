@@ -1,4 +1,4 @@
-//! Servers that are there and will not do: those that only read, and those that forget at will.
+//! Reachable but unsuitable servers: read-only ones, and those that evict arbitrary keys.
 
 use coordinator_node::{Guarantee, Node};
 use coordinator_redis::{ConnectError, RedisBackend, RedisConfig};

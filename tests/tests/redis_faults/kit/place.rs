@@ -1,4 +1,4 @@
-//! Places in a Redis server: namespaces.
+//! Test locations on a Redis server: namespaces.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -12,10 +12,10 @@ use tokio::net::TcpListener;
 
 use super::{Place, Store, Tested, until_answer};
 
-/// What makes topics durable.
+/// The URL parameter that makes topics durable.
 pub(crate) const DURABLE: (&str, &str) = ("durable", "true");
 
-/// A server that is started with these keeps what it has acknowledged.
+/// The settings with which a server persists every acknowledged write.
 pub(crate) const MEMORY: &[(&str, &str)] = &[("appendonly", "yes"), ("appendfsync", "always")];
 
 impl Store for Place {
@@ -45,7 +45,7 @@ impl Store for Place {
         Ok(count.parse()?)
     }
 
-    /// It follows a primary that is not there: so it keeps what it has, and takes no writes.
+    /// Makes it the replica of an absent primary, so that it keeps its data and rejects writes.
     async fn demote(server: &Redis) -> Tested {
         let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let port = silent.local_addr()?.port().to_string();
@@ -91,7 +91,7 @@ impl Store for Place {
                 }
             }
         }
-        // By now it may be there anew; or the planner has missed it, and entered it as one that is put out (G7).
+        // By now it may have rejoined, or the planner may have found it missing and recorded it as evicted (G7).
         let living = self.lives()?;
         let is_out = |life: &String| {
             let record = living.get(life);
@@ -101,7 +101,7 @@ impl Store for Place {
         Ok(())
     }
 
-    /// The record of a life: instance, fixed, evicted, heartbeats.
+    /// The record of an incarnation has the fields instance, fixed, evicted, heartbeats.
     async fn heartbeats(&self) -> Tested<BTreeMap<String, i64>> {
         let count = |(life, record): (String, String)| {
             let count = record.split(' ').nth(3).context("no count of heartbeats")?;
@@ -115,13 +115,12 @@ impl Store for Place {
 pub(crate) const RESTART_TTL: Duration = Duration::from_secs(3);
 
 impl Place {
-    /// Sets the longest ttl, in whole seconds, and so the quarantine.
+    /// Sets the maximum ttl in whole seconds, which is also the length of the quarantine.
     pub(crate) fn max_ttl(self, ttl: Duration) -> Self {
         self.with("max_ttl_seconds", &ttl.as_secs().to_string())
     }
 
-    /// In the server that all tests share, which is trusted to be new where it is empty; none without
-    /// one.
+    /// A place on the shared server, where an empty store is trusted to be new. `None` if there is no server.
     pub(crate) fn shared(client: &str) -> Option<Self> {
         let space = fresh_space()?;
         let (server, name) = (space.url().to_owned(), space.name().to_owned());
@@ -129,12 +128,12 @@ impl Place {
         Some(place.by(client).with("trust_empty_store", "true"))
     }
 
-    /// In a server of the test's own, which is not trusted where it is empty.
+    /// A place on a private server, where an empty store is not trusted.
     pub(crate) fn on(client: &str, server: &Redis) -> Self {
         Self::new(server.url(), "namespace", "ours".to_owned(), None).by(client)
     }
 
-    /// The same for each client, each in a server that was started with these settings.
+    /// Like `on`, for each client, each on a new server with these settings.
     pub(crate) async fn each_on(settings: &[(&str, &str)]) -> Tested<Vec<(Redis, Self)>> {
         let mut places = Vec::new();
         for client in wanted_clients() {
@@ -154,7 +153,7 @@ impl Place {
         }
     }
 
-    /// What the store knows of each life, `INCARNATION:NAME`.
+    /// The store's record of each incarnation, by `INCARNATION:NAME`.
     fn lives(&self) -> Tested<BTreeMap<String, String>> {
         let mut talk = Talk::to(self.server())?;
         let mut lives = BTreeMap::new();
@@ -166,7 +165,7 @@ impl Place {
         Ok(lives)
     }
 
-    /// The keys of one kind, by what they are called.
+    /// The names of all keys of one kind.
     pub(crate) fn keys(&self, kind: &str) -> Tested<Vec<String>> {
         let mut talk = Talk::to(self.server())?;
         let found = talk.ask(&["KEYS", &format!("*{}*:{kind}:*", self.name())])?;

@@ -1,4 +1,4 @@
-//! When a replica was promoted by others than the test.
+//! Finds out when a replica was promoted, if the test did not promote it itself.
 
 use std::time::Duration;
 

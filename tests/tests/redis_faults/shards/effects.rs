@@ -1,4 +1,4 @@
-//! Effects that are fenced with their positions.
+//! Side effects that are fenced together with their checkpoints.
 
 use std::collections::BTreeMap;
 
