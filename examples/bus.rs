@@ -1,4 +1,4 @@
-//! Tell everyone, with types, and tell a subscriber what it missed.
+//! Broadcasts typed messages. A subscriber that misses some is notified of the gap.
 //!
 //! `cargo run --example bus`
 #![allow(clippy::print_stdout, reason = "an example speaks to its reader")]
@@ -17,7 +17,7 @@ struct PriceChanged {
     cents: u64,
 }
 
-/// Declared once, used on both sides: so nobody expects another type than is sent.
+/// Publisher and subscriber share this declaration, so they agree on the payload type.
 const PRICES: Topic<Json<PriceChanged>> = Topic::new("prices");
 
 fn price(cents: u64) -> Json<PriceChanged> {
@@ -32,7 +32,7 @@ async fn next(
     next.ok_or_else(|| anyhow::anyhow!("the node runs"))
 }
 
-// Virtual time: the seconds below pass at once.
+// Time is virtual here, so sleeps and timeouts take no real time.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn main() -> anyhow::Result<()> {
     let store = MemoryStore::new();
@@ -42,7 +42,7 @@ async fn main() -> anyhow::Result<()> {
     };
     let (a, b) = (start("a").await?, start("b").await?);
 
-    // Live from here on.
+    // The subscription receives messages published from this point on.
     let mut prices = b.bus().subscribe(&PRICES).await?;
     a.bus().publish(&PRICES, &price(999)).await?;
     match next(&mut prices).await? {
@@ -54,7 +54,7 @@ async fn main() -> anyhow::Result<()> {
         Incoming::Malformed(bad) => bail!("it can be read: {}", bad.error),
     }
 
-    // While b is cut off, prices change.
+    // Prices change while b is disconnected.
     store.link("b").cut();
     for cents in [1_001, 1_002, 1_003] {
         a.bus().publish(&PRICES, &price(cents)).await?;
@@ -62,7 +62,8 @@ async fn main() -> anyhow::Result<()> {
     store.link("b").heal();
     a.bus().publish(&PRICES, &price(1_004)).await?;
 
-    // b hears of the last one, and that it missed some: a cache is emptied, not wrong for ever.
+    // b receives a gap and then the last message. On a gap, an application can clear its cache
+    // instead of keeping stale entries forever.
     let mut gaps = Vec::new();
     loop {
         match next(&mut prices).await? {

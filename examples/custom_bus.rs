@@ -1,5 +1,6 @@
-//! A bus for a broker that Coordinator does not know: two traits, three methods. Order, gaps, types,
-//! members and elections by vote come with it.
+//! Adapts a broker that Coordinator has no backend for, by implementing two traits with three
+//! methods. Ordering, gap detection, typed topics, membership and elections by vote then work on
+//! it.
 //!
 //! `cargo run --example custom_bus`
 #![allow(clippy::print_stdout, reason = "an example speaks to its reader")]
@@ -14,7 +15,7 @@ use coordinator_core::{
 use coordinator_node::{Election, ElectionConfig, Incoming, Node, Quorum};
 use tokio::sync::broadcast::{self, error::RecvError};
 
-/// The broker's client. This toy hands every message to every listener, and keeps 100 of them.
+/// A toy broker client. It delivers every message to every subscriber, and buffers 100 messages.
 #[derive(Clone)]
 struct Acme(broadcast::Sender<(String, Vec<u8>)>);
 
@@ -31,15 +32,15 @@ impl ClusterBus for AcmeBus {
     async fn publish(&self, batch: &[Frame]) -> Result<(), BusError> {
         for frame in batch {
             let message = (frame.topic.name().to_owned(), frame.to_bytes().to_vec());
-            // No listener: then nobody wants to hear it. A real client would fail here with
-            // `BusError::indeterminate`.
+            // Sending fails only if there is no subscriber, which is fine. With a real client,
+            // return `BusError::indeterminate` if sending fails.
             self.0.0.send(message).ok();
         }
         Ok(())
     }
 
     async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
-        start.must_be_now()?; // this broker keeps nothing
+        start.must_be_now()?; // this broker stores no history
         let topics = topics.iter().map(|topic| topic.name().to_owned()).collect();
         let inbox = self.0.0.subscribe();
         Ok(Box::new(AcmeFeed { topics, inbox }))
@@ -54,7 +55,7 @@ impl Feed for AcmeFeed {
                 Ok((topic, body)) if self.topics.contains(&topic) => {
                     return Some(FeedEvent::from_bytes(body.into()));
                 }
-                // Nothing for us. And where messages were dropped, the runtime will find the gap.
+                // Skip other topics. If messages were dropped, the runtime detects the gap.
                 Ok(_) | Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return None,
             }
@@ -62,7 +63,8 @@ impl Feed for AcmeFeed {
     }
 }
 
-/// Waits until a node sees so many members. It goes by what it hears, so others may see others.
+/// Waits until the node sees `wanted` members. Each node builds its view from the heartbeats it
+/// receives, so views may differ.
 async fn sees(node: &Node, wanted: usize) {
     let mut members = node.members();
     while members.current().len() != wanted {
@@ -71,7 +73,8 @@ async fn sees(node: &Node, wanted: usize) {
     println!("members that {} sees: {wanted}", node.id());
 }
 
-/// One of three leads, and two of them must agree: a fourth process makes no second majority.
+/// An election that needs two votes from three fixed voters. Because the voters are fixed, a fourth
+/// process cannot create a second majority.
 fn router(node: &Node) -> Election {
     let config = ElectionConfig::new("router").ttl(Duration::from_millis(500));
     node.election(config.by_vote(Quorum::fixed(["a", "b", "c"])))
@@ -104,7 +107,7 @@ async fn main() -> anyhow::Result<()> {
             other => bail!("nothing was lost, and all can be read: {other:?}"),
         }
     }
-    // Whoever watches an election votes in it, too.
+    // A node that observes an election also votes in it.
     let (mut seen, _votes) = (router(&b).observe(), router(&c).observe());
     let term = router(&a).campaign().await?;
     let leader = seen.leader().await.context("the node is there")?;
@@ -112,7 +115,7 @@ async fn main() -> anyhow::Result<()> {
     ensure!(leader == term.term(), "one leader, with one token");
     term.resign().await?;
     sees(&a, 3).await;
-    b.shutdown().await?; // says goodbye
+    b.shutdown().await?; // announces that it leaves
     sees(&a, 2).await;
     c.shutdown().await?;
     Ok(a.shutdown().await?)

@@ -11,10 +11,10 @@ use coordinator_memory::MemoryStore;
 use coordinator_node::{Node, RunError};
 use tokio::time::{Instant, sleep};
 
-/// Who ran the scheduler, under which token, from when on: term by term.
+/// One entry per term: the leader, its fencing token, and the start time.
 type Terms = Arc<Mutex<Vec<(String, u64, Instant)>>>;
 
-/// What each node runs. Only one of them is inside the closure at any time.
+/// Every node runs this, but only the leader is inside the closure at any time.
 async fn schedule(node: Node, terms: Terms) -> Result<(), RunError> {
     let work = async |term: coordinator_node::Leadership| {
         let token = term.token()?.get();
@@ -32,7 +32,7 @@ async fn schedule(node: Node, terms: Terms) -> Result<(), RunError> {
     node.election("scheduler").run(work).await
 }
 
-// Virtual time: the seconds below pass at once. In a service it is plain `#[tokio::main]`.
+// Time is virtual here, so sleeps take no real time. A service uses plain `#[tokio::main]`.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn main() -> anyhow::Result<()> {
     let (store, terms) = (MemoryStore::new(), Terms::default());
@@ -45,7 +45,7 @@ async fn main() -> anyhow::Result<()> {
         schedulers.push(tokio::spawn(schedule(node.clone(), terms.clone())));
         nodes.push(node);
     }
-    // Everyone can see who leads.
+    // Any node can observe the current leader.
     let observer = nodes[2].election("scheduler").observe();
     sleep(Duration::from_secs(3)).await;
     let first = observer.current().map(|term| term.leader);
@@ -73,7 +73,7 @@ async fn main() -> anyhow::Result<()> {
     for node in nodes {
         node.shutdown().await?;
     }
-    // `run` returned by itself, everywhere: no task was left behind.
+    // After shutdown, `run` returns on every node, so no task is left behind.
     for scheduler in schedulers {
         scheduler.await??;
     }

@@ -1,5 +1,5 @@
-//! A lock alone cannot stop a writer that was frozen while it held it: the resource must look at
-//! the token, and refuse a lower one than it has seen.
+//! A lock alone cannot stop a writer that was paused while holding it. The resource must check the
+//! fencing token, and reject any token lower than the highest it has seen.
 //!
 //! `cargo run --example lock_fencing`
 #![allow(clippy::print_stdout, reason = "an example speaks to its reader")]
@@ -11,7 +11,7 @@ use coordinator_memory::MemoryStore;
 use coordinator_node::{FencingToken, Node};
 use tokio::time::sleep;
 
-/// Any resource: a table with a column for the token, a file service, a device.
+/// Stands for any protected resource: a table with a token column, a file service, a device.
 #[derive(Debug, Default)]
 struct Account {
     balance: i64,
@@ -29,7 +29,7 @@ impl Account {
     }
 }
 
-// Virtual time: the seconds below pass at once.
+// Time is virtual here, so sleeps take no real time.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn main() -> anyhow::Result<()> {
     let store = MemoryStore::new();
@@ -44,7 +44,7 @@ async fn main() -> anyhow::Result<()> {
     let token = held.token()?;
     println!("a holds the lock with token {token}, and prepares a write of 100");
 
-    // a's machine stops for a while: it can neither renew nor notice.
+    // a's machine is paused: it cannot renew the lease, and does not notice that it expires.
     store.link("a").pause();
     println!("a is frozen");
     let successor = b.lock("account/42").acquire().await?;
@@ -58,11 +58,11 @@ async fn main() -> anyhow::Result<()> {
 
     store.link("a").resume();
     sleep(Duration::from_secs(1)).await;
-    // The guard tells the truth, if it is asked …
+    // The guard reports the loss when a asks for the token.
     let lost = held.token();
     println!("a wakes up, and asks its guard: {lost:?}");
     ensure!(lost.is_err(), "a guard gives no token once trust has ended");
-    // … and for a write that was on its way already, there is the fence.
+    // A write that was already in flight is rejected by the resource's token check.
     let late = account.write(100, token);
     println!("a's write arrives late: {late:?}");
     ensure!(late.is_err(), "a stale token is refused");

@@ -1,4 +1,4 @@
-//! Who is alive, with what: members join, tell about themselves, leave, and die.
+//! Tracks the live members and their metadata as they join, leave and crash.
 //!
 //! `cargo run --example members`
 #![allow(clippy::print_stdout, reason = "an example speaks to its reader")]
@@ -16,7 +16,7 @@ fn names(members: &Members) -> Vec<String> {
     current.map(|member| member.id.to_string()).collect()
 }
 
-/// Waits until the members are these: by their changes, not by asking again and again.
+/// Waits until the live members are exactly `wanted`. Uses change notifications instead of polling.
 async fn until(members: &Members, wanted: &[&str]) -> anyhow::Result<()> {
     let mut members = members.clone();
     let seen = timeout(Duration::from_mins(1), async {
@@ -30,7 +30,7 @@ async fn until(members: &Members, wanted: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
-// Virtual time: the seconds below pass at once.
+// Time is virtual here, so sleeps and timeouts take no real time.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn main() -> anyhow::Result<()> {
     let store = MemoryStore::new();

@@ -1,4 +1,4 @@
-//! Leader election on a database: exactly one of two processes runs the jobs, then the other one.
+//! Leader election on Postgres: one of two nodes runs the jobs, and then the other takes over.
 //!
 //! `cargo run --example postgres_leader postgres://user:password@host/database`
 #![allow(clippy::print_stdout, reason = "an example speaks to its reader")]
@@ -9,7 +9,7 @@ use coordinator_examples::Scratch;
 use coordinator_node::Node;
 use coordinator_postgres::{PostgresBackend, PostgresConfig};
 
-/// What each process of the fleet does.
+/// Each process of the fleet runs this.
 async fn run_jobs(name: &str, config: PostgresConfig) -> anyhow::Result<()> {
     let backend = PostgresBackend::connect(config).await?;
     let node = Node::builder("billing").member(name).backend(backend);
@@ -17,12 +17,12 @@ async fn run_jobs(name: &str, config: PostgresConfig) -> anyhow::Result<()> {
     node.election("scheduler")
         .run(async |term| {
             for job in 1..=3 {
-                // A later leader has a higher token. Once the lead is lost there is none.
+                // A later leader has a higher token. `token()` fails once leadership is lost.
                 println!("{name} runs job {job} under token {}", term.token()?);
                 term.run(tokio::time::sleep(Duration::from_millis(100)))
                     .await?;
             }
-            Ok(()) // done: it resigns, and whoever waits leads at once
+            Ok(()) // returning resigns, and a waiting candidate takes over at once
         })
         .await?;
     Ok(node.shutdown().await?)

@@ -1,5 +1,5 @@
-//! Publish in your own transaction: what rolls back is never announced, what commits always is; and
-//! follow from a cursor that is kept with the data, so that nothing is missed or done twice.
+//! Publishes inside your own transaction, so a message is sent if and only if the transaction
+//! commits. The consumer stores its cursor with its data, so it handles each message exactly once.
 //!
 //! `cargo run --example postgres_outbox postgres://user:password@host/database`
 #![allow(clippy::print_stdout, reason = "an example speaks to its reader")]
@@ -27,7 +27,7 @@ const TABLES: [&str; 3] = [
     "create table followed (one boolean primary key default true, cursor text)",
 ];
 
-/// A handler, as of any web framework: announced if, and only if, it commits.
+/// A request handler, as in any web framework. The order is published only if it commits.
 async fn place_order(pool: &PgPool, outbox: &Outbox, order: i64) -> anyhow::Result<()> {
     let mut tx = pool.begin().await?;
     let insert = sqlx::query("insert into orders (id) values ($1)").bind(order);
@@ -35,11 +35,11 @@ async fn place_order(pool: &PgPool, outbox: &Outbox, order: i64) -> anyhow::Resu
     outbox
         .publish(&mut tx, &PLACED, &Json(OrderPlaced { order }))
         .await?;
-    ensure!(order % 3 != 0, "order {order} is not paid"); // dropped: rolled back
+    ensure!(order % 3 != 0, "order {order} is not paid"); // dropping `tx` rolls back
     Ok(tx.commit().await?)
 }
 
-/// Ships what is announced, up to this order. It may be stopped and started again anywhere.
+/// Ships published orders, up to order `upto`. It can be stopped and restarted at any point.
 async fn ship(bus: &Bus, pool: &PgPool, upto: i64) -> anyhow::Result<()> {
     let kept = sqlx::query_scalar::<_, String>("select cursor from followed");
     let start = match kept.fetch_optional(pool).await? {
@@ -93,7 +93,7 @@ async fn main() -> anyhow::Result<()> {
                 println!("{error}");
             }
         }
-        // Ended and begun anew in between, it misses nothing.
+        // The consumer is restarted in each round, and misses nothing.
         timeout(limit, ship(&node.bus(), pool, last)).await??;
     }
     let shipped: Vec<i64> = sqlx::query_scalar("select id from shipments order by id")

@@ -1,6 +1,7 @@
-//! A sharded projection that counts every event exactly once, though members come and go.
+//! A sharded projection that counts every event exactly once, even as members join and leave.
 //!
-//! No event counts twice, because effect, position and fence are one transaction.
+//! No event is counted twice, because one transaction applies the events, saves the position and
+//! checks the fencing token.
 //!
 //! No event is missed, because the position is not the id alone. An id is drawn before the commit,
 //! so a lower id may appear after a higher one was read, and `where id > $position` would skip it.
@@ -71,7 +72,7 @@ async fn fold(shard: OwnedShard, pool: PgPool) -> WorkResult {
     Ok(())
 }
 
-/// Waits until so many events are applied.
+/// Waits until at least `events` events have been applied.
 async fn reach(pool: &PgPool, events: i64) -> anyhow::Result<()> {
     while applied(pool).await? < events {
         sleep(Duration::from_millis(10)).await;
@@ -103,7 +104,7 @@ async fn main() -> anyhow::Result<()> {
     let second = tokio::spawn(project(b.clone(), pool.clone()));
     let limit = Duration::from_secs(30);
     timeout(limit, reach(pool, BACKLOG / 4)).await??;
-    a.shutdown().await?; // it finishes its batches, and b goes on where it has come to
+    a.shutdown().await?; // a finishes its batches, and b resumes from a's checkpoints
     println!("a leaves after {} events of both", applied(pool).await?);
     timeout(limit, reach(pool, BACKLOG)).await??;
     late.commit().await?;

@@ -1,5 +1,5 @@
-//! A leader feeds a job queue, and one that loses its term stops: what it still sends is refused by the
-//! server, in one step with the writing, for its token is no longer the highest.
+//! A leader feeds a job queue, and stops when it loses its term. The server checks the fencing
+//! token atomically with each write, so it rejects the late writes of a former leader.
 //!
 //! `cargo run --example redis_jobs redis://user:password@host:port`
 #![allow(clippy::print_stdout, reason = "an example speaks to its reader")]
@@ -17,10 +17,10 @@ use tokio::time::sleep;
 
 const TTL: Duration = Duration::from_millis(500);
 const JOBS: u64 = 60;
-/// Before this job the first feeder's machine is suspended, after its last look at its term.
+/// The first feeder is suspended just before it writes this job, after it has checked its term.
 const PAUSE: u64 = 20;
 
-/// A stream of jobs, and the number of the last one.
+/// Appends jobs to a stream, and stores the number of the last one.
 struct Feeder {
     name: &'static str,
     redis: RedisBackend,
@@ -40,7 +40,7 @@ impl Feeder {
         })
     }
 
-    /// Leads, term after term, until all jobs are in the queue.
+    /// Campaigns again after each lost term, until all jobs are in the queue.
     async fn run(&self) -> anyhow::Result<()> {
         let node = Node::builder("billing").member(self.name);
         let node = node.backend(self.redis.clone()).ttl(TTL).start().await?;
@@ -49,14 +49,14 @@ impl Feeder {
         Ok(node.shutdown().await?)
     }
 
-    /// Feeds the queue; false: the term was lost.
+    /// Feeds the queue. Returns `false` if the term was lost.
     async fn feed(&self, term: &Leadership) -> anyhow::Result<bool> {
         println!("{} leads", self.name);
         let mut connection = self.client.get_multiplexed_async_connection().await?;
-        // Nobody who led before can write any more: this is where they have come to.
+        // Earlier leaders can no longer write, so it is safe to resume after their last job.
         let last: Option<u64> = connection.get(&self.last).await?;
         for job in last.unwrap_or(0) + 1..=JOBS {
-            sleep(Duration::from_millis(10)).await; // it works for its jobs
+            sleep(Duration::from_millis(10)).await; // simulates the work of preparing a job
             let Ok(token) = term.token() else {
                 return Ok(false);
             };
@@ -64,7 +64,7 @@ impl Feeder {
             let writes = self.redis.fenced(term).xadd(&self.queue, fields);
             let writes = writes.set(&self.last, job.to_string());
             if self.name == "a" && job == PAUSE {
-                thread::sleep(4 * TTL); // as a suspended machine does
+                thread::sleep(4 * TTL); // simulates a suspended machine
             }
             match writes.apply().await {
                 Ok(_) => {}
@@ -79,7 +79,7 @@ impl Feeder {
     }
 }
 
-/// A feeder on a thread of its own, as it would be a process of its own.
+/// Starts a feeder on its own thread, which stands in for a separate process.
 fn start(space: &Space, name: &'static str) -> JoinHandle<anyhow::Result<()>> {
     let space = space.clone();
     thread::spawn(move || {
@@ -92,7 +92,7 @@ fn runtime() -> std::io::Result<Runtime> {
     Builder::new_current_thread().enable_all().build()
 }
 
-/// The jobs in the queue, and under which token each came there.
+/// Returns the jobs in the queue, each with the token under which it was written.
 async fn queue(space: &Space) -> anyhow::Result<Vec<(u64, u64)>> {
     let mut connection = space.client().get_multiplexed_async_connection().await?;
     let mut range = redis::cmd("XRANGE");
@@ -107,7 +107,7 @@ async fn queue(space: &Space) -> anyhow::Result<Vec<(u64, u64)>> {
     jobs.collect()
 }
 
-/// Two feeders, the first of which is suspended; then a look at the queue.
+/// Runs two feeders, the first of which gets suspended, and then checks the queue.
 pub(crate) fn demonstrate(space: &Space) -> anyhow::Result<()> {
     let runtime = runtime()?;
     let first = start(space, "a");

@@ -1,4 +1,5 @@
-//! Three nodes share 16 shards; one dies, and the others go on where it had come to.
+//! Three nodes share 16 shards. One crashes, and the others resume its shards from their
+//! checkpoints.
 //!
 //! `cargo run --example sharded_workers`
 #![allow(clippy::print_stdout, reason = "an example speaks to its reader")]
@@ -14,15 +15,16 @@ use tokio::time::sleep;
 
 const SHARDS: u16 = 16;
 
-/// Who works on each shard, and at which position. In a program of yours there is no such thing.
+/// The owner and position of each shard. Only this example's checks need it; your program does not.
 type Seen = Arc<Mutex<BTreeMap<u16, (String, u64)>>>;
 
-/// One shard's worker: runs while the shard is this node's, and goes on at the last checkpoint.
+/// The worker of one shard. It resumes from the last checkpoint, and runs while this node owns the
+/// shard.
 async fn count(shard: OwnedShard, node: String, seen: Seen) -> WorkResult {
     let mut position: u64 = shard.load().await?.unwrap_or(0);
     while shard.tick(Duration::from_millis(100)).await {
         position += 1;
-        // Refused if somebody else owns the shard by now.
+        // The store rejects this if another node now owns the shard.
         shard.save(position).await?;
         let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
         let (_, before) = seen.get(&shard.id().get()).cloned().unwrap_or_default();
@@ -46,7 +48,7 @@ fn show(when: &str, seen: &Seen) -> BTreeMap<String, Vec<u16>> {
     shards
 }
 
-// Virtual time: the seconds below pass at once.
+// Time is virtual here, so sleeps take no real time.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn main() -> anyhow::Result<()> {
     let (store, seen) = (MemoryStore::new(), Seen::default());
@@ -58,7 +60,7 @@ async fn main() -> anyhow::Result<()> {
         let node = node.start().await?;
         let (worker, seen) = (node.clone(), seen.clone());
         workers.push(tokio::spawn(async move {
-            // A worker that fails ends the example, instead of being tried again.
+            // A failed worker ends the example instead of being retried.
             let config = ShardConfig::new("orders", SHARDS).on_error(OnError::Stop);
             let work = move |shard| count(shard, name.to_owned(), seen.clone());
             worker.run_shards(config, work).await

@@ -1,7 +1,7 @@
-//! How to test your own code: virtual time, and faults where you want them.
+//! Tests your own code with virtual time and injected faults.
 //!
-//! `cargo run --example testing_your_code` shows it; `cargo test --example testing_your_code` runs
-//! it as the test that it is.
+//! `cargo run --example testing_your_code` runs it as a program, and
+//! `cargo test --example testing_your_code` runs it as a test.
 #![cfg_attr(
     not(test),
     allow(clippy::print_stdout, reason = "an example speaks to its reader")
@@ -15,10 +15,10 @@ use coordinator_memory::MemoryStore;
 use coordinator_node::{Node, RunError};
 use tokio::time::sleep;
 
-/// The jobs that have run: on which node.
+/// For each job that has run, the node that ran it.
 type Jobs = Mutex<Vec<String>>;
 
-/// The code under test: a job each second, on one node only.
+/// The code under test: runs one job per second, on one node only.
 async fn schedule(node: &Node, jobs: &Jobs) -> Result<(), RunError> {
     node.election("scheduler")
         .run(async |term| {
@@ -36,7 +36,7 @@ fn last(jobs: &Jobs) -> Option<String> {
     jobs.last().cloned()
 }
 
-/// Two minutes in the life of two nodes. They pass in a millisecond.
+/// Runs two nodes for two virtual minutes, which take about a millisecond of real time.
 async fn the_scheduler_moves_when_its_leader_is_cut_off() -> anyhow::Result<(String, String)> {
     let store = MemoryStore::new();
     let start = async |name: &str| {

@@ -1,4 +1,4 @@
-//! What there is to see, at one moment after the other.
+//! Takes snapshots of the run for display.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -6,18 +6,18 @@ use std::time::Duration;
 use crate::state::{ShardState, State};
 use crate::world::World;
 
-/// The time over which the rate of saved events is taken.
+/// The window over which the rate of saved events is measured.
 const RATE_OVER: Duration = Duration::from_secs(4);
 
-/// Takes pictures of the world.
+/// Builds a [`State`] from the world on request.
 pub(crate) struct Camera {
     world: World,
     seed: u64,
-    /// The pace or the place, as words.
+    /// A label for the speed or the store.
     pace: String,
     /// How long events keep coming.
     span: Duration,
-    /// When how many events were saved, of late.
+    /// Recent samples of the time and the number of saved events.
     saved: VecDeque<(Duration, usize)>,
 }
 
@@ -32,7 +32,7 @@ impl Camera {
         }
     }
 
-    /// What there is to see at this moment.
+    /// Returns a snapshot of the current state.
     pub(crate) fn picture(&mut self) -> State {
         let now = self.world.now();
         let source = self.world.source();

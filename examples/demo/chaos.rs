@@ -1,4 +1,4 @@
-//! Does to the fleet what the schedule says.
+//! Injects the scheduled faults into the fleet.
 
 use std::time::Duration;
 
@@ -13,20 +13,20 @@ use crate::state::{Phase, Tone, counted};
 use crate::witness::Hit;
 use crate::world::World;
 
-/// How long a fault waits for a victim that is in the middle of something.
+/// How long a fault waits for a victim that is in the middle of its work.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How often it looks for one.
+/// The interval between checks for a victim.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// What has been broken, and is to be mended.
+/// An injected fault that is still to be repaired.
 struct Repair {
     at: Instant,
     name: String,
     fault: Fault,
 }
 
-/// Breaks and mends.
+/// Injects and repairs faults.
 pub(crate) struct Chaos<F> {
     world: World,
     fleet: F,
@@ -44,7 +44,8 @@ impl<F: Fleet> Chaos<F> {
         }
     }
 
-    /// Lets every fault hit at its time, and mends what can be mended. Returns the fleet whole.
+    /// Injects each fault at its time, and repairs those that can be repaired. Returns the repaired
+    /// fleet.
     pub(crate) async fn unleash(mut self, faults: Vec<Planned>) -> F {
         for planned in faults {
             self.mend_until(self.world.moment(planned.at)).await;
@@ -97,7 +98,7 @@ impl<F: Fleet> Chaos<F> {
         }
     }
 
-    /// Nobody is taken away from a fleet of one: somebody else joins it first.
+    /// Adds a node to a fleet of one, so that a fault never takes away the last node.
     async fn ensure_company(&mut self) {
         let live = |world: &World| world.record().nodes_in(Phase::Live).len();
         if live(&self.world) >= 2 {
@@ -110,7 +111,7 @@ impl<F: Fleet> Chaos<F> {
         }
     }
 
-    /// Somebody in mid-work; failing that, somebody with shards; failing that, anybody.
+    /// Prefers a node in the middle of its work, then a node with shards, then any node.
     async fn find_victim(&mut self, aim: Aim) -> Option<String> {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -167,7 +168,7 @@ impl<F: Fleet> Chaos<F> {
     }
 }
 
-/// What a fault does, and whether it is to be mended.
+/// Returns a description of the fault, and whether it needs repair.
 fn words(fault: Fault) -> (&'static str, bool) {
     match fault {
         Fault::Join => ("is started", false),

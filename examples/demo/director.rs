@@ -1,4 +1,4 @@
-//! Makes everything happen: the fleet, what is done to it, and its end.
+//! Drives a run: starts the fleet, injects the faults, and shuts the fleet down.
 
 use std::num::NonZeroU16;
 use std::time::Duration;
@@ -12,16 +12,16 @@ use crate::ledger::Ledger;
 use crate::watch::{Store, Watch};
 use crate::world::World;
 
-/// Makes everything happen, wherever the nodes run.
+/// Drives a run, whether the nodes are tasks or processes.
 pub(crate) struct Director<F, S> {
     pub(crate) world: World,
     pub(crate) fleet: F,
     pub(crate) watch: Watch<S>,
     pub(crate) seed: u64,
-    /// How many nodes begin.
+    /// The initial number of nodes.
     pub(crate) nodes: NonZeroU16,
     pub(crate) faults: Vec<Planned>,
-    /// How late the last event may be saved, before the fleet counts as stuck.
+    /// The fleet counts as stuck if the last event is not saved by this time.
     pub(crate) deadline: Duration,
 }
 

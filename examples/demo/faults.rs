@@ -1,4 +1,4 @@
-//! When which fault hits: decided by the seed alone, before anything runs.
+//! The fault schedule. It depends only on the seed, and is computed before the run.
 
 use std::time::Duration;
 
@@ -13,41 +13,41 @@ pub(crate) enum Fault {
     Join,
     /// A node drains its shards and leaves.
     Leave,
-    /// A node is dead at once, and started anew later.
+    /// A node dies at once, and is restarted later.
     Crash,
-    /// A node is frozen beyond the end of its lease, as by a long pause of its machine.
+    /// A node is frozen until after its lease expires, as in a long pause of its machine.
     Pause,
-    /// A node runs, and reaches nobody, beyond the end of its lease.
+    /// A node keeps running, but is disconnected until after its lease expires.
     Cut,
 }
 
 impl Fault {
-    /// All of them.
+    /// All kinds of faults.
     pub(crate) const ALL: [Self; 5] =
         [Self::Join, Self::Leave, Self::Crash, Self::Pause, Self::Cut];
 }
 
-/// Whom a fault is meant for.
+/// The target of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Aim {
     /// A node that is in the middle of folding.
     Worker,
-    /// The node that plans.
+    /// The current planner.
     Planner,
 }
 
-/// One fault to come.
+/// A scheduled fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Planned {
-    /// How long after the beginning.
+    /// The time since the start of the run.
     pub(crate) at: Duration,
     pub(crate) fault: Fault,
     pub(crate) aim: Aim,
-    /// How long a pause or cut lasts, or a crashed node is away.
+    /// How long a pause or cut lasts, or a crashed node stays down.
     pub(crate) lasting: Duration,
 }
 
-/// How often each fault comes.
+/// The number of faults of each kind.
 const ROUNDS: usize = 2;
 
 /// Two faults of each of these kinds, in random order, spread over the span: they begin after a
@@ -56,7 +56,7 @@ pub(crate) fn schedule(seed: u64, kinds: &[Fault], span: Duration, ttl: Duration
     let mut random = StdRng::seed_from_u64(seed);
     let mut faults = kinds.repeat(ROUNDS);
     faults.shuffle(&mut random);
-    // Of each pair one may hit anybody at work, and one is for the planner.
+    // In each pair, one fault targets any working node, and the other targets the planner.
     let mut seen = Vec::new();
     let mut aim = |fault: Fault| {
         let again = seen.contains(&fault);

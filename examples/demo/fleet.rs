@@ -1,25 +1,25 @@
-//! The nodes, and what can be done to them: what the director of a run needs to know of a fleet.
+//! The interface through which the director starts nodes and injects faults.
 
 use crate::faults::Fault;
 
 pub(crate) const GROUP: &str = "demo";
 pub(crate) const KEYSPACE: &str = "commits";
 
-/// The nodes of a run. Each call returns at once, and lets the witness know.
+/// The nodes of a run. Each call returns at once, and notifies the witness.
 pub(crate) trait Fleet: Send + 'static {
-    /// The next name that no node has had.
+    /// Returns a name that no node has used yet.
     fn new_name(&mut self) -> String;
 
-    /// Starts a node, again or for the first time.
+    /// Starts or restarts a node.
     fn start(&mut self, name: &str);
 
-    /// Does a fault to a node that runs. Not [`Fault::Join`], which is done to nobody.
+    /// Injects a fault into a running node. Not for [`Fault::Join`], which has no victim.
     fn suffer(&mut self, name: &str, fault: Fault);
 
-    /// Ends the fault again, where it does not end by itself.
+    /// Repairs a fault that does not end by itself.
     fn mend(&mut self, name: &str, fault: Fault);
 
-    /// Lets all nodes finish and leave, and waits until they have; not for ever.
+    /// Asks all nodes to drain and leave, and waits for them with a timeout.
     fn end(self) -> impl Future<Output = ()> + Send;
 
     /// Starts a node under a new name.

@@ -17,7 +17,7 @@ const COLUMNS: [&str; 5] = ["seq", "author", "files", "insertions", "deletions"]
 /// The longest author, in bytes.
 const MAX_AUTHOR_BYTES: usize = 100;
 
-/// Totals add up to 64 bits; no single commit may come near that.
+/// Totals have 64 bits, so the counts of a single commit must stay far below that.
 const COUNT: RangeInclusive<u64> = 0..=u32::MAX as u64;
 
 /// One commit.
@@ -125,7 +125,7 @@ mod tests {
         }
     }
 
-    /// What every way to save [`TABLE`] must give.
+    /// The expected result for every encoding of [`TABLE`].
     fn commits() -> Vec<Event> {
         vec![event(7, "Zoë", [3, 205, 1]), event(8, "dev-2", [1, 0, 4])]
     }
@@ -134,7 +134,7 @@ mod tests {
         parse(bytes.as_ref()).unwrap_err().to_string()
     }
 
-    /// The error for rows below the names of the columns.
+    /// Returns the error for a table with these rows below its header.
     fn row_error(rows: &str) -> String {
         error(format!("seq,author,files,insertions,deletions\n{rows}"))
     }

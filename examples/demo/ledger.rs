@@ -1,7 +1,7 @@
-//! What a shard's worker computes: totals per author, together with how far it has come.
+//! The result of a shard's worker: totals per author, and the position reached.
 //!
-//! A [`Ledger`] is its own checkpoint: the fenced store keeps totals and position as one text, so
-//! that an event is either in both or in neither. That is what makes the effect exactly-once.
+//! A [`Ledger`] is its own checkpoint. The fenced store saves totals and position as one value, so
+//! an event is reflected in both or in neither. This makes the effect exactly-once.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -34,7 +34,7 @@ impl Totals {
 /// The state of one shard: everything that has been folded into it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Ledger {
-    /// How many of the shard's events are folded: the place of the next one.
+    /// The number of events folded so far, which is also the index of the next one.
     pub(crate) folded: usize,
     /// A hash over the sequence numbers in the order of folding. Two ledgers agree on it only if
     /// the same events were folded, each once, in the same order.
@@ -43,7 +43,7 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// Nothing folded.
+    /// Creates an empty ledger.
     pub(crate) fn new() -> Self {
         Self {
             folded: 0,
@@ -69,7 +69,7 @@ impl Ledger {
     }
 }
 
-/// The ledgers of all shards, computed by one loop in one process: what the fleet must arrive at.
+/// Computes the ledgers of all shards in a single loop. The fleet must reach the same result.
 pub(crate) fn reference(shards: &[Vec<Event>]) -> Vec<Ledger> {
     let fold_all = |events: &Vec<Event>| {
         let mut ledger = Ledger::new();
@@ -81,7 +81,7 @@ pub(crate) fn reference(shards: &[Vec<Event>]) -> Vec<Ledger> {
     shards.iter().map(fold_all).collect()
 }
 
-/// Cuts the events: each goes to its author's shard, in order.
+/// Partitions the events by their author's shard, keeping their order.
 pub(crate) fn cut(events: Vec<Event>, shards: NonZeroU16) -> Vec<Vec<Event>> {
     let mut cut = vec![Vec::new(); usize::from(shards.get())];
     for event in events {
@@ -108,7 +108,7 @@ impl fmt::Display for Ledger {
     }
 }
 
-/// A text that is no ledger.
+/// The text is not a valid ledger.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BadLedger {
     #[error("line {line} of the ledger has too few words")]

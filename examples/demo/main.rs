@@ -1,18 +1,18 @@
 //! A fleet shares real work through joins, leaves, crashes, pauses and cuts; at the end its
 //! result is compared with that of a single process.
 //!
-//! `cargo run --release --example demo`; `-- --help` tells what can be asked for.
+//! Run it with `cargo run --release --example demo`. Add `-- --help` for the options.
 //!
-//! | module | its part |
+//! | module | purpose |
 //! |---|---|
-//! | `work` | the program of a user of the library: all that one writes to share such work |
+//! | `work` | all the code that a user of the library writes to share such work |
 //! | `memory` | the nodes that run it, as tasks of this process in virtual time |
 //! | `on_store` | the same on a store: a process for each node, in real time |
-//! | `postgres`, `redis` | what each does there, its `projection`, and where that is kept |
-//! | `faults`, `chaos` | what is done to them, and the doing |
-//! | `witness`, `moves`, `watch` | what is seen from outside |
+//! | `postgres`, `redis` | each node's work on that store (`projection`), and its storage |
+//! | `faults`, `chaos` | the fault schedule, and fault injection |
+//! | `witness`, `moves`, `watch` | observation of the fleet from outside |
 //! | `verdict` | the comparison with a single process |
-//! | `state`, `view`, `screen` | what the viewer sees |
+//! | `state`, `view`, `screen` | the display |
 
 #![cfg_attr(
     not(unix),
@@ -56,14 +56,14 @@ use crate::options::{Options, Place, Speed};
 use crate::run::{Ended, Run};
 use crate::screen::Screen;
 
-/// Exit code where the result is not that of a single process.
+/// Exit code if the result differs from that of a single process.
 const UNEQUAL: u8 = 1;
-/// Exit code where flags or input cannot be used, or there is no such store.
+/// Exit code if the flags or the input are invalid, or the store is not available.
 const UNUSABLE: u8 = 2;
-/// Exit code where the viewer or a signal ended the run.
+/// Exit code if the user or a signal interrupted the run.
 const INTERRUPTED: u8 = 130;
 
-/// How fast virtual time runs on a terminal, unless told.
+/// The default speed of virtual time on a terminal.
 const LIVE_SPEED: Speed = Speed::Times(10.0);
 
 fn main() -> ExitCode {
@@ -76,7 +76,7 @@ fn main() -> ExitCode {
         Ok(code) => code,
         Err(error) if is_closed_pipe(&error) => ExitCode::from(INTERRUPTED),
         Err(error) => {
-            // Where even this cannot be written, the exit code tells.
+            // If this write fails too, the exit code still reports the error.
             writeln!(io::stderr(), "error: {error:#}").ok();
             ExitCode::from(UNUSABLE)
         }
@@ -122,18 +122,18 @@ fn play_in_memory(run: Run, options: &Options) -> anyhow::Result<Ended> {
     };
     let speed = options.speed.unwrap_or(unless_told);
     let screen = screen(options, speed)?;
-    // Everything runs on this thread, in virtual time: so a seed replays its run.
+    // Everything runs on this thread in virtual time, so the same seed replays the same run.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .start_paused(true)
         .build()?;
-    // A signal ends the run from inside, so that the terminal is given back.
+    // The run handles signals itself, so that the terminal is restored.
     runtime.block_on(run.play(screen, speed, signal::terminate()))
 }
 
 #[cfg(unix)]
 fn play_on<G: on_store::Ground>(run: Run, url: &str, options: &Options) -> anyhow::Result<Ended> {
-    // The nodes end with the thread that has started them: all happens on this one.
+    // Nodes are killed when the thread that started them ends, so everything runs on this thread.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -150,14 +150,14 @@ fn screen(options: &Options, speed: Speed) -> io::Result<Screen> {
     }
 }
 
-/// Whether the output is a terminal on which a picture can be drawn, and may be.
+/// Whether to draw the live view: the output is a capable terminal, and the options allow it.
 fn is_live(options: &Options) -> bool {
     let can_draw =
         io::stdout().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb");
     can_draw && !options.plain
 }
 
-/// Whether the reader of our output has gone, as `head` does.
+/// Whether the reader of our output has closed the pipe, as `head` does.
 fn is_closed_pipe(error: &anyhow::Error) -> bool {
     let source = error.downcast_ref::<io::Error>();
     source.is_some_and(|source| source.kind() == io::ErrorKind::BrokenPipe)

@@ -28,7 +28,7 @@ use crate::world::World;
 /// How long a member lives without a heartbeat.
 pub(crate) const TTL: Duration = Duration::from_secs(6);
 
-/// How long a message between a node and the store takes: so that writes can be under way.
+/// The latency between a node and the store. It is not zero, so that writes can be in flight.
 const LATENCY: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_millis(5);
 
 /// How long a node may take to leave.
@@ -44,13 +44,13 @@ pub(crate) struct Tasks {
     shards: NonZeroU16,
     running: BTreeMap<String, Running>,
     leaving: Vec<JoinHandle<()>>,
-    /// How many names have been given.
+    /// The number of node names handed out so far.
     named: usize,
 }
 
-/// One node that runs.
+/// A running node.
 struct Running {
-    /// Tells it to leave.
+    /// Signals the node to leave.
     leave: Arc<Notify>,
     task: JoinHandle<()>,
 }
@@ -67,12 +67,12 @@ impl Tasks {
         }
     }
 
-    /// The line between a node and the store, and the node's processor.
+    /// The handle that controls a node's connection to the store, and its execution.
     fn link(&self, name: &str) -> Link {
         self.store.link(name)
     }
 
-    /// Tells a node to finish and leave. It does so in its own time.
+    /// Asks a node to drain and leave, without waiting for it.
     fn leave(&mut self, name: &str) {
         if let Some(running) = self.running.remove(name) {
             running.leave.notify_one();
@@ -80,7 +80,7 @@ impl Tasks {
         }
     }
 
-    /// From now on the node serves nobody; what it has sent may arrive late.
+    /// Records that the node has stopped working. Writes that it has sent may still arrive late.
     fn stop(&self, name: &str) {
         let now = self.world.now();
         let mut record = self.world.record();
@@ -159,7 +159,7 @@ impl Fleet for Tasks {
     }
 }
 
-/// What one node needs to run.
+/// The inputs of one node's task.
 struct Serve {
     world: World,
     store: MemoryStore,
@@ -195,7 +195,7 @@ impl Serve {
         Ok(node.shutdown().await?)
     }
 
-    /// Works on whatever shards are this node's, until the node is to leave.
+    /// Works on this node's shards until the node is asked to leave.
     async fn run_shards(&self, node: &Node) -> Result<(), RunError> {
         let (world, name) = (self.world.clone(), self.name.clone());
         let config = ShardConfig::new(KEYSPACE, self.shards.get()).drain_timeout(DRAIN);
@@ -206,7 +206,7 @@ impl Serve {
     }
 }
 
-/// What the store keeps, over a line on which nothing ever goes wrong.
+/// Accesses the stored checkpoints over a connection that has no faults.
 pub(crate) struct Checkpoints {
     backend: Backend,
     group: Group,
@@ -225,7 +225,7 @@ impl Checkpoints {
     async fn ledger(&self, shard: ShardId) -> anyhow::Result<Ledger> {
         let store = self.backend.checkpoints.as_ref();
         let store = store.context("the store keeps checkpoints")?;
-        // The last claim of all: nobody can write after it.
+        // Claim with the highest possible token, so that nobody can write afterwards.
         let token = FencingToken::new(NUMBER_LIMIT - 1);
         match store
             .load(&self.group, &self.keyspace, shard, token)
@@ -253,7 +253,7 @@ impl Store for Checkpoints {
             letter.token,
             Position::new(Ledger::new().to_string()),
         );
-        // Numbered higher than any save: so that it is the token that stops it.
+        // Use a number higher than that of any save, so that only the token can get it rejected.
         let answer = store.save(&late.number(NUMBER_LIMIT - 1)).await?;
         Ok(!matches!(answer, Save::Fenced { by: Some(by) } if by > letter.token))
     }

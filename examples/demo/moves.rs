@@ -1,33 +1,33 @@
-//! How many shards the planner moved, and how few would have done.
+//! Counts the shards that the planner moved, and the minimum that was necessary.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinator_node::MemberId;
 use coordinator_node::core::{Document, MemberIndex, Slot};
 
-/// Follows the assignment from document to document.
+/// Tracks changes of the assignment from one document to the next.
 #[derive(Debug, Default)]
 pub(crate) struct Moves {
-    /// Who has, or will get, each shard.
+    /// The current or next owner of each shard.
     targets: Vec<Target>,
     moved: usize,
     least: usize,
 }
 
-/// Where one shard is meant to be.
+/// The intended owner of one shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Target {
-    /// Never been anybody's.
+    /// The shard has never had an owner.
     New,
-    /// Its owner has ended, and nobody is chosen yet.
+    /// Its owner has ended, and no successor is chosen yet.
     Orphan,
-    /// This member's.
+    /// The shard is assigned to this member.
     Of(MemberId),
 }
 
 impl Moves {
-    /// Compares the next document with the one before. By LEAST-MOVED (rule S8) a change of the
-    /// members costs their excess over their quotas, and what nobody has.
+    /// Compares a document with the previous one. By LEAST-MOVED (rule S8), a membership change
+    /// moves only the shards that exceed a member's quota, and those without an owner.
     pub(crate) fn see(&mut self, document: &Document) {
         if self.targets.len() != document.slots.len() {
             self.targets = vec![Target::New; document.slots.len()];
@@ -60,12 +60,12 @@ impl Moves {
         self.targets = next;
     }
 
-    /// Shards that were sent from one member to another.
+    /// The number of shards moved from one member to another.
     pub(crate) fn moved(&self) -> usize {
         self.moved
     }
 
-    /// How few would have done, change by change.
+    /// The minimum number of moves, summed over all changes.
     pub(crate) fn least(&self) -> usize {
         self.least
     }
@@ -86,13 +86,13 @@ fn least(before: &[Target], next: &[Target]) -> usize {
     for (before, next) in before.iter().zip(next) {
         match owner(before).and_then(|id| held.get_mut(&id)) {
             Some(count) => *count += 1,
-            // One that stays an orphan in this step is counted when it finds its place.
+            // A shard that stays an orphan in this step is counted when it gets an owner.
             None if *before != Target::New && owner(next).is_some() => homeless += 1,
             None => {}
         }
     }
     let (quota, larger) = (next.len() / held.len(), next.len() % held.len());
-    // The larger quotas go to those who hold more: that moves the fewest.
+    // Giving the larger quotas to the members that hold more shards minimises the moves.
     let mut counts: Vec<usize> = held.into_values().collect();
     counts.sort_unstable_by(|a, b| b.cmp(a));
     let excess = counts.iter().enumerate().map(|(place, held)| {
@@ -109,7 +109,7 @@ mod tests {
 
     use super::*;
 
-    /// A document in which shard `i` is the `i`th letter's; a dot is nobody's.
+    /// Builds a document in which the `i`th letter owns shard `i`. A dot means no owner.
     fn document(owners: &str) -> Document {
         let shards = u16::try_from(owners.len()).unwrap();
         let layout = Layout::Fixed { shards };

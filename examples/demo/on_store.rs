@@ -1,11 +1,11 @@
 //! A run on a store: a process for each node, in real time.
 //!
-//! | module | its part |
+//! | module | purpose |
 //! |---|---|
-//! | `node` | what each process does |
-//! | `processes` | the fleet of them, and what is done to it |
-//! | `pretended` | a guard with a token that is not its own |
-//! | `said`, `reporter`, `recorder` | what they tell, the telling, and the listening |
+//! | `node` | the code that each process runs |
+//! | `processes` | starts the processes, and injects faults |
+//! | `pretended` | a fake guard with an arbitrary token |
+//! | `said`, `reporter`, `recorder` | the nodes' reports: their format, sender and receiver |
 
 mod node;
 mod pretended;
@@ -29,7 +29,7 @@ use crate::source::Source;
 use crate::watch::{Store, Watch};
 use crate::world::World;
 
-pub(crate) use node::{Desk, Setup, Tools, be_node, take_effort};
+pub(crate) use node::{Projector, Setup, Tools, be_node, take_effort};
 pub(crate) use pretended::{Pretended, lease_key};
 
 use processes::Processes;
@@ -48,35 +48,35 @@ const TTL: Duration = Duration::from_secs(3);
 /// How long a node may take to leave.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// How often the observer looks at what nobody tells it.
+/// The observer's polling interval for state that has no change notification.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// The faults that a process can suffer.
+/// The faults that can be injected into a process.
 const KINDS: [Fault; 4] = [Fault::Join, Fault::Leave, Fault::Crash, Fault::Pause];
 
-/// What a run has for itself in a store: made for it, and gone after it.
+/// The private schema or namespace of a run, created before the run and removed after it.
 pub(crate) trait Ground: Sized {
-    /// What the store is called.
+    /// The name of the store.
     const STORE: &'static str;
-    /// What such a ground is called there.
+    /// The store's term for it, such as "schema".
     const KIND: &'static str;
-    /// How the observer sees it.
+    /// The observer's access to the stored data.
     type Books: Store;
 
-    /// Connects, and makes a new one.
+    /// Connects, and creates a new one.
     fn make(url: &str) -> impl Future<Output = anyhow::Result<Self>>;
 
-    /// Its name, which no other has.
+    /// Its unique name.
     fn name(&self) -> &str;
 
     fn books(&self) -> Self::Books;
 
-    /// Removes it with all that is in it.
+    /// Removes it and everything in it.
     fn remove(self) -> impl Future<Output = anyhow::Result<()>>;
 }
 
-/// Lets a fleet of processes run, shows it, and judges it; unless `interrupted` ends first. Leaves
-/// nothing behind, unless it is told to keep the ground.
+/// Runs a fleet of processes, displays it, and checks the result, unless `interrupted` completes
+/// first. Removes the schema or namespace afterwards, unless asked to keep it.
 pub(crate) async fn play<G: Ground>(
     run: Run,
     url: &str,
@@ -84,7 +84,7 @@ pub(crate) async fn play<G: Ground>(
     screen: impl FnOnce() -> io::Result<Screen>,
     interrupted: impl Future<Output = ()>,
 ) -> anyhow::Result<Ended> {
-    // What goes wrong here is to be read on a plain terminal.
+    // Do this before the live view starts, so that an error is readable on the terminal.
     let ground = G::make(url).await?;
     let played = match screen() {
         Ok(screen) => play_in(&ground, run, url, options, screen, interrupted).await,

@@ -1,4 +1,4 @@
-//! What the command line may say.
+//! The command-line options.
 
 use std::fmt;
 use std::num::NonZeroU16;
@@ -10,13 +10,13 @@ use clap::Parser;
 /// The input that comes with the demo.
 pub(crate) const DEFAULT_INPUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/commits.csv");
 
-/// The most nodes: each is a whole member with its own heartbeat, all on one thread.
+/// The node limit. Each node is a full member with its own heartbeat, and all run on one thread.
 const MAX_NODES: u16 = 100;
 
-/// The most shards: each is a task, and all run on one thread. The library takes 65,535.
+/// The shard limit. Each shard is a task, and all run on one thread. The library allows 65,535.
 const MAX_SHARDS: u16 = 4_096;
 
-/// The slowest pace, and the fastest that is told from `max`.
+/// The slowest speed, and the fastest that can be distinguished from `max`.
 const MIN_SPEED: f64 = 0.001;
 const MAX_SPEED: f64 = 10_000.0;
 
@@ -87,9 +87,9 @@ pub(crate) enum Place<'a> {
 }
 
 impl<'a> Place<'a> {
-    /// Where a URL leads.
+    /// Determines the store from a URL.
     pub(crate) fn at(url: &'a str) -> Result<Self, BadOption> {
-        // No message shows the URL: there may be a password in it.
+        // No message shows the URL, because it may contain a password.
         match url.split_once(':') {
             Some(("memory", _)) => Ok(Self::Memory),
             Some(("postgres" | "postgresql", _)) => Ok(Self::Postgres(url)),
@@ -115,7 +115,7 @@ impl Options {
 /// How fast virtual time runs.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Speed {
-    /// So many virtual seconds per real second.
+    /// This many virtual seconds per real second.
     Times(f64),
     /// As fast as the machine can.
     Max,
@@ -130,7 +130,7 @@ impl fmt::Display for Speed {
     }
 }
 
-/// A value that a flag does not take.
+/// An invalid value for a flag.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BadOption {
     #[error("allowed is a whole number from 1 to {most}")]

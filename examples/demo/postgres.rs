@@ -1,13 +1,13 @@
-//! A run on Postgres: in a schema of its own.
+//! A run on Postgres, in its own schema.
 //!
-//! | module | its part |
+//! | module | purpose |
 //! |---|---|
-//! | `projection` | the program of a user of the library: all that one writes to share such work |
+//! | `projection` | all the code that a user of the library writes to share such work |
 //! | `books`, `schema` | the tables, and the schema that they are in |
 
 mod books;
 mod projection;
 mod schema;
 
-pub(crate) use projection::Desk;
+pub(crate) use projection::Projector;
 pub(crate) use schema::Schema;

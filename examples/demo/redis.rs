@@ -1,14 +1,14 @@
-//! A run on Redis: in a namespace of its own.
+//! A run on Redis, in its own namespace.
 //!
-//! | module | its part |
+//! | module | purpose |
 //! |---|---|
-//! | `projection` | the program of a user of the library: all that one writes to share such work |
+//! | `projection` | all the code that a user of the library writes to share such work |
 //! | `books` | the keys that it writes to |
-//! | `namespace` | what they are under |
+//! | `namespace` | the namespace of those keys |
 
 mod books;
 mod namespace;
 mod projection;
 
 pub(crate) use namespace::Namespace;
-pub(crate) use projection::Desk;
+pub(crate) use projection::Projector;

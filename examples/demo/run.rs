@@ -29,29 +29,29 @@ const SPAN: Duration = Duration::from_secs(200);
 /// How long the fleet may then take to fold what is left, before it counts as stuck.
 const PATIENCE: Duration = Duration::from_mins(10);
 
-/// How often the observer looks at what nobody tells it.
+/// The observer's polling interval for state that has no change notification.
 const LOOK: Duration = Duration::from_millis(10);
 
-/// How a run came to its end.
+/// How a run ended.
 pub(crate) enum Ended {
     Judged(Verdict),
-    /// By the viewer, or by a signal.
+    /// The user or a signal interrupted it.
     Interrupted,
 }
 
-/// A run that can begin.
+/// A prepared run.
 pub(crate) struct Run {
     pub(crate) seed: u64,
     pub(crate) nodes: NonZeroU16,
     pub(crate) shards: NonZeroU16,
     faults: bool,
     pub(crate) events: Vec<Vec<Event>>,
-    /// What the fleet will have to arrive at, shard by shard.
+    /// The expected result of each shard.
     pub(crate) expected: Vec<Ledger>,
 }
 
 impl Run {
-    /// Reads the input, and computes in this process what the fleet will have to arrive at.
+    /// Reads the input, and computes the expected result in this process.
     pub(crate) fn prepare(options: &Options) -> anyhow::Result<Self> {
         let events = ledger::cut(input::read(&options.input)?, options.shards);
         Ok(Self {
@@ -64,17 +64,18 @@ impl Run {
         })
     }
 
-    /// The kinds of faults to play, of those that a fleet can suffer.
+    /// Selects the kinds of faults to inject, from those that the fleet supports.
     pub(crate) fn kinds(&self, all: &'static [Fault]) -> &'static [Fault] {
         if self.faults { all } else { &[] }
     }
 
-    /// When which of them hits.
+    /// Computes the fault schedule.
     pub(crate) fn schedule(&self, kinds: &[Fault], span: Duration, ttl: Duration) -> Vec<Planned> {
         faults::schedule(self.seed, kinds, span, ttl)
     }
 
-    /// Lets a fleet run in this process, shows it, and judges it; unless `interrupted` ends first.
+    /// Runs a fleet in this process, displays it, and checks the result, unless `interrupted`
+    /// completes first.
     pub(crate) async fn play(
         self,
         screen: Screen,
@@ -109,7 +110,7 @@ impl Run {
         stage.play(director, interrupted).await
     }
 
-    /// Here a shard's totals are its checkpoint.
+    /// With the memory backend, a shard's totals are stored in its checkpoint.
     fn check_checkpoints(&self) -> anyhow::Result<()> {
         for (shard, ledger) in self.expected.iter().enumerate() {
             let bytes = ledger.to_string().len();
@@ -125,18 +126,18 @@ impl Run {
     }
 }
 
-/// Where a run is seen and judged.
+/// Displays a run, and checks its result.
 pub(crate) struct Stage {
     pub(crate) world: World,
     pub(crate) camera: Camera,
     pub(crate) screen: Screen,
     pub(crate) expected: Vec<Ledger>,
-    /// The kinds of faults that are played.
+    /// The kinds of faults that are injected.
     pub(crate) kinds: &'static [Fault],
 }
 
 impl Stage {
-    /// Plays a run to its verdict, or until `interrupted`. Nothing of it is left running.
+    /// Plays a run to its verdict, or until `interrupted`. Leaves nothing running.
     pub(crate) async fn play<F: Fleet, S: Store>(
         mut self,
         director: Director<F, S>,
@@ -151,7 +152,7 @@ impl Stage {
         drop(self.screen);
         if !playing.is_finished() {
             playing.abort();
-            // It was told to stop: that it did is all there is to know.
+            // The task was told to stop, so its result does not matter.
             playing.await.ok();
         }
         let Some(found) = found? else {
@@ -165,7 +166,7 @@ impl Stage {
         })))
     }
 
-    /// Shows the run until it has ended. `None`: the viewer has seen enough.
+    /// Displays the run until it ends. Returns `None` if the user quits.
     async fn watch(
         &mut self,
         playing: &mut JoinHandle<anyhow::Result<Vec<Ledger>>>,

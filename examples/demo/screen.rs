@@ -1,4 +1,4 @@
-//! Where a run is shown: on a live screen, or as lines.
+//! Displays a run, as a live view or as plain lines.
 
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
@@ -13,10 +13,10 @@ use crate::view;
 /// Frames per real second.
 const FRAMES: f64 = 20.0;
 
-/// Virtual time between two looks where nothing sets the pace.
+/// Virtual time between two snapshots at unlimited speed.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// What the viewer wants.
+/// Whether the user wants to continue or quit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wish {
     GoOn,
@@ -34,14 +34,14 @@ enum Surface {
     Lines(Lines<Box<dyn Write>>),
 }
 
-/// How virtual time follows real time.
+/// The relation between virtual and real time.
 struct Pace {
     began: Instant,
     times: f64,
 }
 
 impl Screen {
-    /// A live view. The terminal is given back when this is dropped, and in a panic.
+    /// Opens a live view. The terminal is restored on drop, and on a panic.
     pub(crate) fn live(speed: Speed) -> io::Result<Self> {
         Ok(Self {
             surface: Surface::Live(ratatui::try_init()?),
@@ -49,7 +49,7 @@ impl Screen {
         })
     }
 
-    /// Plain lines, written there.
+    /// Writes plain lines to `out`.
     pub(crate) fn lines(speed: Speed, out: impl Write + 'static) -> Self {
         Self {
             surface: Surface::Lines(Lines::new(Box::new(out))),
@@ -57,7 +57,7 @@ impl Screen {
         }
     }
 
-    /// Virtual time from one picture to the next.
+    /// Virtual time from one frame to the next.
     pub(crate) fn step(&self) -> Duration {
         match &self.pace {
             None => LOOK,
@@ -65,8 +65,8 @@ impl Screen {
         }
     }
 
-    /// Shows the state, and blocks until its moment has come in real time too. Nothing else is to
-    /// be done meanwhile: in virtual time no moment passes.
+    /// Shows the state, and blocks until real time has caught up with it. Blocking is harmless,
+    /// because no virtual time passes meanwhile.
     pub(crate) fn show(&mut self, state: &State) -> io::Result<Wish> {
         let wait = self
             .pace
@@ -106,7 +106,7 @@ impl Pace {
         }
     }
 
-    /// How long real time still has to go until it is as late as virtual time.
+    /// Returns the real time left until it catches up with virtual time.
     fn wait(&self, now: Duration) -> Duration {
         let due = Duration::from_secs_f64(now.as_secs_f64() / self.times);
         due.saturating_sub(self.began.elapsed())
@@ -121,7 +121,7 @@ fn wait_for_key(wait: Duration) -> io::Result<Wish> {
         if !event::poll(left)? {
             return Ok(Wish::GoOn);
         }
-        // Other events are a resize at most: the next picture fits.
+        // Other events need no handling. After a resize, the next frame uses the new size.
         if let Event::Key(key) = event::read()?
             && ends_the_run(key)
         {
@@ -140,7 +140,7 @@ fn ends_the_run(key: KeyEvent) -> bool {
     quit && key.kind == KeyEventKind::Press
 }
 
-/// What has been printed so far, and where.
+/// The plain-line output, and how much of the run it has printed.
 struct Lines<W> {
     out: W,
     log: usize,
@@ -162,7 +162,7 @@ impl<W: Write> Lines<W> {
             writeln!(out, "{:>7.2} {}", line.at.as_secs_f64(), line.text)?;
         }
         self.log = state.log.len();
-        // Ten lines in all: one whenever another tenth is saved.
+        // Print a line for each tenth of the events that is saved.
         let tenths = state.saved * 10 / state.total.max(1);
         if tenths > self.tenths {
             self.tenths = tenths;

@@ -1,4 +1,5 @@
-//! The log of events that the shards' workers read: by shard, each event from its time on.
+//! The event log that the workers read. It is partitioned by shard, and each event becomes
+//! available at its own time.
 
 use std::time::Duration;
 
@@ -6,19 +7,19 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::input::Event;
 
-/// The most events handed out at once: what may have to be folded again after a crash.
+/// The maximum batch size, which is also the most that is folded again after a crash.
 const BATCH: usize = 16;
 
-/// All events, cut into shards. The `n`th of them all is there from its share of the span on.
+/// All events, partitioned by shard. They become available evenly over the span.
 #[derive(Debug)]
 pub(crate) struct Source {
     began: Instant,
-    /// When each of all events appears, in their order.
+    /// The time at which each event becomes available, in event order.
     times: Vec<Duration>,
     shards: Vec<Vec<Timed>>,
 }
 
-/// An event, and how long after the beginning it appears.
+/// An event, and the time since the start at which it becomes available.
 #[derive(Debug)]
 pub(crate) struct Timed {
     pub(crate) event: Event,
@@ -31,7 +32,7 @@ impl Source {
         let mut order: Vec<u64> = shards.iter().flatten().map(|event| event.seq).collect();
         order.sort_unstable();
         let total = order.len().max(1);
-        // In f64 a place is exact, and a span of minutes is to the nanosecond.
+        // An f64 holds an index exactly, and a span of minutes to the nanosecond.
         #[expect(clippy::cast_precision_loss, reason = "events are fewer than 2^52")]
         let time = |place: usize| span.mul_f64(place as f64 / total as f64);
         let timed = |event: Event| Timed {
@@ -46,8 +47,8 @@ impl Source {
         }
     }
 
-    /// The shard's events from `folded` on, once there is one. After the last it waits for ever.
-    /// Cancel safe: it hands out nothing that it would have to remember.
+    /// Waits for the shard's next events, starting at index `folded`. After the last event it waits
+    /// forever. Cancel safe, because it keeps no state.
     pub(crate) async fn next_batch(&self, shard: usize, folded: usize) -> &[Timed] {
         let left = self.shards[shard].get(folded..).unwrap_or_default();
         let Some(first) = left.first() else {
@@ -59,18 +60,18 @@ impl Source {
         &left[..there.min(BATCH)]
     }
 
-    /// How many events of all shards are there by now.
+    /// The number of events available so far, in all shards.
     pub(crate) fn released(&self) -> usize {
         let passed = self.began.elapsed();
         self.times.partition_point(|after| *after <= passed)
     }
 
-    /// How many events there will be.
+    /// The total number of events.
     pub(crate) fn total(&self) -> usize {
         self.times.len()
     }
 
-    /// How many events a shard will have in the end.
+    /// The total number of events in a shard.
     pub(crate) fn len(&self, shard: usize) -> usize {
         self.shards[shard].len()
     }

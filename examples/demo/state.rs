@@ -1,4 +1,4 @@
-//! What there is to see at one moment: plain data, from which the view is drawn.
+//! A snapshot of the run: the plain data from which the view is drawn.
 
 use std::time::Duration;
 
@@ -6,28 +6,28 @@ use std::time::Duration;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct State {
     pub(crate) seed: u64,
-    /// The pace or the place, as words.
+    /// A label for the speed or the store.
     pub(crate) pace: String,
     /// Virtual time since the beginning.
     pub(crate) now: Duration,
     /// How long events keep coming.
     pub(crate) span: Duration,
-    /// Events that exist by now, that are saved, and that there will be.
+    /// The numbers of events that are available so far, that are saved, and in total.
     pub(crate) released: usize,
     pub(crate) saved: usize,
     pub(crate) total: usize,
-    /// Events saved per virtual second, of late.
+    /// The recent rate of saved events, per virtual second.
     pub(crate) rate: f64,
-    /// Who plans, under which token.
+    /// The current planner and its token.
     pub(crate) planner: Option<(String, u64)>,
-    /// How many terms of planners there were.
+    /// The number of planner terms so far.
     pub(crate) terms: usize,
     pub(crate) hand_offs: usize,
     pub(crate) refused: usize,
     pub(crate) overlaps: usize,
     pub(crate) nodes: Vec<NodeState>,
     pub(crate) shards: Vec<ShardState>,
-    /// What happened, oldest first.
+    /// The log of the run, oldest first.
     pub(crate) log: Vec<LogLine>,
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct NodeState {
     pub(crate) saved: usize,
 }
 
-/// What a node is doing, or what has been done to it.
+/// A node's activity, or the fault that affects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
     Joining,
@@ -61,7 +61,7 @@ pub(crate) enum Phase {
 }
 
 impl Phase {
-    /// One word for people.
+    /// A one-word label for display.
     pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Joining => "joining",
@@ -87,13 +87,13 @@ pub(crate) struct ShardState {
 }
 
 impl ShardState {
-    /// How much of it is saved, 0 to 1. One without events is done.
+    /// The saved fraction, from 0 to 1. A shard without events counts as done.
     pub(crate) fn fraction(&self) -> f64 {
         fraction(self.saved, self.total)
     }
 }
 
-/// `part` of `whole`, 0 to 1; all of nothing is 1.
+/// Returns `part / whole`, from 0 to 1, or 1 if `whole` is 0.
 #[expect(clippy::cast_precision_loss, reason = "drawn with a few digits")]
 pub(crate) fn fraction(part: usize, whole: usize) -> f64 {
     match whole {
@@ -102,7 +102,7 @@ pub(crate) fn fraction(part: usize, whole: usize) -> f64 {
     }
 }
 
-/// Something that happened.
+/// One entry of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LogLine {
     pub(crate) at: Duration,
@@ -110,16 +110,16 @@ pub(crate) struct LogLine {
     pub(crate) text: String,
 }
 
-/// What kind of news it is.
+/// The category of a log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tone {
-    /// Somebody comes, or comes back.
+    /// A node joins or recovers.
     Good,
-    /// Something was done to somebody.
+    /// A fault was injected.
     Bad,
-    /// The fleet deals with it.
+    /// The fleet reacts.
     Plain,
-    /// A promise is broken.
+    /// A guarantee was violated.
     Wrong,
 }
 
@@ -129,13 +129,13 @@ pub(crate) fn minutes(span: Duration) -> String {
     format!("{}:{:02}", seconds / 60, seconds % 60)
 }
 
-/// So many of a thing: `1 shard`, `1,000 shards`.
+/// Formats a count with its noun: `1 shard`, `1,000 shards`.
 pub(crate) fn counted(number: usize, thing: &str) -> String {
     let plural = if number == 1 { "" } else { "s" };
     format!("{} {thing}{plural}", thousands(number))
 }
 
-/// A number with its thousands set apart: `9,208`.
+/// Formats a number with thousands separators: `9,208`.
 pub(crate) fn thousands(number: usize) -> String {
     let digits = number.to_string();
     let mut text = String::new();

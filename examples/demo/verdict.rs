@@ -1,4 +1,4 @@
-//! The verdict: what the fleet computed and how, against a single process.
+//! Compares the fleet's result with that of a single process, and checks the guarantees.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use crate::ledger::Ledger;
 use crate::state::{counted, thousands};
 use crate::world::Record;
 
-/// What is found out at the end.
+/// The outcome of the final checks.
 #[derive(Debug, Clone)]
 pub(crate) struct Verdict {
     /// One line for each thing that was compared or counted.
@@ -16,18 +16,18 @@ pub(crate) struct Verdict {
 
 #[derive(Debug, Clone)]
 struct Finding {
-    /// `None`: a figure, that may be what it will.
+    /// Whether the check passed. `None` for a figure that is only informational.
     right: Option<bool>,
     text: String,
 }
 
-/// Everything that a verdict rests on.
+/// The inputs of a verdict.
 pub(crate) struct Evidence<'a> {
     pub(crate) record: &'a Record,
-    /// What a single process computed, and what the store holds.
+    /// The result of a single process, and the result in the store.
     pub(crate) expected: &'a [Ledger],
     pub(crate) found: &'a [Ledger],
-    /// The kinds of faults that were played.
+    /// The kinds of faults that were injected.
     pub(crate) faults: &'a [Fault],
 }
 
@@ -42,7 +42,7 @@ impl Verdict {
         Self { findings }
     }
 
-    /// Whether every promise was kept.
+    /// Whether every guarantee held.
     pub(crate) fn is_equal(&self) -> bool {
         self.findings
             .iter()
@@ -136,14 +136,14 @@ fn overlaps(evidence: &Evidence<'_>) -> Finding {
     checked(overlaps == 0, text)
 }
 
-/// Some must have been tried.
+/// At least one late write must have been tried and rejected.
 fn late_writes(evidence: &Evidence<'_>) -> Finding {
     let refused = evidence.record.witness.figures().refused;
     let text = counted(refused, "late write") + " of stopped nodes refused";
     checked(refused > 0, text)
 }
 
-/// Each kind of fault must have hit, and all but joins must have hit somebody who owned shards.
+/// Each kind of fault must have occurred, and all but joins must have hit a node that owned shards.
 fn faults(evidence: &Evidence<'_>) -> Finding {
     let mut right = true;
     let words = evidence.faults.iter().map(|fault| {
@@ -188,7 +188,7 @@ fn figures(evidence: &Evidence<'_>) -> [Finding; 3] {
     ]
 }
 
-/// The first broken promises in words: enough to see what happened.
+/// Describes the first few violations, which are enough to see what happened.
 fn violations(evidence: &Evidence<'_>) -> Vec<Finding> {
     const SHOWN: usize = 20;
     let violations = evidence.record.witness.violations();

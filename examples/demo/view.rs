@@ -1,7 +1,7 @@
 //! The live view: a pure function of a [`State`].
 //!
-//! Its heart is a map with a row for each node and a column for each shard: that a shard has one
-//! owner is to be seen as one block in each column.
+//! Its main part is a map with a row for each node and a column for each shard. A shard has one
+//! owner, so each column shows one block.
 
 mod map;
 #[cfg(test)]
@@ -18,7 +18,7 @@ use crate::state::{LogLine, State, Tone, fraction, minutes, thousands};
 /// Below this there is room for a few lines of text only.
 const SMALL: (u16, u16) = (60, 14);
 
-/// From this on the log stands beside the map, and each shard has a bar of its own.
+/// From this size on, the log is beside the map, and each shard has its own bar.
 const LARGE: (u16, u16) = (130, 30);
 
 /// Draws the state, in whatever room there is.
@@ -99,7 +99,7 @@ fn header(frame: &mut Frame<'_>, area: Rect, state: &State) {
     frame.render_widget(facts_line(state), facts);
 }
 
-/// How much is saved (full), and how much exists by now (half tone).
+/// A progress bar of the saved events (solid) and the available events (shaded).
 fn progress_line(state: &State, width: u16) -> Line<'static> {
     let label = " commits ";
     let figures = format!(
@@ -142,7 +142,7 @@ fn facts_line(state: &State) -> Line<'static> {
 
 /// A bar for each shard: in few columns of long bars, or in many where there are many shards.
 fn shard_bars(frame: &mut Frame<'_>, area: Rect, state: &State) {
-    /// What stands beside a bar, and the least room for it.
+    /// The width of the text beside a bar, and the minimum width of the bar.
     const BESIDE: usize = 20;
     const LEAST: usize = 10;
     let block = panel(" shards ");
@@ -205,7 +205,7 @@ fn panel(title: &'static str) -> Block<'static> {
         .title(Span::from(title).bold().white())
 }
 
-/// So many of `room` cells are this fraction. Never all of them before it is whole.
+/// Converts a fraction to a number of cells out of `room`. Only a fraction of 1 fills all cells.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,

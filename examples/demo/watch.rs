@@ -1,5 +1,5 @@
-//! Watches the store from outside: who plans, and how shards are assigned; and tries the late
-//! writes of members that were stopped.
+//! Observes the planner and the shard assignment in the store, and attempts the late writes of
+//! stopped members.
 
 use std::time::Duration;
 
@@ -14,19 +14,19 @@ use crate::state::{Tone, counted};
 use crate::witness::Letter;
 use crate::world::World;
 
-/// How often it looks at what it is told of.
+/// The fallback polling interval for state that has change notifications.
 const POLL: Duration = Duration::from_secs(1);
 
-/// What the fleet writes to.
+/// The store that the fleet writes to.
 pub(crate) trait Store: Send + Sync + 'static {
-    /// A connection of the observer's own.
+    /// The observer's own connection.
     fn backend(&self) -> &Backend;
 
-    /// Writes as a stopped member may have, whose write the network delivers only now. Says whether
-    /// that was accepted, which it must not be.
+    /// Simulates a delayed write of a stopped member. Returns whether the store accepted it, which
+    /// would be a violation.
     fn write_late(&self, letter: &Letter) -> impl Future<Output = anyhow::Result<bool>> + Send;
 
-    /// What is kept in the end, shard by shard. Nobody can write after it.
+    /// Reads the final ledger of each shard. Nobody can write afterwards.
     fn ledgers(&self, shards: usize) -> impl Future<Output = anyhow::Result<Vec<Ledger>>> + Send;
 }
 
@@ -34,7 +34,7 @@ pub(crate) trait Store: Send + Sync + 'static {
 pub(crate) struct Watch<S> {
     world: World,
     store: S,
-    /// How often it looks at what nobody tells it.
+    /// The polling interval for state that has no change notification.
     look: Duration,
     group: Group,
     keyspace: Keyspace,
@@ -51,7 +51,7 @@ impl<S: Store> Watch<S> {
         }
     }
 
-    /// Looks for ever.
+    /// Observes until it is cancelled or fails.
     pub(crate) async fn run(&self) -> anyhow::Result<()> {
         tokio::try_join!(self.follow_documents(), self.look_around()).map(drop)
     }
@@ -64,7 +64,7 @@ impl<S: Store> Watch<S> {
         }
     }
 
-    /// Sees every document: the store tells of each change, and answers us at once.
+    /// Sees every document, because the store notifies of each change and answers us at once.
     async fn follow_documents(&self) -> anyhow::Result<()> {
         let store = self.store.backend().assignments.as_ref();
         let store = store.context("the store keeps assignments")?;
@@ -121,8 +121,8 @@ impl<S: Store> Watch<S> {
         Ok(())
     }
 
-    /// A stopped member may have sent a write that the network delivers only now. It carries a
-    /// token that was right once, and would wipe out what has been folded since.
+    /// Attempts the delayed writes of stopped members. Each carries a token that was valid once,
+    /// and would overwrite later progress if it were accepted.
     async fn send_letters(&self) -> anyhow::Result<()> {
         let letters = self.world.record().witness.letters();
         for letter in letters {
@@ -133,7 +133,7 @@ impl<S: Store> Watch<S> {
         Ok(())
     }
 
-    /// What the store holds in the end, shard by shard.
+    /// Reads the final ledger of each shard from the store.
     pub(crate) async fn ledgers(&self) -> anyhow::Result<Vec<Ledger>> {
         let shards = self.world.record().draining.len();
         self.store.ledgers(shards).await

@@ -1,20 +1,20 @@
-//! Sees everything, as nobody in a real fleet can: who works on which shard at what true time,
-//! and what the store accepted. The verdict rests on it.
+//! Records which member works on which shard in true time, and which writes the store accepted. No
+//! node of a real fleet has this global view. The verdict is based on it.
 
 use std::time::Duration;
 
 use coordinator_node::FencingToken;
 
-/// Names one tenure.
+/// Identifies one tenure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TenureId(usize);
 
-/// How the witness knows whether a member may believe that a shard is its own. True time: a frozen
-/// member does not ask, so we do.
+/// How the witness learns whether a member still trusts its lease on a shard. A frozen member does
+/// not check its lease, so the witness checks it in true time.
 pub(crate) enum Trust {
-    /// By asking it, now: it is in this process.
+    /// The member is in this process, so the witness asks it directly.
     Asked(Box<dyn Fn() -> bool + Send>),
-    /// Until then, as it has told from another process.
+    /// The member is in another process, and has reported this deadline.
     Told(Duration),
 }
 
@@ -27,24 +27,24 @@ impl Trust {
     }
 }
 
-/// One member's time with one shard, from the start of its work to the end of it.
+/// The period in which one member works on one shard.
 struct Tenure {
     shard: usize,
     member: String,
     token: FencingToken,
     began: Duration,
     trust: Trust,
-    /// The place in the shard's log from which it worked. None before its claim is answered.
+    /// The position in the shard's log at which it started. `None` until its claim is answered.
     claimed: Option<usize>,
     /// Events folded since the last save.
     in_hand: usize,
     /// When its work stopped or froze.
     stopped: Option<Duration>,
-    /// Whether the work has really ended: it will never do anything again.
+    /// Whether the work has ended for good, as opposed to being frozen.
     ended: bool,
     /// Whether it ended because it was asked to, with everything saved.
     drained: bool,
-    /// Whether a write with its token is still to be tried.
+    /// Whether a late write with its token is still to be attempted.
     letter: bool,
 }
 
@@ -56,29 +56,29 @@ pub(crate) struct Letter {
     pub(crate) token: FencingToken,
 }
 
-/// What was seen of one shard.
+/// The observations of one shard.
 #[derive(Default)]
 struct Shard {
     /// Its tenures, oldest first.
     tenures: Vec<usize>,
-    /// How far the store is known to be.
+    /// The highest position known to be saved.
     saved: usize,
 }
 
 /// Figures of the whole run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Figures {
-    /// Shards that went on at another member, or at the same in a new life.
+    /// Shards that passed to another member, or to a new incarnation of the same member.
     pub(crate) hand_offs: usize,
-    /// Those of them where the old owner had finished in good order.
+    /// The hand-offs in which the old owner had drained cleanly.
     pub(crate) drained: usize,
-    /// The longest time for which a shard that had an owner had none at work.
+    /// The longest time for which a previously owned shard had no working owner.
     pub(crate) longest_unowned: Duration,
-    /// Events folded, those folded again after an unsaved end included.
+    /// Events folded, including those folded again because they had not been saved.
     pub(crate) folded: usize,
     /// Late writes of stopped members that the store refused.
     pub(crate) refused: usize,
-    /// Moments at which two members could believe that they own a shard.
+    /// The number of times that two members could both believe that they owned a shard.
     pub(crate) overlaps: usize,
 }
 
@@ -87,12 +87,12 @@ pub(crate) struct Witness {
     tenures: Vec<Tenure>,
     shards: Vec<Shard>,
     figures: Figures,
-    /// Broken promises, in words.
+    /// Descriptions of the violated guarantees.
     violations: Vec<String>,
 }
 
 impl Witness {
-    /// Nothing seen yet.
+    /// Creates an empty record.
     pub(crate) fn new(shards: u16) -> Self {
         Self {
             tenures: Vec::new(),
@@ -102,7 +102,7 @@ impl Witness {
         }
     }
 
-    /// A member begins to work on a shard.
+    /// Records that a member begins to work on a shard.
     pub(crate) fn begins(
         &mut self,
         now: Duration,
@@ -146,7 +146,7 @@ impl Witness {
         }
     }
 
-    /// A tenure tells that it trusts for longer. It may say so late, when another has begun.
+    /// Records an extended trust deadline. The report may arrive after another tenure has begun.
     pub(crate) fn told(&mut self, TenureId(id): TenureId, until: Duration) {
         let tenure = &mut self.tenures[id];
         let Trust::Told(before) = tenure.trust else {
@@ -172,7 +172,7 @@ impl Witness {
             return;
         };
         let last = &self.tenures[*last];
-        // Work that failed is begun again under the same grant: that is no hand-off.
+        // Failed work is retried under the same grant, which is not a hand-off.
         if last.token != token {
             self.figures.hand_offs += 1;
             self.figures.drained += usize::from(last.drained);
@@ -181,7 +181,7 @@ impl Witness {
         self.figures.longest_unowned = self.figures.longest_unowned.max(unowned);
     }
 
-    /// The store answered a tenure's claim: it works on from `place`.
+    /// Records that the store answered a tenure's claim, and that the work resumes from `place`.
     pub(crate) fn claimed(&mut self, TenureId(id): TenureId, place: usize) {
         let tenure = &mut self.tenures[id];
         tenure.claimed = Some(place);
@@ -192,17 +192,17 @@ impl Witness {
                 tenure.shard, tenure.member, shard.saved
             ));
         }
-        // More than we know of: a save whose answer its sender did not live to see.
+        // The position is higher than ours if an owner died before it saw the answer to a save.
         shard.saved = shard.saved.max(place);
     }
 
-    /// A tenure has folded one more event.
+    /// Records that a tenure has folded one more event.
     pub(crate) fn folded(&mut self, TenureId(id): TenureId) {
         self.figures.folded += 1;
         self.tenures[id].in_hand += 1;
     }
 
-    /// The store has accepted a tenure's events up to `place`.
+    /// Records that the store has accepted a tenure's events up to `place`.
     pub(crate) fn saved(&mut self, TenureId(id): TenureId, place: usize) {
         let tenure = &mut self.tenures[id];
         let from = place - tenure.in_hand.min(place);
@@ -213,7 +213,8 @@ impl Witness {
             .map(|other| self.tenures[*other].claimed)
             .any(|claimed| claimed.is_some());
         let right = if superseded {
-            // Accepted before the later claim, answered after it: then that claim saw it.
+            // If the save was accepted before the later claim but answered after it, that claim saw
+            // it.
             place <= shard.saved
         } else {
             from == shard.saved
@@ -228,10 +229,10 @@ impl Witness {
         shard.saved = shard.saved.max(place);
     }
 
-    /// A tenure's work has ended; `drained`: in good order, because it was asked to.
+    /// Records the end of a tenure's work. `drained` means that it ended cleanly, on request.
     pub(crate) fn ended(&mut self, now: Duration, TenureId(id): TenureId, drained: bool) {
         let tenure = &mut self.tenures[id];
-        // What is dropped after it has drained has ended already.
+        // A tenure that is dropped after draining has already ended.
         if !tenure.ended {
             tenure.ended = true;
             tenure.drained = drained;
@@ -239,15 +240,15 @@ impl Witness {
         }
     }
 
-    /// A member was frozen or killed: it serves nobody from now on.
+    /// Records that a member was frozen or killed, and does no work from now on.
     pub(crate) fn stopped(&mut self, now: Duration, member: &str) {
         for tenure in self.open_tenures(member) {
             tenure.stopped.get_or_insert(now);
         }
     }
 
-    /// A member is about to be cut off from the store, frozen or killed: what it has sent may
-    /// arrive late.
+    /// Records that a member is about to be cut off from the store, frozen or killed, so its writes
+    /// may arrive late.
     pub(crate) fn may_write_late(&mut self, member: &str) {
         for tenure in self.open_tenures(member) {
             tenure.letter = tenure.claimed.is_some();
@@ -259,7 +260,7 @@ impl Witness {
         self.tenures.iter_mut().filter(open)
     }
 
-    /// What a member is working on.
+    /// Returns a member's current work.
     pub(crate) fn at_work(&self, member: &str) -> Hit {
         let works = |tenure: &&Tenure| tenure.member == member && tenure.stopped.is_none();
         let mut hit = Hit::default();
@@ -270,7 +271,7 @@ impl Witness {
         hit
     }
 
-    /// The late writes that can be tried now, each once: a later owner has claimed the shard.
+    /// Returns each late write once, as soon as a later owner has claimed its shard.
     pub(crate) fn letters(&mut self) -> Vec<Letter> {
         let mut letters = Vec::new();
         for shard in &self.shards {
@@ -293,7 +294,7 @@ impl Witness {
         letters
     }
 
-    /// The store refused a late write because of a higher token, or did not.
+    /// Records whether the store rejected a late write because of a higher token.
     pub(crate) fn letter_answered(&mut self, letter: &Letter, refused: bool) {
         if refused {
             self.figures.refused += 1;
@@ -305,12 +306,12 @@ impl Witness {
         }
     }
 
-    /// A promise was broken, as somebody else has seen.
+    /// Records a violation that was detected elsewhere.
     pub(crate) fn violated(&mut self, what: String) {
         self.violations.push(what);
     }
 
-    /// Who works on a shard, or is frozen in mid-work and not yet replaced.
+    /// The member that works on a shard, or is frozen in mid-work and not yet replaced.
     pub(crate) fn owner(&self, shard: usize) -> Option<&str> {
         let last = self.shards[shard].tenures.last()?;
         let tenure = &self.tenures[*last];
@@ -336,7 +337,7 @@ impl Witness {
     }
 }
 
-/// What somebody was doing at one moment.
+/// A member's work at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Hit {
     /// Shards it was working on.
@@ -400,7 +401,7 @@ mod tests {
         );
     }
 
-    /// A witness of one shard: `a` trusts until second 5 as far as it has told, `b` begins at 7.
+    /// A witness of one shard. `a` has reported trust until second 5, and `b` begins at second 7.
     fn with_a_of_another_process() -> (Witness, TenureId) {
         let mut witness = Witness::new(1);
         let a = witness.begins(at(0), 0, "a", FencingToken::new(1), Trust::Told(at(5)));

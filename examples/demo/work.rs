@@ -1,4 +1,5 @@
-//! The work: what a user of the library writes. Everything else here watches it or disturbs it.
+//! The work, as a user of the library writes it. The rest of the demo observes it or injects
+//! faults.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +11,12 @@ use crate::ledger::Ledger;
 use crate::witness::{TenureId, Trust};
 use crate::world::World;
 
-/// How long it takes to fold one event: so that crashes and revocations come in mid-work.
+/// The simulated time to fold one event, so that crashes and revocations interrupt the work.
 const EFFORT: Duration = Duration::from_millis(12);
 
-/// Folds one shard's events in order, for as long as the shard is this node's.
+/// Folds one shard's events in order, for as long as this node owns the shard.
 ///
-/// Totals and position are one checkpoint, and the store refuses it from an old owner: so each
+/// Totals and position are one checkpoint, which the store rejects from a former owner. So each
 /// event counts exactly once, whatever happens to the nodes.
 pub(crate) async fn fold(shard: OwnedShard, world: World, node: Arc<str>) -> WorkResult {
     let tenure = Tenure::begin(&shard, &world, &node)?;
@@ -39,7 +40,7 @@ pub(crate) async fn fold(shard: OwnedShard, world: World, node: Arc<str>) -> Wor
     Ok(())
 }
 
-/// Tells the witness of a tenure, its end included, however it comes.
+/// Reports a tenure to the witness, including its end, whatever the cause.
 struct Tenure<'a> {
     world: &'a World,
     node: &'a str,

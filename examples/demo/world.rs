@@ -1,4 +1,4 @@
-//! What all parts of the demo share: the time, the log of events, and the record of the run.
+//! The state that all parts of the demo share: the time, the event log, and the record of the run.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,13 +24,13 @@ pub(crate) struct World {
 pub(crate) struct Record {
     pub(crate) witness: Witness,
     pub(crate) moves: Moves,
-    /// All nodes there ever were, in the order of their first start.
+    /// All nodes ever started, in the order of their first start.
     pub(crate) nodes: Vec<NodeState>,
     /// Whether each shard is being revoked.
     pub(crate) draining: Vec<bool>,
-    /// Who plans, under which token.
+    /// The current planner and its token.
     pub(crate) planner: Option<(String, u64)>,
-    /// Who planned, term by term.
+    /// The planner of each term.
     pub(crate) terms: Vec<String>,
     /// How often each fault has hit, and how often it hit a node at work.
     pub(crate) faults: BTreeMap<Fault, Hits>,
@@ -41,7 +41,7 @@ pub(crate) struct Record {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Hits {
     pub(crate) times: usize,
-    /// Those of them that hit somebody who owned shards.
+    /// The number of hits on a node that owned shards.
     pub(crate) at_work: usize,
 }
 
@@ -55,12 +55,12 @@ impl World {
         }
     }
 
-    /// How long ago the world began: true time, the same for all.
+    /// The true time since the start, which is the same for all nodes.
     pub(crate) fn now(&self) -> Duration {
         self.began.elapsed()
     }
 
-    /// The moment so long after the beginning.
+    /// The instant that is `after` past the start.
     pub(crate) fn moment(&self, after: Duration) -> Instant {
         self.began + after
     }
@@ -69,29 +69,29 @@ impl World {
         &self.source
     }
 
-    /// The record, for a moment: never held across an await.
+    /// Locks the record. Never hold the guard across an await.
     pub(crate) fn record(&self) -> MutexGuard<'_, Record> {
         self.record.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells what happened.
+    /// Adds a log entry.
     pub(crate) fn tell(&self, tone: Tone, text: impl Into<String>) {
         self.tell_of(self.now(), tone, text);
     }
 
-    /// Tells what happened then.
+    /// Adds a log entry with the time `at`.
     pub(crate) fn tell_of(&self, at: Duration, tone: Tone, text: impl Into<String>) {
         let text = text.into();
         self.record().log.push(LogLine { at, tone, text });
     }
 
-    /// Counts a broken promise, and tells of it.
+    /// Records and logs a violated guarantee.
     pub(crate) fn violated(&self, what: String) {
         self.tell(Tone::Wrong, what.as_str());
         self.record().witness.violated(what);
     }
 
-    /// A node is now in this phase.
+    /// Sets a node's phase.
     pub(crate) fn enters(&self, name: &str, phase: Phase) {
         let mut record = self.record();
         if let Some(node) = record.nodes.iter_mut().find(|node| node.name == name) {
@@ -107,7 +107,7 @@ impl World {
 }
 
 impl Record {
-    /// Nothing seen yet.
+    /// Creates an empty record.
     pub(crate) fn new(shards: u16) -> Self {
         Self {
             witness: Witness::new(shards),
@@ -121,7 +121,7 @@ impl Record {
         }
     }
 
-    /// The store has accepted a node's events up to `place`.
+    /// Records that the store has accepted a node's events up to `place`.
     pub(crate) fn saved(&mut self, tenure: TenureId, node: &str, place: usize) {
         let before = self.witness.saved_total();
         self.witness.saved(tenure, place);

@@ -1,5 +1,6 @@
-//! What the examples on a store share: a schema or a namespace for one run, so that they leave nothing
-//! behind. The examples stand beside it, one idea each, and the demo in `demo/`.
+//! Helpers for the examples that use a store: a temporary schema or namespace, so that a run leaves
+//! nothing behind. The examples are next to this crate's `src/`, one topic each; the demo is in
+//! `demo/`.
 
 mod scratch;
 mod space;

@@ -1,4 +1,4 @@
-//! A schema of a Postgres database, for one run.
+//! A temporary Postgres schema for one run.
 
 use std::env;
 use std::time::Duration;
@@ -9,13 +9,13 @@ use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use sqlx::{AssertSqlSafe, PgPool};
 use tokio::time::timeout;
 
-/// How long dropping a schema may take: sessions that have just ended may hold it for a moment.
+/// Timeout for dropping a schema. Sessions that have just ended may still lock it for a moment.
 const DROPPING: Duration = Duration::from_secs(20);
 
-/// The connections of a pool: examples and their nodes are frugal.
+/// The pool size. The examples and their nodes need few connections.
 const CONNECTIONS: u32 = 2;
 
-/// The name of a schema that is not there yet. It is made by the first node that starts in it.
+/// A schema that does not exist yet. The first node that starts in it creates it.
 #[derive(Debug)]
 pub struct Scratch {
     url: String,
@@ -24,10 +24,11 @@ pub struct Scratch {
 }
 
 impl Scratch {
-    /// In the database whose URL is the first argument of this program, or `COORDINATOR_URL`.
+    /// Picks a new schema in the database named by the program's first argument, or else by
+    /// `COORDINATOR_URL`.
     ///
     /// # Errors
-    /// Where neither is given: says what to do.
+    /// Fails if neither is given. The message says how to pass the URL.
     pub fn of_example() -> anyhow::Result<Self> {
         let named = env::args()
             .nth(1)
@@ -41,22 +42,22 @@ impl Scratch {
         Self::new(&url, "coordinator_example")
     }
 
-    /// In this database, under a new name that begins so.
+    /// Picks a new schema whose name begins with `prefix`.
     ///
     /// # Errors
-    /// The URL is none.
+    /// Fails if the URL is invalid.
     pub fn new(url: &str, prefix: &str) -> anyhow::Result<Self> {
         let schema = format!("{prefix}_{:08x}", rand::random::<u32>());
         Self::named(url, schema)
     }
 
-    /// In this database, under this name.
+    /// Uses the schema with this name.
     ///
     /// # Errors
-    /// The URL is none.
+    /// Fails if the URL is invalid.
     pub fn named(url: &str, schema: impl Into<String>) -> anyhow::Result<Self> {
         let schema = schema.into();
-        // A schema that the URL names is for others.
+        // A schema named in the URL is ignored, because others may use it.
         let config = PostgresConfig::from_url(url)?;
         let options: PgConnectOptions =
             config.url.parse().context("this is no URL of a database")?;
@@ -69,32 +70,32 @@ impl Scratch {
         })
     }
 
-    /// How a backend uses it.
+    /// Returns the backend configuration for this schema.
     ///
     /// # Errors
-    /// A parameter of the URL has another value than there are.
+    /// Fails if a URL parameter has an invalid value.
     pub fn config(&self) -> anyhow::Result<PostgresConfig> {
         let config = PostgresConfig::from_url(&self.url)?;
         Ok(config.schema(&self.schema).pool(self.pool.clone()))
     }
 
-    /// Its name.
+    /// The name of the schema.
     pub fn schema(&self) -> &str {
         &self.schema
     }
 
-    /// A small pool whose statements find the tables in it. It connects when it is used.
+    /// A small pool whose search path is this schema. It connects on first use.
     pub fn pool(&self) -> &PgPool {
         &self.pool
     }
 
-    /// Drops the schema, and all that is in it.
+    /// Drops the schema and everything in it.
     ///
     /// # Errors
-    /// It could not be dropped: says by which statement it can be later.
+    /// Fails if the schema cannot be dropped. The message gives the statement to run later.
     pub async fn remove(self) -> anyhow::Result<()> {
         let statement = format!("drop schema if exists {} cascade", self.schema);
-        // The name is ours: letters, digits and `_`.
+        // We chose the name, and it has only letters, digits and `_`.
         let dropping = sqlx::query(AssertSqlSafe(statement.clone())).execute(&self.pool);
         let dropped = async { anyhow::Ok(timeout(DROPPING, dropping).await??) };
         let left = || format!("the schema is left behind; to remove it: {statement}");

@@ -1,4 +1,4 @@
-//! A namespace of a Redis server, for one run.
+//! A temporary Redis namespace for one run.
 
 use std::env;
 use std::time::Duration;
@@ -7,13 +7,13 @@ use anyhow::{Context, bail};
 use coordinator_redis::RedisConfig;
 use tokio::time::timeout;
 
-/// How long removing the keys may take.
+/// Timeout for removing the keys.
 const REMOVING: Duration = Duration::from_secs(20);
 
-/// So many keys are looked at in one step.
+/// The number of keys scanned per request.
 const STEP: usize = 1_000;
 
-/// The name of a namespace that nothing is in yet.
+/// A namespace that is still empty.
 #[derive(Debug, Clone)]
 pub struct Space {
     url: String,
@@ -22,10 +22,11 @@ pub struct Space {
 }
 
 impl Space {
-    /// In the server whose URL is the first argument of this program, or `COORDINATOR_URL`.
+    /// Picks a new namespace on the server named by the program's first argument, or else by
+    /// `COORDINATOR_URL`.
     ///
     /// # Errors
-    /// Where neither is given: says what to do.
+    /// Fails if neither is given. The message says how to pass the URL.
     pub fn of_example() -> anyhow::Result<Self> {
         let named = env::args()
             .nth(1)
@@ -39,18 +40,18 @@ impl Space {
         Self::new(&url, "coordinator_example")
     }
 
-    /// In this server, under a new name that begins so.
+    /// Picks a new namespace whose name begins with `prefix`.
     ///
     /// # Errors
-    /// The URL is none.
+    /// Fails if the URL is invalid.
     pub fn new(url: &str, prefix: &str) -> anyhow::Result<Self> {
         Self::named(url, format!("{prefix}_{:08x}", rand::random::<u32>()))
     }
 
-    /// In this server, under this name.
+    /// Uses the namespace with this name.
     ///
     /// # Errors
-    /// The URL is none.
+    /// Fails if the URL is invalid.
     pub fn named(url: &str, name: impl Into<String>) -> anyhow::Result<Self> {
         let config = RedisConfig::from_url(url)?;
         let client = redis::Client::open(config.url).context("this is no URL of a server")?;
@@ -61,16 +62,17 @@ impl Space {
         })
     }
 
-    /// How a backend uses it. The name is new, so nobody can trust anything in it.
+    /// Returns the backend configuration for this namespace. It trusts the empty store, because
+    /// nobody can hold a lease in a new namespace.
     ///
     /// # Errors
-    /// A parameter of the URL has another value than there are.
+    /// Fails if a URL parameter has an invalid value.
     pub fn config(&self) -> anyhow::Result<RedisConfig> {
         let config = RedisConfig::from_url(&self.url)?;
         Ok(config.namespace(&self.name).trust_empty_store(true))
     }
 
-    /// Its name.
+    /// The name of the namespace.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -80,10 +82,10 @@ impl Space {
         &self.client
     }
 
-    /// Removes all keys that have its name in theirs.
+    /// Removes all keys that contain the name of the namespace.
     ///
     /// # Errors
-    /// They could not be removed: says which are left.
+    /// Fails if the keys cannot be removed. The message says which are left.
     pub async fn remove(self) -> anyhow::Result<()> {
         let left = || format!("keys with {} in their names are left behind", self.name);
         let removed = async { anyhow::Ok(timeout(REMOVING, self.remove_all()).await??) };

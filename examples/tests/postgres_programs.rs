@@ -1,5 +1,5 @@
-//! The programs that show what a database adds to the public face, as they would stand in a service:
-//! whoever changes a signature sees here what that costs.
+//! Programs that use the Postgres-specific public API as a service would, so they show how a
+//! signature change affects users.
 #![allow(clippy::unused_async, reason = "a real service would wait here")]
 #![allow(clippy::unwrap_used, reason = "what the tests stand on fails them")]
 
@@ -92,7 +92,7 @@ async fn place_order(pool: &PgPool, outbox: &Outbox, order: i64) -> anyhow::Resu
     Ok(tx.commit().await?)
 }
 
-/// 8. A lock: its token around a write anywhere.
+/// 8. A lock whose token can fence a write to any resource.
 async fn charge(node: Node, pool: PgPool, account: i64) -> Result<bool, RunError> {
     node.lock(format!("account/{account}"))
         .run(async |held| {
@@ -125,7 +125,7 @@ async fn settle(node: Node, pool: PgPool, account: i64) -> Result<(), RunError> 
         .await
 }
 
-/// A node, its backend, and a pool whose statements find the tables of the schema.
+/// Returns a node, its backend, and a pool whose search path is the schema.
 async fn start(schema: &Schema) -> (Node, PostgresBackend, PgPool) {
     let options: PgConnectOptions = schema.url().parse().unwrap();
     let options = options.options([("search_path", schema.name())]);
@@ -153,7 +153,7 @@ async fn a_scheduler_needs_a_url_and_no_more() {
     timeout(LIMIT, ended).await.unwrap().unwrap().unwrap();
 }
 
-/// What a transaction has not committed is not there, and what it has is there once.
+/// Uncommitted writes leave no trace, and committed writes appear exactly once.
 #[tokio::test]
 async fn a_projection_counts_as_many_effects_as_its_positions_tell() {
     let Some(schema) = fresh_schema() else { return };

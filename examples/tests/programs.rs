@@ -1,7 +1,7 @@
-//! The programs that show the public face, as they would stand in a service: whoever changes a
-//! signature sees here what that costs. What they call on stands for the service's own code.
+//! Programs that use the public API as a service would, so they show how a signature change affects
+//! users. The functions they call are stubs for the service's own code.
 //!
-//! Those that need a database or a broker come with their backends.
+//! Programs that need a database or a broker are tested with their backends.
 #![allow(clippy::unused_async, reason = "a real service would wait here")]
 
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ struct OrderEvent {
     position: u64,
 }
 
-/// A cache that is emptied rather than wrong.
+/// A cache that is cleared whenever it may be stale.
 #[derive(Default)]
 struct Cache(Mutex<BTreeMap<String, u64>>);
 
@@ -112,8 +112,8 @@ const JOBS: Topic<Json<Job>> = Topic::new("jobs");
 async fn consume(node: Node) -> Result<(), RunError> {
     node.election("job-consumer")
         .run(async |term| {
-            let mut jobs = node.bus().subscribe(&JOBS).await?; // live from here on …
-            run_queued_jobs().await?; // … so nothing slips in between
+            let mut jobs = node.bus().subscribe(&JOBS).await?; // subscribe first …
+            run_queued_jobs().await?; // … so that no job is missed in between
             while let Some(incoming) = term.until_drain(jobs.next()).await.flatten() {
                 match incoming {
                     Incoming::Message(message) => run_job(message.payload.0).await?,
@@ -128,10 +128,10 @@ async fn consume(node: Node) -> Result<(), RunError> {
         .await
 }
 
-/// Where a service has its log.
+/// Stands for the service's logging.
 fn log(_text: &str) {}
 
-/// 3. The dense layout: index and count, cut anew at each change of members.
+/// 3. The dense layout: index and count, recomputed at each membership change.
 async fn mail(node: Node) -> Result<(), RunError> {
     node.run_dense("mailer", |shard| async move {
         log(&format!("now shard {} of {}", shard.index(), shard.count()));
@@ -147,7 +147,7 @@ async fn mail(node: Node) -> Result<(), RunError> {
     .await
 }
 
-/// 4. Fixed shards: a task each, drained on revoke, with a fenced checkpoint.
+/// 4. Fixed shards: one task each, drained on revocation, with a fenced checkpoint.
 async fn run_orders(node: Node) -> Result<(), RunError> {
     let config = ShardConfig::new("orders", 256).drain_timeout(Duration::from_secs(20));
     node.run_shards(config, orders).await
@@ -158,11 +158,11 @@ async fn orders(shard: OwnedShard) -> WorkResult {
     while let Some(batch) = shard.until_drain(next_batch(shard.id(), position)).await {
         for event in batch? {
             handle(&event).await?;
-            position = event.position; // the batch in hand is finished
+            position = event.position; // the current batch is always finished
         }
         shard.save(position).await?; // refused if someone else owns the shard by now
     }
-    Ok(()) // the shard is dropped: that is the ack
+    Ok(()) // dropping the shard acknowledges the revocation
 }
 
 const PRICES: Topic<Json<PriceChanged>> = Topic::new("prices");
@@ -184,7 +184,7 @@ async fn keep_cache(bus: Bus, cache: Cache) -> Result<(), BusError> {
     Ok(())
 }
 
-/// 6. The same, durable, from a cursor that is kept with the data.
+/// 6. The same on a durable bus, resuming from a cursor that is stored with the data.
 async fn follow(bus: Bus, saved: Option<Cursor>) -> anyhow::Result<()> {
     let start = saved.map_or(Start::Oldest, Start::After);
     let mut prices = bus.subscribe(&PRICES).start(start).await?;
@@ -198,7 +198,7 @@ async fn follow(bus: Bus, saved: Option<Cursor>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// 8. A lock by hand, for work that must not go on without it.
+/// 8. A manually held lock, for work that must stop if the lock is lost.
 async fn report_once(node: Node) -> anyhow::Result<()> {
     let Some(held) = node.lock("nightly-report").try_acquire().await? else {
         return Ok(());
@@ -207,7 +207,7 @@ async fn report_once(node: Node) -> anyhow::Result<()> {
     Ok(held.release().await?)
 }
 
-/// 8. A lock around a closure: its token goes with the write.
+/// 8. A lock around a closure, which passes the token along with its write.
 async fn charge(node: Node, account: i64) -> Result<bool, RunError> {
     node.lock(format!("account/{account}"))
         .run(async |held| {
@@ -218,7 +218,7 @@ async fn charge(node: Node, account: i64) -> Result<bool, RunError> {
         .await
 }
 
-/// 9. The backend at run time, from a URL; and mixed, with a level demanded.
+/// 9. A backend chosen at run time from a URL, and a mixed backend with a required level.
 async fn start_any() -> anyhow::Result<(Node, Node)> {
     let one = Node::builder("billing").url("memory:").start().await?;
     let (stores, messages) = (connect("memory:").await?, connect("memory:").await?);
@@ -258,14 +258,14 @@ async fn half_a_minute() {
     sleep(Duration::from_secs(30)).await;
 }
 
-/// A node of its own on the store.
+/// Starts a separate node on the store.
 async fn start(store: &MemoryStore, name: &str) -> Result<Node, StartError> {
     let node = Node::builder("app").member(name);
     node.backend(store.connect(name)).start().await
 }
 
-/// Half a minute, after which every program must end because its node shuts down, and none of
-/// them in an error. Spawned, because `Send` is lost easily and missed late.
+/// After half a minute the nodes shut down, and every program must end without an error. The
+/// programs are spawned to check that they are `Send`, which is easy to break unnoticed.
 #[tokio::test(start_paused = true)]
 async fn each_program_runs_as_a_task_and_ends_with_its_node() {
     let store = MemoryStore::new();
@@ -316,7 +316,8 @@ async fn a_backend_comes_from_a_url_whole_or_in_parts() {
     mixed.shutdown().await.unwrap();
 }
 
-/// A durable bus is asked for what this one does not keep: an error, never a silent start at now.
+/// Asking for history that this bus does not store is an error. The subscription must never
+/// silently start at the present instead.
 #[tokio::test(start_paused = true)]
 async fn a_bus_that_keeps_nothing_refuses_to_start_in_the_past() {
     let store = MemoryStore::new();

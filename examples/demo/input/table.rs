@@ -8,7 +8,7 @@ use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE};
 /// The characters that may separate values.
 const SEPARATORS: [u8; 3] = [b'\t', b';', b','];
 
-/// A value, with its place in the file.
+/// A value, with its position in the file.
 #[derive(Debug)]
 pub(super) struct Field {
     pub(super) line: u64,
@@ -65,9 +65,9 @@ pub(super) fn read<const N: usize>(
     rows.iter().map(fields).collect()
 }
 
-/// Decodes UTF-8 and UTF-16. Each line ends as on Unix, and bytes that are no text become U+FFFD.
+/// Decodes UTF-8 and UTF-16. Line endings become `\n`, and invalid bytes become U+FFFD.
 fn decode(bytes: &[u8]) -> String {
-    // Column names begin in ASCII, so without a byte order mark a zero tells UTF-16.
+    // Column names begin in ASCII, so without a byte order mark a zero byte indicates UTF-16.
     let encoding = match bytes {
         [0, _, ..] => UTF_16BE,
         [_, 0, ..] => UTF_16LE,
@@ -94,7 +94,7 @@ impl Line {
         self.values.iter().filter(|value| !value.is_empty()).count()
     }
 
-    /// Whether the line can name columns: a title above them stands alone in its line.
+    /// Whether the line can be the header. A title above the header has only one value.
     fn is_header(&self) -> bool {
         self.filled() > 1
     }
@@ -163,7 +163,7 @@ fn lines(text: &str, separator: u8) -> impl Iterator<Item = Result<Line, TableEr
     lines.filter(|line| line.as_ref().map_or(true, |line| line.filled() > 0))
 }
 
-/// Reads the next line; none after the last.
+/// Reads the next line. Returns `None` at the end.
 fn read_line(reader: &mut csv::Reader<&[u8]>, text: &str) -> Result<Option<Line>, TableError> {
     #[expect(clippy::cast_possible_truncation, reason = "the text is in memory")]
     let offset = |position: &csv::Position| position.byte() as usize;
@@ -191,7 +191,7 @@ fn read_line(reader: &mut csv::Reader<&[u8]>, text: &str) -> Result<Option<Line>
     }))
 }
 
-/// Removes spaces, and the quotes that CSV takes for text because a space stands before them.
+/// Removes spaces, and quotes that the CSV reader kept as text because a space precedes them.
 fn unquoted(value: &str) -> &str {
     let value = value.trim();
     let inner = value

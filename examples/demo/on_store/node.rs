@@ -1,4 +1,4 @@
-//! One node: what each process of the fleet does.
+//! The node that each process of the fleet runs.
 
 use std::fmt;
 use std::io::{self, BufRead};
@@ -22,12 +22,12 @@ use crate::run::Run;
 use crate::source::{Source, Timed};
 use crate::{postgres, redis};
 
-/// How long it takes to fold one event: so that crashes and revocations come in mid-work.
+/// The simulated time to fold one event, so that crashes and revocations interrupt the work.
 const EFFORT: Duration = Duration::from_millis(2);
 
-/// Where the work on shards is done: what a user of the library has at hand.
-pub(crate) trait Desk: Send + Sync + Sized + 'static {
-    /// Connects a node of this name.
+/// Projects the events of shards into one kind of store. A user of the library writes this part.
+pub(crate) trait Projector: Send + Sync + Sized + 'static {
+    /// Connects to the store for the node with this name.
     fn open(
         setup: &Setup,
         name: &str,
@@ -36,24 +36,24 @@ pub(crate) trait Desk: Send + Sync + Sized + 'static {
 
     fn tools(&self) -> &Tools;
 
-    /// Projects one shard's events, in order, for as long as the shard is this node's.
+    /// Projects one shard's events in order, for as long as this node owns the shard.
     fn project(&self, shard: OwnedShard) -> impl Future<Output = WorkResult> + Send;
 }
 
-/// What the demo adds to the work: where events come from, and who is told.
+/// The demo's additions to the work: the event source and the reporter.
 pub(crate) struct Tools {
     pub(crate) source: Source,
     reporter: Reporter,
 }
 
 impl Tools {
-    /// The work on a shard begins, and whoever watches is told.
+    /// Reports that work on a shard begins.
     pub(crate) fn begin(&self, shard: &OwnedShard) -> Result<Tenure, Lost> {
         Tenure::begin(shard, &self.reporter)
     }
 }
 
-/// Folds a batch, which takes its time.
+/// Simulates the time that it takes to fold a batch.
 pub(crate) async fn take_effort(batch: &[Timed], tenure: &Tenure) {
     for _ in batch {
         sleep(EFFORT).await;
@@ -61,13 +61,14 @@ pub(crate) async fn take_effort(batch: &[Timed], tenure: &Tenure) {
     }
 }
 
-/// What a node is told in the first line of its standard input: not in its arguments, which others
-/// on this machine may read. When the input ends, the node is to leave.
+/// The settings that a node reads from the first line of its standard input. They are not
+/// arguments, because other users of the machine can read those. The node leaves when the input
+/// ends.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Setup {
-    /// When the world began, by the machine's clock.
+    /// The start of the run, by the machine's clock.
     pub(super) began: Duration,
-    /// What the run has for itself in the store.
+    /// The name of the run's schema or namespace.
     pub(crate) ground: String,
     pub(crate) url: String,
 }
@@ -96,7 +97,7 @@ impl FromStr for Setup {
     }
 }
 
-/// Is a node, until the standard input ends.
+/// Runs a node until the standard input ends.
 pub(crate) fn be_node(name: &str, options: &Options) -> ExitCode {
     let reporter = Reporter::default();
     let panicked = reporter.clone();
@@ -127,14 +128,14 @@ fn live(name: &str, options: &Options, reporter: &Reporter) -> anyhow::Result<()
     runtime.block_on(async {
         tokio::spawn(reporter.clone().keep_telling());
         match Place::at(&setup.url)? {
-            Place::Redis(_) => serve::<redis::Desk>(name, run, setup, reporter).await,
-            Place::Postgres(_) => serve::<postgres::Desk>(name, run, setup, reporter).await,
+            Place::Redis(_) => serve::<redis::Projector>(name, run, setup, reporter).await,
+            Place::Postgres(_) => serve::<postgres::Projector>(name, run, setup, reporter).await,
             Place::Memory => anyhow::bail!("a node of its own has no memory to share"),
         }
     })
 }
 
-/// A frozen process cannot see that its input has ended: so it is killed when its parent is gone.
+/// A frozen process cannot see that its input has ended, so have it killed when its parent dies.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 fn end_with_parent() -> io::Result<()> {
     use rustix::process::{Signal, set_parent_process_death_signal};
@@ -147,7 +148,7 @@ fn end_with_parent() -> io::Result<()> {
     Ok(())
 }
 
-async fn serve<D: Desk>(
+async fn serve<D: Projector>(
     name: &str,
     run: Run,
     setup: Setup,
@@ -157,7 +158,7 @@ async fn serve<D: Desk>(
         source: Source::new(instant(setup.began), SPAN, run.events),
         reporter: reporter.clone(),
     };
-    let (desk, backend) = D::open(&setup, name, tools).await?;
+    let (projector, backend) = D::open(&setup, name, tools).await?;
     let node = Node::builder(GROUP)
         .member(name)
         .backend(backend)
@@ -168,42 +169,44 @@ async fn serve<D: Desk>(
         .await?;
     reporter.say(What::Live);
     let shards = ShardConfig::new(KEYSPACE, run.shards.get()).drain_timeout(DRAIN);
-    let desk = Arc::new(desk);
-    node.run_shards(shards, move |shard| project_and_tell(shard, desk.clone()))
-        .await?;
+    let projector = Arc::new(projector);
+    node.run_shards(shards, move |shard| {
+        project_and_tell(shard, projector.clone())
+    })
+    .await?;
     Ok(node.shutdown().await?)
 }
 
-/// Projects, and tells of a failure that is not that the shard is lost: it is tried again.
-async fn project_and_tell<D: Desk>(shard: OwnedShard, desk: Arc<D>) -> WorkResult {
+/// Projects a shard, and reports any failure other than losing the shard. Failed work is retried.
+async fn project_and_tell<D: Projector>(shard: OwnedShard, projector: Arc<D>) -> WorkResult {
     let (view, index) = (shard.view(), usize::from(shard.id().get()));
-    let done = desk.project(shard).await;
+    let done = projector.project(shard).await;
     if let Err(error) = &done
         && view.token().is_ok()
     {
         let why = error.to_string();
         let stumbled = What::Stumbled { shard: index, why };
-        desk.tools().reporter.say(stumbled);
+        projector.tools().reporter.say(stumbled);
     }
     done
 }
 
-/// The moment at which the machine's clock showed this.
+/// Converts a reading of the machine's clock to an `Instant`.
 fn instant(shown: Duration) -> Instant {
     let now = Instant::now();
     let passed = machine_time().saturating_sub(shown);
     now.checked_sub(passed).unwrap_or(now)
 }
 
-/// Ends when the standard input does: on request, or because the parent is gone.
+/// Returns when the standard input ends, because the parent closed it or died.
 async fn end_of_input() {
     let (ended, seen) = oneshot::channel::<()>();
     thread::spawn(move || {
         let read = io::copy(&mut io::stdin(), &mut io::sink());
-        // An input that cannot be read says no more than one that has ended.
+        // Treat a read error like the end of the input.
         drop((read, ended));
     });
-    // An error: the other half was dropped, as it is meant to be.
+    // The error is expected: the thread signals by dropping the sender.
     seen.await.ok();
 }
 

@@ -1,4 +1,4 @@
-//! What a real guard does not give: the token of another.
+//! A fake shard guard with an arbitrary token.
 
 use coordinator_node::core::{NUMBER_LIMIT, StoreId};
 use coordinator_node::{
@@ -9,8 +9,8 @@ use crate::fleet::{GROUP, KEYSPACE};
 use crate::watch::shard_id;
 use crate::witness::Letter;
 
-/// A shard with a token that may be any: a real guard gives none that is not its own, and so cannot
-/// show what the store does to one that is late.
+/// A shard guard with an arbitrary token. A real guard only returns its own valid token, so it
+/// cannot show how the store treats a stale one.
 pub(crate) struct Pretended {
     lease: Lease,
     keyspace: Keyspace,
@@ -18,7 +18,7 @@ pub(crate) struct Pretended {
 }
 
 impl Pretended {
-    /// As the one holds it who comes last of all: nobody can write after it.
+    /// A guard with the highest possible token. Nobody can write after it.
     pub(crate) fn last(shard: usize, store: &StoreId) -> anyhow::Result<Self> {
         Self::held(
             shard,
@@ -28,7 +28,7 @@ impl Pretended {
         )
     }
 
-    /// As one held it who was stopped.
+    /// A guard with the stale token of a stopped owner.
     pub(crate) fn late(letter: &Letter, store: &StoreId) -> anyhow::Result<Self> {
         Self::held(letter.shard, &letter.member, letter.token, store)
     }
@@ -47,7 +47,7 @@ impl Pretended {
     }
 }
 
-/// What the lease of a shard is known by.
+/// The key of a shard's lease.
 pub(crate) fn lease_key(shard: usize) -> Key {
     Key::scoped(&Group::from(GROUP), "shard", &format!("{KEYSPACE}/{shard}"))
 }

@@ -1,5 +1,5 @@
-//! The fleet: a process for each node, which is this program again. They are really killed, frozen
-//! and woken, by the signals of Unix, and end with this process.
+//! A fleet with one process per node, each a copy of this program. Unix signals kill, freeze and
+//! resume the processes, and they end when this process does.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -25,10 +25,10 @@ use crate::world::World;
 /// How long all nodes together may take to leave in the end.
 const LEAVING: Duration = Duration::from_secs(30);
 
-/// How often it looks whether they have.
+/// The interval between checks whether all nodes have left.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// The nodes of a run, each a process. Dropped, it ends them all.
+/// The nodes of a run, each a process. Dropping this ends them all.
 pub(super) struct Processes {
     world: World,
     recorder: Arc<Recorder>,
@@ -38,7 +38,7 @@ pub(super) struct Processes {
     running: BTreeMap<String, Process>,
     leaving: Vec<Process>,
     readers: Vec<JoinHandle<()>>,
-    /// How many names have been given.
+    /// The number of node names handed out so far.
     named: usize,
 }
 
@@ -47,12 +47,12 @@ struct Process {
     name: String,
     id: SourceId,
     child: Child,
-    /// As long as it is open, the node is to stay.
+    /// The node runs for as long as this pipe is open.
     stay: Option<ChildStdin>,
 }
 
 impl Processes {
-    /// No process yet, of a fleet that is set up so and reads this input.
+    /// Creates a fleet with this setup and input, without starting any process.
     pub(super) fn new(
         world: World,
         recorder: Recorder,
@@ -80,9 +80,9 @@ impl Processes {
             .arg(&self.input)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            // What goes wrong is told on the standard output; the terminal is the picture's.
+            // Nodes report errors on the standard output, because the live view owns the terminal.
             .stderr(Stdio::null())
-            // Ctrl-C is for us alone: we end the nodes.
+            // Only this process gets Ctrl-C, and it then ends the nodes.
             .process_group(0)
             .spawn()?;
         let mut stay = child.stdin.take();
@@ -109,14 +109,14 @@ impl Processes {
         let Some(process) = self.running.get(name) else {
             return;
         };
-        // Not yet waited for: so this number is still the child's.
+        // The child has not been reaped yet, so its PID cannot have been reused.
         if let Err(error) = kill_process(Pid::from_child(&process.child), signal) {
             self.world
                 .violated(format!("cannot send {signal:?} to {name}: {error}"));
         }
     }
 
-    /// Whether all that were asked to have left.
+    /// Whether all nodes that were asked to leave have left.
     fn have_left(&mut self) -> bool {
         let runs = |process: &mut Process| !matches!(process.child.try_wait(), Ok(Some(_)));
         self.leaving.retain_mut(runs);
@@ -124,9 +124,9 @@ impl Processes {
     }
 }
 
-/// Hears a process to its end.
+/// Passes a process's output to the recorder until the output ends.
 fn listen(recorder: &Recorder, id: SourceId, output: impl BufRead) {
-    // One that cannot be read any more has ended, or is as good as that.
+    // Treat a read error as the end of the process.
     for line in output.lines().map_while(Result::ok) {
         recorder.hears(id, &line);
     }
@@ -205,14 +205,14 @@ impl Fleet for Processes {
             let what = format!("{} did not end in {LEAVING:?}", process.name);
             self.world.violated(what);
         }
-        // Dropped here: whatever still runs is ended, and all that was said is heard.
+        // Dropping `self` here ends the remaining processes, and reads the rest of their output.
     }
 }
 
 impl Process {
-    /// As `kill -9` does. It is dead when this returns.
+    /// Kills the process as `kill -9` does, and waits until it is dead.
     fn kill(&mut self) {
-        // Both fail only where it has ended before.
+        // Both calls fail only if the process has already ended.
         self.child.kill().ok();
         self.child.wait().ok();
     }
@@ -226,7 +226,7 @@ impl Drop for Processes {
             process.kill();
         }
         for reader in self.readers.drain(..) {
-            // A reader that panicked has told so.
+            // A reader that panicked has already printed its message.
             reader.join().ok();
         }
     }

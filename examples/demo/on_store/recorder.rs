@@ -1,5 +1,4 @@
-//! Puts what all nodes say into one order, that of the time at which it happened, and tells the
-//! witness.
+//! Merges the reports of all nodes in timestamp order, and passes them to the witness.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,28 +11,28 @@ use crate::state::{NodeState, Phase, Tone};
 use crate::witness::{TenureId, Trust};
 use crate::world::World;
 
-/// How long a frozen process is waited for: what it has said before may still be on its way.
+/// How long to wait for a frozen process, whose earlier reports may still be in flight.
 const GRACE: Duration = Duration::from_millis(500);
 
-/// Listens to the nodes.
+/// Receives the reports of the nodes.
 ///
-/// A line is taken in when every process has said something later, so that all that came before it
-/// is known. Only what a process has begun to say when it froze comes out of order, when it wakes.
+/// A report is applied once every process has sent a later one, so that all earlier reports are
+/// known. Only a report that a process was writing when it froze arrives out of order, on resume.
 pub(super) struct Recorder {
     world: World,
-    /// When the world began, by the machine's clock.
+    /// The start of the run, by the machine's clock.
     began: Duration,
     heard: Mutex<Heard>,
 }
 
-/// Names one process: a node that is started again is another.
+/// Identifies one process. A restarted node gets a new id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SourceId(usize);
 
 #[derive(Default)]
 struct Heard {
     sources: Vec<Source>,
-    /// What is not yet taken in, by its time, and else by its arrival.
+    /// Reports that are not applied yet, ordered by timestamp and then by arrival.
     waiting: BTreeMap<(Duration, u64), (SourceId, Event)>,
     arrived: u64,
 }
@@ -42,9 +41,9 @@ struct Heard {
 struct Source {
     name: String,
     state: State,
-    /// When it last said something. `None`: nothing yet.
+    /// The time of its last report, or `None` before the first.
     seen: Option<Duration>,
-    /// Whether its end needs no explanation.
+    /// Whether the process is expected to end.
     may_end: bool,
     tenures: BTreeMap<u64, TenureId>,
 }
@@ -65,8 +64,8 @@ enum Event {
 }
 
 impl Source {
-    /// Whether it may still say something of a time after `seen`. One that has said nothing yet has
-    /// nothing to say of others.
+    /// Returns `seen` if the process may still report something later than that. A process that has
+    /// not reported yet cannot have affected others, so it holds nothing up.
     fn holds_up(&self, now: Duration) -> Option<Duration> {
         match self.state {
             State::Running | State::Dying { .. } => self.seen,
@@ -77,7 +76,7 @@ impl Source {
 }
 
 impl Recorder {
-    /// Nothing heard yet, of a world that began then by the machine's clock.
+    /// Creates a recorder for a run that started at `began`, by the machine's clock.
     pub(super) fn new(world: World, began: Duration) -> Self {
         Self {
             world,
@@ -86,7 +85,7 @@ impl Recorder {
         }
     }
 
-    /// A process is started.
+    /// Registers a new process.
     pub(super) fn started(&self, name: &str) -> SourceId {
         let mut heard = self.heard();
         heard.sources.push(Source {
@@ -99,7 +98,7 @@ impl Recorder {
         SourceId(heard.sources.len() - 1)
     }
 
-    /// A process has said this.
+    /// Handles one line of a process's output.
     pub(super) fn hears(&self, id: SourceId, line: &str) {
         let Said { at, what } = match line.parse() {
             Ok(said) => said,
@@ -113,14 +112,14 @@ impl Recorder {
         self.take_in(&mut heard);
     }
 
-    /// A process is being frozen, from now on.
+    /// Records that a process is frozen from now on.
     pub(super) fn frozen(&self, id: SourceId) {
         let (mut heard, at) = (self.heard(), machine_time());
         heard.sources[id.0].state = State::Frozen { at };
         heard.arrives(at, id, Event::Frozen);
     }
 
-    /// A process is about to go on.
+    /// Records that a process is about to resume.
     pub(super) fn thawed(&self, id: SourceId) {
         let (mut heard, at) = (self.heard(), machine_time());
         let source = &mut heard.sources[id.0];
@@ -128,7 +127,8 @@ impl Recorder {
         source.seen = Some(at);
     }
 
-    /// A process is about to be killed. The store may see its death before its parent does.
+    /// Records that a process is about to be killed. The store may see its death before its parent
+    /// does.
     pub(super) fn killed(&self, id: SourceId) {
         let (mut heard, at) = (self.heard(), machine_time());
         let source = &mut heard.sources[id.0];
@@ -138,7 +138,7 @@ impl Recorder {
         }
     }
 
-    /// A process can say nothing any more, and all it has said has been heard.
+    /// Records that a process has ended, and that all its output has been read.
     pub(super) fn ended(&self, id: SourceId) {
         let (mut heard, at) = (self.heard(), machine_time());
         let source = &mut heard.sources[id.0];
@@ -302,7 +302,8 @@ mod tests {
         (world, recorder, a, b)
     }
 
-    /// What `id` says, each line at its millisecond. Times in the words are of the same kind.
+    /// Feeds reports from `id` to the recorder, each with its timestamp in milliseconds. Times
+    /// inside the reports use the same clock.
     fn say(recorder: &Recorder, id: SourceId, lines: &[(u64, What)]) {
         for (at, what) in lines {
             let (at, what) = (Duration::from_millis(*at), what.clone());
@@ -333,7 +334,7 @@ mod tests {
             b,
             &[(2, What::Tick), (30, begins(2, 200)), (31, What::Tick)],
         );
-        // `a` may have said something before 30 that is not here yet.
+        // A report of `a` from before 30 may still be in flight.
         assert_eq!(world.record().witness.owner(0), Some("a"));
         say(&recorder, a, &[(20, ENDED), (40, What::Tick)]);
         let record = world.record();

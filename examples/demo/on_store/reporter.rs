@@ -1,4 +1,4 @@
-//! How a node tells what happens in it.
+//! Sends a node's reports to the parent process.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -10,17 +10,17 @@ use tokio::time::sleep;
 
 use super::said::{Said, What, machine_time};
 
-/// How often it says how long it trusts, and that it is there.
+/// The interval at which a node reports its trust deadlines, and that it is alive.
 const TICK: Duration = Duration::from_millis(20);
 
-/// Trust that is extended by less is not worth a line: the reading alone differs by so much.
+/// Smaller extensions of a trust deadline are not reported, because readings vary by this much.
 const WORTH_TELLING: Duration = Duration::from_millis(1);
 
-/// Tells the process that has started this node. Cheap to clone.
+/// Reports to the process that started this node. Cheap to clone.
 #[derive(Clone, Default)]
 pub(super) struct Reporter(Arc<Mutex<Reports>>);
 
-/// What has been told.
+/// The state of the reports sent so far.
 #[derive(Default)]
 struct Reports {
     /// How many tenures have begun.
@@ -35,12 +35,13 @@ struct Open {
 }
 
 impl Reporter {
-    /// Tells of an event. It is written when this returns: what others do because of it comes later.
+    /// Reports an event. The line is written before this returns, so it precedes the event's
+    /// effects on other nodes.
     pub(super) fn say(&self, what: What) {
         tell(&self.reports(), what);
     }
 
-    /// Tells again and again how long each shard is trusted.
+    /// Periodically reports the trust deadline of each shard.
     pub(super) async fn keep_telling(self) {
         loop {
             sleep(TICK).await;
@@ -70,25 +71,25 @@ impl Reporter {
     }
 }
 
-/// One after the other, which is why the reports are locked: times rise from line to line.
+/// Writes one report. Requiring the lock ensures that timestamps rise from line to line.
 fn tell(_: &MutexGuard<'_, Reports>, what: What) {
     let at = machine_time();
     let line = format!("{}\n", Said { at, what });
     if io::stdout().write_all(line.as_bytes()).is_err() {
-        // Whoever started us is gone.
+        // The parent process is gone.
         std::process::exit(1);
     }
 }
 
-/// None: it is trusted no more. The clock is read before the trust is, so that it is never told for
-/// too long.
+/// Returns the trust deadline, or `None` if the lease is no longer trusted. The clock is read
+/// first, so that the reported deadline is never too late.
 fn trusted_until(view: &LeaseView) -> Option<Duration> {
     let before = machine_time();
     let left = view.trust_left();
     (!left.is_zero()).then(|| before + left)
 }
 
-/// Tells of the work on one shard, its end included, however it comes.
+/// Reports the work on one shard, including its end, whatever the cause.
 pub(crate) struct Tenure {
     reporter: Reporter,
     id: u64,

@@ -1,6 +1,5 @@
-//! What a node tells the process that has started it: one line for each event, on its standard
-//! output. Every line begins with the time of the machine's monotonic clock, which all processes
-//! share.
+//! The reports that a node sends to its parent: one line per event, on its standard output. Every
+//! line begins with the time of the machine's monotonic clock, which all processes share.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,20 +14,20 @@ pub(super) fn machine_time() -> Duration {
     Duration::new(seconds, u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
-/// One line.
+/// One report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Said {
-    /// By the machine's clock.
+    /// The timestamp, by the machine's clock.
     pub(super) at: Duration,
     pub(super) what: What,
 }
 
-/// What happened. Tenures are numbered by the node, times are of the machine's clock.
+/// The reported event. The node numbers its tenures, and times use the machine's clock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum What {
-    /// Nothing: all that happened before has been told.
+    /// No event. It confirms that all earlier events have been reported.
     Tick,
-    /// The node is a member.
+    /// The node has joined.
     Live,
     /// The work on a shard begins.
     Begins {
@@ -37,21 +36,21 @@ pub(super) enum What {
         token: u64,
         trusted_until: Duration,
     },
-    /// The shard is trusted for longer.
+    /// The shard's trust deadline was extended.
     Trusts { tenure: u64, until: Duration },
-    /// The database has answered the claim: the work goes on from this place.
+    /// The store has answered the claim, and the work resumes from this position.
     Claimed { tenure: u64, place: usize },
     /// One more event is folded.
     Folded { tenure: u64 },
-    /// The transaction is committed that brings the shard to this place.
+    /// The transaction that advances the shard to this position has committed.
     Saved { tenure: u64, place: usize },
-    /// The work on a shard has ended; `drained`: in good order.
+    /// The work on a shard has ended. `drained` means that it ended cleanly.
     Ended { tenure: u64, drained: bool },
-    /// The work on a shard that is still held failed, and why. It is begun again.
+    /// The work on a shard failed while the shard was still held. It will be retried.
     Stumbled { shard: usize, why: String },
     /// The node has finished, and left.
     Left,
-    /// The node cannot go on, and why.
+    /// The node failed with this message.
     Failed(String),
 }
 
@@ -86,7 +85,7 @@ fn in_a_line(why: &str) -> String {
     why.replace('\n', "; ")
 }
 
-/// A line that no node would tell.
+/// The line is not a valid report.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a node said `{0}`")]
 pub(super) struct Nonsense(String);
@@ -143,7 +142,7 @@ fn parse(line: &str) -> Option<Said> {
     words.0.is_empty().then_some(Said { at, what })
 }
 
-/// The words that are left of a line.
+/// The remaining words of a line.
 struct Words<'a>(&'a str);
 
 impl Words<'_> {

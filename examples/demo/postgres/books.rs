@@ -13,7 +13,8 @@ use crate::source::Timed;
 use crate::watch::Store;
 use crate::witness::Letter;
 
-/// No constraint keeps an event from being entered twice: that it is not is what the demo shows.
+/// The tables have no constraint against duplicate events, because the demo must show that none
+/// occur.
 const TABLES: [&str; 2] = [
     "create table folded (shard integer not null, place bigint not null, seq bigint not null)",
     "create table totals (shard integer, author text, commits bigint not null, files bigint not null, \
@@ -34,7 +35,7 @@ const ENTER_TOTALS: &str = "\
         files = t.files + excluded.files, insertions = t.insertions + excluded.insertions, \
         deletions = t.deletions + excluded.deletions";
 
-/// Makes the tables.
+/// Creates the tables.
 pub(super) async fn make(pool: &PgPool) -> sqlx::Result<()> {
     for table in TABLES {
         sqlx::query(table).execute(pool).await?;
@@ -42,7 +43,7 @@ pub(super) async fn make(pool: &PgPool) -> sqlx::Result<()> {
     Ok(())
 }
 
-/// Enters a batch of a shard's events, of which `place` come before.
+/// Inserts a batch of a shard's events, starting at position `place`.
 pub(super) async fn enter(
     tx: &mut PgTransaction<'_>,
     shard: usize,
@@ -74,7 +75,7 @@ fn numbers(all: impl Iterator<Item = u64>) -> anyhow::Result<Vec<i64>> {
     Ok(all.map(i64::try_from).collect::<Result<_, _>>()?)
 }
 
-/// The tables, for the observer.
+/// The observer's access to the tables.
 pub(crate) struct Books {
     backend: Backend,
     store: StoreId,
@@ -90,12 +91,13 @@ impl Books {
         }
     }
 
-    /// How far a shard has come by its checkpoint. The last claim of all: nobody can write after it.
+    /// Returns a shard's checkpoint position. It claims with the highest possible token, so nobody
+    /// can write afterwards.
     async fn place(&self, shard: usize) -> anyhow::Result<usize> {
         let last = Pretended::last(shard, &self.store)?;
         let mut tx = self.pool.begin().await?;
         let place = match last.load_in(&mut tx).await {
-            // Nobody has ever had it.
+            // The shard has never had an owner.
             Err(FenceError::NoRow { .. }) => return Ok(0),
             place => place?.unwrap_or(0),
         };
@@ -109,7 +111,7 @@ impl Store for Books {
         &self.backend
     }
 
-    /// In a transaction like the owner's: its rows must go with it.
+    /// Uses a transaction like the owner's, so a rejected save must roll back the rows too.
     async fn write_late(&self, letter: &Letter) -> anyhow::Result<bool> {
         let late = Pretended::late(letter, &self.store)?;
         let mut tx = self.pool.begin().await?;
@@ -129,7 +131,7 @@ impl Store for Books {
         }
     }
 
-    /// The position is the checkpoint's, and all the rest is the rows': they must agree.
+    /// Reads the position from the checkpoint and everything else from the rows. They must agree.
     async fn ledgers(&self, shards: usize) -> anyhow::Result<Vec<Ledger>> {
         let mut ledgers = vec![Ledger::new(); shards];
         for (shard, ledger) in ledgers.iter_mut().enumerate() {

@@ -1,5 +1,5 @@
-//! The work on Postgres: what a user of the library writes. Everything else here watches it or
-//! disturbs it.
+//! The work on Postgres, as a user of the library writes it. The rest of the demo observes it or
+//! injects faults.
 
 use coordinator_examples::Scratch;
 use coordinator_node::{Backend, OwnedShard, WorkResult};
@@ -9,13 +9,13 @@ use sqlx::PgPool;
 use super::books;
 use crate::on_store::{self, Setup, Tools, take_effort};
 
-/// What the work on every shard needs.
-pub(crate) struct Desk {
+/// The state that the workers of all shards share.
+pub(crate) struct Projector {
     pool: PgPool,
     tools: Tools,
 }
 
-impl on_store::Desk for Desk {
+impl on_store::Projector for Projector {
     async fn open(setup: &Setup, name: &str, tools: Tools) -> anyhow::Result<(Self, Backend)> {
         let scratch = Scratch::named(&setup.url, setup.ground.as_str())?;
         let config = scratch
@@ -31,8 +31,8 @@ impl on_store::Desk for Desk {
         &self.tools
     }
 
-    /// Rows and position are one transaction, which the database refuses to an old owner: so each event
-    /// counts exactly once, whatever happens to the nodes.
+    /// One transaction writes the rows and the position, and the database rejects it from a former
+    /// owner. So each event counts exactly once, whatever happens to the nodes.
     async fn project(&self, shard: OwnedShard) -> WorkResult {
         let tenure = self.tools.begin(&shard)?;
         let index = usize::from(shard.id().get());

@@ -1,4 +1,4 @@
-//! The schema of one run: made for it, and dropped after it.
+//! The schema of one run, created before the run and dropped after it.
 
 use anyhow::Context;
 use coordinator_examples::Scratch;
@@ -7,7 +7,7 @@ use coordinator_postgres::PostgresBackend;
 use super::books::{self, Books};
 use crate::on_store::Ground;
 
-/// A schema that this process has made.
+/// A schema that this process has created.
 pub(crate) struct Schema {
     scratch: Scratch,
     postgres: PostgresBackend,
@@ -18,7 +18,7 @@ impl Ground for Schema {
     const KIND: &'static str = "schema";
     type Books = Books;
 
-    /// With the tables of the library and of the demo.
+    /// Creates the schema, with the tables of the library and of the demo.
     async fn make(url: &str) -> anyhow::Result<Self> {
         let scratch = Scratch::new(url, "coordinator_demo")?;
         let config = scratch.config()?.application_name("coordinator demo");
@@ -40,7 +40,7 @@ impl Ground for Schema {
     }
 
     async fn remove(self) -> anyhow::Result<()> {
-        // Its sessions end first.
+        // Close the backend's sessions first.
         drop(self.postgres);
         self.scratch.remove().await
     }

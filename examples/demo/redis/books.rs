@@ -1,5 +1,5 @@
-//! The keys that the fleet projects events into: for each shard a stream of what was folded, and a hash
-//! of each author's totals.
+//! The keys that the fleet projects events into. Each shard has a stream of the folded events, and
+//! a hash of each author's totals.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,15 +16,15 @@ use crate::source::Timed;
 use crate::watch::{Store, shard_id};
 use crate::witness::Letter;
 
-/// The numbers of the events in an entry.
+/// The field that holds the sequence numbers of an entry's events.
 const SEQS: &str = "seqs";
 
 /// The totals of each author.
 pub(super) type Authors = BTreeMap<String, Totals>;
 
-/// The keys of one shard. They lie where the fence's lease does.
+/// The keys of one shard. They have the same hash tag as the lease that fences them.
 pub(super) struct Keys {
-    /// A stream: nothing keeps an event from being entered twice, and that it is not is what the demo shows.
+    /// A stream. It does not prevent duplicate events, because the demo must show that none occur.
     folded: String,
     /// A hash.
     totals: String,
@@ -39,7 +39,7 @@ impl Keys {
         }
     }
 
-    /// What was written so far.
+    /// Reads the totals written so far.
     pub(super) async fn totals(&self, client: &redis::Client) -> anyhow::Result<Authors> {
         let mut connection = client.get_multiplexed_async_connection().await?;
         let found: BTreeMap<String, String> = connection.hgetall(&self.totals).await?;
@@ -49,7 +49,7 @@ impl Keys {
         read.collect()
     }
 
-    /// Enters a batch of the shard's events.
+    /// Adds the writes for a batch of the shard's events.
     pub(super) fn enter<'a>(
         &self,
         writes: FencedWrites<'a>,
@@ -96,7 +96,7 @@ fn sums(text: &str) -> anyhow::Result<Totals> {
     })
 }
 
-/// The keys, for the observer.
+/// The observer's access to the keys.
 pub(crate) struct Books {
     redis: RedisBackend,
     client: redis::Client,
@@ -114,7 +114,8 @@ impl Books {
         }
     }
 
-    /// How far a shard has come by its checkpoint. The last claim of all: nobody can write after it.
+    /// Returns a shard's checkpoint position. It claims with the highest possible token, so nobody
+    /// can write afterwards.
     async fn place(&self, shard: usize) -> anyhow::Result<usize> {
         let store = self.backend.checkpoints.as_ref();
         let store = store.context("the store keeps checkpoints")?;
@@ -153,7 +154,7 @@ impl Store for Books {
         &self.backend
     }
 
-    /// In one step, as the owner's: its entry must go with it.
+    /// Uses one atomic write like the owner's, so a rejection must discard the stream entry too.
     async fn write_late(&self, letter: &Letter) -> anyhow::Result<bool> {
         let late = Pretended::late(letter, &self.store)?;
         let keys = Keys::of(&self.redis, letter.shard);
@@ -165,7 +166,7 @@ impl Store for Books {
         }
     }
 
-    /// The position is the checkpoint's, and all the rest is the keys': they must agree.
+    /// Reads the position from the checkpoint and everything else from the keys. They must agree.
     async fn ledgers(&self, shards: usize) -> anyhow::Result<Vec<Ledger>> {
         let mut ledgers = Vec::with_capacity(shards);
         for shard in 0..shards {

@@ -1,4 +1,4 @@
-//! The namespace of one run: made for it, and emptied after it.
+//! The namespace of one run, created before the run and emptied after it.
 
 use coordinator_examples::Space;
 use coordinator_redis::RedisBackend;
@@ -32,7 +32,7 @@ impl Ground for Namespace {
     }
 
     async fn remove(self) -> anyhow::Result<()> {
-        // What still writes ends first.
+        // Stop the backend first, because it may still write.
         drop(self.redis);
         self.space.remove().await
     }

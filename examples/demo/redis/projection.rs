@@ -1,5 +1,5 @@
-//! The work on Redis: what a user of the library writes. Everything else here watches it or disturbs
-//! it.
+//! The work on Redis, as a user of the library writes it. The rest of the demo observes it or
+//! injects faults.
 
 use coordinator_examples::Space;
 use coordinator_node::{Backend, OwnedShard, WorkResult};
@@ -8,38 +8,38 @@ use coordinator_redis::RedisBackend;
 use super::books::Keys;
 use crate::on_store::{self, Setup, Tools, take_effort};
 
-/// What the work on every shard needs.
-pub(crate) struct Desk {
+/// The state that the workers of all shards share.
+pub(crate) struct Projector {
     redis: RedisBackend,
     client: redis::Client,
     tools: Tools,
 }
 
-impl on_store::Desk for Desk {
+impl on_store::Projector for Projector {
     async fn open(setup: &Setup, _: &str, tools: Tools) -> anyhow::Result<(Self, Backend)> {
         let space = Space::named(&setup.url, setup.ground.as_str())?;
         let redis = RedisBackend::connect(space.config()?).await?;
         let client = space.client().clone();
         let backend = redis.clone().into();
-        let desk = Self {
+        let projector = Self {
             redis,
             client,
             tools,
         };
-        Ok((desk, backend))
+        Ok((projector, backend))
     }
 
     fn tools(&self) -> &Tools {
         &self.tools
     }
 
-    /// What is written and how far it has come are one step on the server, which refuses it to an old
-    /// owner: so each event counts exactly once, whatever happens to the nodes.
+    /// The server writes the data and the position atomically, and rejects the write from a former
+    /// owner. So each event counts exactly once, whatever happens to the nodes.
     async fn project(&self, shard: OwnedShard) -> WorkResult {
         let tenure = self.tools.begin(&shard)?;
         let index = usize::from(shard.id().get());
         let keys = Keys::of(&self.redis, index);
-        // This claims the shard: what is read after it, no older owner changes any more.
+        // Loading claims the shard, so no former owner can change the data that is read afterwards.
         let mut place: usize = shard.load().await?.unwrap_or(0);
         let mut totals = keys.totals(&self.client).await?;
         tenure.claimed(place);

@@ -1,4 +1,4 @@
-//! The map: who owns which shard.
+//! The map of shard owners.
 
 use ratatui::Frame;
 use ratatui::layout::Rect;
@@ -19,7 +19,7 @@ const WIDEST: usize = 4;
 /// Lines besides those of nodes: the frame, the shards' numbers, "nobody", "saved".
 const OTHERS: u16 = 5;
 
-/// How many lines the map would like, at most `room`.
+/// The preferred height of the map, at most `room`.
 pub(super) fn height(state: &State, room: u16) -> u16 {
     let nodes = u16::try_from(state.nodes.len()).unwrap_or(u16::MAX);
     nodes.saturating_add(OTHERS).min(room).max(OTHERS + 1)
@@ -57,9 +57,9 @@ pub(super) fn phase_color(phase: Phase) -> Color {
 /// How shards are put into columns.
 #[derive(Debug, Clone, Copy)]
 struct Scale {
-    /// Shards in a column: more than one where there is no room for all.
+    /// Shards per column. More than one if there is no room for a column each.
     shards: usize,
-    /// Characters of a column.
+    /// The width of a column in characters.
     width: usize,
 }
 
@@ -88,7 +88,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, state: &State) {
     frame.render_widget(Paragraph::new(lines), inner);
 }
 
-/// The numbers of the shards, as far apart as they need.
+/// The shard numbers, spaced so that they fit.
 fn ruler(state: &State, scale: Scale) -> Line<'static> {
     let columns = state.shards.len().div_ceil(scale.shards);
     let mut text = String::new();
@@ -109,7 +109,7 @@ fn ruler(state: &State, scale: Scale) -> Line<'static> {
     .dim()
 }
 
-/// A line for each node; where there is no room for all, for those that still take part.
+/// One line per node. If there is no room for all, only the nodes that still take part are shown.
 fn node_lines(state: &State, scale: Scale, room: usize) -> Vec<Line<'static>> {
     let gone = |node: &NodeState| match node.phase {
         Phase::Left => true,
@@ -160,7 +160,7 @@ fn node_line(state: &State, scale: Scale, index: usize) -> Line<'static> {
     Line::from(spans)
 }
 
-/// The block of an owned shard: a stopped owner's is a shadow, a draining one's half a block.
+/// The block of an owned shard: faint if the owner is stopped, and half-tone if it is draining.
 fn owned_style(phase: Phase, node: usize, draining: bool) -> (&'static str, Style) {
     match phase {
         Phase::Crashed | Phase::Paused | Phase::Cut | Phase::Left => {
@@ -179,7 +179,7 @@ fn cell(scale: Scale, owned: usize, (block, style): (&'static str, Style)) -> Sp
     if owned == 0 {
         return Span::from(format!("{:<1$}", "·", scale.width)).dark_gray();
     }
-    // Where a column stands for several shards, its height tells how many of them.
+    // If a column stands for several shards, the block's height shows how many the node owns.
     let block = if owned < scale.shards {
         ["▁", "▂", "▃", "▄", "▅", "▆", "▇", "▇"][8 * owned / scale.shards]
     } else {
@@ -188,7 +188,7 @@ fn cell(scale: Scale, owned: usize, (block, style): (&'static str, Style)) -> Sp
     Span::styled(block.repeat(filled) + &blank, style)
 }
 
-/// The shards that nobody has.
+/// The line of unowned shards.
 fn nobody(state: &State, scale: Scale) -> Line<'static> {
     let free = |shard: &&ShardState| shard.owner.is_none();
     let count = state.shards.iter().filter(free).count();

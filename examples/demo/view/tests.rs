@@ -8,7 +8,8 @@ use ratatui::backend::TestBackend;
 use super::draw;
 use crate::state::{LogLine, NodeState, Phase, ShardState, State, Tone};
 
-/// Five nodes in as many states, 32 shards; 28 to 31 are nobody's, 4 is draining.
+/// Five nodes in five different states, and 32 shards. Shards 28 to 31 are unowned, and 4 is
+/// draining.
 fn state() -> State {
     let phases = [
         Phase::Live,
@@ -58,7 +59,7 @@ fn repeat<T: Clone>(all: &[T], times: usize) -> Vec<T> {
     std::iter::repeat_n(all, times).flatten().cloned().collect()
 }
 
-/// What is on a screen of this size, line by line.
+/// Renders the state on a screen of this size, and returns the lines.
 fn lines(width: u16, height: u16, state: &State) -> Vec<String> {
     let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
     terminal.draw(|frame| draw(frame, state)).unwrap();

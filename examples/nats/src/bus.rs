@@ -23,7 +23,7 @@ pub struct NatsBus {
 }
 
 impl NatsBus {
-    /// Connects. Buses of different namespaces do not hear each other.
+    /// Connects. Buses in different namespaces do not receive each other's messages.
     pub async fn connect(url: &str, namespace: &str) -> Result<Self, BoxError> {
         let (sender, events) = mpsc::unbounded_channel();
         let options = ConnectOptions::new().event_callback(move |event| {

@@ -19,13 +19,13 @@ impl NatsStore {
     /// Opens the bucket, or creates it.
     pub async fn connect(url: &str, bucket: &str) -> Result<Self, BoxError> {
         let client = async_nats::connect(url).await?;
-        // The server announces each write, which costs less than a consumer for each watch.
+        // The server republishes each write, which is cheaper than one consumer per watch.
         let republish = Some(jetstream::stream::Republish {
             source: format!("$KV.{bucket}.>"),
             destination: format!("changed.{bucket}.>"),
             headers_only: true,
         });
-        // A bucket is a stream. `create_key_value` would let replicas answer, with old values.
+        // A bucket is a stream. `create_key_value` would let replicas answer with stale values.
         let config = jetstream::stream::Config {
             name: format!("KV_{bucket}"),
             subjects: vec![format!("$KV.{bucket}.>")],
@@ -77,7 +77,7 @@ impl RecordStore for NatsStore {
         }
     }
 
-    /// The server has no request for its time, but it stamps each write.
+    /// The server has no request that returns its time, but it timestamps each write.
     async fn now(&self) -> Result<SystemTime, BoxError> {
         self.bucket.put("clock", Bytes::new()).await?;
         let entry = self.entry("clock").await?;
@@ -85,7 +85,7 @@ impl RecordStore for NatsStore {
     }
 
     async fn watch(&self, name: &str, known: Option<u64>) -> Result<(), BoxError> {
-        // Listen first, then look, so that no write falls between the two.
+        // Subscribe before reading, so that no write is missed in between.
         let subject = format!("changed.{}.{name}", self.bucket.name);
         let mut changes = self.client.subscribe(subject).await?;
         if self.load(name).await?.map(|record| record.revision) == known {

@@ -31,12 +31,12 @@ async fn main() -> anyhow::Result<()> {
         .wait_for_store(Duration::from_secs(60))
         .shutdown_on(signal::terminate());
     if let Ok(name) = env::var("POD_NAME") {
-        // A process that returns under its name, within the grace period, gets its shards back.
+        // A process that restarts under the same name within the grace period gets its shards back.
         builder = builder.member(name);
     }
     let node = builder.start().await?;
     let served = serve(&node, &url).await;
-    // Also after an error: the others need not wait for the end of a lease.
+    // Shut down after an error too, so that the others need not wait for leases to expire.
     let stopped = node.shutdown().await;
     served?;
     Ok(stopped?)
@@ -97,7 +97,8 @@ async fn pay(State(pool): State<PgPool>, Path((account, cents)): Path<(u32, i32)
     }
 }
 
-/// After an error the node starts this again, logs a warning, and shows the shard in its health.
+/// After an error, the node restarts this, logs a warning, and lists the shard in its health
+/// report.
 async fn book(shard: OwnedShard, pool: &PgPool) -> WorkResult {
     const BOOK: &str = "
         with due as (
@@ -118,7 +119,7 @@ async fn book(shard: OwnedShard, pool: &PgPool) -> WorkResult {
     Ok(())
 }
 
-/// An error of a leader's work ends its `run`, so this one handles those that can pass.
+/// An error in a leader's work ends its `run`, so this function handles transient errors itself.
 async fn clean(term: Leadership, pool: &PgPool) -> WorkResult {
     while term.tick(Duration::from_secs(60)).await {
         let old = sqlx::query("delete from payments where booked < now() - interval '30 days'");
