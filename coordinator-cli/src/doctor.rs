@@ -18,7 +18,7 @@ use crate::failure::Failure;
 use crate::store_kind::StoreKind;
 use crate::target::Target;
 
-/// For all checks together: long enough for a URL whose first hosts are silent.
+/// The timeout for all checks together. It allows for a URL whose first hosts do not answer.
 const TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Check the store: what it gives, what it lacks, and how to mend that

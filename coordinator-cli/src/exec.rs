@@ -1,7 +1,7 @@
 //! `coordinator exec`: runs a program for as long as a lease is held.
 //!
-//! This process, the supervisor, holds the lease. The program has a process group of its own. A
-//! third process, the watchdog, kills that group unless the supervisor keeps moving a deadline.
+//! This process, the supervisor, holds the lease. The program runs in its own process group. A
+//! third process, the watchdog, kills that group unless the supervisor keeps extending a deadline.
 
 mod options;
 #[cfg(unix)]

@@ -101,7 +101,7 @@ pub(crate) enum Command {
 impl Command {
     pub(crate) async fn run(self, target: &Target) -> anyhow::Result<ExitCode> {
         let builder = Node::builder(target.group.as_str()).member("operator");
-        // A look must neither create a mistyped schema nor upgrade that of a running fleet.
+        // Inspecting must neither create a mistyped schema nor upgrade that of a running fleet.
         let backend = target.connect(|config| config.migrate(false)).await?;
         let operator = builder.backend(backend).operator().await?;
         let is_closed_pipe = |error: &std::io::Error| error.kind() == ErrorKind::BrokenPipe;

@@ -15,7 +15,7 @@ use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer};
 
-/// Shows the events that `COORDINATOR_LOG` selects, or else those that `default` does.
+/// Logs the events that `COORDINATOR_LOG` selects, or else those that `default` selects.
 pub(crate) fn start(default: &str) {
     // An empty filter would hide even the warnings.
     let chosen = std::env::var("COORDINATOR_LOG")
@@ -35,7 +35,8 @@ pub(crate) fn say(text: &str) {
     stderr().write_all(line.as_bytes()).ok();
 }
 
-/// Hides the passwords of all arguments that a text quotes: a URL may stand in the place of a name.
+/// Hides the passwords of all arguments that a text quotes, because a URL may have been passed in
+/// place of a name.
 pub(crate) fn without_secrets(text: &str) -> String {
     let arguments = std::env::args_os().flat_map(OsString::into_string);
     let urls = arguments.filter(|it| it.contains("://") || it.contains("password="));
@@ -60,7 +61,7 @@ pub(crate) fn escaped(text: &str) -> String {
     line
 }
 
-/// Writes in a thread, so that a pipe that nobody reads stops neither renewals nor signals.
+/// Writes on a separate thread, so that an unread pipe blocks neither renewals nor signal handling.
 struct Lines {
     queue: SyncSender<(String, Sender<()>)>,
     unwritten: Arc<AtomicUsize>,
@@ -83,7 +84,8 @@ impl Lines {
         this
     }
 
-    /// Waits for a moment, so that the line comes before the program's next output, or the exit.
+    /// Waits briefly for the write, so that the line precedes the program's next output, or the
+    /// exit.
     fn write(&self, text: String) {
         let is_stuck = self.unwritten.fetch_add(1, Ordering::SeqCst) > 0;
         let (written, wait) = channel();

@@ -29,7 +29,7 @@ pub(crate) struct Migrate {
     /// Also print the grants that let this role use the schema
     #[arg(long, requires = "print", value_parser = role_name)]
     role: Option<String>,
-    // As it was given: `--print` has no use for the default store.
+    // The URL as given, because `--print` does not use the default store.
     #[arg(from_global)]
     backend: Option<String>,
 }

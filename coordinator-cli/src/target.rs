@@ -48,7 +48,7 @@ impl Target {
         }
     }
 
-    /// Connects without joining the group. `on_postgres` has the last word on that store's settings.
+    /// Connects without joining the group. For Postgres, `on_postgres` can override the settings.
     pub(crate) async fn connect(
         &self,
         on_postgres: fn(PostgresConfig) -> PostgresConfig,
@@ -110,7 +110,8 @@ fn local_url() -> anyhow::Result<String> {
     created.map_err(|error| anyhow!("cannot create {}: {error}; {ADVICE}", folder.display()))?;
     let file = folder.join("coordinator.db").display().to_string();
     let url = format!("sqlite:{}", file.replace('%', "%25").replace('?', "%3F"));
-    // In every process, because a server that lacks its URL would else lead alone, unnoticed.
+    // Every process logs this, because a server that lacks its URL would otherwise lead alone,
+    // unnoticed.
     NOTICE.call_once(|| info!("using {url}, for this machine only; for a fleet, {ADVICE}"));
     Ok(url)
 }

@@ -14,24 +14,23 @@ use crate::process;
 pub(crate) struct Artifact {
     /// The name of its target.
     pub(crate) name: String,
-    /// Where it is.
+    /// The path of the executable.
     pub(crate) executable: PathBuf,
     /// The directory of its package.
     pub(crate) package: PathBuf,
 }
 
-/// Builds by a cargo command, and returns the programs of that kind: `example`,
-/// `bench`, `bin`.
+/// Runs a cargo command, and returns the programs of this kind: `example`, `bench` or `bin`.
 pub(crate) fn build(kind: &str, arguments: &[&str]) -> Result<Vec<Artifact>, Error> {
     build_by(kind, &mut process::cargo(arguments))
 }
 
-/// As [`build`], by a command that is set up already.
+/// Like [`build`], with a prepared command.
 pub(crate) fn build_by(kind: &str, command: &mut Command) -> Result<Vec<Artifact>, Error> {
     collect(command, |message| artifact(kind, message))
 }
 
-/// Builds by a `cargo test --no-run`, and returns the programs that contain tests.
+/// Runs a `cargo test --no-run`, and returns the programs that contain tests.
 pub(crate) fn build_tests(command: &mut Command) -> Result<Vec<Artifact>, Error> {
     collect(command, test_program)
 }
@@ -49,7 +48,7 @@ fn collect(
     Ok(found)
 }
 
-/// What one message of cargo says, if it is about a program of that kind.
+/// Parses a cargo message, if it is about a program of this kind.
 fn artifact(kind: &str, message: &str) -> Option<Artifact> {
     program(message).filter(|_| message.contains(&format!(r#""kind":["{kind}"]"#)))
 }
@@ -73,7 +72,8 @@ fn program(message: &str) -> Option<Artifact> {
     })
 }
 
-/// The string under a key, at its first place in `json`. Enough of JSON for paths and names.
+/// Returns the string at the first occurrence of `key` in `json`. Parses only enough JSON for paths
+/// and names.
 pub(crate) fn string(json: &str, key: &str) -> Option<String> {
     let key = format!(r#""{key}":""#);
     let text = &json[json.find(&key)? + key.len()..];

@@ -1,4 +1,4 @@
-//! Programs in the background, beside others.
+//! Runs programs in the background.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -17,7 +17,7 @@ pub(crate) struct Background {
 }
 
 impl Background {
-    /// Starts a program. What it prints is kept for [`finish`](Self::finish), in a file of this name.
+    /// Starts a program. Its output is saved for [`finish`](Self::finish) in a file with this name.
     pub(crate) fn start(name: &'static str, command: &mut Command) -> Result<Self, Error> {
         let output = process::target_dir().join(format!("{name}.log"));
         let file = File::create(&output).and_then(|file| Ok((file.try_clone()?, file)));
@@ -34,7 +34,7 @@ impl Background {
         })
     }
 
-    /// Waits for its end, and shows what it printed.
+    /// Waits for the program to end, and prints its output.
     pub(crate) fn finish(mut self) -> Result<(), Error> {
         let status = self.child.wait();
         let status = status.map_err(Error::io(format!("wait for `{}`", self.name)))?;
@@ -49,7 +49,7 @@ impl Background {
     }
 }
 
-/// A program with the lowest priority, so that it takes what others leave.
+/// A command with the lowest priority, so that it uses only idle processor time.
 pub(crate) fn idle(program: impl AsRef<OsStr>) -> Command {
     if !cfg!(unix) {
         return Command::new(program);

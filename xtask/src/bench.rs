@@ -9,11 +9,11 @@ use crate::error::Error;
 use crate::process;
 use crate::report;
 
-/// What the project promises of a measured time or rate.
+/// The project's target for a measured time or rate.
 enum Target {
-    /// At most so many nanoseconds.
+    /// An upper limit in nanoseconds.
     AtMost(f64),
-    /// At least so many elements a second.
+    /// A lower limit in elements per second.
     AtLeast(f64),
 }
 
@@ -28,10 +28,10 @@ const TARGETS: &[(&str, Target)] = &[
     ("bus/50_subscribers", Target::AtLeast(200e3)),
 ];
 
-/// The benchmark that measures what works on a store: only by the store's name, for it takes ten minutes.
+/// The benchmark of real stores. It takes ten minutes, so it runs only if a store is named.
 const OF_STORES: &str = "stores";
 
-/// The stores that it knows.
+/// The stores that this benchmark supports.
 const STORES: [&str; 3] = ["postgres", "redis", "sqlite"];
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
@@ -69,19 +69,19 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     Ok(())
 }
 
-/// It starts its servers and nodes by itself, and shows its own table.
+/// Runs the store benchmark, which starts its own servers and nodes, and prints its own table.
 fn of_stores(arguments: &[String]) -> Result<(), Error> {
     let package = "coordinator-tests";
     let bench = ["bench", "--package", package, "--bench", OF_STORES, "--"];
     process::run(process::cargo(bench).args(arguments))
 }
 
-/// What one benchmark measured.
+/// The result of one benchmark.
 #[derive(Debug, PartialEq)]
 struct Figure {
     id: String,
     nanoseconds: f64,
-    /// What one iteration handles.
+    /// The amount of work per iteration.
     handled: Option<Handled>,
 }
 
@@ -92,7 +92,7 @@ enum Handled {
     Bytes(f64),
 }
 
-/// Reads all figures below a directory of criterion's.
+/// Reads all results below a criterion output directory.
 fn collect(directory: &Path, found: &mut Vec<Figure>) -> Result<(), Error> {
     let entries = fs::read_dir(directory);
     let entries = entries.map_err(Error::io(format!("read {}", directory.display())))?;
@@ -122,7 +122,7 @@ fn handled(benchmark: &str) -> Option<Handled> {
     elements.or_else(|| number(benchmark, "Bytes").map(Handled::Bytes))
 }
 
-/// The number under a key, at its first place in `json`.
+/// Returns the number at the first occurrence of `key` in `json`.
 fn number(json: &str, key: &str) -> Option<f64> {
     let key = format!(r#""{key}":"#);
     let text = &json[json.find(&key)? + key.len()..];
@@ -130,7 +130,7 @@ fn number(json: &str, key: &str) -> Option<f64> {
 }
 
 impl Figure {
-    /// Iterations, or what they handle, in a second.
+    /// The throughput per second, in iterations or in the units that they handle.
     fn per_second(&self) -> f64 {
         let each = match self.handled {
             Some(Handled::Elements(handled) | Handled::Bytes(handled)) => handled,

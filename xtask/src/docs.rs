@@ -6,7 +6,7 @@ use std::process::Command;
 use crate::error::Error;
 use crate::process::{self, cargo};
 
-/// Set where cargo calls this program in place of rustdoc.
+/// Set when cargo calls this program in place of rustdoc.
 pub(crate) const AS_RUSTDOC: &str = "XTASK_AS_RUSTDOC";
 
 /// `cargo xtask docs`: as the registry builds it, with a label on each item that needs a feature.
@@ -29,7 +29,8 @@ pub(crate) fn api(arguments: &[String]) -> Result<(), Error> {
 fn document(flags: &str) -> Result<(), Error> {
     let ours = env::current_exe().map_err(Error::io("find our own program"))?;
     let mut command = cargo(["doc", "--workspace", "--all-features", "--no-deps"]);
-    // With examples, cargo chooses the features that the lints have: their dependencies are checked already.
+    // Including an example makes cargo select the same features as the lints, whose dependencies
+    // are already checked.
     command.args(["--lib", "--bins", "--example", "leader"]);
     process::run(
         command

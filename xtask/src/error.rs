@@ -1,42 +1,42 @@
-//! Why a command of ours did not succeed.
+//! The errors of xtask commands.
 
 use std::fmt;
 use std::io;
 use std::time::Duration;
 
-/// Why a command of ours did not succeed.
+/// Why an xtask command failed.
 #[derive(Debug)]
 pub(crate) enum Error {
-    /// The command line makes no sense.
+    /// The command line is invalid.
     Usage(String),
     /// A program could not be started, or its output not be read.
     Io {
-        /// What was tried.
+        /// The operation that failed.
         doing: String,
         /// Why it failed.
         source: io::Error,
     },
-    /// A program ended with a failure, which it has explained itself.
+    /// A program failed, and has printed its own explanation.
     Failed {
         /// Its command line.
         program: String,
         /// Its exit code; none if a signal ended it.
         code: Option<i32>,
     },
-    /// A program did not end in time, and was ended.
+    /// A program exceeded its time limit, and was killed.
     TimedOut {
         /// Its command line.
         program: String,
-        /// The time it had.
+        /// The time limit.
         limit: Duration,
     },
-    /// A program succeeded, but not with what it should have shown.
+    /// A program succeeded, but its result was not the expected one.
     Unexpected(String),
     /// There is no server for the tests. The text says what to do.
     Server(String),
     /// Several steps failed; the summary has named them.
     Steps(Vec<&'static str>),
-    /// A program ended with this exit code, and has said all there is to say.
+    /// A program ended with this exit code, and nothing needs to be added to its output.
     Told(u8),
 }
 

@@ -1,4 +1,4 @@
-//! `cargo xtask examples`: every example runs to a good end, in time.
+//! `cargo xtask examples`: checks that every example succeeds within a time limit.
 
 use std::ffi::OsString;
 use std::process::{Command, Stdio};
@@ -12,13 +12,13 @@ use crate::servers::{Servers, Store};
 /// How long an example may take. They run in virtual time, or for a few seconds.
 pub(crate) const LIMIT: Duration = Duration::from_mins(1);
 
-/// Runs in steps of its own.
+/// The demo is run by separate steps.
 const DEMO: &str = "demo";
 
 /// An example with such a word in its name needs that store.
 const ON_STORES: [(&str, Store); 2] = [("postgres_", Store::Postgres), ("redis_", Store::Redis)];
 
-/// How those are told where it is.
+/// The variable that passes the store's URL to those examples.
 const URL: &str = "COORDINATOR_URL";
 
 pub(crate) fn run(names: &[String]) -> Result<(), Error> {
@@ -31,7 +31,7 @@ pub(crate) fn build(names: &[String]) -> Result<Vec<Artifact>, Error> {
     chosen(artifacts::build("example", &arguments)?, names)
 }
 
-/// Runs each to its end, with the store that it needs.
+/// Runs each example to completion, with the store that it needs.
 pub(crate) fn run_each(examples: &[Artifact]) -> Result<(), Error> {
     let (mut failed, mut skipped) = (Vec::new(), Vec::new());
     let mut stores = Stores::default();
@@ -73,12 +73,12 @@ fn needed_by(example: &str) -> Option<Store> {
     needed.map(|(_, store)| *store)
 }
 
-/// Those that examples have needed so far, each started once.
+/// The stores that examples have needed so far, each started once.
 #[derive(Default)]
 struct Stores(Vec<(Store, Option<Servers>)>);
 
 impl Stores {
-    /// Where one is. `None`: there is none, which was said.
+    /// Returns a store's URL, or `None` if it is unavailable. The reason has then been printed.
     fn url(&mut self, store: Store) -> Result<Option<OsString>, Error> {
         if self.0.iter().all(|(known, _)| *known != store) {
             self.0.push((store, Servers::if_there(store)?));

@@ -1,7 +1,7 @@
 //! The project's own commands: `cargo xtask help` lists them.
 //!
-//! Nothing but the standard library (the one crate of ours that is used has nothing else either), so
-//! that the first `cargo xtask test` of a fresh clone starts at once.
+//! It depends only on the standard library and on one workspace crate without dependencies, so that
+//! the first `cargo xtask test` of a fresh clone starts at once.
 #![allow(
     clippy::print_stdout,
     clippy::print_stderr,

@@ -1,8 +1,8 @@
-//! `cargo xtask mutants`: is the simulation able to see what it is there to see?
+//! `cargo xtask mutants`: checks that the simulation detects the bugs that it is meant to detect.
 //!
-//! For each rule that forbids a definite bad outcome there is a mutant: the code without that rule.
-//! All of them are put into one copy of the workspace, each behind a switch, so that the simulation
-//! is built once, and production code has no switch at all. Then each is to be caught.
+//! Each rule that forbids a definite bad outcome has a mutant: the code without that rule. All
+//! mutants go into one copy of the workspace, each behind a switch, so that the simulation is built
+//! once and production code has no switches. The simulation must then catch each mutant.
 
 mod hunt;
 mod list;
@@ -19,10 +19,10 @@ use self::list::Mutant;
 use crate::error::Error;
 use crate::report;
 
-/// So many runs are enough to catch each of them.
+/// This many runs are enough to catch every mutant.
 const SEEDS: u64 = 1_000;
 
-/// What the command line asks for.
+/// The command-line options.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Wish {
     names: Vec<String>,
@@ -95,7 +95,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     finish(&mutants, &verdicts, wish.write)
 }
 
-/// Shows all, and fails if one was not caught as it should be.
+/// Prints all verdicts, and fails if a mutant was not caught as expected.
 fn finish(mutants: &[Mutant], verdicts: &[Verdict], write: bool) -> Result<(), Error> {
     let pairs = || mutants.iter().zip(verdicts);
     let rows: Vec<_> = pairs()
@@ -118,7 +118,7 @@ fn finish(mutants: &[Mutant], verdicts: &[Verdict], write: bool) -> Result<(), E
     Err(Error::Unexpected(complaints.join("\n")))
 }
 
-/// Those named, or all; each with its number.
+/// Returns the named mutants, or all of them, each with its number.
 fn chosen(mutants: &[Mutant], names: &[String]) -> Result<Vec<(usize, Mutant)>, Error> {
     let numbered = || (1..).zip(mutants.iter().copied());
     if names.is_empty() {
@@ -131,7 +131,7 @@ fn chosen(mutants: &[Mutant], names: &[String]) -> Result<Vec<(usize, Mutant)>, 
     names.iter().map(find).collect()
 }
 
-/// For whoever wants to run something else against a mutant.
+/// Prints how to run something else against a mutant.
 fn show_tree(tree: &Path, mutants: &[Mutant]) {
     for (number, mutant) in (1..).zip(mutants) {
         println!("COORDINATOR_MUTANT={number:<3} {}", mutant.name);

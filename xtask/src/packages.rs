@@ -1,5 +1,5 @@
-//! `cargo xtask packages`: the crates as users get them, packed or from git, in programs outside the
-//! checkout.
+//! `cargo xtask packages`: tests the crates as users get them, packaged or from git, in programs
+//! outside the checkout.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ const CRATES: [&str; 8] = [
     "coordinator-conformance",
 ];
 
-/// What the first program of the README prints once it leads.
+/// The output of the README's first program once it leads.
 const LEADS: &str = "run the jobs that are due";
 
 pub(crate) fn run() -> Result<(), Error> {
@@ -37,7 +37,7 @@ pub(crate) fn run() -> Result<(), Error> {
 
 /// Packs the crates, and lets cargo compile each by itself.
 pub(crate) fn verify() -> Result<(), Error> {
-    // Cargo takes a version that it has built before for unchanged.
+    // Cargo assumes that a version that it has built before is unchanged.
     let fresh = Folder::new(None).map_err(|error| Error::Unexpected(error.to_string()))?;
     process::run(package().arg("--target-dir").arg(fresh.path()))
 }
@@ -46,7 +46,7 @@ fn package() -> Command {
     cargo(["package", "--workspace", "--allow-dirty"])
 }
 
-/// A repository of the files as they are now, committed or not.
+/// Creates a git repository of the current files, committed or not.
 fn snapshot() -> Result<PathBuf, Error> {
     // Always the same path, because cargo keeps a cache for each.
     let repository = process::target_dir().join("snapshot.git");
@@ -134,7 +134,7 @@ fn released_from_packages(outside: &Path, repository: &Path) -> Result<(), Error
     examples::run_each(&ending)
 }
 
-/// For a program that prints nothing, and ends only with an error.
+/// Checks that a program keeps running. For programs that print nothing and exit only on an error.
 fn keeps_running(command: &mut Command) -> Result<(), Error> {
     match process::run_for(command, LIMIT / 20) {
         Err(Error::TimedOut { .. }) => Ok(()),

@@ -1,4 +1,4 @@
-//! Starting other programs, and waiting for them: to their end, or for so long.
+//! Starts other programs and waits for them, with or without a time limit.
 
 use std::env;
 use std::ffi::OsStr;
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use crate::error::Error;
 
-/// How often a program with a time limit is looked at.
+/// The interval between checks of a program with a time limit.
 const LOOK: Duration = Duration::from_millis(20);
 
 /// The directory of the workspace.
@@ -26,11 +26,12 @@ pub(crate) fn target_dir() -> PathBuf {
     env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), |dir| root().join(dir))
 }
 
-/// The cargo that runs us, in the directory of the workspace.
+/// A command for the cargo that runs xtask, in the workspace directory.
 pub(crate) fn cargo<I: IntoIterator<Item: AsRef<str>>>(arguments: I) -> Command {
     let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(root()).stdin(Stdio::null());
-    // What the outer cargo says of this package. Build scripts look at it, and would run anew each time: with them all that needs TLS.
+    // Remove the variables that the outer cargo set for this package. Build scripts watch them, and
+    // would rerun each time, rebuilding everything that needs TLS.
     for (name, _) in env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
@@ -43,12 +44,12 @@ pub(crate) fn cargo<I: IntoIterator<Item: AsRef<str>>>(arguments: I) -> Command 
     command
 }
 
-/// Runs a program to its end, which must be a good one. Its output is ours.
+/// Runs a program with inherited output, and fails unless it succeeds.
 pub(crate) fn run(command: &mut Command) -> Result<(), Error> {
     run_as(&line(command), command)
 }
 
-/// As [`run`], where the command line is not to be shown: this is, instead.
+/// Like [`run`], but prints `shown` instead of the command line.
 pub(crate) fn run_as(shown: &str, command: &mut Command) -> Result<(), Error> {
     println!("$ {shown}");
     let status = command
@@ -61,7 +62,8 @@ pub(crate) fn run_as(shown: &str, command: &mut Command) -> Result<(), Error> {
     Err(Error::Failed { program, code })
 }
 
-/// Builds the programs of our tests, optimised, and runs the one called `name`, which speaks for itself.
+/// Builds the test programs with optimisation, and runs the one called `name`, which reports its
+/// own errors.
 pub(crate) fn run_optimised(
     name: &str,
     features: &[&str],
@@ -71,23 +73,24 @@ pub(crate) fn run_optimised(
     run_told(built("release", name).args(arguments))
 }
 
-/// Builds the programs of our tests, optimised.
+/// Builds the test programs with optimisation.
 pub(crate) fn build_optimised(features: &[&str]) -> Result<(), Error> {
     let mut build = cargo(["build", "--quiet", "--release", "--bins"]);
     build.args(["--package", "coordinator-tests", "--no-default-features"]);
     build.arg(format!("--features={}", features.join(",")));
-    // Not announced: with `--quiet` its last line is all there is.
+    // The command is not printed, so that with `--quiet` the program's last line is the only
+    // output.
     let status = build.status().map_err(Error::io("start `cargo build`"))?;
     succeeded(&build, status)
 }
 
-/// A program of ours, by its path in the directory of a profile.
+/// A command for a workspace program, given its path in a profile's directory.
 pub(crate) fn built(profile: &str, name: &str) -> Command {
     let file = format!("{name}{}", env::consts::EXE_SUFFIX);
     Command::new(target_dir().join(profile).join(file))
 }
 
-/// Runs a program that says by itself what was wrong, so that its last line stays the last.
+/// Runs a program that reports its own errors, and prints nothing after its last line.
 pub(crate) fn run_told(program: &mut Command) -> Result<(), Error> {
     let status = program.status();
     let status = status.map_err(Error::io(format!("start `{}`", line(program))))?;
@@ -133,7 +136,7 @@ fn read_line(
     Ok(!bytes.is_empty())
 }
 
-/// Runs a program for at most `limit`. Its output is ours.
+/// Runs a program with inherited output, for at most `limit`.
 pub(crate) fn run_for(command: &mut Command, limit: Duration) -> Result<(), Error> {
     announce(command);
     let mut child = spawn(command)?;
@@ -193,7 +196,8 @@ pub(crate) fn succeeded(command: &Command, status: ExitStatus) -> Result<(), Err
     Err(Error::Failed { program, code })
 }
 
-/// To those who watch: what a program prints may be read by another, as that of `cargo xtask servers` is.
+/// Prints the command line to the standard error, because another program may read the standard
+/// output, as with `cargo xtask servers`.
 pub(crate) fn announce(command: &Command) {
     eprintln!("$ {}", line(command));
 }

@@ -1,4 +1,4 @@
-//! `cargo xtask release-check`: what takes hours, and finds what is rare.
+//! `cargo xtask release-check`: the checks that take hours, and find rare failures.
 
 use crate::error::Error;
 use crate::process::{self, cargo};

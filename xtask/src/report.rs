@@ -1,18 +1,18 @@
-//! Steps with their times, in a table at the end; and tables at all.
+//! Runs timed steps, summarises them, and formats tables.
 
 use std::time::{Duration, Instant};
 
 use crate::error::Error;
 
-/// What has been done so far, how long it took, and how it ended.
+/// The steps run so far, with their durations and results.
 #[derive(Default)]
 pub(crate) struct Steps {
     done: Vec<(&'static str, Duration, Result<(), Error>)>,
 }
 
 impl Steps {
-    /// Does a step. A failure is noted, and does not stop the steps that follow: one run shows all
-    /// that is wrong.
+    /// Runs a step. A failure is recorded and does not stop later steps, so one run shows all
+    /// failures.
     pub(crate) fn step(&mut self, name: &'static str, work: impl FnOnce() -> Result<(), Error>) {
         println!("\n==> {name}");
         let started = Instant::now();
@@ -33,7 +33,7 @@ impl Steps {
         }
         rows.push(vec!["all".to_owned(), seconds(total), String::new()]);
         println!("\n{}", table(&["step", "time", "outcome"], &rows));
-        // An error may be long, and has no place in a column.
+        // Errors are printed outside the table, because they may be long.
         for (name, _, outcome) in &self.done {
             if let Err(error) = outcome {
                 println!("{name}: {error}");

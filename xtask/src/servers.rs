@@ -1,6 +1,6 @@
-//! The stores that tests need besides this process.
+//! The external stores that tests need.
 //!
-//! A backend with a server of its own adds one [`Server`] here, and its tests read where it is from
+//! A backend with its own server adds one [`Server`] here. Its tests read the server's address from
 //! the environment.
 
 mod container;
@@ -24,22 +24,22 @@ pub(crate) trait Server {
     /// The packages whose tests need it.
     fn needed_by(&self) -> &'static [&'static str];
 
-    /// All that tests may need of it, by the words of [`REQUIRE`].
+    /// All parts that tests may need, by their names in [`REQUIRE`].
     fn parts(&self) -> &'static [&'static str];
 
-    /// Finds a running one, or starts one that ends when the returned guard is dropped.
+    /// Finds a running server, or starts one that stops when the returned guard is dropped.
     fn start(&self) -> Result<Box<dyn Running>, Error>;
 }
 
-/// A store that answers.
+/// A running store.
 pub(crate) trait Running {
-    /// What it is and where it comes from, for whoever reads along.
+    /// Describes the server and its origin, for the log.
     fn described(&self) -> String;
 
-    /// How tests are told where it is: environment variables.
+    /// The environment variables that give tests its location.
     fn told(&self) -> Vec<(&'static str, OsString)>;
 
-    /// Which of its parts are there.
+    /// The parts that are available.
     fn parts(&self) -> Vec<&'static str>;
 }
 
@@ -58,7 +58,7 @@ impl Store {
         }
     }
 
-    /// The variable that tells where it is.
+    /// The variable that holds the store's URL.
     fn variable(self) -> &'static str {
         match self {
             Self::Postgres => POSTGRES_URL,
@@ -70,7 +70,7 @@ impl Store {
 /// Every store that tests need.
 const SERVERS: &[&dyn Server] = &[&postgres::Postgres, &redis::Redis];
 
-/// `cargo xtask servers`: starts them all, and stays until the input ends.
+/// `cargo xtask servers`: starts all servers, and keeps them running until the input ends.
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     if let Some(argument) = arguments.first() {
         let text = format!("`servers` takes no argument, and got `{argument}`");
@@ -86,8 +86,8 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
         .map_err(Error::io("wait for the end of the input"))
 }
 
-/// The stores of one run. Dropping this ends those that were started for it; so does the end of this
-/// process, however it comes.
+/// The stores of one run. Those that were started for it stop when this is dropped, or when this
+/// process ends for any reason.
 #[derive(Default)]
 pub(crate) struct Servers {
     running: Vec<Box<dyn Running>>,
@@ -95,14 +95,14 @@ pub(crate) struct Servers {
 }
 
 impl Servers {
-    /// Makes every store answer that a `cargo test` with these arguments needs.
+    /// Starts or finds every store that a `cargo test` with these arguments needs.
     pub(crate) fn for_tests(arguments: &[String]) -> Result<Self, Error> {
         let servers = SERVERS.iter().copied();
         Self::start(servers.filter(|server| is_needed(server.needed_by(), arguments)))
     }
 
-    /// One store alone, for what may also be left out: none where there is none, which is said. A
-    /// machine that is there for tests must have it.
+    /// Starts or finds one store for an optional step. If it is unavailable, prints why and returns
+    /// `None`, except in CI, where that is an error.
     pub(crate) fn if_there(store: Store) -> Result<Option<Self>, Error> {
         match Self::start(std::iter::once(store.server())) {
             Ok(servers) => Ok(Some(servers)),
@@ -114,7 +114,7 @@ impl Servers {
         }
     }
 
-    /// Where the server of this store is.
+    /// The URL of this store's server.
     pub(crate) fn url(&self, store: Store) -> Option<OsString> {
         let told = self.running.iter().flat_map(|running| running.told());
         let mut urls = told.filter(|(name, _)| *name == store.variable());
@@ -127,7 +127,7 @@ impl Servers {
         for server in wanted {
             let running = server.start()?;
             eprintln!("{}", running.described());
-            // What is there must be used. A machine that is there for tests must have it all.
+            // Tests must use every available part. In CI, all parts are required.
             let must = if in_ci {
                 server.parts().to_vec()
             } else {
@@ -139,7 +139,7 @@ impl Servers {
         Ok(servers)
     }
 
-    /// Tells a program where they are.
+    /// Passes the servers' locations to a program.
     pub(crate) fn tell(&self, command: &mut Command) {
         command.envs(self.told());
     }
@@ -150,7 +150,7 @@ impl Servers {
             .iter()
             .flat_map(|running| running.told())
             .collect();
-        // Whoever has said it themselves is not overruled.
+        // Do not override a value that the user has set.
         if env::var_os(REQUIRE).is_none() && !self.required.is_empty() {
             told.push((REQUIRE, self.required.join(",").into()));
         }
@@ -168,12 +168,12 @@ fn is_needed(packages: &[&str], arguments: &[String]) -> bool {
     let named: Vec<&str> = (0..ours.len())
         .filter_map(|at| package(&ours, at))
         .collect();
-    // A pattern may stand for any of them.
+    // A glob pattern may match any of the packages.
     let meant = |name: &&str| packages.contains(name) || name.contains(['*', '?', '[']);
     named.is_empty() || named.iter().any(meant)
 }
 
-/// The package that the argument at this place names.
+/// The package that the argument at index `at` names.
 fn package<'a>(arguments: &[&'a str], at: usize) -> Option<&'a str> {
     match arguments[at] {
         "-p" | "--package" => arguments.get(at + 1).copied(),
@@ -184,7 +184,7 @@ fn package<'a>(arguments: &[&'a str], at: usize) -> Option<&'a str> {
     }
 }
 
-/// The value as a shell reads it.
+/// Quotes a value for a shell.
 fn quoted(value: &OsStr) -> String {
     format!("'{}'", value.to_string_lossy().replace('\'', r"'\''"))
 }

@@ -1,5 +1,5 @@
-//! `cargo xtask check-targets`: does the workspace compile for other platforms, as far as `cargo
-//! check` can tell on this machine?
+//! `cargo xtask check-targets`: checks that the workspace compiles for other platforms, as far as
+//! `cargo check` can verify that on this machine.
 
 use std::process::Command;
 use std::time::Duration;
@@ -19,7 +19,7 @@ const TARGETS: &[&str] = &[
 const FEATURES: &str = "coordinator-node/json,coordinator-node/memory,coordinator-node/postgres,\
                         coordinator-node/redis,coordinator-node/signal,coordinator-node/metrics";
 
-/// Asks for what is missing to be installed. Without it nothing of the machine is changed.
+/// The flag that installs missing targets. Without it, the machine is not changed.
 const INSTALL: &str = "--install";
 
 /// How long the download of one standard library may take.
@@ -41,8 +41,8 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
             skipped.push(target);
             continue;
         }
-        // Not the tests: they prove nothing until they run. Examples show what users can compile. And
-        // not TLS or SQLite: they need a C compiler for that platform.
+        // Tests are left out, because they prove nothing until they run. Examples show what users
+        // can compile. TLS and SQLite are left out, because they need a C compiler for the target.
         let arguments = [
             "check",
             "--workspace",
@@ -88,7 +88,7 @@ fn names(names: &[&str]) -> String {
     }
 }
 
-/// Tries to install the standard library. Where that cannot be, the target is skipped.
+/// Tries to install a target's standard library. If that fails, the target is skipped.
 fn install_std(target: &str) {
     let mut rustup = Command::new("rustup");
     rustup.args(["target", "add", target]);

@@ -11,12 +11,12 @@ pub(super) const NO_START: &str = "No process can start.";
 
 const SAMPLES: usize = 9;
 const SLOW: Duration = Duration::from_millis(100);
-/// About the jump of the store's clock that the default ttl tolerates.
+/// Roughly the largest jump of the store's clock that the default ttl tolerates.
 const MAX_OFFSET: Duration = Duration::from_secs(1);
 /// The number of names that a finding lists.
 const LISTED: usize = 5;
 
-/// Measures round trip and clock, with a request that reads the clock of each server.
+/// Measures round-trip time and clock offset, with a request that reads each server's clock.
 pub(super) async fn timing(
     report: &mut Report,
     clocks: impl AsyncFn() -> anyhow::Result<Vec<SystemTime>>,
@@ -27,7 +27,8 @@ pub(super) async fn timing(
         let clocks = clocks().await?;
         let received = SystemTime::now();
         trips.push(started.elapsed());
-        // Only a time outside of the request counts, so a slow answer is no offset.
+        // Only a reading outside the request's interval counts, so latency is not taken for an
+        // offset.
         for clock in clocks {
             let ahead = clock.duration_since(received).unwrap_or_default();
             let behind = sent.duration_since(clock).unwrap_or_default();
@@ -160,9 +161,9 @@ pub(super) struct Member {
     name: String,
     ttl_micros: u64,
     weight: u32,
-    /// Rises with versions of Coordinator.
+    /// Rises with new versions of Coordinator.
     format: u16,
-    /// The application's own, from its metadata.
+    /// The application's version, from the member's metadata.
     version: Option<String>,
 }
 

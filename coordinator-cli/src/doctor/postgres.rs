@@ -60,7 +60,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
     Ok(())
 }
 
-/// Returns `None` for a server that cannot be used: its other properties do not matter.
+/// Returns `None` if the server cannot be used, because its other properties then do not matter.
 async fn handshake(
     report: &mut Report,
     probe: &Probe,
@@ -201,7 +201,7 @@ async fn identity(report: &mut Report, probe: &Probe, config: &PostgresConfig) -
     Ok(identity)
 }
 
-/// A backend knows this only once it runs, and advises in terms of Rust.
+/// Checked here, because a backend knows this only once it runs, and its advice names Rust APIs.
 fn sees_dead_holders(
     probe: &Probe,
     config: &PostgresConfig,
@@ -308,7 +308,7 @@ struct Server {
     queue_usage: f64,
 }
 
-/// Spans are in milliseconds.
+/// Durations are in milliseconds.
 #[derive(Deserialize)]
 struct Identity {
     max_ttl: u64,

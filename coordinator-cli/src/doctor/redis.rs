@@ -30,7 +30,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
     if config.trust_empty_store {
         common::trusts_empty_store(report);
     }
-    // No setting gives these two, so the backend has no remedy to offer.
+    // No setting provides these two guarantees, so the backend has no remedy to offer.
     let guarantees = probe
         .guarantees()
         .missing(
@@ -48,7 +48,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
     for (host, info) in probe.query(&["INFO"]).await? {
         capacity(report, &host, &info.concat());
     }
-    // Processes work without the right to `PUBSUB`.
+    // Processes do not need permission for `PUBSUB`, so a refusal is not a finding.
     if let Ok(listeners) = listeners {
         let count: usize = listeners.iter().map(|(_, channels)| channels.len()).sum();
         report.ok(

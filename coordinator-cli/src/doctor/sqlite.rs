@@ -48,7 +48,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
     if cfg!(unix) {
         common::processes(report, &names);
     }
-    // If it is in use, the next heartbeat would create it anyway.
+    // If the file is in use, the next heartbeat would create it anyway.
     let size = file.metadata().map(|file| file.len()).ok();
     if size.unwrap_or(0) == 0 && names.is_empty() {
         let state = size.map_or("does not exist", |_| "is empty");
@@ -73,7 +73,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
     }
 }
 
-/// The process that reads a pipe. The pipe of a dead process cannot be opened for writing.
+/// Returns the process that reads a pipe. A dead process's pipe cannot be opened for writing.
 fn reader_of(pipe: &Path) -> Option<u32> {
     let process = pipe
         .file_name()?

@@ -136,7 +136,7 @@ pub(super) enum OnChange {
 
 impl Options {
     pub(crate) fn log_filter(&self) -> &'static str {
-        // The warning of the node's clock gives advice to authors of Rust programs.
+        // The node's clock warning gives advice that is meant for authors of Rust programs.
         if self.quiet {
             "warn,coordinator_node::clock=off"
         } else {

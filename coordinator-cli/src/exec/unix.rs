@@ -1,4 +1,4 @@
-//! The life of the supervisor: join the group, do the job, obey signals, leave.
+//! The supervisor: joins the group, runs the job, handles signals, and leaves.
 
 mod holding;
 mod jobs;
@@ -69,7 +69,8 @@ pub(crate) async fn run(target: &Target, options: &Options) -> anyhow::Result<Ex
                 warn!("ending at once; others take over within {:?}", options.ttl);
                 break Ok(None);
             }
-            // It begins now, before the job runs again, and goes on in the background.
+            // Poll once, so that shutdown starts before the job runs again. It continues in the
+            // background.
             drop(node.shutdown().now_or_never());
         }
     };
@@ -80,7 +81,8 @@ pub(crate) async fn run(target: &Target, options: &Options) -> anyhow::Result<Ex
     }
 }
 
-/// Dies by the signal, because only then does a shell leave its loop, and systemd see a clean stop.
+/// Exits by the signal, because only then does a shell leave its loop, and systemd see a clean
+/// stop.
 fn end_by(signal: Signal) -> ExitCode {
     // The first process of a container cannot signal itself.
     if process::id() != 1 {
@@ -90,8 +92,8 @@ fn end_by(signal: Signal) -> ExitCode {
 }
 
 async fn join(target: &Target, options: &Options) -> anyhow::Result<Node> {
-    // Postgres passes a lease on as soon as the connections of its holder end, which would be a race
-    // with the watchdog. Over a path that is declared not direct, every rival waits for the ttl.
+    // Postgres passes a lease on as soon as its holder's connections close, which would race with
+    // the watchdog. If the path is declared not direct, every rival waits for the ttl instead.
     let mut backend = target.connect(|config| config.direct(false)).await?;
     if options.lock.is_some() {
         // The store remembers each member for an hour, and locks are taken in loops.
@@ -109,7 +111,7 @@ async fn join(target: &Target, options: &Options) -> anyhow::Result<Node> {
     let builder = Node::builder(target.group.as_str())
         .backend(backend)
         .member(member)
-        // Without the arguments, which may hold secrets.
+        // Omit the arguments, which may contain secrets.
         .metadata("program", options.program[0].to_string_lossy())
         .metadata("version", concat!("exec ", env!("CARGO_PKG_VERSION")))
         .keep_history()

@@ -49,7 +49,7 @@ pub(super) struct Shard {
     pub(super) token: Option<u64>,
 }
 
-/// From good to bad.
+/// Ordered from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum State {
@@ -203,7 +203,7 @@ pub(super) fn none(operator: &Operator, what: &str) -> String {
     )
 }
 
-/// The error for a wrong name, with some right ones.
+/// The error for an unknown name. It lists some valid names.
 pub(super) fn unknown(
     operator: &Operator,
     what: &str,

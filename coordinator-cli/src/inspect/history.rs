@@ -44,7 +44,7 @@ impl Change {
     }
 }
 
-/// The oldest first.
+/// Returns the changes, oldest first.
 async fn changes(operator: &Operator) -> Result<Vec<Change>> {
     let changes = operator.history().await?.into_iter().map(|entry| Change {
         at: entry.at.try_into().unwrap_or(Timestamp::MAX),
@@ -59,7 +59,8 @@ async fn changes(operator: &Operator) -> Result<Vec<Change>> {
     Ok(changes.collect())
 }
 
-/// A line of the live views. In a large fleet, the moves of one join would else fill them.
+/// One line of the live views. Moves are grouped, because in a large fleet those of a single join
+/// would fill the view.
 #[derive(Clone, PartialEq, Serialize)]
 pub(super) struct Summary {
     pub(super) at: Timestamp,
@@ -71,7 +72,7 @@ pub(super) struct Summary {
     pub(super) cause: String,
 }
 
-/// The newest first.
+/// Returns the summaries, newest first.
 pub(super) async fn summaries(operator: &Operator, limit: usize) -> Result<Vec<Summary>> {
     let mut summaries = Vec::<Summary>::new();
     for change in changes(operator).await?.into_iter().rev() {

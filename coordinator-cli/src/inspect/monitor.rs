@@ -1,4 +1,4 @@
-//! Reads the whole state of a group again and again, for `watch` and `serve`.
+//! Polls the whole state of a group, for `watch` and `serve`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -21,10 +21,11 @@ const MAX_CHANGES: usize = 50;
 #[derive(Clone, PartialEq, Serialize)]
 pub(super) struct Overview {
     pub(super) group: String,
-    /// Why the last read failed. The other fields are then from the last one that did not.
+    /// Why the last read failed. The other fields are then from the last successful read.
     pub(super) error: Option<String>,
     pub(super) members: Vec<Member>,
-    /// A small number for each member, which chooses its colour, and stays while others come and go.
+    /// A small number for each member that selects its colour. It is stable as others join and
+    /// leave.
     pub(super) marks: BTreeMap<String, usize>,
     pub(super) leaders: Vec<Lease>,
     pub(super) locks: Vec<Lease>,
@@ -41,7 +42,7 @@ pub(super) async fn start(
     let updates = async move {
         let mut took = Duration::ZERO;
         loop {
-            // A slow store is left alone for most of the time.
+            // Back off on a slow store, so that polling adds little load.
             sleep(INTERVAL.max(took * 4)).await;
             let (began, marks) = (Instant::now(), sender.borrow().marks.clone());
             match read(operator, marks).await {

@@ -74,7 +74,7 @@ pub(super) fn print_json(value: &impl Serialize) -> Result<()> {
     Ok(writeln!(stdout(), "{line}")?)
 }
 
-/// Prints the user's own data and a newline: escaped for a terminal, and else unchanged.
+/// Prints the user's own data and a newline. The data is escaped only for a terminal.
 pub(super) fn print_data(data: &[u8]) -> Result<()> {
     if stdout().is_terminal() {
         return Ok(writeln!(
@@ -116,7 +116,7 @@ pub(super) fn width(text: &str) -> usize {
     Span::raw(text).width()
 }
 
-/// Pads or cuts the text to so many columns.
+/// Pads or truncates the text to this width.
 pub(super) fn fit(text: &str, columns: usize) -> String {
     let mut text = text.to_owned();
     if width(&text) > columns {
@@ -148,7 +148,7 @@ pub(super) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// Writes rising numbers as `0-3,7`.
+/// Formats ascending numbers as `0-3,7`.
 pub(super) fn ranges(shards: &[u16]) -> String {
     let runs = shards.chunk_by(|a, b| a.checked_add(1) == Some(*b));
     let runs = runs.map(|run| match run {

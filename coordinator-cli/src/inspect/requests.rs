@@ -11,7 +11,7 @@ use super::fleet::{self, part, unknown};
 use super::output::{print, readable};
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// The bus may lose a request.
+/// Requests are repeated at this interval, because the bus may lose one.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 /// A candidate that has missed the notification finds a free lease within five seconds.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(6);
@@ -32,7 +32,7 @@ fn duration(text: &str) -> Result<Duration, &'static str> {
 }
 
 impl Patience {
-    /// Returns whether the effect came in time.
+    /// Repeats a request until it takes effect. Returns whether it did so in time.
     async fn ask(
         &self,
         request: impl AsyncFn() -> Result<(), BusError>,
@@ -54,7 +54,7 @@ impl Patience {
     }
 }
 
-/// The present term of an election.
+/// The current term of an election.
 struct Term<'a> {
     operator: &'a Operator,
     key: Key,

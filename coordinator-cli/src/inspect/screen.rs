@@ -1,4 +1,5 @@
-//! The live view as lines of text. Each member has a letter and a colour, and so have its shards.
+//! The live view as lines of text. Each member has a letter and a colour, which also mark its
+//! shards.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ use super::monitor::Overview;
 use super::output::{age, counted, fit, local_time, readable, width};
 
 const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
-/// Light enough for black letters. Red and yellow are left for trouble.
+/// Backgrounds light enough for black letters. Red and yellow are reserved for problems.
 const COLOURS: [u8; 11] = [75, 114, 183, 180, 80, 218, 149, 105, 152, 139, 72];
 /// How long a shard is highlighted after it has moved.
 const FRESH: SignedDuration = SignedDuration::from_secs(5);
@@ -46,7 +47,7 @@ impl Screen<'_> {
         let gap = usize::from(rows >= 8 * sections.len());
         let mut left = rows.saturating_sub(lines.len() + sections.len() * (1 + gap));
         for (at, section) in sections.iter().enumerate() {
-            // Each may take more than an equal share, and leaves what it does not need.
+            // A section may take more than an equal share, and leaves unused rows to later ones.
             let later = sections.len() - at - 1;
             let share = (left * 2 / (2 + later)).min(left.saturating_sub(later));
             let (title, body) = self.section(*section, share.max(1));
@@ -144,7 +145,7 @@ impl Screen<'_> {
         self.grid(items.collect(), rows)
     }
 
-    /// Sets items in as many columns as fit, and counts those that do not.
+    /// Lays out items in as many columns as fit, and counts the items that do not fit.
     fn grid(&self, mut items: Lines, rows: usize) -> Lines {
         let cell = items.iter().map(Line::width).max().unwrap_or(0) + 2;
         let per_row = (self.columns / cell).max(1);

@@ -83,7 +83,7 @@ pub(crate) async fn seen_member(url: &str) -> Node {
     node
 }
 
-/// Skips the test aloud if a program is missing, or fails if it is required.
+/// If a program is missing, skips the test with a message, or fails if the program is required.
 pub(crate) fn found<T>(part: &str, program: Result<T, impl Display>) -> Option<T> {
     let skip = |why| {
         let required = env::var(REQUIRE).unwrap_or_default();

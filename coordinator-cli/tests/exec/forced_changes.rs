@@ -19,7 +19,7 @@ use crate::lab::{Lab, PATIENCE, Process, Running, lines_of};
 
 /// The stamps come from a grandchild that ignores SIGTERM: only a kill of the group ends them.
 const WRAPPER: &str = r#"trap '' TERM; RUN="$COORDINATOR_TOKEN $PPID $$" "$@"; true"#;
-/// Bash has no monotonic clock but that of Linux. Elsewhere the order of its lines counts alone.
+/// Bash has a monotonic clock only on Linux. Elsewhere, only the order of its lines is checked.
 const BASH: &str = r#"while :; do
     [ -e /proc/uptime ] && read now _ < /proc/uptime
     echo "$RUN ${now:-0}"; read -t 0.01 || [ $? -gt 128 ] || sleep 0.01
@@ -90,7 +90,7 @@ async fn postgres_keeps_the_lock_of_a_killed_supervisor_from_a_rival_that_would_
     assert!(attempt.await.is_err());
 }
 
-/// `restart` takes the store away, calls its argument, and brings the store back.
+/// `restart` stops the store, calls its argument, and starts the store again.
 fn force_changes(lab: &Lab, url: &str, mut restart: impl FnMut(&mut dyn FnMut())) {
     let changes = env::var("COORDINATOR_TEST_CHANGES").map_or(1, |text| text.parse().unwrap());
     let programs = [
@@ -115,8 +115,8 @@ fn force_changes(lab: &Lab, url: &str, mut restart: impl FnMut(&mut dyn FnMut())
             .env("COORDINATOR_LOG", "off");
         fleets.push(Fleet::start(name, command));
     }
-    // The kinds take turns. Else the records of hundreds of ended members would pile up in the
-    // SQLite file, whose heartbeats then get too slow for this ttl.
+    // The kinds alternate. Otherwise the records of hundreds of ended members would pile up in the
+    // SQLite file, and heartbeats would get too slow for this ttl.
     for _ in 0..changes {
         std::thread::scope(|scope| {
             for fleet in &mut fleets {

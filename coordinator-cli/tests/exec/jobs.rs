@@ -1,4 +1,4 @@
-//! The ordinary way of each job, and its likeliest mistakes.
+//! The normal use of each job, and the likeliest mistakes.
 
 use std::fs;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! `coordinator exec` and the habits of the shell, with the real binary.
+//! Tests `coordinator exec` and shell conventions with the real binary.
 #![cfg(unix)]
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! The default store, and the habits of a command.
+//! The default store, and command-line conventions.
 
 use crate::lab::Lab;
 

@@ -51,7 +51,7 @@ fn the_children_of_a_shell_get_their_time_also_if_all_are_signalled_at_once() {
     let script = format!("(trap '{save}' TERM; echo group=$$; while :; do sleep 1; done); true");
     let mut process = lab.exec("--lock job", &script);
     let group = Pid::from_raw(process.after("group=").parse().unwrap());
-    // It finds its own signal and the end of the shell together.
+    // Stop the supervisor, so that it sees its own signal and the shell's exit at the same time.
     process.child.signal(SIGSTOP);
     process.child.signal(SIGTERM);
     killpg(group, SIGTERM).unwrap();

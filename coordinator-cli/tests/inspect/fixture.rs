@@ -76,7 +76,7 @@ impl Fleet {
         self.prepare(Command::new(BINARY), line)
     }
 
-    /// Without the terminal of the test run, whose size it would take for that of its own.
+    /// A command detached from the terminal of the test run, whose size it would otherwise use.
     pub(crate) fn detached(&self, line: &str) -> Command {
         let Some(setsid) = coordinator_servers::find_program("setsid", &[]) else {
             return self.command(line);
@@ -113,7 +113,7 @@ impl Fleet {
         text
     }
 
-    /// Waits until the JSON of a command is as wanted.
+    /// Waits until the JSON output of a command satisfies `wanted`.
     pub(crate) async fn until(&self, line: &str, wanted: impl Fn(&[Value]) -> bool) {
         let read = async || {
             let output = in_time(self.command(line).arg("--json").output())
@@ -155,7 +155,7 @@ pub(crate) async fn line_with(output: Option<impl AsyncRead + Unpin>, part: &str
     }
 }
 
-/// Skips the test aloud if a program is missing, or fails if it is required.
+/// If a program is missing, skips the test with a message, or fails if the program is required.
 pub(crate) fn found<T>(part: &str, program: Result<T, impl Display>) -> Option<T> {
     let skip = |why| {
         let required = std::env::var(REQUIRE).unwrap_or_default();

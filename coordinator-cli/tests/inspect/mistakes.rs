@@ -1,4 +1,4 @@
-//! The likeliest mistakes, and what the commands say to them.
+//! The likeliest mistakes, and the commands' error messages for them.
 
 use std::time::Duration;
 

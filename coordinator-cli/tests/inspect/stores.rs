@@ -1,4 +1,4 @@
-//! The ordinary way of each command, on each store.
+//! The normal use of each command, on each store.
 
 use coordinator_core::{Checkpoint, Position, Save, ShardId, StoredCheckpoint};
 use coordinator_servers::{Binaries, Postgres, Redis, RedisProgram, Template, in_a_cluster};

@@ -1,4 +1,4 @@
-//! Looks for mutants: one simulation each, until something that must not happen has happened.
+//! Runs one simulation per mutant, until an invariant is violated.
 
 use std::io::Read;
 use std::ops::Range;
@@ -12,29 +12,29 @@ use super::list::Mutant;
 use crate::error::Error;
 use crate::process;
 
-/// No simulation takes longer: one that does stands still.
+/// A simulation that takes longer than this is considered stuck.
 const LIMIT: Duration = Duration::from_mins(10);
-/// How often one is looked at.
+/// The interval between checks of a running simulation.
 const LOOK: Duration = Duration::from_millis(20);
 
 /// How the hunt for one mutant ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It was seen at work.
+    /// The simulation detected the mutant.
     Caught {
-        /// By what.
+        /// The violated invariant.
         invariant: String,
-        /// In which run.
+        /// The seed of the failing run.
         seed: u64,
-        /// In how many runs.
+        /// The number of runs tried.
         tried: u64,
     },
-    /// So many runs were clean.
+    /// No run found a violation.
     Clean {
-        /// So many.
+        /// The number of runs.
         seeds: u64,
     },
-    /// The simulation has said neither.
+    /// The simulation reported neither result.
     Mute(String),
 }
 
@@ -64,7 +64,7 @@ impl Verdict {
         }
     }
 
-    /// What is wrong with it, if the mutant should be caught by one of these.
+    /// Returns an error message if this verdict is not the one expected for the mutant.
     pub(crate) fn complaint(&self, mutant: &Mutant) -> Option<String> {
         match self {
             Self::Caught { invariant, .. } => {
@@ -78,14 +78,14 @@ impl Verdict {
     }
 }
 
-/// Runs the simulation with no mutant alive, in all kinds of worlds.
+/// Runs the simulation with no mutant enabled, in all kinds of worlds.
 pub(crate) fn healthy(program: &Path, seeds: u64) -> Verdict {
     let cores = thread::available_parallelism().map_or(1, std::num::NonZero::get);
     verdict(simulation(program, 0..seeds, cores).env_remove("COORDINATOR_MUTANT"))
 }
 
-/// Runs the simulation with this mutant alive, in the worlds where it is sought. A run ends at its
-/// first violation, which may be a lesser symptom: then the hunt goes on with the next seed.
+/// Runs the simulation with this mutant enabled, in the worlds chosen for it. A run ends at its
+/// first violation. If that is only a lesser symptom, the search continues with the next seed.
 pub(crate) fn hunt(program: &Path, number: usize, mutant: &Mutant, seeds: u64) -> Verdict {
     let (mut first, mut lesser) = (0, None);
     loop {
@@ -117,7 +117,7 @@ pub(crate) fn hunt(program: &Path, number: usize, mutant: &Mutant, seeds: u64) -
 
 fn simulation(program: &Path, seeds: Range<u64>, jobs: usize) -> Command {
     let mut command = Command::new(program);
-    // The table of what was caught is compared from one run to the next: so the seeds are the same.
+    // The seeds are fixed, because the table of caught mutants is compared between runs.
     command.args([
         "--until-violation",
         "--quiet",
@@ -135,7 +135,7 @@ fn simulation(program: &Path, seeds: Range<u64>, jobs: usize) -> Command {
 }
 
 fn verdict(command: &mut Command) -> Verdict {
-    // Mutants panic; what counts is the verdict.
+    // Mutants cause panics, but only the verdict matters.
     command.stdout(Stdio::piped()).stderr(Stdio::null());
     match output(command) {
         Ok(output) => {
@@ -183,8 +183,8 @@ fn await_end(child: &mut Child) -> Result<(), Error> {
     }
 }
 
-/// Does `work` for each of so many, on all cores, each with the simulation's own order of seeds. The
-/// results come in order.
+/// Calls `work` for each index below `count`, on all cores, and returns the results in order. Each
+/// call keeps the simulation's own order of seeds.
 pub(crate) fn on_all_cores<T: Send>(count: usize, work: impl Fn(usize) -> T + Sync) -> Vec<T> {
     let next = AtomicUsize::new(0);
     let cores = thread::available_parallelism().map_or(1, std::num::NonZero::get);

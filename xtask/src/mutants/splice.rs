@@ -1,4 +1,5 @@
-//! Puts switches into a source: at each fragment the mutant's code, while that mutant lives.
+//! Inserts switches into source code. Each runs a mutant's code in place of a fragment while that
+//! mutant is enabled.
 
 use std::ops::Range;
 
@@ -17,12 +18,12 @@ pub(crate) fn splice(source: &str, edits: &[Numbered]) -> Result<String, String>
             edit: *edit,
         });
     }
-    // Outer ones first: what lies within them comes right behind.
+    // Sort outer fragments first, each directly followed by those nested in it.
     places.sort_by_key(|place| (place.range.start, usize::MAX - place.range.end));
     render(source, 0..source.len(), &places)
 }
 
-/// Where the fragment stands: in one place, or not at all.
+/// Finds the fragment of an edit. Fails unless it occurs exactly once.
 pub(crate) fn locate(source: &str, edit: &Edit) -> Result<Range<usize>, String> {
     let (part, start) = if edit.within.is_empty() {
         (source, 0)

@@ -11,17 +11,17 @@ use crate::artifacts;
 use crate::error::Error;
 use crate::process;
 
-/// The crates in which mutants live, by their roots.
+/// The root files of the crates that contain mutants.
 const CRATES: &[&str] = &[
     "coordinator-core/src/lib.rs",
     "coordinator-memory/src/lib.rs",
     "coordinator-node/src/lib.rs",
 ];
 
-/// Both arms of a switch compile, and neither is to be commented on.
+/// Both arms of a switch are compiled, and neither should cause warnings.
 const QUIET: &str = "#![allow(warnings)]\n";
 
-/// What the core has in the copy, besides its own: its name for itself, and the switch.
+/// Appended to the core crate in the copy: an alias for itself, and the switch module.
 const SWITCH: &str = "\nextern crate self as coordinator_core;\npub mod mutant;\n";
 
 const SWITCH_FILE: &str = "coordinator-core/src/mutant.rs";
@@ -38,7 +38,7 @@ pub fn is(number: u32) -> bool {
 }
 "#;
 
-/// Writes the copy. Returns where it is.
+/// Writes the copy, and returns its path.
 pub(crate) fn write(mutants: &[Mutant]) -> Result<PathBuf, Error> {
     let tree = process::target_dir().join("mutants/tree");
     let sources = sources(mutants)?;
@@ -54,7 +54,7 @@ fn sources(mutants: &[Mutant]) -> Result<BTreeMap<String, Vec<u8>>, Error> {
     let mut sources = BTreeMap::new();
     for path in listed()? {
         let file = process::root().join(&path);
-        // A file that was deleted, and is still listed.
+        // Git may still list a deleted file.
         if file.exists() {
             sources.insert(path, read(&file)?);
         }
@@ -91,10 +91,10 @@ pub(crate) fn by_file(mutants: &[Mutant]) -> BTreeMap<&'static str, Vec<Numbered
     files
 }
 
-/// Crates of another version are other crates, so that the copy and the workspace can be built in
-/// one directory, and share what they depend on.
+/// Changes the version. Cargo then treats the copy as different crates, so the copy and the
+/// workspace can share one target directory and its built dependencies.
 fn renumbered(manifest: &str) -> String {
-    // Requirements on a version ignore what follows its plus sign.
+    // Version requirements ignore everything after a plus sign.
     let version = concat!("\nversion = \"", env!("CARGO_PKG_VERSION"));
     manifest.replacen(version, &format!("{version}+mutants"), 1)
 }
@@ -119,7 +119,7 @@ fn listed() -> Result<Vec<String>, Error> {
         .collect())
 }
 
-/// Removes what a former copy has left, and is not to be there any more.
+/// Removes stale files left by an earlier copy.
 fn remove_others(
     tree: &Path,
     directory: &Path,
@@ -144,7 +144,7 @@ fn remove_others(
     Ok(())
 }
 
-/// What is the same keeps its time, and is not built again.
+/// Skips unchanged files, so that they keep their modification time and are not rebuilt.
 fn write_if_changed(path: &Path, text: &[u8]) -> Result<(), Error> {
     if fs::read(path).is_ok_and(|present| present == text) {
         return Ok(());
@@ -160,8 +160,8 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Error> {
     fs::read(path).map_err(Error::io(format!("read {}", path.display())))
 }
 
-/// Builds the simulation from the copy. The program is put aside: the next build of the workspace
-/// would replace it.
+/// Builds the simulation from the copy. The program is saved elsewhere, because the next build of
+/// the workspace would replace it.
 pub(crate) fn build(tree: &Path) -> Result<PathBuf, Error> {
     let arguments = [
         "build",

@@ -1,5 +1,5 @@
-//! A server in a container, by a program of ours that is built only when it is needed: the
-//! client of the container engine has 85 crates.
+//! Runs a server in a container. A separate program does this and is built only when needed,
+//! because the client of the container engine needs 85 crates.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -10,17 +10,17 @@ use coordinator_servers::{detach, find_program};
 use crate::error::Error;
 use crate::process;
 
-/// How long the engine may take to say that it runs.
+/// How long the container engine may take to report that it is running.
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// A container, which ends when this is dropped: the program that started it removes it when its
-/// input ends, and so also when we are gone.
+/// A container that is removed when this is dropped. The helper program removes it when its input
+/// ends, which also happens if xtask dies.
 pub(crate) struct Container {
     program: Child,
     url: String,
 }
 
-/// Starts one of that store, if a container engine answers.
+/// Starts a container for this store, if a container engine is available.
 pub(crate) fn start(store: &str) -> Result<Option<Container>, Error> {
     if find_program("docker", &[]).is_none() {
         return Ok(None);
@@ -47,7 +47,7 @@ pub(crate) fn start(store: &str) -> Result<Option<Container>, Error> {
 }
 
 impl Container {
-    /// The one that a program starts, which prints its URL, and removes it when its input ends.
+    /// Runs a program that starts a container, prints its URL, and removes it when its input ends.
     fn by(mut command: Command) -> Result<Self, Error> {
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         detach(&mut command);
@@ -58,7 +58,7 @@ impl Container {
         Ok(container)
     }
 
-    /// Where the server is.
+    /// The URL of the server.
     pub(crate) fn url(&self) -> &str {
         &self.url
     }

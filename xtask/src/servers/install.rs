@@ -1,4 +1,4 @@
-//! Installing servers by the system's package manager, where that is allowed.
+//! Installs servers with the system's package manager, if that is allowed.
 
 use std::env;
 use std::io::stderr;
@@ -13,7 +13,7 @@ use crate::process;
 /// How long one command of a package manager may take.
 const LIMIT: Duration = Duration::from_mins(10);
 
-/// What can be installed.
+/// The packages that can be installed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Package {
     Postgres,
@@ -23,16 +23,16 @@ pub(crate) enum Package {
     Chromium,
 }
 
-/// A package manager, and what it calls things.
+/// A package manager, and its package names.
 struct Manager {
     program: &'static str,
-    /// What makes it know its packages, where that is a step of its own.
+    /// The command that refreshes its package list, if that is a separate step.
     refresh: Option<&'static str>,
     install: &'static [&'static str],
     postgres: &'static [&'static str],
     pgbouncer: &'static [&'static str],
     redis: &'static [&'static str],
-    /// Whether it wants the rights of root; Homebrew refuses them.
+    /// Whether it needs root. Homebrew refuses to run as root.
     as_root: bool,
 }
 
@@ -75,15 +75,15 @@ const MANAGERS: &[Manager] = &[
     },
 ];
 
-/// Who we are, as far as it decides what may be installed.
+/// Our privileges, which decide whether we may install.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Rights {
     root: bool,
     ci: bool,
 }
 
-/// Installs it if we may: as root, or on a machine that is there for tests (`CI` is set). Says
-/// whether it did; a failure is an error.
+/// Installs a package if we run as root or in CI (`CI` is set). Returns whether it did. A failed
+/// installation is an error.
 pub(crate) fn install(package: Package) -> Result<bool, Error> {
     let rights = Rights {
         root: is_root()?,
@@ -97,8 +97,8 @@ pub(crate) fn install(package: Package) -> Result<bool, Error> {
     };
     let mut done = Ok(());
     for words in commands {
-        // A list that could not be refreshed, of some other source perhaps, may still have it: what
-        // counts is the last command.
+        // Only the last command's result counts. A refresh may fail for an unrelated source, and
+        // the package may still be available.
         if let Err(error) = &done {
             eprintln!("{error}");
         }
@@ -108,7 +108,7 @@ pub(crate) fn install(package: Package) -> Result<bool, Error> {
     done.map(|()| true)
 }
 
-/// On a machine that is there for tests, tries to install what some tests are skipped without.
+/// In CI, tries to install the programs without which some tests are skipped.
 pub(crate) fn install_extras() {
     for (program, package) in [
         ("nats-server", Package::Nats),
@@ -123,7 +123,7 @@ pub(crate) fn install_extras() {
     }
 }
 
-/// What the user would type.
+/// The command with which the user can install the packages.
 pub(crate) fn by_hand(packages: &[Package]) -> String {
     let Some(manager) = manager() else {
         return "by the package manager of your system".to_owned();
@@ -146,7 +146,7 @@ fn manager() -> Option<&'static Manager> {
 }
 
 impl Manager {
-    /// What it calls it.
+    /// This manager's names for a package.
     fn packages(&self, package: Package) -> &'static [&'static str] {
         match package {
             Package::Postgres => self.postgres,
@@ -157,7 +157,7 @@ impl Manager {
         }
     }
 
-    /// The commands that install it; none if we may not.
+    /// The commands that install a package, or `None` if we may not install.
     fn commands(&self, package: Package, rights: Rights) -> Option<Vec<Vec<String>>> {
         let before: &[&str] = match rights {
             Rights { root: true, .. } if self.as_root => &[],
@@ -171,7 +171,8 @@ impl Manager {
             } => &[],
             Rights { .. } => return None,
         };
-        // `sudo` drops the environment: it is set behind it. No question must be asked.
+        // `sudo` clears the environment, so variables are set after it. The command must not
+        // prompt.
         let before = [
             before,
             &["env", "DEBIAN_FRONTEND=noninteractive", self.program],

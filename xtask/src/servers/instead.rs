@@ -1,4 +1,4 @@
-//! What serves where no server's programs are found.
+//! Fallbacks for a machine on which no server programs are found.
 
 use std::env;
 
@@ -8,29 +8,29 @@ use super::container::{self, Container};
 use super::install::{self, Package};
 use crate::error::Error;
 
-/// What serves on a machine without server programs.
+/// The fallback that provides the server.
 pub(crate) enum Instead<P> {
     Container(Container),
     Installed(P),
 }
 
-/// The ways to it.
+/// The available fallbacks for one store.
 pub(crate) struct Ways<P> {
-    /// What the program that starts containers calls the store.
+    /// The store's name in the program that starts containers.
     pub(crate) container: &'static str,
-    /// What can be installed.
+    /// The package to install.
     pub(crate) package: Package,
     /// Finds the programs once they are installed.
     pub(crate) find: fn() -> Result<P, local::Error>,
 }
 
-/// One way to a server; none if it is not open to us.
+/// Tries one fallback. Returns `None` if it is unavailable.
 type Way<P> = fn(&Ways<P>) -> Result<Option<Instead<P>>, Error>;
 
 impl<P> Ways<P> {
-    /// A container first, which changes nothing of the machine. A machine that is there for tests
-    /// gets the programs first: with a container alone, tests that break servers are skipped. None:
-    /// what each way has complained of.
+    /// Tries a container first, because that leaves the machine unchanged. CI installs the programs
+    /// first, because with only a container the tests that break servers are skipped. If both fail,
+    /// the error lists the reasons.
     pub(crate) fn instead(&self, missing: &local::Error) -> Result<Instead<P>, String> {
         let mut ways: [Way<P>; 2] = [Self::in_container, Self::installed];
         if env::var_os("CI").is_some() {

@@ -12,12 +12,12 @@ use super::instead::{Instead, Ways};
 use super::{Running, Server};
 use crate::error::Error;
 
-/// What tests can need: a server to use, programs to start servers by, and a pooler.
+/// The parts that tests can require: a running server, programs to start servers, and a pooler.
 const SERVER: &str = "postgres";
 const PROGRAMS: &str = "postgres-bin";
 const POOLER: &str = "pgbouncer";
 
-/// What the server for all tests has.
+/// The settings of the shared test server.
 const SETTINGS: &[(&str, &str)] = &[("max_connections", "500")];
 
 /// Postgres, and PgBouncer in front of it.
@@ -43,7 +43,7 @@ impl Server for Postgres {
         if let Err(error) = &binaries
             && given.is_none()
         {
-            // What was named and is wrong is to be named rightly, not replaced.
+            // If the user gave a wrong path, report it instead of falling back.
             if env::var_os(POSTGRES_BIN).is_some() {
                 return Err(no_server(error));
             }
@@ -72,11 +72,11 @@ struct Found {
     pooler: bool,
 }
 
-/// Where the server for all tests comes from.
+/// The origin of the shared test server.
 enum Source {
-    /// The user has named it.
+    /// The user gave its URL.
     Given(OsString),
-    /// We have started it, with a template for those that tests start.
+    /// We started it, along with a template for the servers that tests start.
     Private(Box<(local::Postgres, Template)>),
 }
 
@@ -156,7 +156,7 @@ impl Running for Contained {
     }
 }
 
-/// What serves on a machine without server programs.
+/// Falls back to a container or an installation if there are no server programs.
 fn on_another_way(missing: &local::Error) -> Result<Instead<Binaries>, Error> {
     let ways = Ways {
         container: SERVER,
@@ -166,7 +166,7 @@ fn on_another_way(missing: &local::Error) -> Result<Instead<Binaries>, Error> {
     ways.instead(missing).map_err(no_server)
 }
 
-/// Whether there is a pooler. It is installed beside a server of our own only.
+/// Returns whether a pooler is available. Installs one only if we started the server.
 fn given_or_installed_pooler(source: &Source) -> bool {
     let there = || local::find_program("pgbouncer", local::PGBOUNCER_PLACES).is_some();
     if there() || matches!(source, Source::Given(_)) {
@@ -181,7 +181,7 @@ fn given_or_installed_pooler(source: &Source) -> bool {
     }
 }
 
-/// What to do where there is no server.
+/// The error for a missing server, with advice.
 fn no_server(why: impl std::fmt::Display) -> Error {
     Error::Server(format!(
         "the tests need a Postgres server:\n  {why}\n\

@@ -12,7 +12,7 @@ use super::instead::{Instead, Ways};
 use super::{Running, Server};
 use crate::error::Error;
 
-/// What tests can need: a server to use, and a program to start servers by.
+/// The parts that tests can require: a running server, and a program to start servers.
 const SERVER: &str = "redis";
 const PROGRAM: &str = "redis-bin";
 
@@ -42,7 +42,7 @@ impl Server for Redis {
             }));
         }
         if let Err(error) = &program {
-            // What was named and is wrong is to be named rightly, not replaced.
+            // If the user gave a wrong path, report it instead of falling back.
             if env::var_os(REDIS_BIN).is_some() {
                 return Err(no_server(error));
             }
@@ -66,9 +66,9 @@ struct Found {
     program: Option<RedisProgram>,
 }
 
-/// Where the server for all tests comes from.
+/// The origin of the shared test server.
 enum Source {
-    /// The user has named it.
+    /// The user gave its URL.
     Given(OsString),
     /// We have started it.
     Private(Box<local::Redis>),
@@ -129,7 +129,7 @@ impl Running for Contained {
     }
 }
 
-/// What serves on a machine without a server's program.
+/// Falls back to a container or an installation if there is no server program.
 fn on_another_way(missing: &local::Error) -> Result<Instead<RedisProgram>, Error> {
     let ways = Ways {
         container: SERVER,
@@ -139,7 +139,7 @@ fn on_another_way(missing: &local::Error) -> Result<Instead<RedisProgram>, Error
     ways.instead(missing).map_err(no_server)
 }
 
-/// What to do where there is no server.
+/// The error for a missing server, with advice.
 fn no_server(why: impl std::fmt::Display) -> Error {
     Error::Server(format!(
         "the tests need a Redis or Valkey server:\n  {why}\n\

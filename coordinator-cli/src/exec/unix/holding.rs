@@ -75,7 +75,7 @@ pub(super) struct Holding {
 }
 
 impl Holding {
-    /// One lease, whose guard stays with the caller.
+    /// Holds a single lease, whose guard stays with the caller.
     pub(super) fn of(lease: LeaseView, subject: Subject) -> Self {
         let mut holding = Self::fed_by(mpsc::unbounded_channel().1);
         holding.add(Grant::new(lease, subject, ()));
@@ -91,7 +91,7 @@ impl Holding {
         }
     }
 
-    /// Gives back all that is revoked or lost, and waits until something is held. No program may run.
+    /// Releases all revoked or lost grants, and waits until one is held. No program may be running.
     pub(super) async fn until_any(&mut self) {
         loop {
             tokio::time::sleep(GATHER).await;
@@ -109,7 +109,7 @@ impl Holding {
         }
     }
 
-    /// Takes note of new grants and revocations. Returns whether there were any.
+    /// Records new grants and revocations. Returns whether there were any.
     pub(super) fn refresh(&mut self) -> bool {
         let mut changed = false;
         while let Ok(grant) = self.arrivals.try_recv() {
@@ -126,7 +126,7 @@ impl Holding {
         changed
     }
 
-    /// Gives back the grants that a program no longer uses once it follows this revision.
+    /// Releases the grants that the program no longer uses once it follows this revision.
     pub(super) fn ack(&mut self, revision: u64) {
         if revision <= self.revision {
             self.grants

@@ -1,4 +1,4 @@
-//! The five jobs of `exec`: each acquires leases in its way, and runs the program under them.
+//! The five jobs of `exec`. Each acquires leases differently, and runs the program under them.
 
 use std::cell::Cell;
 use std::future::ready;
@@ -62,7 +62,7 @@ async fn elect(node: &Node, options: &Options, name: &str) -> Outcome {
         // A lease that is not released expires.
         term.resign().await.ok();
         if let End::Lost = end {
-            // Another member gets its chance first.
+            // Give another member the chance to take over first.
             timeout(options.ttl / 10, node.draining()).await.ok();
         }
     }
@@ -201,7 +201,8 @@ fn final_code(node: &Node, end: End) -> ControlFlow<Option<u8>> {
     }
 }
 
-/// To die of our own SIGTERM is no failure. After one, a service manager would undo a `drain`.
+/// Dying of our own SIGTERM is not a failure. A service manager would restart us after a failure,
+/// which would undo a `drain`.
 fn unless_terminated(code: u8) -> Option<u8> {
     (code != code_of(Signal::SIGTERM)).then_some(code)
 }

@@ -1,4 +1,4 @@
-//! The first moments of the program's process, which begins as a copy of this executable.
+//! Launches the program. Its process starts as a copy of this executable.
 
 use std::env::{self, ArgsOs};
 use std::ffi::{OsStr, OsString};
@@ -26,7 +26,7 @@ const NEVER_IGNORED: [Signal; 5] = [
     Signal::SIGTTOU,
 ];
 
-/// This executable under another name, in a process group of its own.
+/// A command that runs this executable under another name, in its own process group.
 pub(super) fn helper(name: &str) -> io::Result<Command> {
     let mut command = if cfg!(target_os = "linux") {
         // This path still works after an upgrade has replaced the file.
@@ -38,7 +38,7 @@ pub(super) fn helper(name: &str) -> io::Result<Command> {
     Ok(command)
 }
 
-/// A process that stops itself, and becomes the program at SIGCONT.
+/// A command whose process stops itself, and executes the program on SIGCONT.
 pub(super) fn command(words: &[OsString]) -> io::Result<Command> {
     let mut command = helper(NAME)?;
     command.arg(process::id().to_string()).args(words);
@@ -59,7 +59,7 @@ pub(super) fn main(mut arguments: ArgsOs) -> anyhow::Result<ExitCode> {
         raise(Signal::SIGSTOP)?;
     }
     ensure!(has_supervisor(), "the supervisor has ended");
-    // A handler ends with `exec`, which leaves the default action.
+    // `exec` resets a handled signal to its default action.
     for signal in NEVER_IGNORED {
         signal_hook::flag::register(signal as i32, std::sync::Arc::default())?;
     }
@@ -68,7 +68,8 @@ pub(super) fn main(mut arguments: ArgsOs) -> anyhow::Result<ExitCode> {
     Err(reason.context(Failure::NotExecutable))
 }
 
-/// Finds a wrong name now, and not at the fail-over or at three in the morning.
+/// Checks that the program exists, so that a wrong name fails now instead of at a later fail-over
+/// or scheduled run.
 pub(super) fn check(program: &OsStr) -> anyhow::Result<()> {
     let name = without_passwords(&program.to_string_lossy());
     let mut files: Vec<PathBuf> = match env::var_os("PATH") {

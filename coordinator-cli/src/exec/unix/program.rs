@@ -37,7 +37,7 @@ pub(super) struct Program {
     watchdog: Watchdog,
     terminal: Terminal,
     folder: TempDir,
-    /// The cleaner of systemd leaves old temporary folders alone while they are locked.
+    /// systemd's cleaner does not delete old temporary folders while they are locked.
     _folder_lock: File,
     child_events: unix::Signal,
     launched: bool,
@@ -88,7 +88,8 @@ impl Program {
         self.child_events.recv().await;
     }
 
-    /// Handles the news of all child processes. Returns the exit code once the program has ended.
+    /// Handles status changes of all child processes. Returns the exit code once the program has
+    /// ended.
     pub(super) fn check(&mut self) -> anyhow::Result<Option<u8>> {
         loop {
             let (pid, raw) = match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
@@ -112,7 +113,7 @@ impl Program {
         Ok(self.code)
     }
 
-    /// Moves the time at which the watchdog kills. `false`: too late.
+    /// Sets the time at which the watchdog kills the program. Returns `false` if it is too late.
     pub(super) fn allow_until(&mut self, deadline: Duration) -> bool {
         self.watchdog.set(deadline)
     }
@@ -125,14 +126,14 @@ impl Program {
         killpg(self.group.0, signal).ok();
     }
 
-    /// Replaces the file, and signals the program alone: its children would die of the signal.
+    /// Replaces the file, and signals only the program, because the signal would kill its children.
     pub(super) fn notify(&self, variables: &Variables, signal: Signal) -> anyhow::Result<()> {
         write_state(self.folder.path(), variables)?;
         kill(self.group.0, signal).ok();
         Ok(())
     }
 
-    /// The revision that the program says it follows.
+    /// The revision that the program has acknowledged.
     pub(super) fn acked(&self) -> Option<u64> {
         let text = fs::read_to_string(self.folder.path().join(ACK)).ok()?;
         text.trim().parse().ok()

@@ -1,4 +1,4 @@
-//! One run of the program: when it is told of a change, asked to finish, and killed.
+//! One run of the program: notifies it of changes, asks it to finish, and kills it.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub(super) async fn supervise(
     holding: &mut Holding,
 ) -> anyhow::Result<End> {
     let interval = (options.ttl / 40).min(MAX_CHECK_INTERVAL);
-    // A grant that came late is renewed in a moment, or lost.
+    // A grant that arrived late will soon be either renewed or lost.
     while is_expiring(holding, options) {
         if holding.trust_left() == Some(Duration::ZERO) {
             return Ok(End::Lost);
@@ -112,7 +112,7 @@ struct Run<'a> {
     asked: Option<Reason>,
     /// The end of the time that the program has to finish, or to ack.
     kill_at: Option<Instant>,
-    /// The signal by which the program was told of a change.
+    /// The signal that notified the program of a change.
     signalled: Option<Signal>,
 }
 
@@ -146,7 +146,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// A program that keeps running must say when it has let go, or two would work on one shard.
+    /// Signals changes to a program that keeps running. It must acknowledge each revocation, or two
+    /// programs would work on one shard.
     fn signal_changes(&mut self, signal: Signal) -> anyhow::Result<()> {
         // The watchdog must know the deadline of a new grant before the program knows the grant.
         if self.holding.refresh()

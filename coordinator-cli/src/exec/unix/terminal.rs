@@ -8,7 +8,7 @@ use std::fs::File;
 use nix::sys::signal::{SigSet, Signal, killpg};
 use nix::unistd::{Pid, getpgrp, tcgetpgrp, tcsetpgrp};
 
-/// Dropping it takes the terminal back.
+/// The terminal while it is lent. Dropping this takes it back.
 pub(super) struct Terminal {
     group: Pid,
     wanted: Option<File>,

@@ -1,6 +1,6 @@
-//! A process that kills the program when the supervisor cannot: it is stopped, stuck or dead.
+//! A process that kills the program if the supervisor is stopped, stuck or dead.
 //!
-//! The supervisor writes deadlines into a pipe. They are absolute, so a delay never stretches one.
+//! The supervisor writes deadlines into a pipe. They are absolute, so a delay never extends one.
 
 use std::env::ArgsOs;
 use std::fs::{self, File};
@@ -22,7 +22,7 @@ use super::launcher;
 /// `pkill coordinator` does not match this name.
 pub(super) const NAME: &str = "lease-watchdog";
 
-/// Timeouts stand still while the machine is suspended.
+/// The clock is polled, because timeouts do not advance while the machine is suspended.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A clock that all processes share, and that counts suspended time.
@@ -61,9 +61,10 @@ impl Watchdog {
         })
     }
 
-    /// Sets a new deadline. `false`: it has passed, or the watchdog may have acted on the old one.
+    /// Sets a new deadline. Returns `false` if it has passed, or if the watchdog may have acted on
+    /// the old one.
     pub(super) fn set(&mut self, deadline: Duration) -> bool {
-        // `note` learns of a watchdog that has ended.
+        // Ignore errors: `note` detects a watchdog that has ended.
         self.pipe.write_all(&deadline.as_nanos().to_ne_bytes()).ok();
         if self.is_in_time() {
             self.deadline = deadline;
@@ -79,7 +80,7 @@ impl Watchdog {
         self.process.is_none() && self.is_in_time()
     }
 
-    /// Takes the news of any child process.
+    /// Handles a status change of any child process.
     pub(super) fn note(&mut self, status: WaitStatus) {
         match status {
             _ if status.pid() != self.process => {}
@@ -113,7 +114,7 @@ pub(super) fn main(mut arguments: ArgsOs) -> anyhow::Result<ExitCode> {
 }
 
 fn wait_for_deadline() -> anyhow::Result<()> {
-    // Without a buffer, which `poll` would not see.
+    // Read unbuffered, because `poll` would not see buffered data.
     let mut pipe = File::from(io::stdin().as_fd().try_clone_to_owned()?);
     let mut deadline = Duration::ZERO;
     loop {

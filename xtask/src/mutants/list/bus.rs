@@ -1,4 +1,4 @@
-//! The bus: what is lost is told, and what comes late is not delivered.
+//! Mutants of the bus, which must report lost messages and must not deliver late ones.
 
 use super::{Mutant, expression, statement, text};
 

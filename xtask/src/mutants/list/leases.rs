@@ -1,4 +1,4 @@
-//! Trust in leases: how long it lasts, and what ends it.
+//! Mutants of lease trust: how long it lasts, and what ends it.
 
 use super::{Edit, Mutant, expression, statement, text};
 
@@ -7,9 +7,9 @@ const CAMPAIGN: &str = "coordinator-core/src/machine/lease/campaign.rs";
 const TRUST: &str = "coordinator-core/src/trust.rs";
 const LEASE_STATE: &str = "coordinator-node/src/lease/state.rs";
 
-/// A guard that does not look at the clock itself: it is lost when its driver says so.
+/// A guard that does not check the clock, so it is lost only when its driver says so.
 pub(super) const BLIND_GUARD: Edit = expression(LEASE_STATE, "now < until", "true");
-/// The same for whoever waits for the end: its timer is gone.
+/// Likewise for a task that waits for the loss: its timer is removed.
 pub(super) const DEAF_GUARD: Edit = expression(
     LEASE_STATE,
     "self.clock.sleep_until(Some(until))",

@@ -1,4 +1,4 @@
-//! Members: who lives, and how the dead are counted.
+//! Mutants of membership: liveness, and the detection of dead members.
 
 use super::leases::{BLIND_GUARD, DEAF_GUARD};
 use super::{Mutant, expression, statement, text};

@@ -1,4 +1,4 @@
-//! Shards: how they pass from one owner to the next.
+//! Mutants of the hand-off of shards between owners.
 
 use super::{Mutant, expression};
 

@@ -1,4 +1,4 @@
-//! The memory store: what it grants, to whom, and when.
+//! Mutants of the memory store's rules for grants.
 
 use super::{Mutant, expression, statement};
 

@@ -1,4 +1,4 @@
-//! Elections by vote: what a voter promises, and what a leader may conclude from it.
+//! Mutants of elections by vote: a voter's promises, and a leader's conclusions from them.
 
 use super::{Mutant, expression, text};
 

@@ -1,4 +1,4 @@
-//! Work under a lease: how a term ends.
+//! Mutants of how work under a lease stops at the end of a term.
 
 use super::{Mutant, expression, text};
 
