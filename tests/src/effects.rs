@@ -1,15 +1,15 @@
-//! Events of keys, and effects of which each shows what was made of the events of one key: which of
-//! them, how often, and in which order.
+//! Events by key, and per-key effects that show which events were applied, how often, and in which
+//! order.
 
 use std::fmt;
 use std::str::FromStr;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Each shard has so many keys.
+/// The number of keys per shard.
 const KEYS: u64 = 5;
 
-/// So many events each shard has.
+/// The number of events per shard.
 pub const EVENTS: u64 = 3_000;
 
 /// The key of a shard's event with this number, counted from 1.
@@ -17,16 +17,16 @@ pub fn key(shard: u16, number: u64) -> String {
     format!("{shard}.{}", number * 7_919 % KEYS)
 }
 
-/// What has been made of the events of one key.
+/// The result of applying the events of one key.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Effect {
     digest: u64,
-    /// How many of them.
+    /// The number of events applied.
     pub count: u64,
 }
 
 impl Effect {
-    /// The same, and one more event.
+    /// Applies one more event.
     pub fn and(self, number: u64) -> Self {
         Self {
             digest: xxh3_64_with_seed(&number.to_be_bytes(), self.digest),

@@ -1,5 +1,4 @@
-//! Tests across crates, and of the documents; the simulation; the servers that tests need; and the
-//! soak on them.
+//! Cross-crate tests, tests of the documentation, the simulation, the test servers and the soak test.
 
 pub mod effects;
 #[cfg(feature = "servers")]

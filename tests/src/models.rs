@@ -1,10 +1,11 @@
-//! Models of the protocols, small enough that every state they can reach is visited.
+//! Models of the protocols, small enough to visit every reachable state.
 //!
-//! They drive the machines of `coordinator-core` themselves; only the take-over in Postgres is a model of its own,
-//! for its rules lie in statements and sessions. What is modelled is what lies between them: the store, the network, the passing of time, and faults. Time passes in units, and not
-//! before all that is due has happened; within a unit, everything that can happen happens in every
-//! order. Faults come out of a budget: so each model is finite, and after the last fault it shows
-//! whether all is well again.
+//! They drive the real state machines of `coordinator-core`. Only the Postgres take-over is
+//! modelled separately, because its rules are in statements and sessions. The models supply the
+//! environment: the store, the network, time and faults. Time advances in units, and only after
+//! everything that is due has happened. Within a unit, all possible actions are explored in every
+//! order. Faults are limited by a budget, so each model is finite and shows whether the system
+//! recovers after the last fault.
 
 mod clock;
 mod explore;

@@ -1,13 +1,13 @@
-//! Real servers for tests, and what breaks them.
+//! Real servers for tests, and ways to inject faults into them.
 //!
 //! [`shared`] is the one server of a run, in which each test has a [`fresh_schema`] of its own. A
-//! test that stops, crashes or promotes servers starts a [`Postgres`] of its own. A [`Proxy`] stands
-//! for the network, a [`PgBouncer`] for the pooler, and a [`Program`] is a process to kill or to
-//! suspend. For Redis, [`redis`] has the same: a shared server, a namespace for each test, and private
-//! servers, alone, with replicas and [`redis::Sentinels`], or as a [`redis::Cluster`].
+//! test that stops, crashes or promotes servers starts a [`Postgres`] of its own. A [`Proxy`]
+//! simulates the network, a [`PgBouncer`] is the pooler, and a [`Program`] is a process to kill or
+//! to suspend. For Redis, [`redis`] has the same: a shared server, a namespace for each test, and
+//! private servers, alone, with replicas and [`redis::Sentinels`], or as a [`redis::Cluster`].
 //!
-//! What the machine lacks skips a test with one loud line, and fails it where `cargo xtask test` has
-//! found it or a machine for tests must have it:
+//! If the machine lacks a server, the test is skipped with a visible message. It fails instead if
+//! `cargo xtask test` has found that server, or if a test machine must have it:
 //!
 //! ```no_run
 //! # use coordinator_tests::servers::fresh_schema;

@@ -1,10 +1,10 @@
-//! The deterministic simulation: whole fleets of nodes on one thread, from one seed, in virtual
-//! time, under faults; and what must hold at every step.
+//! The deterministic simulation. It runs whole fleets of nodes on one thread, from one seed, in
+//! virtual time and under faults, and checks invariants at every step.
 //!
-//! One seed is one [world](worlds): its kind, its size, its spans, and the [schedule](faults) of its
-//! faults. It has a phase of faults, and then, when all are taken back, it must serve again within
-//! a computed [bound](bounds). A [witness] sees everything in true time, and shows it to the
-//! [invariants]. A violation prints one command that replays it, exactly.
+//! A seed determines a [world](worlds): its kind, its size, its timing, and the [schedule](faults)
+//! of its faults. After the fault phase all faults are healed, and the fleet must serve again
+//! within a computed [bound](bounds). A [witness] observes every event in true time and passes it
+//! to the [invariants]. A violation prints a command that replays it exactly.
 
 pub mod bounds;
 pub mod chaos;

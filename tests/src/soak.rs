@@ -1,13 +1,13 @@
-//! Nodes as processes, on a real server, under random faults, for as long as one likes.
+//! The soak test: nodes run as processes on a real server, under random faults, for any duration.
 //!
-//! Some nodes campaign, take turns with a lock, own shards, and publish; two more only listen. Faults
-//! come from one seed: processes are killed and suspended, connections are ended, the network
-//! fails, the server restarts. At the end everything is looked at:
+//! Some nodes campaign, take turns with a lock, own shards, and publish; two more only subscribe.
+//! Faults come from one seed: processes are killed and suspended, connections are terminated, the
+//! network fails, and the server restarts. At the end it checks that:
 //!
 //! - no lease had two holders at one moment, by the one clock of the machine, and tokens rose;
 //! - no message that was accepted is missing from the durable log, and none came twice or early;
-//! - whoever listens without a log was told of everything that is missing;
-//! - connections, memory and rows or keys are no more than at the beginning.
+//! - a subscriber without a log got a gap for every missing message;
+//! - connections, memory and rows or keys have not grown since the beginning.
 
 mod books;
 mod faults;

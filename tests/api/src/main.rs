@@ -22,7 +22,7 @@ const CRATES: [&str; 8] = [
     "sqlite",
 ];
 
-/// Traits that differ between compilers, and methods for which the line of their trait stands.
+/// Omitted items: traits that differ between compilers, and methods that their trait's line implies.
 const NOISE: [&str; 13] = [
     "::Freeze for",
     "::UnsafeUnpin for",

@@ -14,7 +14,7 @@ use testcontainers::core::{IntoContainerPort, WaitFor};
 use testcontainers::runners::AsyncRunner;
 use testcontainers::{ContainerRequest, GenericImage, ImageExt};
 
-/// What the Postgres server for all tests has.
+/// The settings of the shared Postgres server.
 const POSTGRES_SETTINGS: &[&str] = &[
     "fsync=off",
     "max_connections=500",
@@ -25,7 +25,7 @@ const POSTGRES_SETTINGS: &[&str] = &[
 struct Store {
     request: ContainerRequest<GenericImage>,
     port: u16,
-    /// What comes before the password in its URL, and after the port.
+    /// The parts of its URL before the password and after the port.
     url: [&'static str; 2],
 }
 
@@ -44,7 +44,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut output = io::stdout();
     writeln!(output, "{before}:{password}@{host}:{port}{after}")?;
     output.flush()?;
-    // Nothing else is to be done meanwhile.
+    // Block until the input ends. There is no other work.
     io::copy(&mut io::stdin(), &mut io::sink())?;
     Ok(container.rm().await?)
 }
@@ -54,7 +54,8 @@ fn postgres(password: &str) -> Store {
     let port = 5432;
     let command = POSTGRES_SETTINGS.iter().flat_map(|setting| ["-c", setting]);
     let request = image("COORDINATOR_TEST_POSTGRES_IMAGE", "postgres:17")
-        // A first server, without a port, makes the cluster, and writes to the other output.
+        // The image first runs a temporary server without a port to create the cluster, which logs
+        // to the other stream.
         .with_wait_for(WaitFor::message_on_stdout(READY))
         .with_wait_for(WaitFor::message_on_stderr(READY))
         .with_exposed_port(port.tcp())

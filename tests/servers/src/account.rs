@@ -12,16 +12,16 @@ const CANDIDATES: &[&str] = &["postgres", "nobody"];
 /// An account of this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Account {
-    /// What it is called.
+    /// The user name.
     pub name: String,
-    /// Its number.
+    /// The user id.
     pub uid: u32,
-    /// The number of its first group.
+    /// The id of its primary group.
     pub gid: u32,
 }
 
 impl Account {
-    /// The account that servers are to run as. `None` is our own, which is not root's.
+    /// The account that servers should run as. `None` means our own, which is not root.
     pub fn for_servers() -> Result<Option<Self>, Error> {
         if !is_root()? {
             return Ok(None);
@@ -52,7 +52,7 @@ impl Account {
     }
 }
 
-/// Whether this process may do everything.
+/// Whether this process runs as root.
 pub fn is_root() -> Result<bool, Error> {
     Ok(cfg!(unix) && number("-u", None)? == 0)
 }

@@ -11,7 +11,7 @@ use crate::programs;
 /// The oldest version that we support.
 pub const OLDEST: u32 = 14;
 
-/// Where packages put them: the folder, what the names in it begin with, and the folder below.
+/// Install locations: the parent folder, the prefix of its entries, and the subfolder.
 const PLACES: &[(&str, &str, &str)] = &[
     ("/usr/lib/postgresql", "", "bin"),         // Debian
     ("/usr/libexec", "postgresql", ""),         // Alpine
@@ -22,7 +22,7 @@ const PLACES: &[(&str, &str, &str)] = &[
     ("/Applications/Postgres.app/Contents/Versions", "", "bin"),
 ];
 
-/// What must be there.
+/// The required programs.
 const PROGRAMS: &[&str] = &["postgres", "initdb", "pg_ctl"];
 
 /// The programs of one version of the server.
@@ -33,8 +33,8 @@ pub struct Binaries {
 }
 
 impl Binaries {
-    /// Those that [`POSTGRES_BIN`](crate::POSTGRES_BIN) names; else those on the search path; else
-    /// the newest at the places where packages put them.
+    /// Finds the programs: in the directory that [`POSTGRES_BIN`](crate::POSTGRES_BIN) names, else
+    /// on the search path, else the newest in the usual install locations.
     pub fn find() -> Result<Self, Error> {
         if !cfg!(unix) {
             let text = "private servers are started on Unix only";
@@ -44,7 +44,7 @@ impl Binaries {
             return Self::at(Path::new(&directory));
         }
         let on_path = programs::find("postgres", &[]);
-        // A link to one program says where its fellows are.
+        // Resolve a symlink to find the directory with the other programs.
         let on_path = on_path.and_then(|program| program.canonicalize().ok());
         let on_path = on_path.and_then(|program| program.parent().map(Path::to_path_buf));
         let mut found: Vec<Self> = on_path.iter().flat_map(|path| Self::at(path)).collect();
@@ -59,7 +59,7 @@ impl Binaries {
         })
     }
 
-    /// Those in a directory.
+    /// The programs in `directory`.
     pub fn at(directory: &Path) -> Result<Self, Error> {
         let place = directory.display();
         for program in PROGRAMS {
@@ -81,7 +81,7 @@ impl Binaries {
         }
     }
 
-    /// Where they are.
+    /// The directory of the programs.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
@@ -95,7 +95,7 @@ impl Binaries {
     pub fn command(&self, program: &str) -> Command {
         let mut command = Command::new(self.directory.join(program));
         let ours = env::vars_os().map(|(name, _)| name);
-        // What is set for the user's own servers must not lead us there.
+        // The user's `PG*` variables must not direct us to the user's own servers.
         for name in ours.filter(|name| name.to_string_lossy().starts_with("PG")) {
             command.env_remove(name);
         }
@@ -117,7 +117,7 @@ fn installed() -> Vec<PathBuf> {
     found
 }
 
-/// The major version in what a server says of itself.
+/// Parses the major version from the server's `--version` output.
 fn major(said: &str) -> Option<u32> {
     let version = said.strip_prefix("postgres (PostgreSQL) ")?;
     let digits = version.find(|letter: char| !letter.is_ascii_digit());

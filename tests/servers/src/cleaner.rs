@@ -1,8 +1,8 @@
 //! Cleaning up after a process, however it ends.
 //!
-//! A static is never dropped, and nothing is when a process is killed or somebody presses Ctrl-C. So
-//! a shell holds the other end of a pipe: when the pipe closes without a word, we are gone, and it
-//! does what we would have done. Nothing else tells a process of another's end without `unsafe`.
+//! Statics are never dropped, and no destructor runs on a kill or Ctrl-C. So a shell holds the
+//! other end of a pipe. If the pipe closes without a message, this process is gone and the shell
+//! cleans up. There is no other way to detect the end of a process without `unsafe`.
 
 use std::io::Write;
 use std::path::Path;
@@ -11,8 +11,8 @@ use std::process::{Child, Command, Stdio};
 use crate::error::Error;
 use crate::os;
 
-/// Stops what has left its number in a folder, and removes the folder. A number alone may be that
-/// of another process by now: it must also name the folder on its command line.
+/// Stops the processes with a pid file in a folder, and removes the folder. A pid may have been
+/// reused, so the process must also name the folder on its command line.
 const REMOVE_FOLDER: &str = r#"
 command_line() {
     if [ -e "/proc/$1/cmdline" ]; then
@@ -48,7 +48,7 @@ rm -rf "$1"
 /// Ends a process.
 const END_PROCESS: &str = r#"kill -s KILL "$1""#;
 
-/// Waits for a word, and goes when it comes. A shell that Ctrl-C reaches must not go before.
+/// Waits for `done`, and exits if it comes. Ignores signals, so that Ctrl-C does not end it early.
 const AWAIT: &str = r#"
 trap '' HUP INT QUIT TERM
 read -r word
@@ -62,15 +62,15 @@ pub struct Cleaner {
 }
 
 impl Cleaner {
-    /// One that stops the servers in a folder and removes it.
+    /// A cleaner that stops the servers in a folder and removes it.
     pub(crate) fn of_folder(folder: &Path) -> Result<Self, Error> {
         let mut command = shell(REMOVE_FOLDER);
         command.arg(folder);
         Self::start(command)
     }
 
-    /// One that ends a process. Dismiss it before the process is waited for: afterwards the number
-    /// may be another's.
+    /// A cleaner that kills a process. Dismiss it before reaping the process, whose id may then be
+    /// reused.
     pub fn of_process(process: u32) -> Result<Self, Error> {
         let mut command = shell(END_PROCESS);
         command.arg(process.to_string());
@@ -83,7 +83,7 @@ impl Cleaner {
         Ok(Self { shell })
     }
 
-    /// Lets it go: there is nothing left to clean up.
+    /// Ends the cleaner without cleaning up.
     pub fn dismiss(self) {
         drop(self);
     }
@@ -96,7 +96,7 @@ impl Drop for Cleaner {
             .stdin
             .take()
             .map(|mut pipe| pipe.write_all(b"done\n"));
-        // A shell that is gone already cannot be told, and need not be.
+        // The write fails if the shell is already gone, which is fine.
         drop(told);
         drop(self.shell.wait());
     }
@@ -107,7 +107,7 @@ fn shell(script: &str) -> Command {
     command.args(["-c", &format!("{AWAIT}{script}"), "cleaner"]);
     command.current_dir("/");
     command.stdin(Stdio::piped());
-    // An open pipe to whoever reads our output would keep them waiting after our end.
+    // An inherited pipe would keep the reader of our output waiting after we exit.
     command.stdout(Stdio::null()).stderr(Stdio::null());
     os::detach(&mut command);
     command
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
     use std::time::{Duration, Instant};
 
-    /// What happens when this process is gone: the pipe closes, without a word.
+    /// Simulates the end of this process: the pipe closes without a message.
     fn vanish(mut cleaner: Cleaner) -> bool {
         drop(cleaner.shell.stdin.take());
         cleaner.shell.wait().is_ok()

@@ -1,4 +1,4 @@
-//! Why there is no server.
+//! The error type of this crate.
 
 use std::fmt;
 use std::io;
@@ -8,26 +8,26 @@ use std::path::Path;
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Error {
-    /// The machine has nothing to start a server by. The text says where it was sought.
+    /// The machine has no program to start a server. The text says where it was searched for.
     Missing(String),
     /// A file, a folder or a program could not be used.
     Io {
-        /// What was tried.
+        /// The operation that failed.
         doing: String,
         /// Why it failed.
         source: io::Error,
     },
     /// A program ended with a failure, or a server did not become ready.
     Failed {
-        /// What was tried.
+        /// The operation that failed.
         doing: String,
-        /// What it has said.
+        /// The output of the program or server.
         said: String,
     },
 }
 
 impl Error {
-    /// For `map_err`: what was being done.
+    /// For `map_err`: wraps an I/O error with the operation that failed.
     pub fn io(doing: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         let doing = doing.into();
         |source| Self::Io { doing, source }

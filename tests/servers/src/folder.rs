@@ -1,4 +1,4 @@
-//! A temporary folder that goes with the process that made it.
+//! A temporary folder that is removed when its process ends.
 
 use std::env;
 use std::fs;
@@ -10,9 +10,8 @@ use crate::error::Error;
 use crate::os;
 use crate::random;
 
-/// A private temporary folder. Dropping it removes it; so does the end of this process, however it
-/// comes, which also stops the servers whose numbers are in it: in `data/postmaster.pid`, or in
-/// files that end with `.pid`.
+/// A private temporary folder. It is removed on drop, and when this process ends for any reason.
+/// The latter also stops the servers whose pids are in `data/postmaster.pid` or in `*.pid` files.
 #[derive(Debug)]
 pub struct Folder {
     path: PathBuf,
@@ -20,11 +19,11 @@ pub struct Folder {
 }
 
 impl Folder {
-    /// A new one, which belongs to `account`, or to us.
+    /// Creates a folder that belongs to `account`, or to us.
     pub fn new(account: Option<&Account>) -> Result<Self, Error> {
         let name = format!("coordinator-{:08x}", random::number() >> 32);
         let temporary = env::temp_dir();
-        // `ps` and the server must agree on its name, which they do on the real one.
+        // Use the canonical path, so that `ps` and the server agree on it.
         let temporary = temporary
             .canonicalize()
             .map_err(Error::at("find", &temporary))?;
@@ -38,7 +37,7 @@ impl Folder {
         Ok(folder)
     }
 
-    /// Where it is.
+    /// The path of the folder.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -60,7 +59,7 @@ impl Folder {
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // What cannot be removed now cannot be removed by the cleaner either.
+        // If removal fails now, the cleaner would fail too.
         drop(fs::remove_dir_all(&self.path));
     }
 }

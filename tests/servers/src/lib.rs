@@ -2,7 +2,7 @@
 //! behind.
 //!
 //! `cargo xtask test` starts one server for a whole run, and tests start servers of their own to
-//! break. Both do it by this crate, which needs nothing but the standard library, so that the first
+//! break. Both use this crate, which needs nothing but the standard library, so that the first
 //! `cargo xtask test` of a fresh clone starts at once.
 //!
 //! Everything here blocks its thread. Tests use it through `coordinator-tests`, which does not.
@@ -39,7 +39,8 @@ pub use redis::{
 };
 pub use template::Template;
 
-/// The URL of a Postgres server for all tests. Set by `cargo xtask test`, or by whoever has one.
+/// The URL of a Postgres server for all tests. Set by `cargo xtask test`, or by a user who has a
+/// server.
 pub const POSTGRES_URL: &str = "COORDINATOR_TEST_POSTGRES_URL";
 
 /// The directory of the server's programs, for tests that start servers of their own.
@@ -48,15 +49,17 @@ pub const POSTGRES_BIN: &str = "COORDINATOR_TEST_POSTGRES_BIN";
 /// A folder with a database cluster that tests may copy: `initdb` takes a second, a copy a tenth.
 pub const POSTGRES_TEMPLATE: &str = "COORDINATOR_TEST_POSTGRES_TEMPLATE";
 
-/// The URL of a Redis or Valkey server for all tests. Set by `cargo xtask test`, or by whoever has one.
+/// The URL of a Redis or Valkey server for all tests. Set by `cargo xtask test`, or by a user who
+/// has a server.
 pub const REDIS_URL: &str = "COORDINATOR_TEST_REDIS_URL";
 
 /// The directory of the program `redis-server` or `valkey-server`, for tests that start servers of
 /// their own.
 pub const REDIS_BIN: &str = "COORDINATOR_TEST_REDIS_BIN";
 
-/// What must be there, with commas between: `postgres` and `redis` (a server to use), `postgres-bin`
-/// and `redis-bin` (programs to start servers by), `pgbouncer`. A test that needs one of these fails where it would be skipped.
+/// The required parts, separated by commas: `postgres` and `redis` (a server to use),
+/// `postgres-bin` and `redis-bin` (programs to start servers), `pgbouncer`. A test that lacks a
+/// required part fails instead of being skipped.
 pub const REQUIRE: &str = "COORDINATOR_TEST_REQUIRE";
 
 /// Where packages put PgBouncer besides the search path.

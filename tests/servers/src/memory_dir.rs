@@ -8,7 +8,7 @@ const SHARED_MEMORY: &str = "/dev/shm";
 /// A container has 64 MiB there by default, which some tests would fill.
 const NEEDED_KIB: u64 = 2 * 1024 * 1024;
 
-/// A directory for temporary files, in memory if possible: beside a build, one flush to disk can
+/// A directory for temporary files, in memory if possible: during a build, one flush to disk can
 /// outlast the TTLs of a test.
 pub fn memory_dir() -> PathBuf {
     if free_kib().is_some_and(|free| free >= NEEDED_KIB) {

@@ -1,4 +1,4 @@
-//! What only Unix has: accounts, owners of files, groups of processes.
+//! Unix-only features: accounts, file owners and process groups.
 //!
 //! Elsewhere this compiles and does nothing: no server is ever found there.
 
@@ -42,7 +42,7 @@ mod unix {
         command.uid(account.uid).gid(account.gid);
     }
 
-    /// Keeps a Ctrl-C at the terminal from the program: what we started, we end.
+    /// Shields the program from a Ctrl-C at the terminal, because we stop our children ourselves.
     pub fn detach(command: &mut Command) {
         command.process_group(0);
     }

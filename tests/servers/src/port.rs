@@ -5,12 +5,11 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use crate::error::Error;
 use crate::random;
 
-/// Below what systems give to outgoing connections (from 32,768 on Linux, from 49,152 elsewhere), and
-/// above those of the conformance suite's proxy: a server that is stopped for a while finds its port
-/// free again.
+/// The range is below the ephemeral ports (from 32,768 on Linux, from 49,152 elsewhere) and above
+/// those of the conformance suite's proxy, so a stopped server finds its port free again.
 const FIRST: u16 = 15_000;
 const COUNT: u16 = 17_000;
-/// So many are tried.
+/// How many ports are tried.
 const TRIES: usize = 200;
 
 /// A TCP port of 127.0.0.1 that no other test gets while this value lives, also when nothing listens.
@@ -25,7 +24,7 @@ pub struct Port {
 }
 
 impl Port {
-    /// Reserves one on which nothing listens.
+    /// Reserves a port on which nothing listens.
     pub fn free() -> Result<Self, Error> {
         let mut drawn = std::iter::repeat_with(draw).take(TRIES);
         let found = drawn.find_map(Self::reserve);

@@ -19,18 +19,19 @@ use crate::template::Template;
 
 /// How long a server may take to start, to stop, or to be promoted.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How often a server that starts is looked at.
+/// The polling interval while a server starts.
 const LOOK: Duration = Duration::from_millis(5);
-/// Another program may have taken the port in the meantime: so often another one is tried.
+/// How many ports are tried, because another program may take a port in the meantime.
 const PORTS: usize = 5;
 
-/// What every server is started with; what a test asks for comes after, and wins.
+/// The default settings. A test's own settings follow and override them.
 const SETTINGS: &[(&str, &str)] = &[
     ("listen_addresses", "127.0.0.1"),
-    // What is crashed here is processes, never the system, which keeps all that they wrote: syncing
-    // would change nothing but the time that tests take.
+    // Tests crash processes, never the OS, which keeps all that they wrote. Syncing would only slow
+    // the tests down.
     ("fsync", "off"),
-    // Each new session maps what it touches of them, and each dropped table searches them all.
+    // Kept small: each new session maps the buffers that it touches, and each dropped table scans
+    // them all.
     ("shared_buffers", "16MB"),
     ("wal_level", "replica"),
     ("max_wal_senders", "10"),
@@ -51,13 +52,13 @@ pub enum Stop {
 }
 
 /// A private server, on a port of 127.0.0.1 and on a Unix socket. Dropping it stops it and removes
-/// all it had.
+/// its files.
 #[derive(Debug)]
 pub struct Postgres {
     process: Option<Child>,
     frozen: bool,
     port: u16,
-    /// Keeps the port for it while it is stopped.
+    /// Reserves the port while the server is stopped.
     reserved: Option<Port>,
     binaries: Binaries,
     account: Option<Account>,
@@ -99,7 +100,7 @@ impl Postgres {
         Ok(server)
     }
 
-    /// One that has nothing yet but a folder.
+    /// Creates the folder of a server that has not started yet.
     fn prepare(
         binaries: &Binaries,
         account: Option<&Account>,
@@ -122,20 +123,20 @@ impl Postgres {
         self.url_at(self.port)
     }
 
-    /// The same, at another port of 127.0.0.1: that of a proxy or a pooler.
+    /// The URL through another port of 127.0.0.1, such as a proxy's or a pooler's.
     pub fn url_at(&self, port: u16) -> String {
         let password = &self.password;
         format!("postgres://postgres:{password}@127.0.0.1:{port}/postgres")
     }
 
-    /// The same, over the Unix socket.
+    /// The URL over the Unix socket.
     pub fn socket_url(&self) -> String {
         let folder = self.folder.path().to_string_lossy().replace('/', "%2F");
         let (password, port) = (&self.password, self.port);
         format!("postgres://postgres:{password}@{folder}:{port}/postgres")
     }
 
-    /// Its port on 127.0.0.1, the same for as long as it lives.
+    /// Its port on 127.0.0.1, which never changes.
     pub fn port(&self) -> u16 {
         self.port
     }
@@ -150,28 +151,28 @@ impl Postgres {
         &self.password
     }
 
-    /// The programs that it was started by.
+    /// The programs that run the server.
     pub fn binaries(&self) -> &Binaries {
         &self.binaries
     }
 
-    /// The folder of its data.
+    /// The data directory.
     pub fn data(&self) -> PathBuf {
         self.folder.path().join("data")
     }
 
-    /// All that it has logged.
+    /// The whole log.
     pub fn log(&self) -> String {
         let read = fs::read(self.log_file()).unwrap_or_default();
         String::from_utf8_lossy(&read).into_owned()
     }
 
-    /// The number of its first process, if it runs.
+    /// The pid of the postmaster, if it runs.
     pub fn process(&self) -> Option<u32> {
         self.process.as_ref().map(Child::id)
     }
 
-    /// Adds settings, as in `postgresql.conf`. They count from the next start or reload.
+    /// Adds settings, as in `postgresql.conf`. They take effect at the next start or reload.
     pub fn set(&self, settings: &[(&str, &str)]) -> Result<(), Error> {
         let file = self.data().join("postgresql.conf");
         let appended = OpenOptions::new().append(true).open(&file);
@@ -179,8 +180,8 @@ impl Postgres {
         appended.map_err(Error::at("write", &file))
     }
 
-    /// Writes a file into the folder of its data, as it must be for the server to read it: a
-    /// certificate, a key, or who may enter (`pg_hba.conf`).
+    /// Writes a file into the data directory, with the permissions that the server requires: a
+    /// certificate, a key, or `pg_hba.conf`.
     pub fn write(&self, name: &str, text: &str) -> Result<(), Error> {
         let name = format!("data/{name}");
         let account = self.account.as_ref();
@@ -192,7 +193,7 @@ impl Postgres {
         self.send("HUP")
     }
 
-    /// Stops it, and waits for its end. Nothing happens to one that does not run.
+    /// Stops it, and waits for its end. Does nothing if it is not running.
     pub fn stop(&mut self, how: Stop) -> Result<(), Error> {
         self.thaw()?;
         self.send(match how {
@@ -212,13 +213,13 @@ impl Postgres {
         Ok(())
     }
 
-    /// Ends all its processes at one moment, as a crash of its machine would; only that the system
-    /// still tells the clients. What was committed is there after the next start.
+    /// Kills all its processes at once, as a machine crash would, except that the OS still closes
+    /// the clients' connections. Committed data is there after the next start.
     pub fn crash(&mut self) -> Result<(), Error> {
         let Some(mut process) = self.process.take() else {
             return Ok(());
         };
-        // Stopped first: it must not react to the end of its children.
+        // Suspend the postmaster first, so that it cannot react to the death of its children.
         let first = process.id();
         signal("STOP", &[first])?;
         let mut all = children(first)?;
@@ -229,8 +230,8 @@ impl Postgres {
         self.forget_memory()
     }
 
-    /// Ends one session's process without a word, as the system does when memory runs out. The server
-    /// then cuts off all others and recovers.
+    /// Kills one session's process, as the OOM killer does. The server then disconnects all other
+    /// sessions and recovers.
     pub fn kill_session(&self, process: u32) -> Result<(), Error> {
         let ours = self.process().map_or(Ok(Vec::new()), children)?;
         if !ours.contains(&process) {
@@ -240,8 +241,8 @@ impl Postgres {
         signal("KILL", &[process])
     }
 
-    /// Stops all its processes where they are, as a virtual machine that is suspended: connections
-    /// stay, and nothing answers.
+    /// Suspends all its processes, like a suspended virtual machine: connections stay open, and
+    /// nothing answers.
     pub fn freeze(&mut self) -> Result<(), Error> {
         self.frozen = true;
         self.send("STOP")?;
@@ -249,7 +250,7 @@ impl Postgres {
         signal("STOP", &first?)
     }
 
-    /// Lets it go on after [`Postgres::freeze`].
+    /// Resumes it after [`Postgres::freeze`].
     pub fn thaw(&mut self) -> Result<(), Error> {
         if !self.frozen {
             return Ok(());
@@ -260,7 +261,7 @@ impl Postgres {
         self.send("CONT")
     }
 
-    /// Starts it again, on the same port, and waits until it takes clients.
+    /// Starts it again, on the same port, and waits until it accepts clients.
     pub fn start_again(&mut self) -> Result<(), Error> {
         if self.process.is_some() {
             return Ok(());
@@ -279,7 +280,7 @@ impl Postgres {
         }
     }
 
-    /// Copies the folder of its data while it does not run, as a backup or a snapshot of the disk does.
+    /// Copies the data directory of the stopped server, as a backup or a disk snapshot does.
     pub fn copy(&self) -> Result<(), Error> {
         copy_folder(&self.data(), &self.copied())
     }
@@ -333,7 +334,7 @@ impl Postgres {
         command.spawn().map_err(Error::io("start the server"))
     }
 
-    /// Waits for the word that the server leaves beside its number when it takes clients.
+    /// Waits until the status in the pid file says that the server accepts clients.
     fn await_ready(&self, process: &mut Child) -> Result<(), Error> {
         let began = Instant::now();
         loop {
@@ -351,8 +352,8 @@ impl Postgres {
         }
     }
 
-    /// Removes what only the end of its machine would remove: its number, and the segment of shared
-    /// memory by which a server finds out whether another uses its data.
+    /// Removes the state that only a reboot would remove: the pid file, and the shared memory
+    /// segment by which a server detects that another one uses its data.
     fn forget_memory(&self) -> Result<(), Error> {
         let file = self.pid_file();
         let segment = fs::read_to_string(&file).ok();
@@ -399,8 +400,8 @@ impl Postgres {
 
 impl Drop for Postgres {
     fn drop(&mut self) {
-        // The folder goes with it: what it had need not be written. One that cannot be stopped now is
-        // left to the folder's cleaner.
+        // The folder is removed too, so the data need not be flushed. A server that cannot be
+        // stopped now is left to the folder's cleaner.
         if self.stop(Stop::Immediate).is_err() {
             drop(self.crash());
         }
@@ -416,7 +417,7 @@ fn is_ready(file: &Path, process: u32) -> bool {
     ours && matches!(lines.get(7), Some(&("ready" | "standby")))
 }
 
-/// The number of the shared memory, in what the server leaves beside its own.
+/// Parses the id of the shared memory segment from the pid file.
 fn memory_segment(text: &str) -> Option<&str> {
     text.lines().nth(6)?.split_whitespace().nth(1)
 }
@@ -434,7 +435,7 @@ fn lines(settings: &[(&str, &str)]) -> String {
     settings.iter().map(line).collect::<Vec<_>>().concat()
 }
 
-/// With owners and rights, which the server insists on.
+/// Copies a folder with its owners and permissions, which the server checks.
 fn copy_folder(from: &Path, to: &Path) -> Result<(), Error> {
     programs::run(Command::new("cp").arg("-a").args([from, to])).map(drop)
 }

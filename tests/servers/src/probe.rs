@@ -1,17 +1,17 @@
-//! Does a server answer?
+//! Probes whether a server answers.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// How long a server may take to say a word.
+/// The timeout of a probe.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// What a client says first: its length, the protocol's version, and who is there.
+/// The startup message: its length, the protocol version, the user and the database.
 const HELLO: &[u8] = b"\x00\x00\x00\x29\x00\x03\x00\x00user\0postgres\0database\0postgres\0\0";
 
-/// Whether a Postgres server, or a pooler, takes clients there: it asks for a password, and does not
-/// say that it is starting or stopping.
+/// Whether a Postgres server or a pooler accepts clients at `address`: it asks for a password
+/// instead of reporting that it is starting or stopping.
 pub fn accepts(address: SocketAddr) -> bool {
     matches!(first_word(address), Ok(b'R'))
 }

@@ -1,4 +1,4 @@
-//! Other programs: where they are, and what they say.
+//! Finds, runs and signals other programs.
 
 use std::env;
 use std::fs;
@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use crate::error::Error;
 
-/// How often a process that is to end is looked at.
+/// The polling interval while waiting for a process to exit.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// Where a program is: on the search path, or else in one of these places.
+/// Finds a program on the search path, or else in one of `places`.
 pub fn find(name: &str, places: &[&str]) -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     let places = places.iter().map(PathBuf::from);
@@ -22,7 +22,7 @@ pub fn find(name: &str, places: &[&str]) -> Option<PathBuf> {
     candidates.find(|candidate| candidate.is_file())
 }
 
-/// Runs a program to its end, which must be a good one, and returns its output.
+/// Runs a program, which must succeed, and returns its output.
 pub(crate) fn run(command: &mut Command) -> Result<String, Error> {
     let program = Path::new(command.get_program()).display().to_string();
     let output = command.stdin(Stdio::null()).output();
@@ -40,7 +40,7 @@ pub(crate) fn run(command: &mut Command) -> Result<String, Error> {
 /// Sends a signal to processes. The shell has a `kill` where the machine has no program of that
 /// name.
 ///
-/// Every number is checked to be a process's: 0 and negative numbers mean whole groups.
+/// Only ids of single processes are passed on, because 0 and negative numbers address whole groups.
 pub(crate) fn signal(name: &str, processes: &[u32]) -> Result<(), Error> {
     let processes: Vec<String> = processes
         .iter()
@@ -71,7 +71,7 @@ pub(crate) fn children(parent: u32) -> Result<Vec<u32>, Error> {
     Ok(children_in(&listed, parent))
 }
 
-/// Waits for the end of a process, and says whether it came.
+/// Waits for a process to exit, and returns whether it did within `limit`.
 pub(crate) fn await_end(process: &mut Child, limit: Duration) -> Result<bool, Error> {
     let began = Instant::now();
     loop {
@@ -88,13 +88,13 @@ pub(crate) fn await_end(process: &mut Child, limit: Duration) -> Result<bool, Er
     }
 }
 
-/// The parent in what Linux says of a process. Its name, in brackets, may be anything.
+/// Parses the parent pid from `/proc/PID/stat`. The name in parentheses may contain anything.
 fn parent_in_stat(stat: &str) -> Option<u32> {
     let (_, rest) = stat.rsplit_once(')')?;
     rest.split_whitespace().nth(1)?.parse().ok()
 }
 
-/// The children in what `ps` lists.
+/// Parses the children of `parent` from the output of `ps`.
 fn children_in(listed: &str, parent: u32) -> Vec<u32> {
     let pairs = listed.lines().filter_map(|line| {
         let mut words = line.split_whitespace().map(str::parse::<u32>);

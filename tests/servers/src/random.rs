@@ -1,4 +1,4 @@
-//! Names and passwords that nobody guesses.
+//! Unpredictable names and passwords.
 
 use std::hash::{BuildHasher, RandomState};
 

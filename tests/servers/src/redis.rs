@@ -29,21 +29,21 @@ use crate::random;
 
 /// How long a server may take to start, to stop, or to follow another.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How often a server that starts is looked at.
+/// The polling interval while a server starts.
 const LOOK: Duration = Duration::from_millis(5);
-/// Another program may have taken the port in the meantime: so often another one is tried.
+/// How many ports are tried, because another program may take a port in the meantime.
 const PORTS: usize = 5;
 
-/// What every server is started with; what a test asks for comes after, and wins. Nothing is
-/// remembered unless asked for.
+/// The default settings. A test's own settings follow and override them. Persistence is off unless
+/// requested.
 const SETTINGS: &[(&str, &str)] = &[
     ("bind", "127.0.0.1"),
     ("daemonize", "no"),
-    // Its command line names its folder, by which its cleaner knows it.
+    // Keep the folder in the command line, by which the cleaner recognises the process.
     ("set-proc-title", "no"),
 ];
 
-/// What those are started with that keep data.
+/// The default settings of servers that hold data.
 const OF_STORES: &[(&str, &str)] = &[
     ("save", ""),
     ("appendonly", "no"),
@@ -51,18 +51,18 @@ const OF_STORES: &[(&str, &str)] = &[
     ("repl-diskless-sync-delay", "0"),
 ];
 
-/// What a process is started as.
+/// The role of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// It keeps data.
+    /// A data server.
     Store,
-    /// It keeps data, as a node of a cluster.
+    /// A data server that is a node of a cluster.
     Node,
-    /// It watches over those that do.
+    /// A monitor of data servers.
     Sentinel,
 }
 
-/// A private server, on a port of 127.0.0.1. Dropping it stops it and removes all it had.
+/// A private server, on a port of 127.0.0.1. Dropping it stops it and removes its files.
 #[derive(Debug)]
 pub struct Redis {
     process: Option<Child>,
@@ -71,7 +71,7 @@ pub struct Redis {
     port: u16,
     /// 0 without a certificate.
     tls_port: u16,
-    /// Keeps its ports for it while it is stopped.
+    /// Reserves the ports while the server is stopped.
     reserved: Vec<Port>,
     program: RedisProgram,
     password: String,
@@ -79,16 +79,16 @@ pub struct Redis {
 }
 
 impl Redis {
-    /// Starts one, with settings as in `redis.conf`. It forgets all when it ends, unless `appendonly`
-    /// is set. With a `tls-cert-file` it listens at a second port, for TLS.
+    /// Starts one, with settings as in `redis.conf`. It loses its data when it stops, unless
+    /// `appendonly` is set. With a `tls-cert-file` it listens at a second port, for TLS.
     pub fn start(program: &RedisProgram, settings: &[(&str, &str)]) -> Result<Self, Error> {
         let mut server = Self::prepare(program, Kind::Store, random::password())?;
         server.first_start(settings)?;
         Ok(server)
     }
 
-    /// Starts one that follows a primary at that port of 127.0.0.1, the primary's own or a proxy's,
-    /// and waits until it has all.
+    /// Starts a replica of the primary at `port` of 127.0.0.1, which is the primary's own or a
+    /// proxy's, and waits until it has synchronised.
     pub fn replica_of(primary: &Self, port: u16, settings: &[(&str, &str)]) -> Result<Self, Error> {
         let password = primary.password.clone();
         let mut server = Self::prepare(&primary.program, Kind::Store, password)?;
@@ -100,7 +100,7 @@ impl Redis {
         Ok(server)
     }
 
-    /// One that has nothing yet but a folder.
+    /// Creates the folder of a server that has not started yet.
     fn prepare(program: &RedisProgram, kind: Kind, password: String) -> Result<Self, Error> {
         let folder = Folder::new(None)?;
         let data = folder.path().join("data");
@@ -118,12 +118,12 @@ impl Redis {
         })
     }
 
-    /// The URL of the user who may do all, over TCP.
+    /// The URL of the unrestricted user, over TCP.
     pub fn url(&self) -> String {
         self.url_at(self.port)
     }
 
-    /// The same, at another port of 127.0.0.1: that of a proxy.
+    /// The URL through another port of 127.0.0.1, such as a proxy's.
     pub fn url_at(&self, port: u16) -> String {
         match self.kind {
             Kind::Store | Kind::Node => format!("redis://:{}@127.0.0.1:{port}", self.password),
@@ -131,7 +131,7 @@ impl Redis {
         }
     }
 
-    /// Its port on 127.0.0.1, the same for as long as it lives.
+    /// Its port on 127.0.0.1, which never changes.
     pub fn port(&self) -> u16 {
         self.port
     }
@@ -146,28 +146,28 @@ impl Redis {
         (Ipv4Addr::LOCALHOST, self.port).into()
     }
 
-    /// The password of the user who may do all.
+    /// The password of the unrestricted user.
     pub fn password(&self) -> &str {
         &self.password
     }
 
-    /// What it was started by.
+    /// The program that runs the server.
     pub fn program(&self) -> &RedisProgram {
         &self.program
     }
 
-    /// All that it has logged.
+    /// The whole log.
     pub fn log(&self) -> String {
         let read = fs::read(self.log_file()).unwrap_or_default();
         String::from_utf8_lossy(&read).into_owned()
     }
 
-    /// The number of its process, if it runs.
+    /// Its pid, if it runs.
     pub fn process(&self) -> Option<u32> {
         self.process.as_ref().map(Child::id)
     }
 
-    /// Adds settings, as in `redis.conf`. They count from the next start.
+    /// Adds settings, as in `redis.conf`. They take effect at the next start.
     pub fn set(&self, settings: &[(&str, &str)]) -> Result<(), Error> {
         let file = self.settings_file();
         let appended = OpenOptions::new().append(true).create(true).open(&file);
@@ -175,7 +175,7 @@ impl Redis {
         appended.map_err(Error::at("write", &file))
     }
 
-    /// A connection of one who may do all.
+    /// Connects as the unrestricted user.
     pub fn talk(&self) -> Result<Talk, Error> {
         Talk::to(&self.url())
     }
@@ -185,8 +185,7 @@ impl Redis {
         self.talk()?.ask(command)
     }
 
-    /// Stops it as a service manager does, and waits for its end. Nothing happens to one that does
-    /// not run.
+    /// Stops it as a service manager does, and waits for its end. Does nothing if it is not running.
     pub fn stop(&mut self) -> Result<(), Error> {
         self.thaw()?;
         let Some(process) = &mut self.process else {
@@ -202,12 +201,13 @@ impl Redis {
         Ok(())
     }
 
-    /// Ends it without a word, as `kill -9` does; only that the system still tells the clients.
+    /// Kills it, as `kill -9` does. The OS still closes the clients' connections.
     pub fn crash(&mut self) -> Result<(), Error> {
         let Some(mut process) = self.process.take() else {
             return Ok(());
         };
-        // Stopped first: a child that ends by itself, having saved the data for a replica, then stays there to be signalled.
+        // Suspend it first. A child that exits after saving data for a replica is then not reaped,
+        // and can still be signalled.
         let first = process.id();
         signal("STOP", &[first])?;
         let mut all = children(first)?;
@@ -218,8 +218,7 @@ impl Redis {
         Ok(())
     }
 
-    /// Stops it where it is, as a virtual machine that is suspended: connections stay, and nothing
-    /// answers.
+    /// Suspends it, like a suspended virtual machine: connections stay open, and nothing answers.
     pub fn freeze(&mut self) -> Result<(), Error> {
         let Some(process) = self.process() else {
             return Ok(());
@@ -228,7 +227,7 @@ impl Redis {
         signal("STOP", &[process])
     }
 
-    /// Lets it go on after [`Redis::freeze`].
+    /// Resumes it after [`Redis::freeze`].
     pub fn thaw(&mut self) -> Result<(), Error> {
         let frozen = std::mem::take(&mut self.frozen);
         match self.process() {
@@ -261,7 +260,7 @@ impl Redis {
         self.ask(&["REPLICAOF", "NO", "ONE"]).map(drop)
     }
 
-    /// Waits until something is so.
+    /// Waits until the condition holds.
     pub fn until(
         &self,
         what: &str,
@@ -342,7 +341,7 @@ impl Redis {
         command.spawn().map_err(Error::io("start the server"))
     }
 
-    /// Waits until it answers as who serves.
+    /// Waits until the new process answers.
     fn await_ready(&self, process: &mut Child) -> Result<(), Error> {
         let began = Instant::now();
         let doing = "start a server that takes clients";
@@ -353,7 +352,7 @@ impl Redis {
             if ended.is_some() || began.elapsed() >= PATIENCE {
                 return Err(Error::failed(doing, self.last_words()));
             }
-            // Another's server at this port has another password.
+            // Another server at this port would have a different password.
             if self.ask(&["PING"]).is_ok() && self.is_of(process.id()) {
                 return Ok(());
             }
@@ -361,7 +360,7 @@ impl Redis {
         }
     }
 
-    /// Whether who answers at our port is that process.
+    /// Whether the server that answers at our port is `process`.
     fn is_of(&self, process: u32) -> bool {
         let said = self
             .talk()
@@ -387,8 +386,8 @@ impl Redis {
 
 impl Drop for Redis {
     fn drop(&mut self) {
-        // The folder goes with it: there is nothing to write. One that cannot be ended now is left to
-        // the folder's cleaner.
+        // The folder is removed too, so the data need not be saved. A server that cannot be killed
+        // now is left to the folder's cleaner.
         drop(self.crash());
     }
 }

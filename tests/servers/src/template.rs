@@ -74,7 +74,7 @@ impl Template {
         }))
     }
 
-    /// What to set [`POSTGRES_TEMPLATE`](crate::POSTGRES_TEMPLATE) to.
+    /// The value for [`POSTGRES_TEMPLATE`](crate::POSTGRES_TEMPLATE).
     pub fn path(&self) -> &Path {
         &self.path
     }

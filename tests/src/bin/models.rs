@@ -49,7 +49,7 @@ fn main() -> ExitCode {
     ExitCode::from(u8::from(failed.load(Ordering::Relaxed)))
 }
 
-/// Explores one scope. So many states, unless it shows what it should not.
+/// Explores one scope. Returns the number of states, or `None` if the result is unexpected.
 fn show(scope: &Scope) -> Option<usize> {
     let began = Instant::now();
     let explored = scope.explore();

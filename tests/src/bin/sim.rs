@@ -20,11 +20,11 @@ use coordinator_tests::sim::shrink::shrink;
 use coordinator_tests::sim::trace::Keep;
 use coordinator_tests::sim::worlds::Kind;
 
-/// Where there is no terminal, a line of progress comes so often.
+/// The interval between progress lines without a terminal.
 const LINE_EVERY: Duration = Duration::from_secs(10);
-/// On a terminal.
+/// The interval between progress updates on a terminal.
 const REDRAW_EVERY: Duration = Duration::from_millis(500);
-/// How long a failing schedule is made smaller.
+/// The time limit for shrinking a failing schedule.
 const SHRINK_FOR: Duration = Duration::from_secs(60);
 
 /// Runs whole fleets under faults, each from one seed, and checks every step.
@@ -96,7 +96,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Two spans in seconds, the shorter first.
+/// Parses two durations in seconds, the shorter first.
 fn seconds(text: &str) -> std::result::Result<(Duration, Duration), String> {
     let span = |text: &str| {
         let seconds: f64 = text.parse().map_err(|_| format!("`{text}` is no number"))?;
@@ -110,7 +110,7 @@ fn seconds(text: &str) -> std::result::Result<(Duration, Duration), String> {
     Ok((least, most))
 }
 
-/// What was wrong, if anything was, and how many seeds were run.
+/// The failure, if any, and the number of seeds that were run.
 type Outcome = io::Result<(Option<Failure>, u64)>;
 
 fn one(options: &Options, seed: u64) -> Outcome {
@@ -149,8 +149,8 @@ fn one(options: &Options, seed: u64) -> Outcome {
     Ok((Some(failure), 1))
 }
 
-/// A first seed that no run before had. Fewer than a thousand seeds pass in a second, so the next run
-/// begins behind the last seed of this one.
+/// A first seed that no earlier run has used. Fewer than a thousand seeds run per second, so the
+/// next run starts after the last seed of this one.
 fn fresh() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.map_or(0, |since| {
@@ -198,7 +198,7 @@ fn all(options: &Options) -> Outcome {
     Ok((Some(failure), result.tried))
 }
 
-/// Runs all seeds, and says now and then how far it is.
+/// Runs all seeds, and prints progress periodically.
 fn watched(options: &Options, job: &Job, began: Instant) -> io::Result<Result> {
     let (progress, done) = (&Progress::default(), &AtomicBool::new(false));
     thread::scope(|scope| {
@@ -226,7 +226,7 @@ fn show(progress: &Progress, done: &AtomicBool, seeds: Option<u64>, began: Insta
         let line = progress_line(tried, seeds, simulated, began.elapsed());
         if terminal {
             eprint!("\r{line}\x1b[K");
-            // What cannot be shown is no reason to stop.
+            // A failure to show progress must not stop the run.
             drop(io::stderr().flush());
         } else {
             eprintln!("{line}");
@@ -237,12 +237,12 @@ fn show(progress: &Progress, done: &AtomicBool, seeds: Option<u64>, began: Insta
     }
 }
 
-/// Tells the story of a failure, and makes its schedule smaller.
+/// Prints the report of a failure, and shrinks its schedule.
 fn tell(options: &Options, plan: &Plan, failure: &Failure) -> io::Result<()> {
     if options.quiet {
         return Ok(());
     }
-    // The same run again, this time written down.
+    // Repeat the run with a trace.
     let plan = Plan {
         trace: if options.trace { Keep::All } else { Keep::Last },
         ..plan.clone()

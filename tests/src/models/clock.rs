@@ -1,22 +1,22 @@
-//! Time in units. All members' clocks and the store's agree: what their rates may differ by is paid
-//! for by the margin, which is arithmetic, and tested as such.
+//! Model time, in units. The clocks of all members and of the store agree. The margin covers clock
+//! drift, and its arithmetic is tested separately.
 
 use std::time::Duration;
 
 use coordinator_core::Moment;
 
-/// So much time passes at once.
+/// The length of one unit.
 pub(super) const UNIT: Duration = Duration::from_secs(2);
 
-/// Every model begins this late, so that nothing lies before the origin.
+/// The start time of every model, late enough that no moment lies before the origin.
 const START: Duration = Duration::from_secs(1_000);
 
-/// So many units after the beginning.
+/// The moment `units` after the start.
 pub(super) fn moment(units: u32) -> Moment {
     Moment::since_origin(START + UNIT * units)
 }
 
-/// So many units.
+/// The duration of `units`.
 pub(super) fn span(units: u32) -> Duration {
     UNIT * units
 }

@@ -1,8 +1,9 @@
-//! Visits every state that a model can reach, breadth first: so a counterexample is a shortest one.
+//! Visits every reachable state of a model. The search is breadth first, so a counterexample is a
+//! shortest one.
 //!
-//! A state is known by its digest; of each only its parent and the action that led to it are kept.
-//! The states of the frontier alone are held whole. What is kept besides is the graph, for the
-//! question that no single state answers: whether good states are always reached.
+//! A state is identified by its digest, and only its parent and the action that led to it are kept.
+//! Only the frontier holds whole states. The graph is kept too, for the liveness check that good
+//! states are always reached.
 
 mod liveness;
 
@@ -11,24 +12,24 @@ use std::fmt::{self, Debug};
 
 /// A system that moves by discrete actions.
 pub trait Model {
-    /// All there is to know of one instant.
+    /// The complete state at one instant.
     type State: Clone;
-    /// One thing that can happen.
+    /// One possible step.
     type Action: Clone + Debug;
 
-    /// The state that everything begins with.
+    /// The initial state.
     fn start(&self) -> Self::State;
 
-    /// All that can happen next. A state in which nothing can is an error of the model.
+    /// The enabled actions. A state without any is an error in the model.
     fn actions(&self, state: &Self::State) -> Vec<Self::Action>;
 
-    /// Lets one of them happen.
+    /// Applies an action.
     ///
     /// # Errors
     /// A sentence that names the property that no longer holds.
     fn act(&self, state: &mut Self::State, action: &Self::Action) -> Result<(), String>;
 
-    /// Two states with one digest must behave alike from then on.
+    /// The identity of a state. States with the same digest must behave alike from then on.
     fn digest(&self, state: &Self::State) -> u128;
 
     /// Whether the state is one that must be reached again and again.
@@ -37,31 +38,31 @@ pub trait Model {
     /// How many units of time an action lets pass.
     fn passes(&self, action: &Self::Action) -> u16;
 
-    /// An action, as a line of a trace.
+    /// Formats an action as a trace line.
     fn tell(&self, _state: &Self::State, action: &Self::Action) -> String {
         format!("{action:?}")
     }
 }
 
-/// How much was seen.
+/// The statistics of an exploration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Explored {
-    /// So many steps were taken.
+    /// The number of steps taken.
     pub steps: usize,
-    /// So many different states were seen.
+    /// The number of distinct states.
     pub states: usize,
-    /// In so many of them all is good.
+    /// The number of good states.
     pub good: usize,
-    /// So many actions lie between the first state and the furthest.
+    /// The number of actions from the initial state to the furthest one.
     pub depth: usize,
     /// The longest time, in units, for which any run stays without a good state.
     pub longest_without: u16,
 }
 
-/// A run that must not be.
+/// A run that violates a property.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Counterexample {
-    /// What does not hold.
+    /// The violated property.
     pub property: String,
     /// The actions that lead there.
     pub trace: Vec<String>,
@@ -77,30 +78,30 @@ impl fmt::Display for Counterexample {
     }
 }
 
-/// How a state was reached first.
+/// How a state was first reached.
 #[derive(Debug, Clone, Copy)]
 struct Origin {
     parent: u32,
-    /// Which of the parent's actions, in order.
+    /// The index among the parent's actions.
     action: u16,
     depth: u16,
 }
 
-/// The states that were reached, and what leads from one to another.
+/// The states that were reached, and the transitions between them.
 struct Graph {
     origins: Vec<Origin>,
     good: Vec<bool>,
-    /// Where the steps of each state begin in `steps`; one more at the end.
+    /// The offset of each state's steps in `steps`, plus a final end offset.
     first_step: Vec<usize>,
     /// To which state each action leads, and the time it takes.
     steps: Vec<(u32, u16)>,
 }
 
-/// Visits all states of a model, at most `most`, and checks all that it promises.
+/// Visits all states of a model, at most `most`, and checks its properties.
 ///
 /// # Errors
-/// A shortest run that breaks what must always hold; else one that stays without a good state for
-/// ever. Too many states are an error as well: then nothing was shown.
+/// A shortest run that violates a safety property, or else one that never reaches a good state.
+/// Exceeding `most` is an error too, because nothing is proven then.
 pub fn explore<M: Model>(model: &M, most: usize) -> Result<Explored, Counterexample> {
     let graph = visit(model, most)?;
     let longest_without = graph.longest_without(model)?;
@@ -164,7 +165,7 @@ impl Graph {
         }
     }
 
-    /// The number that the next new state gets. Exploring stops long before they run out.
+    /// The number of the next new state. Exploration stops long before the numbers overflow.
     fn next_state(&self) -> u32 {
         u32::try_from(self.origins.len()).unwrap_or(u32::MAX)
     }
@@ -184,7 +185,7 @@ impl Graph {
         &self.steps[self.first_step[at]..self.first_step[at + 1]]
     }
 
-    /// The run to `state` and the actions from there on, told by running it once more.
+    /// Replays the run to `state`, followed by `then`, to produce a trace.
     fn counterexample<M: Model>(
         &self,
         model: &M,
@@ -203,7 +204,7 @@ impl Graph {
         let mut trace = Vec::new();
         for number in numbers.into_iter().rev() {
             let actions = model.actions(&state);
-            // States of one digest list their actions alike, or the trace ends early.
+            // States with the same digest must list the same actions, or the trace ends early.
             let Some(action) = actions.get(usize::from(number)) else {
                 break;
             };

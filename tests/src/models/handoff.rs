@@ -1,22 +1,22 @@
 //! Hand-off of shards: three members, each with its shard runner and its planner, and the store between
 //! them.
 //!
-//! Only the first member runs in the beginning, so it gets all shards; the others start whenever
-//! they like. Out of the budget: a member crashes, sleeps through its deadlines, or is cut off from
-//! the store for any time; the answer to a planner's request or to a heartbeat gets lost; a swap
-//! arrives long after its planner gave up waiting; a second planner leads while the first does not
-//! know; the store loses its memory. Work that is asked to finish takes any time up to its deadline.
+//! Only the first member runs at the start, so it gets all shards. The others start at any time.
+//! The fault budget covers these: a member crashes, sleeps through its deadlines, or is cut off
+//! from the store for any time; the reply to a planner's request or to a heartbeat is lost; a swap
+//! arrives long after its planner timed out; a second planner leads without the first one knowing;
+//! the store loses its data. Draining work takes any time up to its deadline.
 //!
-//! What happens within a unit happens in a fixed order: shard runners read, dropped work goes, planners are
-//! answered; otherwise only by faults, which come at any point.
+//! Within a unit the order is fixed: shard runners read, cancelled work ends, planners are
+//! answered. Only faults, which may come at any point, change that order.
 //!
 //! Always: no shard has two owners that trust (ONE-OWNER); each swap that is stored is legal (S2);
 //! a shard runner runs nothing without trust, and acks nothing that runs (S3). Eventually: all shards are
 //! owned and run (ALL-OWNED).
 //!
-//! Left out: the machine of membership (here a member beats every unit, and trusts as T1 says);
-//! the dense layout; grace for static names; fail-overs that lose only the last writes (S12); work
-//! that is deaf to being cancelled.
+//! Not modelled: the membership machine (here a member sends a heartbeat every unit, and trusts as
+//! T1 says); the dense layout; grace for static names; fail-overs that lose only the last writes
+//! (S12); work that ignores cancellation.
 
 mod digest;
 mod node;
@@ -38,22 +38,22 @@ const MEMBERS: usize = 3;
 const SHARDS: u16 = 2;
 /// In units.
 const TTL: u32 = 4;
-/// In units. So long a member trusts itself after a heartbeat (T1).
+/// How long a member trusts its membership after a heartbeat, in units (T1).
 const WINDOW: u32 = TTL - 1;
-/// In units. A third of the TTL, or so.
+/// The heartbeat interval, in units. About a third of the TTL.
 const BEAT: u32 = 1;
-/// In units. So long work may go on that is asked to finish.
+/// The drain timeout, in units.
 const DRAIN: u32 = 2;
-/// In units. So long a late request stays in the network, at most.
+/// The longest time a late request stays in the network, in units.
 const LINGER: u32 = TTL;
-/// In units. So long no member can reach the store, at most.
+/// The longest time for which no member can reach the store, in units.
 const DARK: u8 = 3;
 
 fn keyspace() -> Keyspace {
     Keyspace::from("orders")
 }
 
-/// How often what goes wrong.
+/// The fault budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Faults {
     /// Processes that crash.
@@ -62,18 +62,18 @@ pub struct Faults {
     pub sleeps: u8,
     /// Members that are cut off from the store.
     pub cuts: u8,
-    /// Answers that get lost: to planners, to heartbeats, to shard runners.
+    /// Lost replies to planners, heartbeats and shard runners.
     pub losses: u8,
-    /// Swaps that arrive long after they were given up.
+    /// Swaps that arrive long after they timed out.
     pub delays: u8,
-    /// Planners that are succeeded and do not know.
+    /// Planners that are replaced without knowing it.
     pub coups: u8,
-    /// Losses of the store's memory.
+    /// Data losses in the store.
     pub forgets: u8,
 }
 
 impl Faults {
-    /// Nothing goes wrong.
+    /// No faults.
     pub const NONE: Self = Self {
         crashes: 0,
         sleeps: 0,
@@ -84,79 +84,79 @@ impl Faults {
         forgets: 0,
     };
 
-    /// The same, with so many of these.
+    /// Sets the budget for this fault.
     pub const fn crashes(mut self, crashes: u8) -> Self {
         self.crashes = crashes;
         self
     }
 
-    /// The same, with so many of these.
+    /// Sets the budget for this fault.
     pub const fn sleeps(mut self, sleeps: u8) -> Self {
         self.sleeps = sleeps;
         self
     }
 
-    /// The same, with so many of these.
+    /// Sets the budget for this fault.
     pub const fn cuts(mut self, cuts: u8) -> Self {
         self.cuts = cuts;
         self
     }
 
-    /// The same, with so many of these.
+    /// Sets the budget for this fault.
     pub const fn losses(mut self, losses: u8) -> Self {
         self.losses = losses;
         self
     }
 
-    /// The same, with so many of these.
+    /// Sets the budget for this fault.
     pub const fn delays(mut self, delays: u8) -> Self {
         self.delays = delays;
         self
     }
 
-    /// The same, with so many of these.
+    /// Sets the budget for this fault.
     pub const fn coups(mut self, coups: u8) -> Self {
         self.coups = coups;
         self
     }
 
-    /// The same, with so many of these.
+    /// Sets the budget for this fault.
     pub const fn forgets(mut self, forgets: u8) -> Self {
         self.forgets = forgets;
         self
     }
 }
 
-/// A mistake in the store, which the model must find.
+/// A bug injected into the store, which the model must find.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Defect {
-    /// A swap is stored whatever it was made from (S2).
+    /// A swap is stored whatever document it was based on (S2).
     UncheckedSwap,
-    /// An ack counts for whatever was revoked by then (S3).
+    /// An ack applies to everything that was revoked by then (S3).
     UntiedAck,
-    /// A member is due before its own trust ends (T1).
+    /// A member expires before its own trust ends (T1).
     ShortLife,
-    /// Nobody is ever due.
+    /// Members never expire.
     NeverDue,
 }
 
 /// Three members that share a keyspace.
 #[derive(Debug, Clone, Copy)]
 pub struct Handoff {
-    /// What goes wrong.
+    /// The fault budget.
     pub faults: Faults,
-    /// What is planted.
+    /// The injected defect, if any.
     pub defect: Option<Defect>,
 }
 
-/// A swap that nobody waits for any more.
+/// A swap whose planner has stopped waiting.
 #[derive(Debug, Clone)]
 struct Late {
     ask: Ask,
     since: u32,
 }
 
-/// All there is at one instant.
+/// The complete state at one instant.
 #[derive(Debug, Clone)]
 pub struct State {
     now: u32,
@@ -164,14 +164,14 @@ pub struct State {
     nodes: Vec<Node>,
     late: Vec<Late>,
     faults: Faults,
-    /// Who holds the planners' lease, and the newest token of it.
+    /// The holder of the planner lease. `token` is that lease's newest token.
     leader: Option<usize>,
     token: u64,
     /// For how many units no member could reach the store.
     dark: u8,
 }
 
-/// What can happen.
+/// A step of the model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs, reason = "what the fields are is plain from their names")]
 pub enum Action {
@@ -179,39 +179,39 @@ pub enum Action {
     Time,
     /// A planner's request is handled, and answered.
     Serve { node: usize, ask: usize },
-    /// It is handled, and the answer gets lost.
+    /// A planner's request is handled, and the reply is lost.
     LoseAnswer { node: usize, ask: usize },
-    /// A swap is given up, and is still under way.
+    /// A swap times out while it is still in flight.
     Delay { node: usize, ask: usize },
     /// A late swap arrives.
     Arrive { late: usize },
     /// A shard runner reads the document.
     Read { node: usize },
-    /// It fails to, and tries again in a unit.
+    /// A shard runner fails to read the document, and retries in a unit.
     Misread { node: usize },
-    /// Work is gone.
+    /// A shard's work ends.
     End { node: usize, run: usize },
     /// A member gets the planners' lease.
     Elect { node: usize },
-    /// A planner hears that it leads no more.
+    /// A planner learns that it has lost the lease.
     Tell { node: usize },
-    /// The planners' lease is free, and its holder does not know.
+    /// The planner lease becomes free without its holder knowing.
     Coup,
     /// The answer to the next heartbeat gets lost.
     Deafen { node: usize },
-    /// A process ends without a word.
+    /// A process crashes.
     Crash { node: usize },
-    /// It starts.
+    /// A process starts.
     Start { node: usize },
-    /// A process stops to run.
+    /// A process is paused.
     Sleep { node: usize },
-    /// It runs on.
+    /// A paused process resumes.
     Wake { node: usize },
     /// A member cannot reach the store.
     Cut { node: usize },
-    /// It can again.
+    /// A member can reach the store again.
     Heal { node: usize },
-    /// The store loses its memory.
+    /// The store loses its data.
     Forget,
 }
 
@@ -303,8 +303,9 @@ impl Node {
 }
 
 impl State {
-    /// What happens before time passes. Shard runners read first, one after the other, for none of them
-    /// minds what the others read; then dropped work goes; then the planners are answered.
+    /// The actions that must happen before time advances. Shard runners read first, in a fixed
+    /// order because their reads are independent. Then cancelled work ends, and then the planners
+    /// are answered.
     fn prompt(&self) -> Vec<Action> {
         let store = self.store.machine();
         if let Some(it) = self.nodes.iter().find(|node| node.has_news(store)) {
@@ -355,7 +356,7 @@ impl State {
         }
     }
 
-    /// What can happen when nothing must.
+    /// Adds the actions that are possible when none is due.
     fn idle(&self, actions: &mut Vec<Action>) {
         actions.extend(self.ends(Run::Draining));
         actions.extend((0..self.late.len()).map(|late| Action::Arrive { late }));
@@ -375,7 +376,7 @@ impl State {
         }
     }
 
-    /// What can happen to a member at any time.
+    /// Adds the actions that can happen to a member at any time.
     fn fates(&self, it: &Node, actions: &mut Vec<Action>) {
         let (node, faults) = (it.at, &self.faults);
         let Some(process) = &it.process else { return };
@@ -411,7 +412,7 @@ impl State {
             Action::Arrive { late } => {
                 let ask = self.late.remove(late).ask;
                 if let PlannerAction::Swap(swap) = &*ask.action {
-                    // Nobody waits for the answer.
+                    // The planner no longer waits for the reply.
                     return self.swap(swap, &ask.snapshot).map(drop);
                 }
             }
@@ -485,7 +486,7 @@ impl State {
                 (node.away + 1).min(TTL)
             };
         }
-        // Whoever leads and is not heard of loses the lease, and knows it as soon as it runs.
+        // A leader that is silent for a TTL loses the lease, and learns of it as soon as it runs.
         if let Some(leader) = self.leader
             && self.nodes[leader].away >= TTL
         {
@@ -523,7 +524,7 @@ impl State {
         }
     }
 
-    /// ONE-OWNER, among all that run and are trusted.
+    /// ONE-OWNER, checked among all running processes that are trusted.
     fn check(&self) -> Result<(), String> {
         let mut owned = BTreeSet::new();
         for process in self.nodes.iter().filter_map(|node| node.process.as_ref()) {

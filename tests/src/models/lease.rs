@@ -1,15 +1,15 @@
-//! Election by lease: members that campaign for one lease, and a store that may forget.
+//! Election by lease: members that campaign for one lease, and a store that may lose its data.
 //!
-//! What can go wrong, each as often as the budget says: a process crashes (and starts again, or
-//! not), or sleeps through its deadlines; a request or an answer is lost, or is under way for any
-//! time up to a TTL and a half; the store loses its memory; a leader resigns.
+//! The fault budget covers these: a process crashes (and may restart), or sleeps through its
+//! deadlines; a request or a reply is lost, or is delayed by up to 1.5 TTLs; the store loses its
+//! data; a leader resigns.
 //!
-//! Always: no two members trust in a lease at once (ONE-LEADER); whoever trusts is the one to whom
-//! the store would refuse nobody else (T1); each term's token is higher than all before
-//! (TOKENS-RISE); nothing is released while work may run (W1). Eventually: somebody leads.
+//! Always: no two members trust a lease at once (ONE-LEADER); while a member trusts the lease, the
+//! store refuses all others (T1); each term's token is higher than all earlier ones (TOKENS-RISE);
+//! nothing is released while work may run (W1). Eventually: there is a leader.
 //!
-//! Left out: clocks of different rates (arithmetic, see `trust`), hints (the machine must do without
-//! them), hand-over to a named successor, and work that does not stop when it is cancelled.
+//! Not modelled: clocks of different rates (arithmetic, see `trust`), hints (the machine must do
+//! without them), hand-over to a named successor, and work that does not stop when it is cancelled.
 
 mod node;
 mod store;
@@ -28,14 +28,14 @@ use store::{NEVER, Store};
 
 /// In units.
 const TTL: u32 = 6;
-/// In units. By so much trust ends before the lease.
+/// How long before the lease trust ends, in units.
 const MARGIN: u32 = 1;
-/// In units. So long anything stays in the network, at most.
+/// The longest time a message stays in the network, in units.
 const LINGER: u32 = TTL + TTL / 2;
-/// In units. So long the work of a leader that resigns may take.
+/// The drain timeout of a leader that resigns, in units.
 const DRAIN: u32 = 2;
 
-/// How often what goes wrong.
+/// The fault budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Faults {
     /// Processes that crash.
@@ -44,16 +44,16 @@ pub struct Faults {
     pub sleeps: u8,
     /// Requests or answers that get lost.
     pub losses: u8,
-    /// Requests or answers that take any time.
+    /// Requests or replies with an arbitrary delay.
     pub delays: u8,
-    /// Losses of the store's memory.
+    /// Data losses in the store.
     pub forgets: u8,
     /// Leaders that resign.
     pub resigns: u8,
 }
 
 impl Faults {
-    /// Nothing goes wrong.
+    /// No faults.
     pub const NONE: Self = Self {
         crashes: 0,
         sleeps: 0,
@@ -63,53 +63,53 @@ impl Faults {
         resigns: 0,
     };
 
-    /// The same, with so many of these.
+    /// Sets the budget for this fault.
     pub const fn crashes(mut self, crashes: u8) -> Self {
         self.crashes = crashes;
         self
     }
 
-    /// The same, with so many of these.
+    /// Sets the budget for this fault.
     pub const fn sleeps(mut self, sleeps: u8) -> Self {
         self.sleeps = sleeps;
         self
     }
 
-    /// The same, with so many of these.
+    /// Sets the budget for this fault.
     pub const fn losses(mut self, losses: u8) -> Self {
         self.losses = losses;
         self
     }
 
-    /// The same, with so many of these.
+    /// Sets the budget for this fault.
     pub const fn delays(mut self, delays: u8) -> Self {
         self.delays = delays;
         self
     }
 
-    /// The same, with so many of these.
+    /// Sets the budget for this fault.
     pub const fn forgets(mut self, forgets: u8) -> Self {
         self.forgets = forgets;
         self
     }
 
-    /// The same, with so many of these.
+    /// Sets the budget for this fault.
     pub const fn resigns(mut self, resigns: u8) -> Self {
         self.resigns = resigns;
         self
     }
 }
 
-/// A mistake in what surrounds the machines, which the model must find.
+/// A bug injected into the machines' environment, which the model must find.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Defect {
     /// The store counts a lease shorter than its holder does.
     ShortLease,
     /// The holder counts trust from the answer, not from the request (T1).
     TrustFromReply,
-    /// A store that lost its memory grants at once (I2).
+    /// A store that lost its data grants at once (I2).
     NoQuarantine,
-    /// Tokens start anew when the store has lost its memory (K1).
+    /// Tokens restart when the store has lost its data (K1).
     TokensFromMemory,
     /// A lease ends only when it is released.
     NeverExpires,
@@ -118,17 +118,17 @@ pub enum Defect {
 /// Members that campaign for one lease.
 #[derive(Debug, Clone, Copy)]
 pub struct Election {
-    /// How many.
+    /// The number of members.
     pub members: usize,
-    /// What goes wrong.
+    /// The fault budget.
     pub faults: Faults,
-    /// What is planted.
+    /// The injected defect, if any.
     pub defect: Option<Defect>,
-    /// Whether trust is held against the store's own view as well (T1).
+    /// Whether trust is also checked against the store's own view (T1).
     pub backed: bool,
 }
 
-/// All there is at one instant.
+/// The complete state at one instant.
 #[derive(Debug, Clone)]
 pub struct State {
     now: u32,
@@ -139,7 +139,7 @@ pub struct State {
     elected: FencingToken,
 }
 
-/// What can happen. `node` is whose, `call` which of its requests.
+/// A step of the model. `node` is the member, and `call` the index of its request.
 #[allow(missing_docs, reason = "the fields are explained once, above")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
@@ -149,27 +149,27 @@ pub enum Action {
     Serve { node: usize, call: usize },
     /// A request is handled; the answer gets lost.
     LoseAnswer { node: usize, call: usize },
-    /// A request is handled; the answer takes its time.
+    /// A request is handled; the answer is delayed.
     DelayAnswer { node: usize, call: usize },
     /// A request gets lost.
     Lose { node: usize, call: usize },
-    /// A request takes its time.
+    /// A request is delayed.
     Delay { node: usize, call: usize },
     /// A delayed answer comes.
     Answer { node: usize, call: usize },
-    /// A process ends without a word.
+    /// A process crashes.
     Crash { node: usize },
-    /// It starts again.
+    /// A process restarts.
     Start { node: usize },
-    /// A process stops to run.
+    /// A process is paused.
     Sleep { node: usize },
-    /// It runs on.
+    /// A paused process resumes.
     Wake { node: usize },
-    /// The store loses its memory.
+    /// The store loses its data.
     Forget,
     /// A leader is asked to finish.
     Resign { node: usize },
-    /// Its work has stopped.
+    /// A leader's work stops.
     StopWork { node: usize },
 }
 
@@ -181,7 +181,7 @@ impl Model for Election {
         let mut nodes = vec![Node::new(); self.members];
         for node in &mut nodes {
             node.start(0);
-            // A new campaign asks at its first tick, which breaks nothing.
+            // A new campaign only sends a request at its first tick, which cannot violate a property.
             let settled = node.settle(0, self.defect, &mut Elected::new());
             debug_assert_eq!(settled, Ok(()), "a campaign can begin");
         }
@@ -233,7 +233,7 @@ impl Model for Election {
 }
 
 impl Election {
-    /// The same, with trust held against the store's own view.
+    /// Also checks trust against the store's own view.
     pub const fn backed(mut self) -> Self {
         self.backed = true;
         self
@@ -317,7 +317,7 @@ impl Election {
 }
 
 impl State {
-    /// What can happen to requests under way.
+    /// Adds the actions for requests in flight.
     fn calls(&self, node: usize, it: &Node, actions: &mut Vec<Action>) {
         for (call, sent) in it.calls.iter().enumerate() {
             match sent.place {
@@ -341,7 +341,7 @@ impl State {
         }
     }
 
-    /// What can happen to a process.
+    /// Adds the actions for a process.
     fn fates(&self, node: usize, it: &Node, actions: &mut Vec<Action>) {
         let Some(process) = &it.process else {
             return actions.push(Action::Start { node });
@@ -403,7 +403,7 @@ impl State {
         }
     }
 
-    /// T1: whoever trusts, the store refuses all others for at least as long.
+    /// T1: as long as a member trusts the lease, the store refuses all others.
     fn backs(&self, at: usize, term: Option<(FencingToken, Moment)>) -> Result<(), String> {
         let Some((token, until)) = term else {
             return Ok(());
@@ -422,7 +422,7 @@ impl State {
         Ok(())
     }
 
-    /// Members are alike: so the state is what each of them is, in any order, and the rest.
+    /// Members are interchangeable, so the digest ignores their order.
     fn digest(&self) -> u128 {
         let mut out = Vec::with_capacity(1024);
         let mut nodes: Vec<u128> = Vec::with_capacity(self.nodes.len());
@@ -472,7 +472,7 @@ impl State {
         let mut write = |value: &dyn Debug| Outline::of(&value, RELATIVE).write(look, out);
         write(&(held, released));
         for call in &node.calls {
-            // Nobody can tell apart the requests of attempts that are over.
+            // The requests of finished attempts are indistinguishable.
             let current = call.attempt == node.attempt && node.process.is_some();
             let request = current.then(|| newest - call.request);
             let age = self.now - call.since;

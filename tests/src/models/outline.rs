@@ -1,9 +1,9 @@
-//! What of a machine decides how it goes on: its state, without what is only a name.
+//! The outline of a machine: its state, normalised so that equivalent states are equal.
 //!
-//! A machine's `Debug` output is its whole state, a generator's excepted. Two machines behave alike
-//! if their outputs differ only by a shift of what is never looked at by itself: moments mean
-//! something only against now, numbers of requests only against the newest one, tokens only against
-//! the store's last. So these are written as differences.
+//! A machine's `Debug` output is its whole state, except for its random generator. Some values
+//! matter only relative to others: moments to the present, request numbers to the newest request,
+//! and tokens to the store's last token. Two machines that differ only by a shift of these behave
+//! alike, so these values are written as differences.
 
 use std::cell::OnceCell;
 use std::fmt::{Debug, Write};
@@ -13,10 +13,10 @@ use std::time::Duration;
 use coordinator_core::Moment;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// In grains. What is further ahead never comes.
+/// In grains. A moment further ahead is never reached.
 const NEVER: u128 = 1 << 20;
 
-/// What differs between states that are otherwise alike.
+/// A relative value, which may differ between equivalent states.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mark {
     /// A moment, in nanoseconds since the origin.
@@ -25,34 +25,35 @@ enum Mark {
     Number(usize, u64),
 }
 
-/// The outline of a value, whenever it is looked at.
+/// The outline of a value, independent of the time at which it is viewed.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Outline {
-    /// All that means the same at any time.
+    /// A hash of everything that is not relative.
     plain: u128,
     marks: Vec<Mark>,
 }
 
-/// The instant from which an outline is looked at.
+/// The reference point from which an outline is viewed.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Look<'a> {
     /// The present.
     pub(super) now: Moment,
-    /// How much time passes at once. Deadlines within one such step are one.
+    /// The length of a time step. Deadlines within the same step are equal.
     pub(super) grain: Duration,
-    /// Further back than so many grains, all is equally long ago.
+    /// Moments more than this many grains ago are all equal.
     pub(super) past: u128,
-    /// What the numbers of each class mean here, in the order of what stands before them.
+    /// The scale of each class of numbers, in the order of their prefixes.
     pub(super) scales: &'a [Scale<'a>],
 }
 
-/// What of a number decides.
+/// How a number is normalised.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Scale<'a> {
-    /// How far it is behind this one.
+    /// By its distance behind this number.
     Behind(u64),
-    /// Which of these it is, counted from the highest; those from `open` on, by how much above it.
-    /// For numbers that are compared with each other, while new ones are no lower than `open`.
+    /// By its rank in `all`, counted from the highest, or from `open` on by its distance above
+    /// `open`. This suits numbers that are only compared with each other, where new ones are at
+    /// least `open`.
     Rank { all: &'a [u64], open: u64 },
 }
 
@@ -74,12 +75,11 @@ impl Scale<'_> {
 }
 
 impl Outline {
-    /// The outline of `value`. What stands in `before` tells the classes of numbers by what they
-    /// follow.
+    /// The outline of `value`. `before` has the prefix that identifies each class of numbers.
     pub(super) fn of(value: &impl Debug, before: &[&str]) -> Self {
         let mut text = String::with_capacity(1024);
         if write!(text, "{value:?}").is_err() {
-            return Self::default(); // A `String` takes whatever it is given.
+            return Self::default(); // Writing to a `String` cannot fail.
         }
         let bytes = text.as_bytes();
         let (mut plain, mut marks) = (Vec::with_capacity(bytes.len()), Vec::new());
@@ -113,7 +113,7 @@ impl Outline {
         }
     }
 
-    /// Adds what it looks like to `out`.
+    /// Appends the normalised outline to `out`.
     pub(super) fn write(&self, look: Look<'_>, out: &mut Vec<u8>) {
         out.extend(self.plain.to_le_bytes());
         for mark in &self.marks {
@@ -137,7 +137,8 @@ impl Outline {
 }
 
 impl Look<'_> {
-    /// The distance from now in grains, rounded up: a deadline is met with the grain it lies in.
+    /// Writes the distance from now in grains. It is rounded up, because a deadline fires with the
+    /// grain that contains it.
     fn moment(&self, nanos: u128, out: &mut Vec<u8>) {
         let (now, grain) = (self.now.as_duration().as_nanos(), self.grain.as_nanos());
         if nanos > now {
@@ -150,9 +151,9 @@ impl Look<'_> {
     }
 }
 
-/// A machine that can be taken up again where it stood.
+/// A machine that can be copied and continued from the same state.
 pub(super) trait Fork: Debug {
-    /// The same machine once more.
+    /// Copies the machine.
     fn fork(&self) -> Self;
 }
 
@@ -160,7 +161,7 @@ pub(super) trait Fork: Debug {
 #[derive(Debug)]
 pub(super) struct Outlined<M> {
     machine: Rc<M>,
-    /// Made when it is asked for first.
+    /// Computed on first use.
     outline: Rc<OnceCell<Outline>>,
     before: &'static [&'static str],
 }
@@ -231,7 +232,7 @@ fn span(bytes: &[u8], from: usize) -> (u128, usize) {
         [b's', ..] => (9, 1),
         [b'm', b's', ..] => (6, 2),
         [b'n', b's', ..] => (0, 2),
-        // Of the units that are left, only this one exists.
+        // This is the only remaining unit.
         _ => (3, "µs".len()),
     };
     let power = |exponent: usize| 10_u128.pow(u32::try_from(exponent).unwrap_or(0));

@@ -1,4 +1,4 @@
-//! What of each model is explored: all of it, within a budget of faults.
+//! The scopes to explore. Each is one model, explored exhaustively within a fault budget.
 
 use std::fmt;
 
@@ -9,13 +9,13 @@ const MOST: usize = 20_000_000;
 
 /// One model with one budget.
 pub struct Scope {
-    /// Which model.
+    /// The model's name.
     pub model: &'static str,
-    /// Of how many members, or processes.
+    /// The number of members or processes.
     pub members: usize,
-    /// Which faults.
+    /// The fault budget, as text.
     pub faults: String,
-    /// What is planted, and the property that must find it.
+    /// The injected defect, and the property that must find it.
     pub planted: Option<(String, &'static str)>,
     explore: Box<dyn Fn() -> Result<Explored, Counterexample> + Send>,
 }
@@ -30,7 +30,7 @@ impl Scope {
     /// Visits every state.
     ///
     /// # Errors
-    /// A run that must not be.
+    /// A run that violates a property.
     pub fn explore(&self) -> Result<Explored, Counterexample> {
         (self.explore)()
     }
@@ -106,7 +106,7 @@ impl Scope {
     }
 }
 
-/// Defects that take longer to find than a test may.
+/// Defects that take too long to find for an ordinary test.
 fn planted() -> Vec<Scope> {
     let vote = |defect, faults, found_by| {
         let planted = vote::Election {
@@ -169,7 +169,7 @@ fn said(faults: &impl fmt::Debug) -> String {
     some.collect::<Vec<_>>().join(", ")
 }
 
-/// All that is explored.
+/// All scopes.
 pub fn all() -> Vec<Scope> {
     let lease = lease::Faults::NONE;
     let vote = vote::Faults::NONE;

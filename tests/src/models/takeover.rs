@@ -1,19 +1,19 @@
-//! Take-over of a lease in Postgres. The successor of a process that has died starts at once, because
-//! the process has a proof of life: an advisory lock that two of its sessions hold.
+//! Take-over of a lease in Postgres. The successor of a dead process starts at once, because each
+//! process has a liveness proof: an advisory lock that two of its sessions hold.
 //!
 //! Processes campaign for one lease. Each has a control session, which carries one statement at a
 //! time, and a listener. It reports its lock to the store; a watcher that gets the lock marks the
-//! process as dead. `Faults` lists all that can go wrong.
+//! process as dead. `Faults` lists the possible faults.
 //!
 //! Always: no two processes act under the lease at once (ONE-LEADER); each term's token is higher
 //! than all before (TOKENS-RISE); no transaction commits under a token after one with a higher one
-//! did (FENCED); a holder that reaches the store renews in each unit (STEADY); no waiter sleeps beside
-//! a free lease (IDLE). Eventually: somebody leads, whichever process died, or was called and did not
-//! come.
+//! did (FENCED); a holder that reaches the store renews in each unit (STEADY); no waiter sleeps
+//! while the lease is free (IDLE). Eventually: there is a leader, even if a process died or a
+//! notified waiter never came.
 //!
-//! A judgement may come at any time or never, so it does not matter which process watches which.
-//! Left out: clocks of different rates (arithmetic, tested as such), quarantine, poolers, and other
-//! leases, whose statements travel in the same batches.
+//! A watcher may mark a process as dead at any time or never, so it does not matter which process
+//! watches which. Not modelled: clocks of different rates (their arithmetic is tested separately),
+//! quarantine, poolers, and other leases, whose statements travel in the same batches.
 
 mod actions;
 mod client;
@@ -34,12 +34,12 @@ type Token = u8;
 
 /// In units. The margin is less than a unit: trust ends in the very instant in which the lease does.
 const TTL: u8 = 3;
-/// In units. A released lease is kept for so long for the waiter that was called.
+/// How long a released lease is reserved for the notified waiter, in units.
 const TURN: u8 = 1;
-/// In units. The server is down for so long at most.
+/// The longest time the server is down, in units.
 const DOWN: u8 = 1;
 
-/// All there is at one instant.
+/// The complete state at one instant.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct State {
     store: Store,
@@ -54,7 +54,7 @@ pub struct State {
     committed: Token,
 }
 
-/// A control session that its client has given up, because no answer came.
+/// A control session that its client has abandoned because no reply came.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Abandoned {
     process: usize,
@@ -85,7 +85,7 @@ impl Model for TakeOver {
             committed: 0,
         };
         for process in 0..self.processes {
-            // A new process only dials, which breaks nothing.
+            // A new process only connects, which cannot violate a property.
             let settled = state.settle(self, process);
             debug_assert_eq!(settled, Ok(()), "a process can begin");
         }
@@ -137,7 +137,7 @@ impl Model for TakeOver {
 }
 
 impl State {
-    /// Checks all that must hold once everything that is due has happened.
+    /// Checks the properties that must hold once everything that is due has happened.
     fn check_before_time(&self, model: &TakeOver) -> Result<(), String> {
         for (number, process) in self.processes.iter().enumerate() {
             let is_slow = process.request.is_some_and(|request| request.slow);

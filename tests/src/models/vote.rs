@@ -1,15 +1,17 @@
 //! Election by vote: three voters and the messages between them.
 //!
-//! Messages arrive within the unit in which they were sent: in rounds, where all that was sent in one
-//! is heard before what is said about it, and each member hears its own in any order; unless one is lost, doubled, or late, which comes out of the budget of
-//! faults. So do links that are cut, crashes, sleep through deadlines, clocks that jump ahead, and resignations. Members
-//! draw lots that differ, and as often as the budget says, one that does not.
+//! Messages arrive within the unit in which they were sent, in rounds: all messages of a round
+//! arrive before the responses to them, and each member receives its own in any order. The fault
+//! budget covers lost, duplicated and late messages, cut links, crashes, sleeping through
+//! deadlines, clocks that jump ahead, and resignations. Members draw different random values and,
+//! as often as the budget allows, an equal one.
 //!
 //! Always: no two members trust at once (ONE-LEADER), and each leader's term is higher than those of
 //! all before (TOKENS-RISE). Eventually: somebody leads.
 //!
-//! Left out: clocks of different rates (arithmetic, see `trust`), wall clocks that disagree, and a
-//! message that comes in the very instant of a deadline but before it: deadlines come first.
+//! Not modelled: clocks of different rates (arithmetic, see `trust`), wall clocks that disagree,
+//! and a message that arrives at the instant of a deadline but ahead of it. Deadlines always fire
+//! first.
 
 mod digest;
 mod node;
@@ -22,18 +24,18 @@ use node::{Letter, Node, Sent, name};
 const MEMBERS: usize = 3;
 /// `E`, in units.
 const WINDOW: u32 = 4;
-/// In units. By so much trust ends before promises do.
+/// How long before the promises trust ends, in units.
 const MARGIN: u32 = 1;
-/// In units. So long after a confirmation the next one is asked for.
+/// The time from a confirmation to the request for the next one, in units.
 const RENEW: u32 = 2;
-/// In units. So long anything stays in the network, at most.
+/// The longest time a message stays in the network, in units.
 const LINGER: u32 = WINDOW + 2;
-/// In units. So long no quorum can talk, at most.
+/// The longest time for which no quorum can communicate, in units.
 const DARK: u8 = 3;
-/// In units. By so much a clock jumps.
+/// The size of a clock jump, in units.
 const JUMP: u32 = WINDOW;
 
-/// How often what goes wrong.
+/// The fault budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Faults {
     /// Processes that crash.
@@ -42,9 +44,9 @@ pub struct Faults {
     pub sleeps: u8,
     /// Messages that get lost.
     pub losses: u8,
-    /// Messages that take any time.
+    /// Messages with an arbitrary delay.
     pub delays: u8,
-    /// Messages that come once more, at any time.
+    /// Messages that arrive a second time, after any delay.
     pub copies: u8,
     /// Clocks that jump ahead.
     pub jumps: u8,
@@ -55,7 +57,7 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// Nothing goes wrong.
+    /// No faults.
     pub const NONE: Self = Self {
         crashes: 0,
         sleeps: 0,
@@ -67,59 +69,59 @@ impl Faults {
         cuts: 0,
     };
 
-    /// The same, with so many of these.
+    /// Sets the budget for this fault.
     pub const fn crashes(mut self, crashes: u8) -> Self {
         self.crashes = crashes;
         self
     }
 
-    /// The same, with so many of these.
+    /// Sets the budget for this fault.
     pub const fn sleeps(mut self, sleeps: u8) -> Self {
         self.sleeps = sleeps;
         self
     }
 
-    /// The same, with so many of these.
+    /// Sets the budget for this fault.
     pub const fn losses(mut self, losses: u8) -> Self {
         self.losses = losses;
         self
     }
 
-    /// The same, with so many of these.
+    /// Sets the budget for this fault.
     pub const fn delays(mut self, delays: u8) -> Self {
         self.delays = delays;
         self
     }
 
-    /// The same, with so many of these.
+    /// Sets the budget for this fault.
     pub const fn copies(mut self, copies: u8) -> Self {
         self.copies = copies;
         self
     }
 
-    /// The same, with so many of these.
+    /// Sets the budget for this fault.
     pub const fn jumps(mut self, jumps: u8) -> Self {
         self.jumps = jumps;
         self
     }
 
-    /// The same, with so many of these.
+    /// Sets the budget for this fault.
     pub const fn resigns(mut self, resigns: u8) -> Self {
         self.resigns = resigns;
         self
     }
 
-    /// The same, with so many of these.
+    /// Sets the budget for this fault.
     pub const fn cuts(mut self, cuts: u8) -> Self {
         self.cuts = cuts;
         self
     }
 }
 
-/// A mistake in what surrounds the machines, which the model must find.
+/// A bug injected into the machines' environment, which the model must find.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Defect {
-    /// Who starts again takes part at once (V4).
+    /// A restarted voter takes part at once (V4).
     NoAbstention,
     /// One voter's promises last half as long as the leader counts on (V9).
     ShortPromise,
@@ -127,35 +129,35 @@ pub enum Defect {
     PromiseByJumpyClock,
     /// Terms count from one, not from the wall clock (V5).
     TermsFromOne,
-    /// Who has crashed never comes back: two such are too many.
+    /// A crashed voter never comes back, so two crashes destroy the quorum.
     NoReturn,
 }
 
 /// Three voters.
 #[derive(Debug, Clone, Copy)]
 pub struct Election {
-    /// What goes wrong.
+    /// The fault budget.
     pub faults: Faults,
-    /// What is planted.
+    /// The injected defect, if any.
     pub defect: Option<Defect>,
 }
 
-/// All there is at one instant.
+/// The complete state at one instant.
 #[derive(Debug, Clone)]
 pub struct State {
     now: u32,
     nodes: Vec<Node>,
     letters: Vec<Letter>,
     faults: Faults,
-    /// The highest term that was trusted so far, and by whose which start.
+    /// The highest term trusted so far, with its member and that member's start count.
     led: (u64, usize, u32),
-    /// For how many units no quorum could talk.
+    /// For how many units no quorum could communicate.
     dark: u8,
     /// The link that is cut: which of the three members it leaves out.
     cut: Option<usize>,
 }
 
-/// What can happen.
+/// A step of the model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs, reason = "what the fields are is plain from their names")]
 pub enum Action {
@@ -165,25 +167,25 @@ pub enum Action {
     Deliver { letter: usize },
     /// A message gets lost.
     Lose { letter: usize },
-    /// A message takes its time.
+    /// A message is delayed.
     Delay { letter: usize },
-    /// A message arrives, and will once more.
+    /// A message arrives, and will arrive again.
     Copy { letter: usize },
-    /// A process ends without a word.
+    /// A process crashes.
     Crash { node: usize },
-    /// It starts again.
+    /// A process restarts.
     Start { node: usize },
-    /// A process stops to run.
+    /// A process is paused.
     Sleep { node: usize },
-    /// It runs on.
+    /// A paused process resumes.
     Wake { node: usize },
     /// A clock jumps ahead.
     Jump { node: usize },
     /// A leader, whose work has stopped, resigns.
     Resign { node: usize, next: Option<usize> },
-    /// The two others hear each other no more.
+    /// The link between the other two members is cut.
     Cut { all_but: usize },
-    /// They do again.
+    /// The cut link is restored.
     Heal,
 }
 
@@ -194,7 +196,7 @@ impl Model for Election {
     fn start(&self) -> State {
         let mut nodes: Vec<Node> = (0..MEMBERS).map(Node::new).collect();
         for node in &mut nodes {
-            // The first start of all has nothing to forget.
+            // The very first start has no earlier promises to forget.
             let defect = self.defect.filter(|it| *it != Defect::NoAbstention);
             node.start(0, defect);
         }
@@ -232,7 +234,7 @@ impl Model for Election {
 
     fn act(&self, state: &mut State, action: &Action) -> Result<(), String> {
         let mut sent = Sent::new();
-        // What is said in a round is heard in the next one.
+        // A message sent in one round arrives in the next.
         let round = state.turn().map_or(0, |(round, _)| round + 1);
         self.happen(state, action, &mut sent)?;
         if *action == Action::Time {
@@ -378,7 +380,7 @@ impl Election {
 }
 
 impl State {
-    /// Whether no two members, which are a quorum, can talk.
+    /// Whether no quorum, which is two members, can communicate.
     fn is_dark(&self) -> bool {
         let awake: Vec<usize> = (self.nodes.iter())
             .filter(|node| node.awake().is_some())
@@ -395,14 +397,14 @@ impl State {
         !letter.slow && self.nodes[letter.to].awake().is_some()
     }
 
-    /// The round at hand, and whose turn it is. What one member hears in a round makes no difference
-    /// to what another hears in the same one: so they hear it one after the other.
+    /// The current round, and the member whose turn it is. The deliveries to different members in
+    /// one round are independent, so members take them in a fixed order.
     fn turn(&self) -> Option<(u32, usize)> {
         let urgent = self.letters.iter().filter(|letter| self.is_urgent(letter));
         urgent.map(|letter| (letter.round, letter.to)).min()
     }
 
-    /// What can happen to messages under way.
+    /// Adds the actions for messages in flight.
     fn deliveries(&self, actions: &mut Vec<Action>) {
         let turn = self.turn();
         for (letter, it) in self.letters.iter().enumerate() {
@@ -446,7 +448,7 @@ impl State {
         node.tell(self.now, event, defect, sent)
     }
 
-    /// What is sent to nobody, or over a link that is cut, is lost.
+    /// Sends messages. Those to a crashed member or over a cut link are lost.
     fn post(&mut self, sent: Sent, round: u32) {
         for letter in sent {
             let is_cut = self
@@ -456,14 +458,14 @@ impl State {
                 self.letters.push(Letter { round, ..letter });
             }
         }
-        // Rounds are counted from the one at hand.
+        // Rounds are numbered relative to the current one.
         let first = self.turn().map_or(0, |(round, _)| round);
         for letter in &mut self.letters {
             letter.round = letter.round.saturating_sub(first);
         }
     }
 
-    /// All that came while it slept is heard first.
+    /// Makes the messages that arrived while it slept the first to be delivered.
     fn hear_all(&mut self, node: usize) {
         for letter in self.letters.iter_mut().filter(|letter| letter.to == node) {
             letter.round = 0;

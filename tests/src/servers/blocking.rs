@@ -1,16 +1,16 @@
-//! Work that blocks its thread, on a thread for it.
+//! Runs blocking work on a blocking thread.
 
 use coordinator_servers::Error;
 use tokio::task::{self, JoinError};
 
-/// Does it there. A caller that is dropped leaves the work to its end.
+/// Runs `work` on a blocking thread. If the caller is dropped, the work still completes.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
     unpanicked(task::spawn_blocking(work).await)
 }
 
-/// A panic there is a panic here.
+/// Propagates a task's panic to the caller.
 pub(crate) fn unpanicked<T>(joined: Result<T, JoinError>) -> T {
     joined.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }

@@ -1,4 +1,4 @@
-//! Names that nobody else uses, for what a test has in a shared server.
+//! Unique names for a test's objects in a shared server.
 
 use std::env;
 use std::process;
@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::SystemTime;
 
-/// So much of a test's name is in those.
+/// How many letters of the test's name a unique name includes.
 const NAME_LETTERS: usize = 20;
 
-/// Begins with the test's name, for whoever looks into the server meanwhile.
+/// A unique name. It begins with the test's name, to help anyone who inspects the server.
 pub(crate) fn fresh_name() -> String {
     static COUNT: AtomicU64 = AtomicU64::new(0);
     let thread = thread::current();
@@ -30,7 +30,7 @@ fn program_name() -> String {
     )
 }
 
-/// The beginning of a name, of letters that need no quotes.
+/// The prefix of a name, reduced to characters that need no quoting.
 fn plain(name: &str) -> String {
     let letters = name.chars().map(|letter| match letter {
         'a'..='z' | '0'..='9' => letter,

@@ -17,17 +17,17 @@ use tokio_postgres::config::Host;
 use super::blocking::blocking;
 use super::skip;
 
-/// How long it may take until clients are taken.
+/// How long it may take to accept clients.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How often it is asked.
+/// The polling interval.
 const LOOK: Duration = Duration::from_millis(10);
-/// Another program may have taken the port in the meantime: so often another one is tried.
+/// How many ports are tried, because another program may take a port in the meantime.
 const PORTS: usize = 5;
 
-/// What a client keeps its server connection for.
+/// How long a client keeps its server connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pooling {
-    /// Until it leaves.
+    /// Until it disconnects.
     Session,
     /// Until its transaction ends.
     Transaction,
@@ -42,7 +42,7 @@ pub struct PgBouncer {
     folder: Folder,
 }
 
-/// The server behind it, and who enters.
+/// The server behind the pooler, and the credentials for it.
 #[derive(Debug, Clone)]
 struct Server {
     host: String,
@@ -60,7 +60,7 @@ impl PgBouncer {
     /// When there is one and it does not start.
     ///
     /// # Panics
-    /// Where it is required and there is none.
+    /// If PgBouncer is required and there is none.
     pub async fn start(
         url: &str,
         pooling: Pooling,
@@ -151,7 +151,7 @@ impl PgBouncer {
         (Ipv4Addr::LOCALHOST, self.port.number()).into()
     }
 
-    /// All that it has logged.
+    /// The whole log.
     pub fn log(&self) -> String {
         fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
     }
@@ -183,7 +183,7 @@ impl PgBouncer {
 }
 
 impl Server {
-    /// What a URL says, as far as PgBouncer must know it.
+    /// Parses the parts of a URL that PgBouncer needs.
     fn of(url: &str) -> Result<Self, Error> {
         let unusable = |what: &str| Error::Missing(format!("{what}, for PgBouncer"));
         let config: Config = url
@@ -206,7 +206,7 @@ impl Server {
         })
     }
 
-    /// The file of those who may enter.
+    /// The contents of the auth file.
     fn users(&self) -> String {
         let quoted = |text: &str| text.replace('"', "\"\"");
         format!(
@@ -216,7 +216,7 @@ impl Server {
         )
     }
 
-    /// What every pooler is started with; what a test asks for comes after, and wins.
+    /// The default settings. A test's own settings follow and override them.
     fn settings(&self, port: u16, pooling: Pooling) -> String {
         let pooling = match pooling {
             Pooling::Session => "session",
@@ -243,7 +243,7 @@ fn lines(settings: &[(&str, &str)]) -> String {
 
 impl Drop for PgBouncer {
     fn drop(&mut self) {
-        // It has nothing to write.
+        // It has no data to flush, so it can be killed.
         drop(self.process.kill());
         drop(self.process.wait());
     }

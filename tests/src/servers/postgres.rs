@@ -14,16 +14,16 @@ use super::blocking::{blocking, unpanicked};
 use super::settings::Settings;
 use super::skip;
 
-/// What the server has that this process starts for its tests: as `cargo xtask test` has it.
+/// The settings of a shared server that this process starts. They match `cargo xtask test`.
 const SETTINGS: &[(&str, &str)] = &[("max_connections", "500")];
 
 /// The URL of the server that the tests of this run share: the one that `cargo xtask test` or the
 /// user has named, or one that this process starts at the first call, and that ends with it.
 ///
-/// Blocks for about a second where it starts one.
+/// Blocks for about a second if it starts one.
 ///
 /// # Panics
-/// Where a server is required and there is none.
+/// If a server is required and there is none.
 pub fn shared() -> Option<String> {
     static STARTED: OnceLock<Result<local::Postgres, Error>> = OnceLock::new();
     if let Ok(url) = env::var(POSTGRES_URL) {
@@ -47,14 +47,14 @@ fn template() -> Result<&'static Template, &'static Error> {
     made.as_ref()
 }
 
-/// An error that is kept, for one that is given away.
+/// Makes an owned copy of a cached error.
 fn again(error: &Error) -> Error {
     Error::Missing(error.to_string())
 }
 
-/// A private server that a test may stop, crash, suspend and promote. It does not sync to disk unless
-/// asked to by `fsync`, which a crash of its processes does not show: the system keeps what they
-/// wrote. The last clone that is dropped ends it, and removes all it had.
+/// A private server that a test may stop, crash, suspend and promote. It syncs to disk only if
+/// `fsync` is set. That makes no difference when its processes crash, because the OS keeps what
+/// they wrote. Dropping the last clone stops it and removes its files.
 #[derive(Debug, Clone)]
 pub struct Postgres {
     server: Arc<Mutex<local::Postgres>>,
@@ -71,7 +71,7 @@ impl Postgres {
     /// When there are programs and the server does not start.
     ///
     /// # Panics
-    /// Where the programs are required and there are none.
+    /// If the programs are required and there are none.
     pub async fn start(settings: &[(&str, &str)]) -> Result<Option<Self>, Error> {
         let Some(template) = programs().await else {
             return Ok(None);
@@ -81,7 +81,8 @@ impl Postgres {
         blocking(start).await.map(|server| Some(server.into()))
     }
 
-    /// The same, of a cluster with a system identifier of its own, as if made anew. A second slower.
+    /// Like [`Postgres::start`], but on a new cluster with its own system identifier. Takes a
+    /// second longer.
     ///
     /// # Errors
     /// As [`Postgres::start`].
@@ -119,17 +120,17 @@ impl Postgres {
         self.look(local::Postgres::url)
     }
 
-    /// The same, at another port of 127.0.0.1: that of a proxy.
+    /// The URL through another port of 127.0.0.1, such as a proxy's.
     pub fn url_at(&self, port: u16) -> String {
         self.look(|server| server.url_at(port))
     }
 
-    /// The same, over the Unix socket.
+    /// The URL over the Unix socket.
     pub fn socket_url(&self) -> String {
         self.look(local::Postgres::socket_url)
     }
 
-    /// Its port on 127.0.0.1, the same for as long as it lives.
+    /// Its port on 127.0.0.1, which never changes.
     pub fn port(&self) -> u16 {
         self.port
     }
@@ -139,13 +140,13 @@ impl Postgres {
         self.look(local::Postgres::address)
     }
 
-    /// All that it has logged.
+    /// The whole log.
     pub fn log(&self) -> String {
         self.look(local::Postgres::log)
     }
 
-    /// Adds settings, as in `postgresql.conf`, and makes it read them. Some count from the next start
-    /// only.
+    /// Adds settings, as in `postgresql.conf`, and reloads them. Some take effect only at the next
+    /// start.
     pub async fn set(&self, settings: &[(&str, &str)]) -> Result<(), Error> {
         let settings = Settings::from(settings);
         let set = move |server: &mut local::Postgres| {
@@ -166,8 +167,9 @@ impl Postgres {
             end $$";
         self.set(&[("synchronous_standby_names", "standby")])
             .await?;
-        // Each process of the server reads the setting in its own time, and commits wait only once
-        // the checkpointer has. It was signalled before the second session is accepted.
+        // Each server process reloads the setting on its own schedule, and commits wait only once
+        // the checkpointer has done so. The checkpointer is signalled before the second session is
+        // accepted.
         for statement in [UNTIL_SYNCHRONOUS, "checkpoint; checkpoint"] {
             let (client, connection) = tokio_postgres::connect(&self.url(), NoTls).await?;
             task::spawn(connection);
@@ -176,8 +178,8 @@ impl Postgres {
         Ok(())
     }
 
-    /// Writes a file into the folder of its data: a certificate, a key, or who may enter
-    /// (`pg_hba.conf`). It is read at the next [`Postgres::set`] or start.
+    /// Writes a file into the data directory: a certificate, a key, or `pg_hba.conf`. It is read at
+    /// the next [`Postgres::set`] or start.
     pub fn write(&self, name: &str, text: &str) -> Result<(), Error> {
         self.look(|server| server.write(name, text))
     }
@@ -187,14 +189,14 @@ impl Postgres {
         self.with(move |server| server.stop(how)).await
     }
 
-    /// Ends all its processes at one moment, as a crash of its machine would; only that the system
-    /// still tells the clients, which a proxy can prevent.
+    /// Kills all its processes at once, as a machine crash would. Unlike in such a crash, the OS
+    /// still closes the clients' connections, which a proxy can prevent.
     pub async fn crash(&self) -> Result<(), Error> {
         self.with(local::Postgres::crash).await
     }
 
     /// Starts it again after [`Postgres::stop`] or [`Postgres::crash`], on the same port, and waits
-    /// until it takes clients.
+    /// until it accepts clients.
     pub async fn start_again(&self) -> Result<(), Error> {
         self.with(local::Postgres::start_again).await
     }
@@ -208,23 +210,23 @@ impl Postgres {
         self.with(restart).await
     }
 
-    /// Ends one session's process without a word, as the system does when memory runs out. The server
-    /// then cuts off all others and recovers.
+    /// Kills one session's process, as the OOM killer does. The server then disconnects all other
+    /// sessions and recovers.
     pub async fn kill_session(&self, process: u32) -> Result<(), Error> {
         self.with(move |server| server.kill_session(process)).await
     }
 
-    /// Stops all its processes where they are: connections stay, and nothing answers.
+    /// Suspends all its processes: connections stay open, and nothing answers.
     pub async fn freeze(&self) -> Result<(), Error> {
         self.with(local::Postgres::freeze).await
     }
 
-    /// Lets it go on after [`Postgres::freeze`].
+    /// Resumes it after [`Postgres::freeze`].
     pub async fn thaw(&self) -> Result<(), Error> {
         self.with(local::Postgres::thaw).await
     }
 
-    /// Copies the folder of its data while it does not run, as a backup or a snapshot of the disk does.
+    /// Copies the data directory of the stopped server, as a backup or a disk snapshot does.
     pub async fn copy(&self) -> Result<(), Error> {
         self.with(|server| server.copy()).await
     }
@@ -239,7 +241,7 @@ impl Postgres {
         self.with(|server| server.promote()).await
     }
 
-    /// Works on it on a thread that may wait. A caller that is dropped leaves the work to its end.
+    /// Runs `work` on a blocking thread. If the caller is dropped, the work still completes.
     async fn with<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut local::Postgres) -> Result<T, Error> + Send + 'static,
@@ -262,8 +264,8 @@ impl From<local::Postgres> for Postgres {
     }
 }
 
-/// The cluster that private servers are copied from, or the test is skipped: on the thread that has
-/// its name.
+/// The cluster that private servers are copied from. If there is none, reports the skip on the
+/// test's own thread, which has the test's name.
 async fn programs() -> Option<&'static Template> {
     let made = task::spawn_blocking(template).await;
     skip::found("postgres-bin", unpanicked(made))

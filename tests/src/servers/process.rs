@@ -26,35 +26,34 @@ const CLOCK: ClockId = ClockId::Boottime;
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 const CLOCK: ClockId = ClockId::Monotonic;
 
-/// What a program has said.
+/// One line of a program's output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
     /// When, by the clock of [`now`].
     pub at: Duration,
-    /// What.
+    /// The text of the line.
     pub text: String,
 }
 
-/// The moment, on the clock that all processes of this machine share.
+/// The current time on the clock that all processes of this machine share.
 pub fn now() -> Duration {
     let read = clock_gettime(CLOCK);
     let seconds = u64::try_from(read.tv_sec).unwrap_or(0);
     Duration::new(seconds, u32::try_from(read.tv_nsec).unwrap_or(0))
 }
 
-/// Prints one line with its moment, for the test that has started this program.
+/// Prints one timestamped line, for the test that started this program.
 ///
 /// # Errors
-/// When nobody reads any more.
+/// When the reader has closed the pipe.
 pub fn report(text: impl Display) -> io::Result<()> {
     report_at(now(), text)
 }
 
-/// Prints one line with a moment that was read before, where what is told must not seem to have come
-/// later than it did.
+/// Prints one line with an earlier timestamp, for an event that must not appear later than it happened.
 ///
 /// # Errors
-/// When nobody reads any more.
+/// When the reader has closed the pipe.
 pub fn report_at(at: Duration, text: impl Display) -> io::Result<()> {
     let line = format!("{} {text}\n", at.as_nanos());
     let mut output = io::stdout().lock();
@@ -62,7 +61,7 @@ pub fn report_at(at: Duration, text: impl Display) -> io::Result<()> {
     output.flush()
 }
 
-/// A program under test. Dropping it kills it; so does the end of this process, however it comes.
+/// A program under test. It is killed on drop, and when this process ends for any reason.
 #[derive(Debug)]
 pub struct Program {
     child: Child,
@@ -74,8 +73,8 @@ pub struct Program {
 }
 
 impl Program {
-    /// Starts it. What it prints is read all the time; its standard error is ours, and its input is
-    /// open until it is dropped.
+    /// Starts the program. Its output is read continuously, its standard error is inherited, and
+    /// its input stays open until it is dropped.
     ///
     /// # Errors
     /// When it cannot be started.
@@ -99,7 +98,7 @@ impl Program {
         Ok(program)
     }
 
-    /// Its number.
+    /// Its process id.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
@@ -120,8 +119,8 @@ impl Program {
         self.signal(Signal::TERM)
     }
 
-    /// Stops it where it is, as a suspended machine, and returns the moment just before. The system
-    /// goes on acknowledging what is sent to it.
+    /// Suspends it, like a suspended machine, and returns the moment just before. The OS keeps
+    /// acknowledging data that is sent to it.
     ///
     /// # Errors
     /// When it has ended.
@@ -129,7 +128,7 @@ impl Program {
         self.signal(Signal::STOP)
     }
 
-    /// Lets it go on, and returns the moment just before.
+    /// Resumes it, and returns the moment just before.
     ///
     /// # Errors
     /// When it has ended.
@@ -140,15 +139,15 @@ impl Program {
     /// Writes a line to its input.
     ///
     /// # Errors
-    /// When it reads no more.
+    /// When it has closed its input.
     pub fn tell(&mut self, line: &str) -> io::Result<()> {
         let gone = || io::Error::from(io::ErrorKind::BrokenPipe);
         let input = self.child.stdin.as_mut().ok_or_else(gone)?;
         input.write_all(format!("{line}\n").as_bytes())
     }
 
-    /// Makes all that it has printed so far ready for [`Program::next`]. The thread that reads may be
-    /// late, and then one program's effect would be seen before another's cause.
+    /// Makes all output so far available to [`Program::next`]. The reader thread may lag, and then
+    /// an effect in one program would be seen before its cause in another.
     pub fn catch_up(&self) {
         if let Some(output) = &self.output {
             Output::forward(output);
@@ -163,11 +162,11 @@ impl Program {
         }
     }
 
-    /// Waits for the first event that has begun since with this text. Those before it stay for
+    /// Waits for the first unconsumed event that starts with `beginning`. Earlier events remain for
     /// [`Program::next`].
     ///
     /// # Errors
-    /// When it does not come within `limit`, or the output ends: with all that was said instead.
+    /// When it does not come within `limit`, or the output ends. The error lists the other output.
     pub async fn until(&mut self, beginning: &str, limit: Duration) -> io::Result<Event> {
         let meant = |event: &Event| event.text.starts_with(beginning);
         if let Some(at) = self.passed_over.iter().position(meant)
@@ -199,7 +198,7 @@ impl Program {
         }
     }
 
-    /// Waits for its end. What it has said until then stays for [`Program::next`].
+    /// Waits for it to exit. Its output remains for [`Program::next`].
     ///
     /// # Errors
     /// When it closed its output and cannot be waited for.
@@ -211,7 +210,7 @@ impl Program {
     }
 
     fn signal(&mut self, signal: Signal) -> io::Result<Duration> {
-        // Once it was waited for, its number may be another's.
+        // Once the process is reaped, its id may be reused.
         let gone = || io::Error::from(io::ErrorKind::NotFound);
         let number = i32::try_from(self.child.id())
             .ok()
@@ -228,7 +227,7 @@ impl Program {
         if let Some(ended) = self.ended {
             return Ok(ended);
         }
-        // First: afterwards the number may be another's.
+        // Dismiss the cleaner first: after the wait, the process id may be reused.
         self.cleaner = None;
         let ended = self.child.wait()?;
         self.ended = Some(ended);
@@ -238,7 +237,7 @@ impl Program {
 
 impl Drop for Program {
     fn drop(&mut self) {
-        // One that has ended already needs no end.
+        // The kill fails if the process has already ended, which is fine.
         drop(self.kill());
         drop(self.wait());
     }
@@ -299,7 +298,7 @@ impl Output {
     }
 }
 
-/// A line without a moment of its own has that at which it was read.
+/// Parses a line. One without a timestamp gets the time at which it was read.
 fn event(line: String) -> Event {
     let stamped = line.split_once(' ').and_then(|(at, text)| {
         let at = Duration::from_nanos(at.parse().ok()?);

@@ -26,14 +26,14 @@ pub use space::{Space, fresh_space};
 
 /// How long a server may take to come to a state.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How often it is asked.
+/// The polling interval.
 const LOOK: Duration = Duration::from_millis(5);
 
 /// The URL of the server that the tests of this run share: the one that `cargo xtask test` or the
 /// user has named, or one that this process starts at the first call, and that ends with it.
 ///
 /// # Panics
-/// Where a server is required and there is none.
+/// If a server is required and there is none.
 pub fn shared() -> Option<String> {
     static STARTED: OnceLock<Result<local::Redis, Error>> = OnceLock::new();
     if let Ok(url) = env::var(REDIS_URL) {
@@ -49,12 +49,12 @@ pub fn shared() -> Option<String> {
 /// The URL of a cluster of three primaries that the tests of this process share, started at the first call.
 ///
 /// # Panics
-/// Where the program is required and there is none.
+/// If the program is required and there is none.
 pub fn shared_cluster() -> Option<String> {
     static STARTED: OnceLock<Result<Vec<local::Redis>, Error>> = OnceLock::new();
     let started = STARTED.get_or_init(|| {
         let program = program().map_err(|error| Error::Missing(error.to_string()))?;
-        // On a busy machine nodes are silent for a while.
+        // On a busy machine nodes may be silent for a while.
         local::in_a_cluster(program, 3, &[("cluster-node-timeout", "30000")])
     });
     let nodes = skip::found("redis-bin", started.as_ref())?;
@@ -66,10 +66,10 @@ pub fn shared_cluster() -> Option<String> {
     Some(format!("redis-cluster://:{password}@{}", hosts.join(",")))
 }
 
-/// The URL by which Sentinels tell the primary that the tests of this process share, started at the first call.
+/// The Sentinel URL of a primary that the tests of this process share, started at the first call.
 ///
 /// # Panics
-/// Where the program is required and there is none.
+/// If the program is required and there is none.
 pub fn shared_sentinels() -> Option<String> {
     static STARTED: OnceLock<Result<[local::Redis; 2], Error>> = OnceLock::new();
     let started = STARTED.get_or_init(|| {
@@ -85,20 +85,21 @@ pub fn shared_sentinels() -> Option<String> {
     ))
 }
 
-/// What private servers are started by.
+/// The program that runs private servers.
 fn program() -> Result<&'static RedisProgram, &'static Error> {
     static FOUND: OnceLock<Result<RedisProgram, Error>> = OnceLock::new();
     FOUND.get_or_init(RedisProgram::find).as_ref()
 }
 
-/// The same, or the test is skipped: on the thread that has its name.
+/// The program that runs private servers. If there is none, reports the skip on the test's own
+/// thread, which has the test's name.
 async fn programs() -> Option<&'static RedisProgram> {
     let found = task::spawn_blocking(program).await;
     skip::found("redis-bin", unpanicked(found))
 }
 
-/// A private server that a test may stop, crash, suspend and promote. The last clone that is dropped
-/// ends it, and removes all it had.
+/// A private server that a test may stop, crash, suspend and promote. Dropping the last clone stops
+/// it and removes its files.
 #[derive(Debug, Clone)]
 pub struct Redis {
     server: Arc<Mutex<local::Redis>>,
@@ -106,14 +107,14 @@ pub struct Redis {
 }
 
 impl Redis {
-    /// Starts one, with settings as in `redis.conf`. It forgets all when it ends, unless `appendonly`
-    /// is set. `None` where the machine has no program for it.
+    /// Starts one, with settings as in `redis.conf`. It loses its data when it stops, unless
+    /// `appendonly` is set. `None` where the machine has no program for it.
     ///
     /// # Errors
     /// When there is a program and the server does not start.
     ///
     /// # Panics
-    /// Where the program is required and there is none.
+    /// If the program is required and there is none.
     pub async fn start(settings: &[(&str, &str)]) -> Result<Option<Self>, Error> {
         let Some(program) = programs().await else {
             return Ok(None);
@@ -123,8 +124,8 @@ impl Redis {
         blocking(start).await.map(|server| Some(server.into()))
     }
 
-    /// Starts one that follows a primary at that port of 127.0.0.1, the primary's own, or that of a
-    /// proxy in front of it; and waits until it has all.
+    /// Starts a replica of the primary at `port` of 127.0.0.1, which is the primary's own or a
+    /// proxy's, and waits until it has synchronised.
     pub async fn replica_of(
         primary: &Self,
         port: u16,
@@ -142,27 +143,27 @@ impl Redis {
         program().ok().map(RedisProgram::version)
     }
 
-    /// Whether those have sharded channels.
+    /// Whether the servers that are started here have sharded channels.
     pub fn has_sharded_channels() -> bool {
         Self::version().is_some_and(|version| version >= (7, 0))
     }
 
-    /// The URL of the user who may do all, over TCP.
+    /// The URL of the unrestricted user, over TCP.
     pub fn url(&self) -> String {
         self.look(local::Redis::url)
     }
 
-    /// The same, at another port of 127.0.0.1: that of a proxy.
+    /// The URL through another port of 127.0.0.1, such as a proxy's.
     pub fn url_at(&self, port: u16) -> String {
         self.look(|server| server.url_at(port))
     }
 
-    /// The password of the user who may do all.
+    /// The password of the unrestricted user.
     pub fn password(&self) -> String {
         self.look(|server| server.password().to_owned())
     }
 
-    /// Its port on 127.0.0.1, the same for as long as it lives.
+    /// Its port on 127.0.0.1, which never changes.
     pub fn port(&self) -> u16 {
         self.port
     }
@@ -177,27 +178,27 @@ impl Redis {
         self.look(local::Redis::address)
     }
 
-    /// All that it has logged.
+    /// The whole log.
     pub fn log(&self) -> String {
         self.look(local::Redis::log)
     }
 
-    /// Runs one command as the user who may do all, which must succeed.
+    /// Runs one command as the unrestricted user. It must succeed.
     pub async fn ask(&self, command: &[&str]) -> Result<Reply, Error> {
         let command: Vec<String> = command.iter().map(|&word| word.to_owned()).collect();
         self.talk(move |talk| talk.ask(&command.iter().map(String::as_str).collect::<Vec<_>>()))
             .await
     }
 
-    /// What `INFO` says of something.
+    /// The value of one field of `INFO`.
     pub async fn info(&self, section: &str, name: &str) -> Result<String, Error> {
         let (section, name) = (section.to_owned(), name.to_owned());
         let said = self.talk(move |talk| talk.info(&section, &name)).await;
         said.map(Option::unwrap_or_default)
     }
 
-    /// Waits until this replica has all that its primary has now. `WAIT` would not do: it
-    /// promises to wait only for the writes of its own connection.
+    /// Waits until this replica has caught up with its primary's current offset. `WAIT` is not
+    /// enough: it only waits for the writes of its own connection.
     pub async fn until_caught_up(&self, primary: &Self) -> Result<(), Error> {
         let offset = async |server: &Self| {
             let offset = server.info("replication", "master_repl_offset").await?;
@@ -216,8 +217,8 @@ impl Redis {
         Ok(())
     }
 
-    /// Waits until `INFO` says this of something. Sentinels close all connections of a server that they
-    /// make a replica, ours too.
+    /// Waits until a field of `INFO` has this value. Errors are retried, because Sentinels close
+    /// all connections of a server that they demote, including ours.
     pub async fn until_info(&self, section: &str, name: &str, value: &str) -> Result<(), Error> {
         let began = Instant::now();
         loop {
@@ -251,7 +252,7 @@ impl Redis {
         }
     }
 
-    /// Adds settings, as in `redis.conf`. They count from the next start; `CONFIG SET` is for now.
+    /// Adds settings, as in `redis.conf`, for the next start. Use `CONFIG SET` for a running server.
     pub async fn set(&self, settings: &[(&str, &str)]) -> Result<(), Error> {
         let settings = Settings::from(settings);
         self.with(move |server| server.set(&settings.borrowed()))
@@ -263,8 +264,8 @@ impl Redis {
         self.with(local::Redis::stop).await
     }
 
-    /// Ends it without a word, as `kill -9` does; only that the system still tells the clients, which
-    /// a proxy can prevent.
+    /// Kills it, as `kill -9` does. The OS still closes the clients' connections, which a proxy can
+    /// prevent.
     pub async fn crash(&self) -> Result<(), Error> {
         self.with(local::Redis::crash).await
     }
@@ -275,8 +276,7 @@ impl Redis {
         self.with(local::Redis::start_again).await
     }
 
-    /// Ends it as `kill -9` does and starts it again: with all that it knew where `appendonly` is
-    /// set, else with nothing.
+    /// Kills it as `kill -9` does, and restarts it. It keeps its data only if `appendonly` is set.
     pub async fn restart(&self) -> Result<(), Error> {
         let restart = move |server: &mut local::Redis| {
             server.crash()?;
@@ -285,12 +285,12 @@ impl Redis {
         self.with(restart).await
     }
 
-    /// Stops it where it is: connections stay, and nothing answers.
+    /// Suspends it: connections stay open, and nothing answers.
     pub async fn freeze(&self) -> Result<(), Error> {
         self.with(local::Redis::freeze).await
     }
 
-    /// Lets it go on after [`Redis::freeze`].
+    /// Resumes it after [`Redis::freeze`].
     pub async fn thaw(&self) -> Result<(), Error> {
         self.with(local::Redis::thaw).await
     }
@@ -300,7 +300,7 @@ impl Redis {
         self.with(|server| server.promote()).await
     }
 
-    /// Talks to it, without keeping others from suspending or ending it meanwhile.
+    /// Runs commands without holding the lock, so that others can suspend or stop it meanwhile.
     async fn talk<T: Send + 'static>(
         &self,
         talk: impl FnOnce(&mut Talk) -> Result<T, Error> + Send + 'static,
@@ -309,7 +309,7 @@ impl Redis {
         blocking(move || talk(&mut Talk::to(&url)?)).await
     }
 
-    /// Works on it on a thread that may wait. A caller that is dropped leaves the work to its end.
+    /// Runs `work` on a blocking thread. If the caller is dropped, the work still completes.
     async fn with<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut local::Redis) -> Result<T, Error> + Send + 'static,

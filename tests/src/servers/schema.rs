@@ -12,11 +12,10 @@ use tokio_postgres::{Client, NoTls};
 use super::names::fresh_name;
 use super::postgres::shared;
 
-/// How long the end of a schema may take.
+/// How long dropping a schema may take.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Ends the sessions that hold a lock on what is in the schema: the test is over, and those that it
-/// has left behind serve nobody.
+/// Terminates the sessions that hold a lock in the schema. The test is over, so they are leftovers.
 const END_HOLDERS: &str = "\
     SELECT pg_terminate_backend(l.pid, 5000) FROM (
         SELECT DISTINCT l.pid FROM pg_catalog.pg_locks l
@@ -25,8 +24,7 @@ const END_HOLDERS: &str = "\
             JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
         WHERE d.datname = current_database() AND n.nspname = $1 AND l.pid <> pg_backend_pid()) l";
 
-/// A schema name that nobody else uses. What is created under it is dropped with this, also when the
-/// test fails.
+/// A unique schema name. Everything created under it is removed on drop, even if the test fails.
 #[derive(Debug)]
 pub struct Schema {
     url: String,
@@ -38,13 +36,13 @@ pub struct Schema {
 /// created yet.
 ///
 /// # Panics
-/// Where a server is required and there is none.
+/// If a server is required and there is none.
 pub fn fresh_schema() -> Option<Schema> {
     shared().map(Schema::at)
 }
 
 impl Schema {
-    /// A schema in another server, by the URL of one who may drop it.
+    /// A schema in another server. The URL's user must be allowed to drop it.
     pub fn at(url: impl Into<String>) -> Self {
         let (url, name) = (url.into(), fresh_name());
         let afterwards = Vec::new();
@@ -65,8 +63,8 @@ impl Schema {
         &self.name
     }
 
-    /// A statement that is to be run when the schema has been dropped, such as `DROP ROLE`. Those
-    /// that are named later run first.
+    /// Adds a statement to run after the schema is dropped, such as `DROP ROLE`. They run in
+    /// reverse order.
     pub fn afterwards(&mut self, statement: impl Into<String>) {
         self.afterwards.push(statement.into());
     }
@@ -76,7 +74,7 @@ impl Schema {
         let serve = tokio::spawn(connection);
         let removed = self.remove_by(&client).await;
         drop(client);
-        // The connection's error is the statement's.
+        // A connection error also fails the statement, which reports it.
         drop(serve.await);
         removed
     }
@@ -101,7 +99,7 @@ impl Schema {
 
 impl Drop for Schema {
     fn drop(&mut self) {
-        // The test's runtime may be paused, or the one thread that runs it may be ours.
+        // Uses its own runtime: the test's may be paused, or this may be its only thread.
         let removed = thread::scope(|scope| {
             let removed = scope.spawn(|| {
                 let runtime = Builder::new_current_thread().enable_all().build();
@@ -124,7 +122,8 @@ impl Drop for Schema {
     }
 }
 
-/// Sessions that the test has left behind may be at work in the schema, and then take locks in another order than its end does.
+/// Whether the drop failed on a lock. Leftover sessions may still work in the schema, and take
+/// locks in a different order than the drop does.
 fn is_locked(dropped: &Result<(), tokio_postgres::Error>) -> bool {
     let code = dropped.as_ref().err().and_then(tokio_postgres::Error::code);
     code.is_some_and(|code| {
@@ -136,7 +135,7 @@ fn is_locked(dropped: &Result<(), tokio_postgres::Error>) -> bool {
     })
 }
 
-/// What the server has said, rather than "db error".
+/// The server's message, rather than "db error".
 fn said(error: &tokio_postgres::Error) -> String {
     error
         .as_db_error()

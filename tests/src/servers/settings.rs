@@ -1,4 +1,4 @@
-//! Settings that go to another thread.
+//! Owned settings that can be sent to another thread.
 
 pub(crate) struct Settings(Vec<(String, String)>);
 

@@ -1,4 +1,4 @@
-//! Tests that cannot run on this machine: one loud line, or a failure where they must.
+//! Skips tests that cannot run on this machine with a visible message, or fails them if they must run.
 
 use std::env;
 use std::io::Write;
@@ -6,10 +6,10 @@ use std::thread;
 
 use coordinator_servers::{Error, REQUIRE};
 
-/// What was found, or else none, and the test that asked is said to be skipped.
+/// Returns the value, or reports the calling test as skipped and returns `None`.
 ///
 /// # Panics
-/// Where `part` is required: then the test fails.
+/// If `part` is required and missing, so that the test fails.
 pub(crate) fn found<T>(part: &str, found: Result<T, &Error>) -> Option<T> {
     found.map_err(|why| skip(part, why)).ok()
 }
@@ -32,7 +32,7 @@ fn skip(part: &str, why: &Error) {
         // Collected by `cargo xtask test`, which shows all of them at the end.
         println!("{line}");
     } else {
-        // The harness keeps what passed tests print to itself, but not what is written here.
+        // The harness hides what passing tests print, but not direct writes to stderr.
         drop(writeln!(std::io::stderr(), "{line}"));
     }
 }

@@ -1,64 +1,64 @@
-//! The spans of a world, and what follows from them: how long anything may take once no fault is
-//! in the way. Every bound is a sum of named parts, and a violation prints them.
+//! The timing parameters of a world, and the time bounds that follow from them once no fault is
+//! active. Every bound is a sum of named parts, which a violation prints.
 
 use std::fmt;
 use std::time::Duration;
 
 use coordinator_node::core::trust::{LeaseTiming, RATE};
 
-/// How often the world is looked at.
+/// The interval at which the state of the world is sampled.
 pub const LOOK: Duration = Duration::from_millis(250);
-/// A supervisor starts a process again so long after its end.
+/// The delay before the supervisor restarts a process.
 pub const SUPERVISOR: Duration = Duration::from_secs(1);
-/// How long not to campaign after a loss: the default of an election.
+/// The pause before campaigning again after a loss. This is an election's default.
 pub const COOL_DOWN: Duration = Duration::from_secs(1);
-/// How long a hint is waited for before one asks all the same.
+/// The interval of the fallback poll when no hint arrives.
 const SLOW_POLL: Duration = Duration::from_secs(5);
-/// The bus may need so long to send what is queued when a node shuts down.
+/// The time the bus may need to flush its queue when a node shuts down.
 const FLUSH: Duration = Duration::from_secs(5);
-/// A node waits so long for its last tasks.
+/// The time a node waits for its last tasks.
 const LAST_REPLIES: Duration = Duration::from_secs(2);
 /// The longest penalty of a member that flaps (S7).
 const LONGEST_PENALTY: Duration = Duration::from_mins(5);
-/// The last beacon of a stream comes so long after its last message (U3).
+/// The delay from a stream's last message to its last beacon (U3).
 const BEACON: Duration = Duration::from_secs(5);
-/// So many votes in a row may be split before something is wrong.
+/// The most split votes in a row that are tolerated.
 const SPLIT_VOTES: u32 = 6;
-/// Messages that are not out after so long are given up (U2).
+/// Messages that are still unsent after this time are dropped (U2).
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The spans of a world.
+/// The timing parameters and the size of a world.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Terms {
-    /// Of every lease and membership.
+    /// The ttl of every lease and membership.
     pub ttl: Duration,
-    /// The longest of the namespace: so long a store is quarantined that lost its memory.
+    /// The longest ttl in the namespace, and the length of the quarantine after data loss.
     pub max_ttl: Duration,
     /// How long work has to finish.
     pub drain: Duration,
     /// How long the shards of a static name are kept for its return.
     pub grace: Duration,
-    /// How long work may be silent.
+    /// How long work may go without reporting progress.
     pub stall: Option<Duration>,
-    /// How long a request without an answer waits.
+    /// The request timeout.
     pub request: Duration,
-    /// The longest way of a message, one way, that a fault may cause.
+    /// The longest one-way message delay that a fault may cause.
     pub delay: Duration,
-    /// By how much the store's wall clock is set back at most, in all.
+    /// The most that the store's wall clock is set back in total.
     pub set_back: Duration,
-    /// The longest pause before work that failed begins again.
+    /// The longest pause before failed work restarts.
     pub work_restart: Duration,
-    /// Members that join within this become one plan.
+    /// Members that join within this time are covered by one plan.
     pub reshard: Duration,
     /// The window of elections by vote, where there are any.
     pub window: Option<Duration>,
-    /// How many members there are, those included that only join for a while.
+    /// The number of members, including temporary ones.
     pub members: usize,
-    /// Into how many shards each keyspace is cut.
+    /// The number of shards in each keyspace.
     pub shards: u16,
     /// How many keyspaces there are.
     pub keyspaces: usize,
-    /// Whether things may change in a fleet that serves: a leader hands over to a better one.
+    /// Whether a settled fleet may still change, because a leader hands over to a better one.
     pub restless: bool,
 }
 
@@ -84,17 +84,17 @@ impl Default for Terms {
     }
 }
 
-/// A sum of named spans.
+/// A sum of named durations.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Bound(Vec<(&'static str, Duration)>);
 
 impl Bound {
-    /// Nothing yet.
+    /// An empty sum.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// And this.
+    /// Adds a named part.
     pub fn and(mut self, what: &'static str, span: Duration) -> Self {
         if !span.is_zero() {
             self.0.push((what, span));
@@ -102,13 +102,13 @@ impl Bound {
         self
     }
 
-    /// And all of that.
+    /// Adds all parts of `other`.
     pub fn after(mut self, other: Self) -> Self {
         self.0.extend(other.0);
         self
     }
 
-    /// All of it together. Clocks may differ by the allowed rate.
+    /// The total, with an allowance for clock drift.
     pub fn total(&self) -> Duration {
         let sum: Duration = self.0.iter().map(|(_, span)| *span).sum();
         sum + sum * 2 / RATE + LOOK
@@ -127,10 +127,10 @@ impl fmt::Display for Bound {
 }
 
 impl Terms {
-    /// What a forward step of the store's wall clock, and the delay of an awake process, may be
-    /// together (A-STEP, A-SCHED).
+    /// The budget shared by a forward step of the store's wall clock and the scheduling delay of a
+    /// running process (A-STEP, A-SCHED).
     pub fn slack(&self) -> Duration {
-        // Of the shortest lease there is.
+        // The shortest lease has the smallest margin.
         let ttl = self.window.map_or(self.ttl, |window| window.min(self.ttl));
         let margin = LeaseTiming::new(ttl).map_or(Duration::ZERO, |trust| trust.margin());
         margin.saturating_sub(ttl * 2 / RATE)
@@ -179,7 +179,7 @@ impl Terms {
             .and("work that failed", self.work_restart)
     }
 
-    /// From the end of all faults until nobody has more than is due (S7, S8).
+    /// From the end of all faults until no member has more than its share (S7, S8).
     pub fn balanced_within(&self) -> Bound {
         self.owned_within()
             .and("penalty of who flaps (S7)", LONGEST_PENALTY)
@@ -213,15 +213,15 @@ impl Terms {
         Some(Bound::new().and("stall limit", stall).and("ttl", self.ttl))
     }
 
-    /// From the end of a guard until nothing renews its lease any more.
+    /// From the end of a guard until the last renewal of its lease.
     pub fn let_go_within(&self) -> Bound {
         Bound::new()
             .and("ttl", self.ttl)
             .and("a request under way", self.request + self.delay * 2)
     }
 
-    /// From a grant that never comes to be trusted until nothing renews it any more (T3). A renewal
-    /// counts only within a ttl of the one before.
+    /// From a grant that is never trusted until its last renewal (T3). A renewal counts only within
+    /// a ttl of the previous one.
     pub fn unconfirmed_within(&self) -> Bound {
         Bound::new()
             .and("until the first renewal", self.ttl)
@@ -230,7 +230,7 @@ impl Terms {
             .and("a request under way", self.request + self.delay * 2)
     }
 
-    /// After the last message, until its loss must be known.
+    /// From the last message until its loss must have been reported.
     pub fn told_within(&self) -> Bound {
         Bound::new()
             .and("sending", PATIENCE)

@@ -1,4 +1,4 @@
-//! Brings faults about, and takes them back.
+//! Injects and heals faults.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::fleet::{Fleet, Mood};
 use super::scene::Sort;
 use super::seen::Seen;
 
-/// A rolling restart waits so long for the next one.
+/// The pause between two members in a rolling restart.
 const ROLLING: Duration = Duration::from_secs(2);
 
 const HOUR: Duration = Duration::from_hours(1);
@@ -29,7 +29,7 @@ pub struct Chaos {
     cut: Vec<Cut>,
     rolling: VecDeque<usize>,
     next_roll: Duration,
-    /// Sends the late writes of the dead.
+    /// Sends the late writes of former owners.
     ghost: Option<Arc<dyn CheckpointStore>>,
 }
 
@@ -41,7 +41,7 @@ impl std::fmt::Debug for Chaos {
     }
 }
 
-/// Which ways of a link are cut.
+/// The directions in which a link is cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Cut {
     requests: bool,
@@ -72,7 +72,7 @@ impl Cut {
 }
 
 impl Chaos {
-    /// No fault yet.
+    /// Starts with no active fault.
     pub fn new(terms: Terms, latency: Duration, fleet: &Fleet) -> Self {
         let mut chaos = Self {
             terms,
@@ -90,7 +90,7 @@ impl Chaos {
         chaos
     }
 
-    /// When the next fault is to be taken back.
+    /// When the next fault ends.
     pub fn next_end(&self) -> Option<Duration> {
         self.active
             .iter()
@@ -98,7 +98,7 @@ impl Chaos {
             .min()
     }
 
-    /// A fault begins.
+    /// Injects a fault.
     pub fn begin(&mut self, fleet: &mut Fleet, fault: Fault) {
         self.active.push(fault);
         if self.act(fleet, fault) {
@@ -109,7 +109,7 @@ impl Chaos {
         }
     }
 
-    /// Takes back what is due, and goes on with what takes several steps.
+    /// Heals the faults that are due, and advances those that take several steps.
     pub fn go_on(&mut self, fleet: &mut Fleet, now: Duration) {
         let due = |fault: &Fault| fault.at + fault.lasting <= now;
         let ended: Vec<Fault> = self.active.iter().copied().filter(due).collect();
@@ -124,7 +124,7 @@ impl Chaos {
         }
     }
 
-    /// Takes everything back.
+    /// Heals all faults.
     pub fn heal(&mut self, fleet: &mut Fleet) {
         self.rolling.clear();
         while let Some(fault) = self.active.first().copied() {
@@ -140,13 +140,13 @@ impl Chaos {
         }
     }
 
-    /// Whether another fault of this class is on this seat.
+    /// Whether another fault of this class is active on this member.
     fn is_on(&self, class: Class, seat: usize) -> bool {
         let mut active = self.active.iter();
         active.any(|fault| fault.class == class && (!class.has_seat() || fault.seat == seat))
     }
 
-    /// Whether it had any effect.
+    /// Applies a fault. Returns whether it had any effect.
     fn act(&mut self, fleet: &mut Fleet, fault: Fault) -> bool {
         let Fault {
             at,
@@ -246,7 +246,7 @@ impl Chaos {
                 store.partition(&names(&one), &names(&other));
             }
             Class::StoreOutage => store.stop(),
-            // What is down cannot restart.
+            // A store that is down cannot restart.
             Class::StoreRestart | Class::StoreAmnesia if down => return false,
             Class::StoreRestart => store.restart(),
             Class::StoreAmnesia => store.forget_everything(),
@@ -321,7 +321,7 @@ impl Chaos {
         fleet.witness.see(Seen::Mended(class, seat));
     }
 
-    /// Sets a link as all faults together want it.
+    /// Applies the combined effect of all active faults to a member's link.
     fn set_link(&mut self, fleet: &Fleet, seat: usize) {
         let link = fleet.link(seat);
         let on = |class| self.is_on(class, seat);
@@ -362,9 +362,9 @@ impl Chaos {
         }
     }
 
-    /// By how many milliseconds a wall clock is off. Where there are votes, several such faults
-    /// together still leave all voters' clocks within a window of each other (V5). Elsewhere no
-    /// member's wall clock counts: it is off by an hour.
+    /// The error of a member's wall clock, in milliseconds. In a world with votes, several such
+    /// faults together still keep all voters' clocks within a window of each other (V5). Elsewhere
+    /// a member's wall clock must not matter, so it is off by an hour.
     fn wall_off(&self, degree: f64) -> i64 {
         let off = self.terms.window.map_or(HOUR, |window| window / 8);
         let most = i64::try_from(off.as_millis()).unwrap_or(0);
@@ -377,7 +377,7 @@ impl Chaos {
         slow.max(jitter).max(self.latency)
     }
 
-    /// A former owner of a shard writes, as if it had been asleep.
+    /// A former owner of a shard writes, as if it had been paused.
     fn write_late(&self, fleet: &Fleet, degree: f64) -> bool {
         let letter = fleet.witness.ask(|scene| {
             let former = |id: &usize| {
@@ -414,7 +414,7 @@ impl Chaos {
             FencingToken::new(token),
             Position::new("0"),
         );
-        // Its answer is nobody's any more; the store's account says whether it was taken.
+        // The reply has no receiver. The store's events show whether the write was accepted.
         drop(tokio::spawn(async move {
             drop(ghost.save(&checkpoint.number(u64::from(u16::MAX))).await);
         }));
@@ -422,7 +422,7 @@ impl Chaos {
     }
 }
 
-/// Which ways are cut.
+/// The directions that the active faults cut.
 fn cut(on: impl Fn(Class) -> bool) -> Cut {
     let mut cut = Cut::default();
     for (class, ways) in [
@@ -442,7 +442,7 @@ fn cut(on: impl Fn(Class) -> bool) -> Cut {
             },
         ),
         (Class::BusCut, BUS),
-        // Whoever listens is probed, and so a listener that hears nothing is known (U5).
+        // Listeners are probed, so one that receives nothing is detected (U5).
         (Class::HalfOpen, BUS),
     ] {
         if on(class) {
@@ -468,7 +468,7 @@ fn all(fleet: &mut Fleet, seats: &[usize], wanted: bool) -> bool {
     !seats.is_empty()
 }
 
-/// About half of them, never all: which ones, the degree says.
+/// Picks about half of the members, never all. `degree` selects which.
 fn half(seats: &[usize], degree: f64) -> Vec<usize> {
     let many = (seats.len() / 2).max(1).min(seats.len().saturating_sub(1));
     let from = place(seats.len(), degree);
@@ -477,7 +477,7 @@ fn half(seats: &[usize], degree: f64) -> Vec<usize> {
         .collect()
 }
 
-/// A place among so many.
+/// Maps `degree` to an index below `places`.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,

@@ -1,4 +1,4 @@
-//! What goes wrong, and when: drawn from the seed alone, before anything runs.
+//! The fault schedule. It is drawn from the seed alone, before the run starts.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,67 +14,67 @@ use super::bounds::Terms;
 pub enum Class {
     /// A process is killed, and is away for a while.
     Crash,
-    /// It is killed, and at once started anew under its name.
+    /// A process is killed and restarted at once under the same id.
     RestartSameId,
-    /// It is killed, and at once started anew under a name of its own.
+    /// A process is killed and restarted at once under a new id.
     RestartNewId,
-    /// It is asked to leave, and comes back later.
+    /// A member is asked to leave, and comes back later.
     Leave,
-    /// It is frozen, as by `SIGSTOP`.
+    /// A process is frozen, as by `SIGSTOP`.
     Pause,
-    /// Everything it says and hears takes long.
+    /// All of a member's traffic has a long delay.
     SlowMember,
-    /// Everything it says and hears takes a moment.
+    /// All of a member's traffic has a short delay.
     Delay,
-    /// What it says and hears is lost now and then.
+    /// Some of a member's traffic is lost.
     Loss,
-    /// Messages of the bus come twice.
+    /// Bus messages arrive twice.
     Duplication,
-    /// Messages of the bus overtake each other.
+    /// Bus messages arrive out of order.
     Reordering,
-    /// It is heard by nobody.
+    /// A member's outgoing traffic is cut.
     OneWayOut,
-    /// It hears nobody.
+    /// A member's incoming traffic is cut.
     OneWayIn,
-    /// It is cut off.
+    /// A member is cut off in both directions.
     Partition,
-    /// It believes that it is connected, and nothing that it sends arrives.
+    /// A member's connection appears open, but nothing that it sends arrives.
     HalfOpen,
-    /// The bus alone is cut.
+    /// Only the bus is cut.
     BusCut,
-    /// The bus is parted between two halves.
+    /// The bus is partitioned into two halves.
     BusSplit,
-    /// What it asks for is done, and it is not told.
+    /// A member's requests take effect, but the replies are lost.
     ReplyLost,
     /// The store is down for a while.
     StoreOutage,
-    /// The store restarts, and remembers.
+    /// The store restarts with its data.
     StoreRestart,
-    /// The store restarts, and has forgotten everything.
+    /// The store restarts without its data.
     StoreAmnesia,
-    /// A replica takes over, and lacks what was written last.
+    /// A replica takes over without the latest writes.
     FailOver,
-    /// Somebody deletes the record of a member.
+    /// A member's record is deleted.
     RecordDeleted,
     /// Calls are dropped before they return.
     CancelledCall,
-    /// A clock runs fast or slow, by what is allowed.
+    /// A clock runs fast or slow, within the allowed drift.
     ClockRate,
     /// A member's clock jumps ahead.
     ClockJump,
-    /// The store's wall clock jumps ahead, by what is allowed.
+    /// The store's wall clock jumps ahead, within the allowed step.
     WallForward,
-    /// A member's wall clock is off for a while, by what voters may differ.
+    /// A member's wall clock is off for a while, within the skew allowed between voters.
     MemberWall,
     /// The store's wall clock is set back.
     WallBack,
-    /// Many join at once, and leave at once later.
+    /// Many members join at once, and later leave at once.
     MassJoin,
-    /// Many leave at once, and come back.
+    /// Many members leave at once, and come back.
     MassLeave,
-    /// One after the other is restarted.
+    /// The members are restarted one after the other.
     RollingRestart,
-    /// Work is stuck: it does nothing, and hears nothing.
+    /// Work is stuck: it makes no progress and ignores all signals.
     WedgedWork,
     /// Work takes long to finish, sometimes longer than allowed.
     SlowDrain,
@@ -87,7 +87,7 @@ pub enum Class {
 }
 
 impl Class {
-    /// All of them.
+    /// All classes.
     pub const ALL: [Self; 36] = [
         Self::Crash,
         Self::RestartSameId,
@@ -127,7 +127,7 @@ impl Class {
         Self::LateWrite,
     ];
 
-    /// What it is called.
+    /// The display name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Crash => "crash",
@@ -169,7 +169,7 @@ impl Class {
         }
     }
 
-    /// Whether it befalls one member.
+    /// Whether the fault affects a single member.
     pub fn has_seat(self) -> bool {
         !matches!(
             self,
@@ -187,7 +187,7 @@ impl Class {
         )
     }
 
-    /// Whether it ends a connection that works.
+    /// Whether the fault breaks a working connection.
     fn breaks(self) -> bool {
         let broken = [
             Self::Partition,
@@ -198,7 +198,7 @@ impl Class {
         broken.contains(&self)
     }
 
-    /// For how long it lasts, in ttls.
+    /// The range of the fault's duration, in ttls.
     fn lasting(self) -> std::ops::Range<f64> {
         match self {
             Self::Crash | Self::Leave | Self::Pause | Self::Partition | Self::HalfOpen => 0.05..3.0,
@@ -221,7 +221,7 @@ impl fmt::Display for Class {
 impl FromStr for Class {
     type Err = String;
 
-    /// Reads one as code writes it: `Crash`, `HalfOpen`.
+    /// Parses a variant name, such as `Crash` or `HalfOpen`.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let found = Self::ALL
             .into_iter()
@@ -230,20 +230,20 @@ impl FromStr for Class {
     }
 }
 
-/// One fault to come.
+/// A scheduled fault.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Fault {
-    /// Its place in the whole schedule: a shrunk one keeps it.
+    /// The index in the full schedule. Shrinking preserves it.
     pub number: usize,
     /// When it begins.
     pub at: Duration,
     /// For how long it lasts.
     pub lasting: Duration,
-    /// What it is.
+    /// The kind of fault.
     pub class: Class,
-    /// Whom it befalls, if it befalls one.
+    /// The affected member, if the class affects a single one.
     pub seat: usize,
-    /// How bad it is, from 0 to 1: what that means depends on the class.
+    /// The severity, from 0 to 1. Its meaning depends on the class.
     pub degree: f64,
 }
 
@@ -269,11 +269,11 @@ impl fmt::Display for Fault {
     }
 }
 
-/// Faults follow each other by so long, or a ttl if that is less, give or take.
+/// The approximate interval between faults. A shorter ttl replaces it.
 const PACE: Duration = Duration::from_secs(7);
 
-/// Draws the schedule of one seed: `classes` with their weights, from a moment after the beginning
-/// until `span` is over.
+/// Draws the schedule of one seed from the weighted `classes`. Faults begin shortly after the start
+/// and until `span` is over.
 pub fn schedule(
     seed: u64,
     terms: &Terms,
@@ -283,11 +283,11 @@ pub fn schedule(
 ) -> Vec<Fault> {
     let mut random = StdRng::seed_from_u64(seed ^ 0x5eed_fa17);
     let mut faults = Vec::new();
-    // What is short for a lease of the store is long for an election by vote.
+    // Scale by the shorter period: a fault that is short for a lease is long for a vote.
     let scale = terms
         .window
         .map_or(terms.ttl, |window| window.min(terms.ttl));
-    // Some runs are calm and some are wild.
+    // The fault rate varies from run to run.
     let pace = scale.min(PACE);
     let mean = pace.mul_f64(random.random_range(0.3..2.5));
     let mut at = scale.mul_f64(random.random_range(0.05..1.0));
@@ -304,7 +304,7 @@ pub fn schedule(
             degree: random.random_range(0.0..1.0),
         };
         if calm.allows(&fault, terms) {
-            // A link that dies is slow before it breaks.
+            // A failing link may be slow before it breaks.
             if class.breaks() && random.random_bool(0.4) {
                 faults.push(Fault {
                     lasting: scale.mul_f64(0.6),
@@ -316,7 +316,7 @@ pub fn schedule(
             }
             faults.push(fault);
         }
-        // Now and then two come at the same instant.
+        // Now and then two faults begin at the same instant.
         if random.random_bool(0.9) {
             at += mean.mul_f64(random.random_range(0.0..2.0));
         }
@@ -328,7 +328,7 @@ pub fn schedule(
     faults
 }
 
-/// When what must not come too often came last.
+/// Tracks the faults whose rate or total is limited.
 #[derive(Default)]
 struct Calm {
     stepped: Option<Duration>,
@@ -338,10 +338,10 @@ struct Calm {
 }
 
 impl Calm {
-    /// Whether the assumptions of the protocols allow this one now.
+    /// Whether the assumptions of the protocols allow this fault now.
     fn allows(&mut self, fault: &Fault, terms: &Terms) -> bool {
         match fault.class {
-            // A-STEP speaks of all steps within one ttl.
+            // A-STEP limits the sum of all steps within one ttl.
             Class::WallForward => {
                 let allowed = self
                     .stepped
@@ -351,7 +351,7 @@ impl Calm {
                 }
                 allowed
             }
-            // A-SKEW speaks of all of them together.
+            // A-SKEW limits the sum of all backward steps.
             Class::WallBack => {
                 let back = set_back(fault, terms);
                 let allowed = self.set_back + back <= terms.set_back;

@@ -1,4 +1,4 @@
-//! What is counted: how much went wrong, and how well it was borne.
+//! Statistics: the faults injected, and how well the fleet tolerated them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use super::faults::Class;
 use super::scene::{Phase, Scene, Sort, What};
 use super::seen::Seen;
 
-/// What was counted in one run, or in many.
+/// The statistics of one run or of many.
 #[derive(Debug, Clone, Default)]
 pub struct Figures {
     /// Faults that took effect, by class.
@@ -20,19 +20,19 @@ pub struct Figures {
     pub moved: u64,
     /// Processes that were started.
     pub starts: u64,
-    /// Events of shards that were handled.
+    /// Shard events that were handled.
     pub handled: u64,
-    /// Messages that subscribers received, and gaps they were told of.
+    /// Messages that subscribers received.
     pub received: u64,
-    /// Gaps that subscribers were told of.
+    /// Gaps that were reported to subscribers.
     pub gaps: u64,
-    /// How often an invariant looked at something.
+    /// The number of invariant checks.
     pub checks: u64,
-    /// True time.
+    /// The simulated time.
     pub simulated: Duration,
-    /// The longest times for which nobody led, and a shard had nobody at work.
+    /// The longest times without a leader.
     pub leaderless: Longest,
-    /// The same of shards.
+    /// The longest times for which a shard had no working owner.
     pub unowned: Longest,
     /// From the end of all faults until everything served.
     pub settled_within: Duration,
@@ -40,12 +40,12 @@ pub struct Figures {
     ever: BTreeSet<What>,
 }
 
-/// The longest of some spans: at any time, and after the last fault.
+/// The longest of some durations, overall and after the last fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Longest {
-    /// At any time.
+    /// Over the whole run.
     pub ever: Duration,
-    /// When no fault was left.
+    /// After the last fault was healed.
     pub healed: Duration,
 }
 
@@ -61,7 +61,7 @@ impl Longest {
 }
 
 impl Figures {
-    /// Something happened.
+    /// Counts an event.
     pub fn take(&mut self, scene: &Scene, seen: &Seen) {
         match seen {
             Seen::Fault(class, _) => *self.faults.entry(*class).or_default() += 1,
@@ -91,7 +91,7 @@ impl Figures {
         self.simulated = scene.now;
     }
 
-    /// Counts what nobody serves. The time before the first one ever does is no gap.
+    /// Measures the time without service. The time before the first holder does not count.
     fn look(&mut self, scene: &Scene) {
         if matches!(scene.phase, Phase::Closing | Phase::Over) {
             return;
@@ -120,7 +120,7 @@ impl Figures {
         }
     }
 
-    /// And what was counted in another run.
+    /// Adds the statistics of another run.
     pub fn add(&mut self, other: &Self) {
         for (class, count) in &other.faults {
             *self.faults.entry(*class).or_default() += count;
@@ -139,7 +139,7 @@ impl Figures {
     }
 }
 
-/// Whether something is led, not owned: by what worlds call such things.
+/// Whether `what` names an election rather than a shard, by the worlds' naming convention.
 pub fn is_led(what: &str) -> bool {
     what.ends_with("/leader")
 }

@@ -1,4 +1,4 @@
-//! The members of a world: their processes, which start, end, and are started again.
+//! The members of a world, and the start, stop and restart of their processes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -18,7 +18,8 @@ use super::seen::Seen;
 use super::witness::Witness;
 use super::worlds::{Life, SeatPlan, World};
 
-/// How the work of one member behaves at this moment. Each is a count of the faults that want it.
+/// The current misbehaviour of one member's work. Each counter is the number of active faults that
+/// cause it.
 #[derive(Debug, Default)]
 pub struct Mood {
     /// Calls are dropped before they return.
@@ -29,19 +30,19 @@ pub struct Mood {
     pub slow: AtomicU32,
     /// Work fails, or panics.
     pub fails: AtomicU32,
-    /// Told of each change.
+    /// Notified on each change.
     pub changed: Notify,
-    /// Told when a leader is to be asked to hand over.
+    /// Notified when a leader should be asked to hand over.
     pub transfer: Notify,
 }
 
 impl Mood {
-    /// Whether any fault wants this.
+    /// Whether any active fault causes this behaviour.
     pub fn is(&self, what: &AtomicU32) -> bool {
         what.load(Ordering::Relaxed) > 0
     }
 
-    /// One fault more, or less, wants this.
+    /// Increments or decrements the number of faults that cause this behaviour.
     pub fn want(&self, what: &AtomicU32, more: bool) {
         if more {
             what.fetch_add(1, Ordering::Relaxed);
@@ -55,13 +56,13 @@ impl Mood {
 /// One member.
 struct Seat {
     plan: SeatPlan,
-    /// Its machine, and its name if it has one of its own.
+    /// The name of its machine, which is also its member id if that is static.
     name: String,
     life: u32,
     running: Option<Running>,
     wanted: bool,
     not_before: Duration,
-    /// Whether its next start has a name of its own for ever; the plan's word, if nothing is said.
+    /// Whether its next start uses the static id. `None` follows the plan.
     fixed: Option<bool>,
     frozen: bool,
     mood: Arc<Mood>,
@@ -75,9 +76,9 @@ struct Running {
 
 /// All members.
 pub struct Fleet {
-    /// Where they meet.
+    /// The store that they share.
     pub store: MemoryStore,
-    /// Who sees it all.
+    /// The observer of the run.
     pub witness: Witness,
     world: Arc<dyn World>,
     seats: Vec<Seat>,
@@ -93,7 +94,7 @@ impl std::fmt::Debug for Fleet {
 }
 
 impl Fleet {
-    /// Nobody runs yet.
+    /// Creates the fleet without starting any process.
     pub fn new(seed: u64, world: Arc<dyn World>, store: MemoryStore, witness: Witness) -> Self {
         let seat = |(at, plan): (usize, SeatPlan)| Seat {
             wanted: !plan.reserve,
@@ -120,12 +121,12 @@ impl Fleet {
         }
     }
 
-    /// How many members there are, those included that only join for a while.
+    /// The number of members, including temporary ones.
     pub fn len(&self) -> usize {
         self.seats.len()
     }
 
-    /// Whether there is nobody.
+    /// Whether the fleet has no members.
     pub fn is_empty(&self) -> bool {
         self.seats.is_empty()
     }
@@ -145,17 +146,17 @@ impl Fleet {
         self.store.link(self.name(seat))
     }
 
-    /// The mood of a member's work.
+    /// The current misbehaviour of a member's work.
     pub fn mood(&self, seat: usize) -> &Mood {
         &self.seats[seat].mood
     }
 
-    /// The members that are there but for a while.
+    /// The temporary members.
     pub fn reserves(&self) -> Vec<usize> {
         self.numbers(|seat| seat.plan.reserve)
     }
 
-    /// The members that belong to the fleet.
+    /// The permanent members.
     pub fn regulars(&self) -> Vec<usize> {
         self.numbers(|seat| !seat.plan.reserve)
     }
@@ -168,7 +169,7 @@ impl Fleet {
             .collect()
     }
 
-    /// The name under which a member's present process takes part, as it would say itself.
+    /// The member id of a member's current process, as that process reported it.
     pub fn id(&self, seat: usize) -> Option<MemberId> {
         let life = self.seats[seat].life;
         self.witness
@@ -181,7 +182,7 @@ impl Fleet {
         running.is_some_and(|running| !running.task.is_finished())
     }
 
-    /// Starts whoever is to run and does not, as a supervisor does.
+    /// Starts every member that should be running and is not, as a supervisor does.
     pub fn tend(&mut self, now: Duration) {
         for at in 0..self.seats.len() {
             let finished = self.seats[at].running.is_some() && !self.is_running(at);
@@ -226,7 +227,7 @@ impl Fleet {
         witness.see(Seen::Started(process));
         let told = witness.clone();
         let whole = async move {
-            // One attempt: whoever could not start is started again, as by a supervisor.
+            // One attempt is enough: the supervisor restarts a process that fails to start.
             let Ok(node) = builder.start().await else {
                 return;
             };
@@ -252,7 +253,7 @@ impl Fleet {
         });
     }
 
-    /// Kills a member's process; it is started again not before `back`.
+    /// Kills a member's process. It is not restarted before `back`.
     pub fn crash(&mut self, at: usize, back: Duration) -> bool {
         let was_running = self.is_running(at);
         self.thaw(at);
@@ -265,12 +266,12 @@ impl Fleet {
         was_running
     }
 
-    /// The next start of a member is under a name of its own for ever, or under a fresh one.
+    /// Sets whether a member's next start uses its static id or a fresh one.
     pub fn rename(&mut self, at: usize, fixed: bool) {
         self.seats[at].fixed = Some(fixed);
     }
 
-    /// Whether a member is to run. One that runs and is not to is asked to shut down.
+    /// Sets whether a member should run. If not, its process is asked to shut down.
     pub fn want(&mut self, at: usize, wanted: bool) {
         let seat = &mut self.seats[at];
         if seat.wanted == wanted {
@@ -315,7 +316,7 @@ impl Fleet {
         }
     }
 
-    /// All are asked to shut down, and none is started again.
+    /// Asks all members to shut down, and restarts none.
     pub fn close(&mut self) {
         for seat in &mut self.seats {
             seat.wanted = false;

@@ -1,7 +1,7 @@
-//! What must hold at every step, one idea a file.
+//! The invariants that must hold at every step, one per file.
 //!
-//! An invariant is shown everything that happens, in order, and each time the whole scene; it
-//! answers what is wrong, if anything is. Its name is what a violation prints.
+//! An invariant receives every event in order, together with the whole scene, and reports any
+//! violation. A violation prints the invariant's name.
 
 #[cfg(test)]
 mod kit;
@@ -11,7 +11,7 @@ macro_rules! invariants {
         $(mod $file;)*
         $(pub use $file::$name;)*
 
-        /// All of them, fresh.
+        /// A fresh instance of every invariant.
         pub fn all() -> Vec<Box<dyn Invariant>> {
             vec![$(Box::new($name::default()),)*]
         }
@@ -60,22 +60,22 @@ invariants! {
 use super::scene::Scene;
 use super::seen::Seen;
 
-/// Whether all is well; if not, what is wrong.
+/// The result of a check. The error describes the violation.
 pub type Verdict = Result<(), String>;
 
 /// Something that must hold at every step.
 pub trait Invariant: Send {
-    /// What a violation is called.
+    /// The name that a violation prints.
     fn name(&self) -> &'static str;
 
-    /// Something happened, and the scene is as it is right after it.
+    /// Checks an event. `scene` is the state right after it.
     ///
     /// # Errors
-    /// What is wrong, in a sentence.
+    /// A sentence that describes the violation.
     fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict;
 }
 
-/// Fails unless it holds.
+/// Fails with the given message unless `holds` is true.
 pub(crate) fn that(holds: bool, otherwise: impl FnOnce() -> String) -> Verdict {
     if holds { Ok(()) } else { Err(otherwise()) }
 }

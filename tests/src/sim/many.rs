@@ -1,4 +1,4 @@
-//! Many seeds, on some threads.
+//! Runs many seeds on several threads.
 
 use std::io;
 use std::ops::Range;
@@ -13,47 +13,47 @@ use super::trace::{History, Keep};
 use super::witness::Violation;
 use super::worlds::Kind;
 
-/// Of so many seeds one is run again, with a trace, twice: both must be equal.
+/// One seed in this many is run twice more with a trace. The two traces must be equal.
 pub const SAMPLE: u64 = 100;
 
-/// What to run.
+/// The parameters of a batch of runs.
 #[derive(Debug, Clone)]
 pub struct Job {
-    /// Which seeds.
+    /// The seeds to run.
     pub seeds: Range<u64>,
     /// After this time no further seed is begun.
     pub limit: Option<Duration>,
-    /// In which kind of world; each seed in its own, if none is named.
+    /// The kind of world. `None` lets each seed choose.
     pub only: Option<Kind>,
-    /// On how many threads.
+    /// The number of threads.
     pub jobs: usize,
-    /// Of so many seeds one is run again, to see that the replay is exact; 0: none.
+    /// One seed in this many is run again to check that the replay is exact. 0 disables the check.
     pub sample: u64,
 }
 
-/// A seed in which something was wrong.
+/// A seed that violated an invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// Which.
+    /// The seed.
     pub seed: u64,
-    /// What.
+    /// The violation.
     pub violation: Violation,
 }
 
-/// What came out.
+/// The outcome of a batch of runs.
 #[derive(Debug, Default)]
 pub struct Result {
-    /// The first failure, by seed, of those that were found.
+    /// The failure with the lowest seed among those found.
     pub failure: Option<Failure>,
     /// How many seeds were run.
     pub tried: u64,
     /// How many were run again and compared.
     pub replayed: u64,
-    /// What was counted in all of them.
+    /// The statistics of all runs.
     pub figures: Figures,
 }
 
-/// How far it is.
+/// The progress of a batch of runs.
 #[derive(Debug, Default)]
 pub struct Progress {
     tried: AtomicU64,
@@ -77,7 +77,7 @@ struct Shared<'a> {
     result: Mutex<Result>,
 }
 
-/// Runs all seeds, or as far as the first failure.
+/// Runs all seeds, stopping at the first failure.
 ///
 /// # Errors
 /// A runtime could not be made.
@@ -156,8 +156,8 @@ fn fail(shared: &Shared<'_>, failure: Failure) {
     }
 }
 
-/// Runs a seed twice, and says where the two differ. That is a failure of its own: a violation
-/// that cannot be replayed is worth little.
+/// Runs a seed twice and reports where the runs differ. A difference is a failure in itself,
+/// because violations must be replayable.
 ///
 /// # Errors
 /// A runtime could not be made.

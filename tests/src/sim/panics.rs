@@ -1,4 +1,4 @@
-//! Panics of tasks: seen, told, and not printed, unless a world has asked for them.
+//! Collects task panics for the invariants instead of printing them. Deliberate ones are ignored.
 
 use std::cell::RefCell;
 use std::panic;
@@ -7,11 +7,11 @@ use std::sync::Once;
 use super::worlds::ON_PURPOSE;
 
 thread_local! {
-    /// The first panic of a run on this thread; `None`: there is no run.
+    /// The panics of the run on this thread, or `None` outside a run.
     static SEEN: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
 }
 
-/// From now on the panics of this thread are collected. Those of other threads are not our business.
+/// Starts collecting the panics of this thread. Other threads are not affected.
 pub(super) fn watch() {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
@@ -35,7 +35,7 @@ pub(super) fn watch() {
     SEEN.with_borrow_mut(|seen| *seen = Some(Vec::new()));
 }
 
-/// A panic that was seen since the last time.
+/// Takes one collected panic, if there is any.
 pub(super) fn seen() -> Option<String> {
     SEEN.with_borrow_mut(|seen| seen.as_mut()?.pop())
 }

@@ -1,4 +1,4 @@
-//! What is told of runs: a summary of many, and the story of one that failed.
+//! Reports: the summary of many runs, and the details of a failed one.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use super::run::Plan;
 use super::shrink::Shrunk;
 use super::trace::History;
 
-/// Figures of many runs, as a table of lines.
+/// The statistics of many runs, one per line.
 #[derive(Debug)]
 pub struct Summary<'a> {
-    /// What came out.
+    /// The outcome of the runs.
     pub result: &'a Result,
     /// How long it took.
     pub took: Duration,
@@ -80,7 +80,7 @@ fn hours(span: Duration) -> f64 {
     span.as_secs_f64() / 3_600.0
 }
 
-/// How far it is, in one line.
+/// The progress, in one line.
 pub fn progress_line(tried: u64, of: Option<u64>, simulated: Duration, took: Duration) -> String {
     let of = of.map(|of| format!(" of {of}")).unwrap_or_default();
     format!(
@@ -121,12 +121,12 @@ pub fn command(plan: &Plan) -> String {
     format!("cargo xtask sim --seed {}{parts}", plan.seed)
 }
 
-/// The story of a run that failed.
+/// The report of a failed run.
 #[derive(Debug)]
 pub struct Story<'a> {
-    /// What was run.
+    /// The plan of the run.
     pub plan: &'a Plan,
-    /// What was wrong.
+    /// The failure.
     pub failure: &'a Failure,
     /// The last lines of its trace.
     pub history: &'a History,
@@ -149,12 +149,12 @@ impl fmt::Display for Story<'_> {
     }
 }
 
-/// The least that it takes.
+/// The report of a shrunk schedule.
 #[derive(Debug)]
 pub struct Least<'a> {
-    /// What was run.
+    /// The original plan.
     pub plan: &'a Plan,
-    /// What is left of it.
+    /// The result of shrinking.
     pub shrunk: &'a Shrunk,
 }
 

@@ -1,5 +1,5 @@
-//! What the work of a world acts upon: a store of its own, outside of Coordinator's, that refuses
-//! tokens older than it has seen, and never forgets.
+//! The external resource that a world's work writes to. It is separate from Coordinator's store,
+//! refuses tokens older than the highest it has seen, and never loses data.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -30,14 +30,14 @@ impl std::fmt::Display for Refused {
 
 impl std::error::Error for Refused {}
 
-/// Who acts, and what it says of its trust at that moment.
+/// The writer, and whether it trusts its lease at that moment.
 #[derive(Debug, Clone, Copy)]
 pub struct Actor<'a> {
-    /// Who sees it.
+    /// The observer of the run.
     pub witness: &'a Witness,
-    /// Under which tenure.
+    /// The tenure under which it writes.
     pub tenure: &'a Tenure,
-    /// What is acted upon.
+    /// The resource that it writes to.
     pub what: &'a What,
     /// The token it acts with.
     pub token: u64,
@@ -50,10 +50,10 @@ impl Resources {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// An effect; and how many events were handled so far.
+    /// Performs a write. Returns the number of events handled so far.
     ///
     /// # Errors
-    /// It carries too old a token.
+    /// The token is stale.
     pub fn write(&self, actor: Actor<'_>) -> Result<u64, Refused> {
         let (highest, handled) = {
             let mut rows = self.lock();
@@ -73,10 +73,10 @@ impl Resources {
         Ok(handled)
     }
 
-    /// One event is handled, which is an effect.
+    /// Handles one event, which counts as a write.
     ///
     /// # Errors
-    /// It carries too old a token.
+    /// The token is stale.
     pub fn handle(&self, actor: Actor<'_>, event: u64) -> Result<(), Refused> {
         let known = self.write(actor)?;
         if let Some(row) = self.lock().get_mut(actor.what) {

@@ -1,4 +1,4 @@
-//! One seed, from the first start to the last end.
+//! Runs one seed from start to finish.
 
 use std::io;
 use std::sync::Arc;
@@ -22,34 +22,33 @@ use super::worlds::{Encore, Kind, World};
 
 /// The shortest run, in simulated time.
 pub const AT_LEAST: Duration = Duration::from_secs(200);
-/// How long faults come, at the least and the most.
+/// The shortest and the longest fault phase, in seconds.
 const WILD: (u64, u64) = (90, 130);
-/// Everything serves when it has for so long.
+/// The fleet counts as settled once everything has been served for this long.
 const STEADY: Duration = Duration::from_secs(3);
-/// Tasks are counted at every so many looks.
+/// Tasks are counted once in this many samples.
 const COUNT_EVERY: u32 = 4;
 
-/// What to run.
+/// The parameters of one run.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// Which seed.
+    /// The seed.
     pub seed: u64,
-    /// Which kind of world; the seed's own, if none is named.
+    /// The kind of world. `None` lets the seed choose.
     pub only: Option<Kind>,
-    /// Only faults of these classes, as often as the world has each; all that fit the world, if
-    /// none are named.
+    /// Restricts faults to these classes, with the world's weights. `None` allows all that fit the
+    /// world.
     pub classes: Option<Vec<Class>>,
-    /// For how long a fault lasts, at the least and the most; as its class has it, if nothing is
-    /// said.
+    /// The shortest and the longest duration of a fault. `None` uses the range of its class.
     pub lasting: Option<(Duration, Duration)>,
-    /// Which faults of the schedule, by number; all, if none are named.
+    /// The faults of the schedule to keep, by number. `None` keeps all.
     pub keep: Option<Vec<usize>>,
-    /// How much of it is written down.
+    /// How much of the trace is kept.
     pub trace: Keep,
 }
 
 impl Plan {
-    /// A seed as it is.
+    /// The default plan of a seed.
     pub fn new(seed: u64) -> Self {
         Self {
             seed,
@@ -66,7 +65,7 @@ impl Plan {
         self.only.unwrap_or_else(|| Kind::of(self.seed))
     }
 
-    /// The faults that it brings about.
+    /// The faults that the run injects.
     pub fn schedule(&self) -> Vec<Fault> {
         let world = self.kind().world(self.seed);
         self.schedule_of(&*world)
@@ -90,8 +89,8 @@ impl Plan {
         faults
     }
 
-    /// Which classes come, with their weights. One that the world does not have, and that is asked
-    /// for, comes as often as others do.
+    /// The fault classes with their weights. A requested class that the world lacks gets a typical
+    /// weight.
     fn classes_of(&self, world: &dyn World) -> Vec<(Class, u32)> {
         const WEIGHT: u32 = 3;
         let mut classes = world.faults();
@@ -121,7 +120,7 @@ pub fn run(plan: &Plan) -> io::Result<Testimony> {
     run_with(plan, Vec::new())
 }
 
-/// The same, with invariants of one's own besides.
+/// Like [`run`], with additional invariants.
 ///
 /// # Errors
 /// The runtime could not be made.
@@ -141,7 +140,7 @@ pub fn run_with(plan: &Plan, more: Vec<Box<dyn Invariant>>) -> io::Result<Testim
     Ok(testimony)
 }
 
-/// Whether those run who are to, and have joined, and nobody else does.
+/// Checks that exactly the wanted members are running, and that they have joined.
 fn all_are_there(scene: &Scene) -> Result<(), String> {
     for (at, seat) in scene.seats.iter().enumerate() {
         let joined = seat.alive && seat.names.contains_key(&seat.life);
@@ -155,7 +154,7 @@ fn all_are_there(scene: &Scene) -> Result<(), String> {
     Ok(())
 }
 
-/// Everything of one run.
+/// The state of one run.
 struct Stage {
     world: Arc<dyn World>,
     terms: Terms,
@@ -201,7 +200,7 @@ impl Stage {
         self.be_wild().await;
         self.chaos.heal(&mut self.fleet);
         self.fleet.witness.see(Seen::Heals);
-        // What the store has lost last shows within a ttl.
+        // The effects of the store's last data loss show within a ttl.
         self.settle(self.terms.ttl + STEADY).await;
         self.fleet.witness.see(Seen::Settles);
         let rest = AT_LEAST.saturating_sub(self.began.elapsed());
@@ -215,7 +214,7 @@ impl Stage {
         self.fleet.witness.is_violated()
     }
 
-    /// Faults begin and end, each at its moment.
+    /// Runs the fault phase: begins and ends each fault on schedule.
     async fn be_wild(&mut self) {
         let mut next = self.faults.next();
         let mut look = Duration::ZERO;
@@ -237,12 +236,12 @@ impl Stage {
                 Some(look),
             ];
             let due = due.into_iter().flatten().min().unwrap_or(look);
-            // Whoever was started has run before the next fault comes.
+            // Let newly started processes run before the next fault.
             sleep_until(self.began + due.max(now + Duration::from_millis(1))).await;
         }
     }
 
-    /// Looks at everything, and lets the supervisor do its work.
+    /// Runs the supervisor and takes one sample.
     async fn step(&mut self) {
         let now = self.began.elapsed();
         self.fleet.tend(now);
@@ -270,7 +269,7 @@ impl Stage {
         }
     }
 
-    /// Waits until everything has served for so long. The invariants say when that took too long.
+    /// Waits until everything has been served for `span`. The invariants fail if that takes too long.
     async fn settle(&mut self, span: Duration) {
         let mut since = Instant::now();
         while since.elapsed() < span && !self.is_over() {
@@ -300,7 +299,7 @@ impl Stage {
                 }
             }
             Encore::Rolling => {
-                // A few of them will do.
+                // A few members are enough.
                 for seat in self.fleet.regulars().into_iter().take(3) {
                     self.fleet.witness.see(Seen::Rolls(seat));
                     self.fleet.ask(seat);
@@ -311,7 +310,7 @@ impl Stage {
         }
     }
 
-    /// All shut down, and nothing is left.
+    /// Shuts all members down, and checks that no task is left.
     async fn close(&mut self) {
         self.fleet.witness.see(Seen::Closes);
         self.fleet.close();
@@ -319,7 +318,7 @@ impl Stage {
             sleep(LOOK).await;
             self.look();
         }
-        // What the dead had asked for is still on its way.
+        // Requests of ended processes may still be in flight.
         let rest = self.terms.request + self.terms.max_ttl + self.terms.delay * 2;
         sleep(rest).await;
         if self.fleet.witness.ask(|scene| scene.phase) == Phase::Closing {

@@ -1,5 +1,5 @@
-//! What is so at one moment, as somebody sees it who stands outside of all processes and knows
-//! true time. Plain data: an invariant is a question to it.
+//! The state of the world at one moment, as seen in true time from outside all processes. It is
+//! plain data that the invariants query.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,18 +10,18 @@ use coordinator_node::core::{Key, LostCause, MemberId};
 
 use super::bounds::Terms;
 
-/// What is held: `g/leader`, `g/orders/3`, or the whole of a dense keyspace, `g/mails`.
+/// The name of a held thing: `g/leader`, `g/orders/3`, or a whole dense keyspace, `g/mails`.
 pub type What = Arc<str>;
 
-/// The place of a hold in [`Scene::holds`].
+/// The index of a hold in [`Scene::holds`].
 pub type HoldId = usize;
 
-/// One start of one member.
+/// One process of one member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Process {
-    /// Which member, by its number.
+    /// The member's number.
     pub seat: usize,
-    /// Which start of it, from 1.
+    /// Counts the member's starts, from 1.
     pub life: u32,
 }
 
@@ -31,53 +31,53 @@ impl fmt::Display for Process {
     }
 }
 
-/// By what right something is held.
+/// The kind of a hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Sort {
     /// A lease in the store: an election or a lock.
     Lease(Key),
     /// The promises of a majority.
     Vote,
-    /// A shard of a fixed number.
+    /// A shard of a fixed layout.
     Shard {
-        /// Which.
+        /// The shard's number.
         number: u16,
     },
     /// A part of a dense cut.
     Part {
-        /// The cut's epoch. A member that is back in its part has a higher token.
+        /// The cut's epoch. A member that returns to its part has a higher token.
         cut: u64,
-        /// Which.
+        /// The part's index.
         index: u16,
-        /// Of how many.
+        /// The number of parts.
         count: u16,
     },
 }
 
-/// One tenure: a member's time with something that only one may hold.
+/// One tenure: the period in which a member holds something exclusively.
 #[derive(Debug, Clone)]
 pub struct Hold {
-    /// What is held.
+    /// The name of the held thing.
     pub what: What,
-    /// By what right.
+    /// The kind of hold.
     pub sort: Sort,
-    /// By whom.
+    /// The holder.
     pub process: Process,
     /// The fencing token.
     pub token: u64,
     /// When its work began.
     pub began: Duration,
-    /// How trust in it has ended, if it has, as of the last look.
+    /// Why trust ended, if it had by the last sample.
     pub lost: Option<LostCause>,
-    /// Since when its work is asked to finish.
+    /// When its work was asked to finish.
     pub draining: Option<Duration>,
-    /// When its work had really ended: it will never do anything again.
+    /// When its work ended for good.
     pub stopped: Option<Duration>,
-    /// Since when its work does nothing, and says nothing.
+    /// When its work stopped making and reporting progress.
     pub stuck: Option<Duration>,
     /// Whether its claim was answered: from then on the store refuses older tokens.
     pub claimed: bool,
-    /// Whether the guard is kept out of the reach of whoever would drop it.
+    /// Whether the guard is hidden from the runtime, which therefore cannot drop it.
     pub kept: bool,
 }
 
@@ -87,11 +87,12 @@ impl Hold {
         self.lost.is_none() && self.stopped.is_none()
     }
 
-    /// Whether two may not be held at the same time.
+    /// Whether the two holds must not exist at the same time.
     pub fn excludes(&self, other: &Self) -> bool {
         self.what == other.what
             && match (&self.sort, &other.sort) {
-                // Parts of two cuts overlap, as a rule; those of one cut only in the same place.
+                // Parts of different cuts generally overlap. Parts of one cut overlap only at the
+                // same index.
                 (
                     Sort::Part { cut, index, .. },
                     Sort::Part {
@@ -105,58 +106,58 @@ impl Hold {
     }
 }
 
-/// What is known of one member.
+/// The known state of one member.
 #[derive(Debug, Clone, Default)]
 pub struct SeatFacts {
-    /// Its present process, or the last one.
+    /// The number of its current or last process.
     pub life: u32,
-    /// Whether that process runs, or is frozen.
+    /// Whether that process exists, frozen or not.
     pub alive: bool,
     /// Whether it is frozen.
     pub frozen: bool,
-    /// When it last began to run: it was started, or thawed.
+    /// When it was last started or thawed.
     pub running_since: Duration,
-    /// Whether it is to be there.
+    /// Whether it should be running.
     pub wanted: bool,
-    /// Under which names it was a member, by life.
+    /// The member id of each of its processes.
     pub names: BTreeMap<u32, MemberId>,
 }
 
-/// How far the run is.
+/// The phase of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
     /// Faults happen.
     Wild,
-    /// No more faults: everything must come to serve.
+    /// All faults are healed, and the fleet must converge.
     Healed,
-    /// Everything serves, and nothing may change but by request.
+    /// Everything is served, and nothing may change except on request.
     Settled,
-    /// All are asked to shut down.
+    /// All members are asked to shut down.
     Closing,
-    /// Nothing counts any more.
+    /// The run has ended, and events are ignored.
     Over,
 }
 
-/// What is so at one moment.
+/// The state of the world at one moment.
 #[derive(Debug)]
 pub struct Scene {
     /// True time since the beginning.
     pub now: Duration,
-    /// How far the run is.
+    /// The current phase.
     pub phase: Phase,
     /// When the present phase began.
     pub phase_began: Duration,
-    /// When the last fault was taken back.
+    /// When the last fault was healed.
     pub healed: Option<Duration>,
-    /// What the spans of this world are.
+    /// The timing parameters of the world.
     pub terms: Terms,
     /// All tenures ever, in the order of their beginning.
     pub holds: Vec<Hold>,
-    /// Those whose work may still do something.
+    /// The holds whose work may still act.
     pub open: Vec<HoldId>,
     /// The members, by number.
     pub seats: Vec<SeatFacts>,
-    /// What somebody must hold when all is well.
+    /// The elections and shards that must have a holder in a healthy fleet.
     pub wanted: BTreeSet<What>,
     /// By how much the store's wall clock is ahead of true time, in milliseconds.
     pub wall_ahead: i64,
@@ -165,7 +166,7 @@ pub struct Scene {
 }
 
 impl Scene {
-    /// The beginning.
+    /// The initial scene.
     pub fn new(terms: Terms, seats: usize, wanted: BTreeSet<What>) -> Self {
         Self {
             now: Duration::ZERO,
@@ -193,7 +194,7 @@ impl Scene {
         seat.alive && seat.life == process.life
     }
 
-    /// Whether somebody serves it: holds it, trusts it, and is not frozen.
+    /// Whether `what` has a holder that trusts it and is not frozen.
     pub fn is_served(&self, what: &What) -> bool {
         let serving = |hold: &Hold| {
             hold.what == *what && hold.is_trusted() && !self.seats[hold.process.seat].frozen
@@ -207,7 +208,7 @@ impl Scene {
                 }
             }
         }
-        // A cut serves when all of its parts do.
+        // A cut is served when all of its parts are.
         let mut whole = parts.iter().map(|(cut, count, _)| (cut, count));
         whole.any(|(cut, count)| {
             let of_it = parts.iter().filter(|part| part.0 == *cut);
@@ -215,8 +216,7 @@ impl Scene {
         })
     }
 
-    /// The store's wall clock, as a span since an hour before its beginning: it may be set back in
-    /// its first seconds.
+    /// The store's wall clock. It starts at one hour, because it may be set back in its first seconds.
     pub fn wall(&self) -> Duration {
         const BEFORE: Duration = Duration::from_hours(1);
         let ahead = Duration::from_millis(self.wall_ahead.unsigned_abs());
@@ -247,7 +247,7 @@ impl Scene {
         self.now.saturating_sub(moment)
     }
 
-    /// The members that are there, by number.
+    /// The numbers of the members that are alive and wanted.
     pub fn present(&self) -> impl Iterator<Item = usize> {
         let seats = self.seats.iter().enumerate();
         seats

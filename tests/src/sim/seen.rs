@@ -1,4 +1,4 @@
-//! What happens in a world, one thing at a time, and how a trace writes it.
+//! The events of a world, and their format in a trace.
 
 use std::fmt;
 
@@ -10,20 +10,20 @@ use coordinator_node::core::{
 use super::faults::Class;
 use super::scene::{HoldId, Process, Scene};
 
-/// One thing that happened.
+/// One event.
 #[derive(Debug, Clone)]
 pub enum Seen {
     /// A process was started.
     Started(Process),
-    /// It has become a member.
+    /// The process has joined its group.
     Named(Process, Group, MemberId),
-    /// It is asked to shut down.
+    /// The process is asked to shut down.
     Asked(Process),
-    /// Its shutdown has returned, and says whether all work has ended.
+    /// The shutdown has returned. The flag is whether all work had ended.
     ShutDown(Process, bool),
-    /// Nothing of it runs any more.
+    /// The process has exited.
     Ended(Process),
-    /// It was killed.
+    /// The process was killed.
     Crashed(Process),
     /// A member is frozen.
     Frozen(usize),
@@ -35,17 +35,17 @@ pub enum Seen {
     Drains(HoldId),
     /// Trust has ended.
     Lost(HoldId, LostCause),
-    /// Trust has ended, and then not; or it ended twice, for two causes.
+    /// A lost guard is trusted again (`None`), or reports a different cause.
     Relapses(HoldId, Option<LostCause>),
-    /// The work does nothing from now on, and says nothing; or goes on.
+    /// The work stops making and reporting progress (`true`), or resumes.
     Stuck(HoldId, bool),
     /// The work has really ended.
     Stops(HoldId),
-    /// An effect of the work reaches a resource, which has seen this token at most before.
+    /// A write of the work reaches a resource.
     Acts {
-        /// Under which hold.
+        /// The hold under which it writes.
         hold: HoldId,
-        /// What the guard says of its trust at that moment.
+        /// Whether the guard is trusted at that moment.
         trusted: bool,
         /// The highest token that the resource has seen.
         highest: u64,
@@ -54,94 +54,95 @@ pub enum Seen {
     Loads(HoldId, u64),
     /// The work was told that a position is stored.
     Saves(HoldId, u64),
-    /// An event of a shard was handled, into a resource that has this many already, and has seen
-    /// no higher token.
+    /// A shard event was handled: its number, and how many the resource had before. The resource
+    /// has seen no higher token.
     Handles(HoldId, u64, u64),
-    /// A message is about to be published: the number of its origin, which counts up.
+    /// A message is about to be published, with its origin's sequence number.
     Publishes(Process, u64),
-    /// How that went: it is out, may be, or is not.
+    /// The outcome of publishing a message.
     Published(Process, u64, Outcome),
     /// A subscription is live.
     Subscribes(Process),
     /// A subscriber was given a message of an origin.
     Receives(Process, Process, u64),
-    /// A subscriber was told that messages are missing: of whom, if that is known.
+    /// A gap was reported to a subscriber, with the origin if it is known.
     Misses(Process, Option<MemberId>),
     /// The store did something.
     Store(Event),
     /// The store replaced an assignment.
     Swapped(Box<Swap>),
-    /// The store's wall clock was set, by so many milliseconds.
+    /// The store's wall clock was stepped by this many milliseconds.
     WallSet(i64),
     /// A fault begins.
     Fault(Class, Option<usize>),
-    /// A fault is taken back.
+    /// A fault is healed.
     Mended(Class, Option<usize>),
-    /// Something ended with an error that it should not have.
+    /// A call failed with an unexpected error.
     Errs(Process, String),
-    /// Something panicked that should not have.
+    /// A task panicked unexpectedly.
     Panics(String),
     /// How many tasks there are.
     Tasks(usize),
     /// No more faults from now on.
     Heals,
-    /// Everything serves.
+    /// The fleet has settled.
     Settles,
     /// Everything was asked to end.
     Closes,
     /// Everything has ended.
     Over,
-    /// A member is asked to leave a fleet that serves, or to come back to it.
+    /// A member is asked to leave.
     Leaves(usize),
-    /// The same.
+    /// A member is asked to come back.
     Returns(usize),
-    /// A member of a fleet that serves is about to be restarted within the grace period.
+    /// A member of a settled fleet is about to be restarted within the grace period.
     Rolls(usize),
-    /// The fleet does not serve as it should, and why.
+    /// The fleet has not settled, for this reason.
     Waits(String),
-    /// Time has passed.
+    /// A periodic sample.
     Look,
 }
 
-/// What became of a message.
+/// The outcome of publishing a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// The bus has taken it.
+    /// The bus accepted it.
     Out,
-    /// Nobody knows.
+    /// It may or may not have been sent.
     Unknown,
-    /// Nobody was told, for the call was dropped.
+    /// The call was cancelled before it reported an outcome.
     Untold,
     /// It was not sent.
     NotSent,
 }
 
-/// A swap, and what it rests on.
+/// A swap, with the membership data that justifies it.
 #[derive(Debug, Clone)]
 pub struct Swap {
     /// The group.
     pub group: Group,
     /// The keyspace.
     pub keyspace: Keyspace,
-    /// What was stored before.
+    /// The previous document.
     pub previous: Option<Document>,
-    /// What is stored now.
+    /// The new document.
     pub next: Document,
-    /// The lives that the swap counted as ended.
+    /// The incarnations that the swap counted as ended.
     pub ended: Vec<MemberLife>,
     /// The members at that moment.
     pub members: Snapshot,
-    /// Lives whose record was deleted, as they were last known: a planner may have looked before.
+    /// The last known state of incarnations whose record was deleted. A planner may have read them
+    /// before that.
     pub erased: Vec<Member>,
 }
 
 impl Seen {
-    /// Whether it is in the trace. What comes all the time and says little is not.
+    /// Whether the event appears in the trace. Frequent, uninformative events do not.
     pub fn is_told(&self) -> bool {
         !matches!(self, Self::Look | Self::Tasks(_) | Self::Waits(_))
     }
 
-    /// As a line of a trace, without its time.
+    /// Formats the event as a trace line, without its time.
     pub fn line<'a>(&'a self, scene: &'a Scene) -> Line<'a> {
         Line(self, scene)
     }

@@ -1,4 +1,4 @@
-//! Cuts a failing schedule down to the faults that it takes.
+//! Shrinks a failing schedule to the faults that are needed for the failure.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -7,19 +7,19 @@ use super::invariants::Invariant;
 use super::run::{Plan, run_with};
 use super::witness::Violation;
 
-/// A schedule that cannot be made smaller by leaving out any part, or not in the time there was.
+/// A schedule from which no part can be removed, or none was found within the time limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shrunk {
     /// The faults that are left, by number.
     pub keep: Vec<usize>,
-    /// What they lead to.
+    /// The violation that they cause.
     pub violation: Violation,
     /// How many runs it took.
     pub runs: usize,
 }
 
-/// Leaves out faults for as long as the same invariant is violated: first halves, then smaller
-/// parts, then each alone.
+/// Removes faults as long as the same invariant is violated: first halves, then smaller parts, then
+/// single faults.
 ///
 /// # Errors
 /// A runtime could not be made.
@@ -27,7 +27,7 @@ pub fn shrink(plan: &Plan, violation: &Violation, limit: Duration) -> io::Result
     shrink_with(plan, violation, limit, Vec::new)
 }
 
-/// The same, with invariants of one's own besides.
+/// Like [`shrink`], with additional invariants.
 ///
 /// # Errors
 /// A runtime could not be made.
@@ -71,7 +71,7 @@ impl<F> Shrinker<F>
 where
     F: Fn(&[usize]) -> io::Result<Option<Violation>>,
 {
-    /// Delta debugging: of the faults and of their violation what is left.
+    /// Delta debugging. Returns the remaining faults and their violation.
     fn shrink(&mut self, mut keep: Vec<usize>) -> io::Result<(Vec<usize>, Option<Violation>)> {
         let mut found = None;
         let mut parts = 2;
@@ -90,7 +90,7 @@ where
         Ok((keep, found))
     }
 
-    /// The first part that can be left out, if there is one.
+    /// Removes the first part that the violation does not need, if there is one.
     fn leave_out(
         &mut self,
         keep: &[usize],

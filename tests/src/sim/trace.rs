@@ -1,4 +1,4 @@
-//! The history of a run: a line for each thing that happened, with its true time.
+//! The history of a run: one line per event, with its true time.
 
 use std::collections::VecDeque;
 use std::fmt::Write;
@@ -7,10 +7,10 @@ use std::time::Duration;
 /// How many lines a violation shows.
 const LAST: usize = 60;
 
-/// How much of a run is written down.
+/// How much of a trace is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Keep {
-    /// Nothing: fast.
+    /// No lines. This is the fastest.
     #[default]
     Nothing,
     /// A digest of all lines, and the last ones.
@@ -29,7 +29,7 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// Nothing has happened yet.
+    /// An empty trace.
     pub fn new(keep: Keep) -> Self {
         Self {
             keep,
@@ -39,7 +39,7 @@ impl Trace {
         }
     }
 
-    /// One thing happened.
+    /// Records an event.
     pub fn write(&mut self, at: Duration, line: impl std::fmt::Display) {
         if self.keep == Keep::Nothing {
             return;
@@ -59,7 +59,7 @@ impl Trace {
         self.lines.push_back(text);
     }
 
-    /// What was kept, and a digest of everything.
+    /// Returns the kept lines and a digest of all lines.
     pub fn finish(self) -> History {
         History {
             lines: self.lines.into(),
@@ -69,7 +69,7 @@ impl Trace {
     }
 }
 
-/// What is left of a trace.
+/// A finished trace.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct History {
     /// The lines that were kept.

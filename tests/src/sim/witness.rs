@@ -1,4 +1,4 @@
-//! Sees everything, as nobody in a real fleet can, and shows it to the invariants.
+//! An omniscient observer, which no real fleet has. It passes every event to the invariants.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,15 +21,15 @@ use super::scene::{Hold, HoldId, Phase, Process, Scene, Sort, What};
 use super::seen::{Seen, Swap};
 use super::trace::{History, Keep, Trace};
 
-/// How long a guard is looked at after its work has ended: it must stay lost.
+/// How long a guard is still sampled after its work has ended, to check that it stays lost.
 const AFTERMATH: Duration = Duration::from_secs(3);
 
-/// A promise that was broken.
+/// A violation of an invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// Which.
+    /// The invariant's name.
     pub invariant: &'static str,
-    /// How.
+    /// The description.
     pub what: String,
     /// When, in true time.
     pub at: Duration,
@@ -48,7 +48,7 @@ impl fmt::Display for Violation {
 
 /// The witness of one run. Cheap to clone.
 ///
-/// The store calls it in the midst of its acts, so it never asks the store.
+/// The store calls it in the middle of an operation, so it must never call the store.
 #[derive(Clone)]
 pub struct Witness(Arc<Mutex<Inner>>);
 
@@ -57,7 +57,7 @@ struct Inner {
     scene: Scene,
     eyes: BTreeMap<HoldId, Eye>,
     documents: BTreeMap<(Group, Keyspace), Document>,
-    /// Every life as of its join or last heartbeat, also if its record was deleted since.
+    /// Every incarnation as of its join or last heartbeat, even if its record was deleted since.
     records: BTreeMap<(Group, MemberId, Incarnation), Member>,
     invariants: Vec<Box<dyn Invariant>>,
     figures: Figures,
@@ -65,7 +65,7 @@ struct Inner {
     violation: Option<Violation>,
 }
 
-/// An eye on one guard.
+/// Watches one guard.
 struct Eye {
     view: LeaseView,
     draining: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
@@ -94,12 +94,12 @@ impl Eye {
     }
 }
 
-/// What is left of a run.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Testimony {
-    /// The first broken promise.
+    /// The first violation.
     pub violation: Option<Violation>,
-    /// What was counted.
+    /// The statistics.
     pub figures: Figures,
     /// The trace.
     pub history: History,
@@ -125,7 +125,7 @@ impl Witness {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Something happened.
+    /// Records an event and checks the invariants.
     #[expect(
         clippy::needless_pass_by_value,
         reason = "whoever tells of something has no more use for it"
@@ -134,12 +134,12 @@ impl Witness {
         self.lock().see(&seen);
     }
 
-    /// Asks about the scene as it is.
+    /// Queries the current scene.
     pub fn ask<T>(&self, question: impl FnOnce(&Scene) -> T) -> T {
         question(&self.lock().scene)
     }
 
-    /// Work begins, if its guard is still trusted. What comes back is dropped when the work ends.
+    /// Records the start of work, if its guard is still trusted. Drop the result when the work ends.
     pub fn begins(
         &self,
         process: Process,
@@ -155,24 +155,24 @@ impl Witness {
         })
     }
 
-    /// Time has passed: looks at every guard.
+    /// Samples every guard.
     pub fn look(&self) {
         let mut inner = self.lock();
         inner.look();
         inner.see(&Seen::Look);
     }
 
-    /// The store did something.
+    /// Records an event of the store.
     pub fn observe(&self, observed: &Observed<'_>) {
         self.lock().observe(observed);
     }
 
-    /// Whether a promise was broken.
+    /// Whether an invariant was violated.
     pub fn is_violated(&self) -> bool {
         self.lock().violation.is_some()
     }
 
-    /// Ends the watch.
+    /// Stops watching and returns the result.
     pub fn testify(&self) -> Testimony {
         let mut inner = self.lock();
         inner.eyes.clear();
@@ -191,7 +191,7 @@ impl fmt::Debug for Witness {
     }
 }
 
-/// One tenure, as its own work tells of it. Dropped: the work has ended.
+/// The handle through which work reports on its tenure. Dropping it records the end of the work.
 #[derive(Debug)]
 pub struct Tenure {
     witness: Witness,
@@ -199,12 +199,12 @@ pub struct Tenure {
 }
 
 impl Tenure {
-    /// Which hold it is.
+    /// The id of the hold.
     pub fn hold(&self) -> HoldId {
         self.hold
     }
 
-    /// Its guard is kept where nobody drops it, on purpose.
+    /// Records that the guard is deliberately hidden from the runtime, which cannot drop it.
     pub fn keeps_guard(&self) {
         self.witness.lock().scene.holds[self.hold].kept = true;
     }
@@ -269,13 +269,13 @@ impl Inner {
             cause: None,
         };
         self.eyes.insert(id, eye);
-        // Who else believes in anything, at this very moment?
+        // Sample the other guards first, so that their trust is current.
         self.look();
         self.see(&Seen::Begins(id));
         id
     }
 
-    /// Looks at every guard whose work may still do something, or ended just now.
+    /// Samples every guard whose work may still act or has just ended.
     fn look(&mut self) {
         let now = self.began.elapsed();
         let mut news = Vec::new();
@@ -301,7 +301,7 @@ impl Inner {
         }
     }
 
-    /// Lives that a document names, and of which the store has no record any more, as they were.
+    /// The last known state of the incarnations that a document names and the store has no record of.
     fn erased(
         &self,
         group: &Group,
@@ -387,7 +387,7 @@ fn document(observed: &Observed<'_>, group: &Group, keyspace: &Keyspace) -> Opti
 }
 
 impl Scene {
-    /// What is so after this.
+    /// Applies an event to the scene.
     pub fn take(&mut self, seen: &Seen) {
         let now = self.now;
         match seen {
@@ -423,7 +423,7 @@ impl Scene {
             Seen::WallSet(millis) => self.wall_ahead += millis,
             Seen::Store(Event::MemoryLost { .. }) => {
                 self.memory_lost = Some(now);
-                // A restart takes a moment of the store's clock.
+                // A restart advances the store's clock slightly.
                 self.wall_ahead += 1;
             }
             Seen::Leaves(seat) => self.seats[*seat].wanted = false,
@@ -444,7 +444,7 @@ impl Scene {
         self.phase_began = self.now;
     }
 
-    /// Whatever a process that is gone held, it does nothing with it any more.
+    /// Stops all holds of a process that is gone.
     fn ends(&mut self, process: Process) {
         let now = self.now;
         let seat = &mut self.seats[process.seat];

@@ -1,6 +1,6 @@
 //! The kinds of worlds: what the members of a fleet do, what must be served, and which faults fit.
 //!
-//! A new kind is a type that implements [`World`], and a line in [`Kind`].
+//! To add a kind, implement [`World`] and add a variant to [`Kind`].
 
 mod bus;
 mod draw;
@@ -35,7 +35,7 @@ pub type Living = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// One kind of world.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// An election, and a lock that all want.
+    /// An election, and a contended lock.
     Leases,
     /// A keyspace of a fixed number of shards.
     Shards,
@@ -45,19 +45,18 @@ pub enum Kind {
     Static,
     /// Two fleets in one store, each with an election and a keyspace.
     TwoGroups,
-    /// Messages to everyone.
+    /// Broadcast messages.
     Bus,
     /// An election by vote, over nothing but a bus.
     Votes,
     /// An election by vote in which a store decides.
     Live,
-    /// A keyspace whose members differ in weight, and run in zones. No seed is of this kind unless
-    /// it is asked for.
+    /// A keyspace whose members differ in weight, and run in zones. It runs only when requested.
     Weighted,
 }
 
 impl Kind {
-    /// All of them.
+    /// All kinds.
     pub const ALL: [Self; 9] = [
         Self::Leases,
         Self::Shards,
@@ -70,7 +69,7 @@ impl Kind {
         Self::Weighted,
     ];
 
-    /// What it is called.
+    /// The display name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Leases => "leases",
@@ -87,7 +86,7 @@ impl Kind {
 
     /// The kind of one seed.
     pub fn of(seed: u64) -> Self {
-        // Seeds that follow each other are of different kinds. Those that cost most come least.
+        // Consecutive seeds get different kinds. The most expensive kinds are the rarest.
         const ORDER: [Kind; 16] = [
             Kind::Leases,
             Kind::Shards,
@@ -145,7 +144,7 @@ impl std::str::FromStr for Kind {
     }
 }
 
-/// What one member is.
+/// The configuration of one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SeatPlan {
     /// Which fleet it belongs to.
@@ -156,12 +155,12 @@ pub struct SeatPlan {
     pub reserve: bool,
     /// Its share of shards, relative to the others'.
     pub weight: u32,
-    /// Where it runs.
+    /// Its zone.
     pub zone: Option<&'static str>,
 }
 
 impl SeatPlan {
-    /// With a static name, and like all others.
+    /// A member with a static name and default settings.
     fn named(group: impl Into<Group>, reserve: bool) -> Self {
         Self {
             group: group.into(),
@@ -173,29 +172,29 @@ impl SeatPlan {
     }
 }
 
-/// What is tried on a fleet that serves.
+/// A final disturbance that is applied to the settled fleet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Encore {
     /// Nothing.
     None,
-    /// One leaves, and comes back.
+    /// One member leaves and comes back.
     LeaveAndReturn,
     /// All are restarted, one after the other, within the grace period.
     Rolling,
 }
 
-/// A kind of fleet, with all that its seed decides.
+/// A kind of fleet, with the settings drawn from its seed.
 pub trait World: Send + Sync + 'static {
-    /// Its spans.
+    /// Its timing parameters.
     fn terms(&self) -> Terms;
 
     /// Its members, by number.
     fn seats(&self) -> Vec<SeatPlan>;
 
-    /// What must be served when all is well.
+    /// The elections and shards that a healthy fleet must serve.
     fn wanted(&self) -> BTreeSet<What>;
 
-    /// Which faults fit, and how often each comes.
+    /// The fault classes that apply, with their weights.
     fn faults(&self) -> Vec<(Class, u32)>;
 
     /// How long every message takes, at most, without any fault.
@@ -206,21 +205,21 @@ pub trait World: Send + Sync + 'static {
         all
     }
 
-    /// What one process does until its node shuts down.
+    /// The workload of one process, which runs until its node shuts down.
     fn live(&self, life: Life) -> Living;
 
-    /// Whether the fleet is as it should be; if not, why.
+    /// Checks whether the fleet has settled.
     ///
     /// # Errors
-    /// What is missing.
+    /// The reason why it has not.
     fn settled(&self, scene: &Scene) -> Result<(), String>;
 
-    /// How long a fleet that serves is left alone, and must not change.
+    /// How long the settled fleet is left alone. It must not change in that time.
     fn calm(&self) -> Duration {
         Duration::from_secs(20)
     }
 
-    /// What is then tried on it.
+    /// The disturbance that follows the calm period.
     fn encore(&self) -> Encore {
         Encore::None
     }
@@ -231,20 +230,20 @@ pub trait World: Send + Sync + 'static {
 pub struct Life {
     /// Its node.
     pub node: Node,
-    /// Which it is.
+    /// Its identity.
     pub process: Process,
     /// Its group.
     pub group: Group,
-    /// Who sees it.
+    /// The observer of the run.
     pub witness: Witness,
-    /// How its work behaves.
+    /// The current misbehaviour of its work.
     pub mood: Arc<Mood>,
-    /// Its own choices.
+    /// Its random number generator.
     pub random: StdRng,
 }
 
 impl Life {
-    /// Another part of the same process, with choices of its own.
+    /// A copy for another task of the same process, with its own random number generator.
     fn fork(&mut self) -> Self {
         use rand::SeedableRng;
         Self {
@@ -265,7 +264,7 @@ impl Life {
         most.mul_f64(self.random.random_range(0.0..1.0))
     }
 
-    /// Ends when a call is to be dropped: at a random moment while such a fault is on.
+    /// Completes when a call should be cancelled: at a random moment while that fault is active.
     async fn cancelled(&mut self) {
         loop {
             let changed = self.mood.changed.notified();
@@ -282,7 +281,7 @@ impl Life {
         }
     }
 
-    /// Does nothing while the work is to be stuck.
+    /// Waits while a fault keeps the work stuck.
     async fn while_wedged(&self, tenure: &Tenure) {
         if !self.mood.is(&self.mood.wedged) {
             return;
@@ -298,7 +297,7 @@ impl Life {
         self.witness.see(Seen::Stuck(tenure.hold(), false));
     }
 
-    /// Takes long to finish, if it is to.
+    /// Delays the end of the work if a slow-drain fault is active.
     async fn drain_slowly(&mut self, drain: Duration) {
         if self.mood.is(&self.mood.slow) {
             let span = self.span(drain * 2);
@@ -306,19 +305,19 @@ impl Life {
         }
     }
 
-    /// Whether the work is to fail now.
+    /// Whether the work should fail now.
     fn fails(&mut self) -> bool {
         self.mood.is(&self.mood.fails) && self.random.random_bool(0.3)
     }
 
-    /// Something ended as it should not have.
+    /// Reports an unexpected error.
     fn complain(&self, error: impl fmt::Display) {
         let error = error.to_string();
         self.witness.see(Seen::Errs(self.process, error));
     }
 }
 
-/// A panic that a world has asked for begins with this.
+/// The prefix of a deliberate panic's message.
 pub const ON_PURPOSE: &str = "the work panics on purpose";
 
 #[cfg(test)]

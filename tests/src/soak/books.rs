@@ -1,9 +1,9 @@
-//! Who held what, and when: by what the nodes have said.
+//! The history of lease holders, from the nodes' reports.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// One hold of a lease by one node: from the moment it was first known to be trusted to the last.
+/// One hold of a lease by one node, from the first to the last time it was reported as trusted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Tenure {
     began: Duration,
@@ -19,11 +19,11 @@ pub(super) struct Books {
 }
 
 impl Books {
-    /// A node says that it trusted then to hold this.
+    /// Records that a node trusted its hold of `lease` at time `at`.
     pub(super) fn trusted(&mut self, life: &str, lease: &str, token: u64, at: Duration) {
         let tenures = self.leases.entry(lease.to_owned()).or_default();
         let same = |tenure: &&mut Tenure| tenure.token == token && tenure.life == life;
-        // Of late holds, for what is told now is mostly of those.
+        // Search from the end, because a report usually concerns a recent hold.
         if let Some(tenure) = tenures.iter_mut().rev().find(same) {
             tenure.last = tenure.last.max(at);
             return;
@@ -36,7 +36,7 @@ impl Books {
         });
     }
 
-    /// How many holds of leases whose names begin so.
+    /// The number of holds of leases whose names start with `beginning`.
     pub(super) fn count(&self, beginning: &str) -> usize {
         let ours = self
             .leases

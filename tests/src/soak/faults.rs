@@ -1,4 +1,4 @@
-//! What goes wrong, and when: all from one seed.
+//! The faults of the soak test, drawn from one seed.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,29 +8,29 @@ use rand::rngs::StdRng;
 
 use super::fleet::MORTALS;
 
-/// One thing that goes wrong.
+/// One fault.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Fault {
-    /// `kill -9`; it starts again so much later.
+    /// `kill -9`, with a restart after this time.
     Kill(usize, Duration),
-    /// SIGSTOP, for so long.
+    /// SIGSTOP for this time.
     Suspend(usize, Duration),
-    /// A session is ended by the server: which one, of all that there are.
+    /// The server terminates a session. The fraction selects which.
     Terminate(f64),
-    /// Nothing passes this node's network for so long; then everything does.
+    /// This node's traffic is held back for this time, and then delivered.
     Hold(usize, Duration),
-    /// What passes this node's network is lost for so long, and then its connections are reset.
+    /// This node's traffic is dropped for this time, and then its connections are reset.
     Lose(usize, Duration),
-    /// Its connections are reset.
+    /// This node's connections are reset.
     Reset(usize),
-    /// They are closed on the server's side alone, and on the client's so much later.
+    /// This node's connections are closed on the server's side, and on the client's after this time.
     HalfClose(usize, Duration),
     /// The server is stopped and started, in an orderly way or not.
     Restart(bool),
 }
 
 impl Fault {
-    /// The next one, among so many nodes, some of which are behind a network that fails.
+    /// Draws a fault for a fleet of `nodes`. Only the `proxied` nodes can have network faults.
     pub(super) fn random(random: &mut StdRng, nodes: usize, proxied: &[usize]) -> Self {
         let mortal = random.random_range(0..MORTALS);
         let any = random.random_range(0..nodes);
@@ -54,7 +54,7 @@ impl Fault {
         Duration::from_millis(random.random_range(300..3_000))
     }
 
-    /// What it is called in the count of them.
+    /// The name under which the fault is counted.
     pub(super) fn kind(self) -> &'static str {
         match self {
             Self::Kill(..) => "kill",

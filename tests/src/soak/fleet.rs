@@ -1,4 +1,4 @@
-//! The nodes, each a process, and what they are there for.
+//! The node processes and their roles.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,24 +11,24 @@ use super::server::{Messages, Server};
 use crate::servers::process::Event;
 use crate::servers::{Program, Proxy};
 
-/// The topic whose messages are kept.
+/// The durable topic.
 pub(super) const DURABLE: &str = "durable";
-/// The topic of which nothing is kept.
+/// The non-durable topic.
 pub(super) const NEWS: &str = "news";
-/// Into how many shards the keyspace is cut.
+/// The number of shards in the keyspace.
 pub(super) const SHARDS: usize = 24;
 pub(super) const ELECTIONS: [&str; 2] = ["a", "b"];
-/// Shorter than by default, so that leases run out often.
+/// Shorter than the default, so that leases expire often.
 const TTL_MS: u64 = 1_000;
 
 /// One kind of node.
 struct Role {
     member: Option<&'static str>,
-    /// Through a network that fails.
+    /// Whether it connects through a fault-injecting proxy.
     proxied: bool,
     messages: Messages,
     orders: &'static [&'static str],
-    /// To publish: the topic, and its settings.
+    /// The topic that it publishes to, and the settings for that.
     publishes: Option<(&'static str, &'static str)>,
 }
 
@@ -92,7 +92,7 @@ const ROLES: &[Role] = &[
     },
 ];
 
-/// So many of the nodes may be killed.
+/// The number of nodes that may be killed.
 pub(super) const MORTALS: usize = 5;
 
 /// One node.
@@ -101,15 +101,15 @@ pub(super) struct Node {
     index: usize,
     lives: u64,
     pub(super) proxy: Option<Proxy>,
-    /// None between two lives.
+    /// `None` between an exit and the restart.
     pub(super) program: Option<Program>,
     pub(super) suspended: bool,
-    /// It was killed, or told to leave: its end is no surprise.
+    /// Whether its exit is expected, because it was killed or told to leave.
     pub(super) is_ending: bool,
 }
 
 impl Node {
-    /// What this life is called in the books.
+    /// The name of its current process in the lease history.
     pub(super) fn life(&self) -> String {
         format!("{}/{}", self.index, self.lives)
     }
@@ -119,7 +119,7 @@ impl Node {
         self.role.publishes.is_none()
     }
 
-    /// How many megabytes it has in memory, where that can be known.
+    /// Its resident memory in megabytes, if available.
     pub(super) fn megabytes(&self) -> Option<f64> {
         let id = self.program.as_ref()?.id();
         let text = std::fs::read_to_string(format!("/proc/{id}/status")).ok()?;
@@ -170,7 +170,7 @@ impl Fleet {
         Ok(fleet)
     }
 
-    /// Begins a new life of a node.
+    /// Starts a new process for a node.
     pub(super) fn start_node(&mut self, index: usize) -> io::Result<()> {
         let node = &self.nodes[index];
         let (role, lives) = (node.role, node.lives + 1);
@@ -184,7 +184,7 @@ impl Fleet {
                 LIFE - 1
             ));
         }
-        // Each restart changes the version, so that fleets of all mixtures come about, and go both ways.
+        // Each restart switches the version, to cover all mixtures, upgrades and downgrades.
         let is_beside = (index as u64 + lives).is_multiple_of(2);
         let program = self.beside.as_ref().filter(|_| is_beside);
         let program = program.unwrap_or(&self.program);
@@ -197,14 +197,14 @@ impl Fleet {
         Ok(())
     }
 
-    /// One more that reads the whole log.
+    /// Starts an extra node that reads the whole log.
     pub(super) fn start_reader(&self) -> io::Result<Program> {
         let orders = ["subscribe durable start=oldest".to_owned()];
         let url = self.server.url_of_node(None, Messages::Durable);
         node_program(&self.program, &url, None, &orders)
     }
 
-    /// The next thing that one of them says; `None`: its output has ended, and so has it. Cancel safe.
+    /// The next event of any node. `None` means that the node has exited. Cancel safe.
     pub(super) async fn next(&mut self) -> (usize, Option<Event>) {
         let speaking = self
             .nodes

@@ -1,18 +1,18 @@
-//! What was published, and what arrived.
+//! Compares the published messages with the received ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// So many numbers belong to one life of a publisher, so that no number is used twice.
+/// The size of the number range of each publisher process, so that no number is used twice.
 pub(super) const LIFE: u64 = 1_000_000;
 
-/// What one subscriber has received from each life.
+/// The messages that one subscriber has received from each publisher process.
 #[derive(Debug, Default)]
 struct Heard {
-    /// Life to the last number.
+    /// The last number received from each process.
     last: BTreeMap<u64, u64>,
-    /// Numbers that were passed over, and of which nothing was told.
+    /// Numbers that were skipped without a reported gap.
     silent: BTreeSet<u64>,
-    /// Whether it was told of something missing since the last message, by life.
+    /// The processes for which a gap was reported since their last message.
     told: BTreeSet<u64>,
     count: u64,
     gaps: u64,
@@ -32,12 +32,12 @@ impl Messages {
         self.accepted.insert(number);
     }
 
-    /// It was not sent, or nobody knows.
+    /// Records a message that was not sent, or whose outcome is unknown.
     pub(super) fn failed(&mut self, number: u64) {
         self.failed.insert(number);
     }
 
-    /// The subscriber has received this.
+    /// Records a message that the subscriber received.
     pub(super) fn received(&mut self, number: u64) {
         let heard = &mut self.heard;
         let life = number / LIFE;
@@ -55,14 +55,13 @@ impl Messages {
         }
     }
 
-    /// The subscriber was told that something is missing, of all origins: which one is not looked at,
-    /// for one may be known under several lives.
+    /// Records a gap. It counts for all origins, because one origin may stand for several processes.
     pub(super) fn gap(&mut self) {
         self.heard.gaps += 1;
         self.heard.told.extend(self.heard.last.keys());
     }
 
-    /// How many were accepted, failed, arrived, and how many gaps were told.
+    /// The numbers of accepted, failed and received messages, and of reported gaps.
     pub(super) fn counts(&self) -> [u64; 4] {
         let of = |set: &BTreeSet<u64>| set.len() as u64;
         [
@@ -95,11 +94,11 @@ impl Messages {
             .count()
     }
 
-    /// What was passed over without a word though it was accepted.
+    /// Accepted messages that were skipped without a reported gap.
     pub(super) fn lost_silently(&self) -> Vec<String> {
         let mut found = self.heard.violations.clone();
         let lost: Vec<_> = self.heard.silent.difference(&self.failed).collect();
-        // Of one whose publisher was killed before it was answered nobody knows.
+        // The fate of a message is unknown if its publisher was killed before the reply.
         let lost: Vec<_> = lost
             .iter()
             .filter(|number| self.accepted.contains(number))

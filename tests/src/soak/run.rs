@@ -17,51 +17,51 @@ use super::server::{Server, Store};
 use crate::servers::process::{Event, now};
 use crate::servers::{Direction, Mode};
 
-/// What is kept of each run for its start and its end.
+/// The part of a run that is reserved for startup and shutdown.
 const AROUND: Duration = Duration::from_secs(22);
-/// A line so often.
+/// The interval between progress lines.
 const LINE_EVERY: Duration = Duration::from_secs(10);
-/// All nodes are up, or all is calm again, within this.
+/// The time limit for all nodes to start, or for the fleet to recover.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How long the server may keep a session that the network has closed on the node's side alone: a statement of it may wait for half a minute, and
-/// then it is idle for a while.
+/// How long the server may keep a session that was closed only on the node's side. A statement in
+/// it may wait for half a minute, and then the session is idle for a while.
 const HALF_CLOSED: Duration = Duration::from_secs(60);
-/// What is held is told of at least so often by whoever lives.
+/// A live holder reports its hold at least this often.
 const RECENT: Duration = Duration::from_secs(2);
-/// Sessions that come and go: readers of a pool.
+/// The allowance for transient sessions: the readers of a pool.
 const SPARE_SESSIONS: i64 = 8;
-/// Listeners may grow by so much after the beginning: megabytes.
+/// How much a listener's memory may grow after warm-up, in megabytes.
 const GROWTH: f64 = 24.0;
-/// No table has more rows, but for the log: names that lived in one run are few.
+/// The row limit of every table but the log. A run uses few member names.
 const ROWS: i64 = 2_000;
 
-/// What to run.
+/// The parameters of a run.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// How long, all in all.
+    /// The total duration.
     pub length: Duration,
-    /// On which server.
+    /// The kind of server.
     pub store: Store,
-    /// Where the faults come from.
+    /// The seed of the faults.
     pub seed: u64,
     /// The program `pg_node`.
     pub program: PathBuf,
-    /// `pg_node` as another version built it: nodes take turns to run it.
+    /// A `pg_node` built from another version. Nodes take turns to run it.
     pub beside: Option<PathBuf>,
-    /// Whether each fault is told.
+    /// Whether each fault is printed.
     pub trace: bool,
 }
 
-/// What a run has shown.
+/// The result of a run.
 #[derive(Debug, Clone, Default)]
 pub struct Verdict {
-    /// What was found wrong. Empty: nothing.
+    /// The violations that were found.
     pub violations: Vec<String>,
-    /// What was looked at, and how it was.
+    /// The checks that were made, with their results.
     pub findings: Vec<String>,
 }
 
-/// Runs it; `tell` is given a line now and then.
+/// Runs the soak test, and passes progress lines to `tell`.
 ///
 /// # Errors
 /// When it cannot be run at all: no server, no program.
@@ -89,7 +89,7 @@ pub async fn run(plan: &Plan, tell: impl FnMut(&str)) -> io::Result<Verdict> {
     Ok(soak.verdict)
 }
 
-/// What ends a fault.
+/// The action that ends a fault.
 enum After {
     Start(usize),
     Resume(usize),
@@ -106,7 +106,7 @@ struct Soak<'a, T> {
     random: StdRng,
     books: Books,
     topics: BTreeMap<String, Messages>,
-    /// When each lease was last told to be held.
+    /// When each lease was last reported as held.
     recent: BTreeMap<String, Duration>,
     ready: BTreeSet<usize>,
     later: Vec<(Instant, After)>,
@@ -135,7 +135,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
         self.leave().await
     }
 
-    /// Lets faults happen until then. What listeners had in memory once all was warm.
+    /// Injects faults until `end`. Returns the listeners' memory use after warm-up.
     async fn under_faults(&mut self, end: Instant) -> io::Result<Vec<Option<f64>>> {
         let warm = Instant::now() + (end - Instant::now()) / 4;
         let mut memory = None;
@@ -161,7 +161,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
         Ok(memory.unwrap_or_else(|| self.memory()))
     }
 
-    /// Listens until then, and ends faults when they are due.
+    /// Handles the nodes' events until `until`, and ends faults when they are due.
     async fn listen(&mut self, until: Instant) -> io::Result<()> {
         loop {
             let due = self.later.iter().map(|(at, _)| *at).min().unwrap_or(until);
@@ -179,7 +179,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
         }
     }
 
-    /// Listens until something is so. False: it has not become so.
+    /// Handles events until the condition holds. Returns `false` on timeout.
     async fn listen_until(&mut self, is_so: impl Fn(&Self) -> bool) -> io::Result<bool> {
         let end = Instant::now() + PATIENCE;
         while !is_so(self) {
@@ -227,9 +227,10 @@ impl<T: FnMut(&str)> Soak<'_, T> {
                     self.violated(&format!("a durable subscriber was told: {}", event.text));
                 }
             }
-            // One who leaves gives up what it waits for.
+            // A node that is leaving aborts its pending calls.
             (Some("error"), ..) if self.fleet.nodes[index].is_ending => (),
-            // Begun amid a fault: it says so and ends, and whoever runs it starts it again.
+            // A node that starts during a fault reports the failure and exits. Restart it, as a
+            // supervisor would.
             (Some("failed"), ..)
                 if !self.ready.contains(&index) && is_out_of_reach(&event.text) =>
             {
@@ -244,7 +245,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
         }
     }
 
-    /// By chance; but the server restarts in every run.
+    /// Draws a random fault, but makes sure that the server restarts in every run.
     fn next_fault(&mut self, is_late: bool) -> Fault {
         let nodes = self.fleet.nodes.iter().enumerate();
         let proxied = nodes.filter(|(_, node)| node.proxy.is_some());
@@ -268,7 +269,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
         Ok(())
     }
 
-    /// Whether it could happen: a node may be down already.
+    /// Injects a fault. Returns whether that was possible: the node may be down already.
     async fn happens(&mut self, fault: Fault) -> io::Result<bool> {
         let after = |span: Duration| Instant::now() + span;
         match fault {
@@ -320,7 +321,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
     async fn end_fault(&mut self, after: After) -> io::Result<()> {
         match after {
             After::Start(index) => {
-                // What it said last comes first.
+                // Handle the old process's last output first.
                 while self.fleet.nodes[index].program.is_some() {
                     let program = self.fleet.nodes[index].program.as_mut();
                     let event = match program {
@@ -361,7 +362,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
         }
     }
 
-    /// Whether everything that somebody can hold was held a moment ago.
+    /// Whether every lease and shard was held recently.
     fn all_held(&self) -> bool {
         let since = now().saturating_sub(RECENT);
         let is_held = |name: &String| self.recent.get(name).is_some_and(|at| *at >= since);
@@ -373,7 +374,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
             .all(|name| is_held(&name))
     }
 
-    /// After the last fault all must be as at the beginning.
+    /// Checks that the fleet returns to its initial state after the last fault.
     async fn calm(&mut self, sessions: i64, memory: &[Option<f64>]) -> io::Result<()> {
         while !self.later.is_empty() {
             let last = self.later.iter().map(|(at, _)| *at).max();
@@ -414,7 +415,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
         }
     }
 
-    /// Waits for the sessions to be no more than this.
+    /// Waits until there are at most `most` sessions.
     async fn compare_sessions(&mut self, when: &str, most: i64) -> io::Result<()> {
         let end = Instant::now() + HALF_CLOSED;
         loop {
@@ -436,7 +437,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
         }
     }
 
-    /// Everybody leaves; then the log is read, and the tables are looked at.
+    /// Shuts all nodes down, then reads the log and checks the tables.
     async fn leave(&mut self) -> io::Result<()> {
         for node in &mut self.fleet.nodes {
             if node.listens() {
@@ -483,7 +484,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
         Ok(())
     }
 
-    /// Whoever comes later finds everything in the log.
+    /// Checks that a late subscriber finds every accepted message in the log.
     async fn read_log(&mut self) -> io::Result<()> {
         let mut reader = self.fleet.start_reader()?;
         let mut received = BTreeSet::new();
@@ -496,7 +497,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
                 {
                     received.insert(number);
                 }
-                // What was not answered may be there, too, in between.
+                // The log may also hold messages whose publish was never answered.
                 if received.len() as u64 >= accepted
                     && self.topics[DURABLE].lost_durably(&received).is_empty()
                 {
@@ -504,7 +505,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
                 }
             }
         };
-        // What is missing at the end of this is told below.
+        // Messages that are still missing after this are reported below.
         drop(timeout(PATIENCE, reading).await);
         for line in self.topics[DURABLE].lost_durably(&received) {
             self.violated(&format!("durable: {line}"));
@@ -540,7 +541,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
 
     async fn sessions(&self) -> i64 {
         let sessions = self.server.sessions().await;
-        // The server may be cut off just now; whoever compares asks again.
+        // The server may be unreachable just now. The comparison retries.
         sessions.unwrap_or(i64::MAX)
     }
 

@@ -1,4 +1,4 @@
-//! The server that the nodes share, and what it shows of itself.
+//! The server that the nodes share, and its statistics.
 
 mod postgres;
 mod redis;
@@ -11,7 +11,7 @@ use std::str::FromStr;
 use crate::servers::{Postgres, Redis, Stop};
 use postgres::Look;
 
-/// Where everything is: a schema, or a namespace.
+/// The name of the schema or namespace.
 const NAME: &str = "soak";
 
 /// Which store is soaked.
@@ -19,7 +19,7 @@ const NAME: &str = "soak";
 pub enum Store {
     /// A Postgres server.
     Postgres,
-    /// A Redis server that writes all to its disk before it answers.
+    /// A Redis server that syncs every write to disk before it answers.
     Redis,
 }
 
@@ -35,12 +35,12 @@ impl FromStr for Store {
     }
 }
 
-/// What becomes of messages.
+/// The delivery mode of messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Messages {
-    /// They are kept.
+    /// Messages are kept in a log.
     Durable,
-    /// They are heard by whoever listens.
+    /// Messages reach only the current subscribers.
     Live,
 }
 
@@ -86,8 +86,8 @@ impl Server {
             }
             Self::Redis(server) => {
                 let url = port.map_or_else(|| server.url(), |port| server.url_at(port));
-                // Nothing is granted for so long after each restart; and the log is long enough for the
-                // longest run: what is trimmed could not be told from what is lost.
+                // A short `max_ttl` shortens the quarantine after each restart. The log must hold
+                // the longest run, because trimmed messages would look like lost ones.
                 format!(
                     "{url}?namespace={NAME}&max_ttl_seconds=2&durable={is_durable}&log_entries=10000000"
                 )
@@ -106,7 +106,7 @@ impl Server {
         }
     }
 
-    /// Ends one of the nodes' connections: at that share of all.
+    /// Terminates one of the nodes' connections. The fraction `which` selects it.
     pub(super) async fn terminate(&self, which: f64) -> Result<(), String> {
         match self {
             Self::Postgres(server) => Look::at(&server.url()).await?.terminate(which).await,
@@ -141,8 +141,8 @@ impl Server {
         restarted.map_err(io::Error::other)
     }
 
-    /// Whether a reader of kept messages may be told of this gap after a restart. A Redis server that has
-    /// started again may have lost the last of its log, and cannot know.
+    /// Whether a durable subscriber may get this gap after a restart. A restarted Redis server may
+    /// have lost the tail of its log, and cannot know.
     pub(super) fn may_tell(&self, gap: &str) -> bool {
         matches!(self, Self::Redis(_)) && gap.ends_with("LogReset")
     }

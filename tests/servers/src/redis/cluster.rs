@@ -7,29 +7,30 @@ use crate::error::Error;
 use crate::port::Port;
 use crate::random;
 
-/// So many slots a cluster has.
+/// The number of hash slots in a cluster.
 const SLOTS: usize = 16_384;
 
-/// Nodes speak to each other at a port so much higher.
+/// The offset of the cluster bus port from the client port.
 const APART: u16 = 10_000;
 
-/// Both ports are to be below what systems give to outgoing connections.
+/// Keeps both ports below the ephemeral range.
 const HIGHEST: u16 = 22_000;
 
-/// So many ports are tried.
+/// How many ports are tried.
 const TRIES: usize = 200;
 
-/// What makes a server a node.
+/// The settings of a cluster node.
 const OF_NODES: &[(&str, &str)] = &[
     ("cluster-enabled", "yes"),
     ("cluster-config-file", "nodes.conf"),
     ("cluster-node-timeout", "2000"),
-    // On a busy machine an election may fail a few times: then a replica is not too old for the next one.
+    // On a busy machine an election may fail a few times. This keeps the replica eligible for the
+    // next one.
     ("cluster-replica-validity-factor", "0"),
 ];
 
-/// Starts a cluster of `count` primaries, with settings as in `redis.conf`, and waits until each of
-/// them says that all is well.
+/// Starts a cluster of `count` primaries, with settings as in `redis.conf`, and waits until each
+/// reports the cluster healthy.
 pub fn in_a_cluster(
     program: &RedisProgram,
     count: usize,
@@ -45,7 +46,7 @@ pub fn in_a_cluster(
         let mut command = vec!["CLUSTER", "ADDSLOTS"];
         command.extend(numbers.iter().map(String::as_str));
         node.ask(&command)?;
-        // Else two nodes could think that they have the same place in the order of events.
+        // Otherwise two nodes could have the same configuration epoch.
         node.ask(&["CLUSTER", "SET-CONFIG-EPOCH", &(at + 1).to_string()])?;
         nodes.push(node);
     }
@@ -53,8 +54,8 @@ pub fn in_a_cluster(
     Ok(nodes)
 }
 
-/// Starts one more node of a cluster, which follows one of its primaries and takes its place when that is gone; and waits
-/// until it has all, and each primary knows of it.
+/// Starts one more cluster node, as a replica that replaces `primary` if that fails. Waits until it
+/// has synchronised and every primary knows it.
 pub fn replica_in_a_cluster(primary: &Redis, settings: &[(&str, &str)]) -> Result<Redis, Error> {
     let mut node = Redis::prepare(&primary.program, Kind::Node, primary.password.clone())?;
     node.first_start(&[OF_NODES, settings].concat())?;
@@ -72,8 +73,9 @@ pub fn replica_in_a_cluster(primary: &Redis, settings: &[(&str, &str)]) -> Resul
         let said = talk.ask(&["CLUSTER", "INFO"])?.text();
         Ok(said.lines().any(|line| line == "cluster_state:ok"))
     })?;
-    // All of them vote for who follows a lost primary. It alone would tell the others of this one: those that it has not told by
-    // then answer no request for a vote, ever.
+    // All primaries vote on a fail-over, but only the replica's own primary would introduce it to
+    // them. Those that do not know the replica when its primary fails never answer its request for
+    // a vote.
     for port in ports_of_primaries(&node.ask(&["CLUSTER", "NODES"])?.text()) {
         let mut primary = Talk::to(&node.url_at(port))?;
         node.until("be known to all primaries", |_| {
@@ -84,7 +86,8 @@ pub fn replica_in_a_cluster(primary: &Redis, settings: &[(&str, &str)]) -> Resul
     Ok(node)
 }
 
-/// Of what `CLUSTER NODES` says: lines of id, `host:port@port`, flags, and the id of the node that it follows.
+/// Parses the primaries' ports from `CLUSTER NODES`. Each line has the id, `host:port@port`, the
+/// flags, and the id of the node's primary.
 fn ports_of_primaries(nodes: &str) -> Vec<u16> {
     let lines = nodes
         .lines()
@@ -107,12 +110,12 @@ fn has_flag(line: &[&str], flag: &str) -> bool {
     flags.split(',').any(|one| one == flag)
 }
 
-/// The slots of the node at a place, of so many.
+/// The slots of node `at` in a cluster of `count`.
 pub fn slots(at: usize, count: usize) -> RangeInclusive<usize> {
     SLOTS * at / count..=SLOTS * (at + 1) / count - 1
 }
 
-/// Makes them know each other.
+/// Introduces the nodes to each other.
 fn meet(nodes: &[Redis]) -> Result<(), Error> {
     let Some((first, others)) = nodes.split_first() else {
         return Ok(());
@@ -132,7 +135,7 @@ fn meet(nodes: &[Redis]) -> Result<(), Error> {
     Ok(())
 }
 
-/// A port for clients, and the one where the node then speaks to other nodes.
+/// Reserves a client port and the matching cluster bus port.
 pub(super) fn free_ports() -> Result<(Port, Port), Error> {
     for _ in 0..TRIES {
         let port = Port::free()?;

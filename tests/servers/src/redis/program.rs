@@ -10,7 +10,7 @@ use crate::programs;
 /// The oldest version that we support.
 pub const OLDEST: (u32, u32) = (6, 2);
 
-/// What the program is called, the preferred name first.
+/// The program's names, the preferred one first.
 const NAMES: &[&str] = &["redis-server", "valkey-server"];
 
 /// Where packages put it, besides the search path.
@@ -24,7 +24,7 @@ const PLACES: &[&str] = &[
     "/snap/bin",
 ];
 
-/// Since this version, tests that need `DEBUG` must ask for it.
+/// From this version on, `DEBUG` must be enabled explicitly.
 const DEBUG_IS_ASKED_FOR: (u32, u32) = (7, 0);
 
 /// A server's program.
@@ -36,8 +36,8 @@ pub struct RedisProgram {
 }
 
 impl RedisProgram {
-    /// That in the directory which [`REDIS_BIN`](crate::REDIS_BIN) names; else the first that is
-    /// recent enough on the search path, or at the places where packages put it.
+    /// Finds the program: in the directory that [`REDIS_BIN`](crate::REDIS_BIN) names, else the
+    /// first recent enough one on the search path or in the usual install locations.
     pub fn find() -> Result<Self, Error> {
         if !cfg!(unix) {
             let text = "private servers are started on Unix only";
@@ -61,7 +61,7 @@ impl RedisProgram {
         Err(Error::Missing(complaints.join("; ")))
     }
 
-    /// That in a directory.
+    /// The program in `directory`.
     pub fn in_directory(directory: &Path) -> Result<Self, Error> {
         let mut paths = NAMES.iter().map(|name| directory.join(name));
         let Some(path) = paths.find(|path| path.is_file()) else {
@@ -71,7 +71,8 @@ impl RedisProgram {
         Self::at(&path)
     }
 
-    /// This one. A link is not followed: the program looks at its own name to know what it is.
+    /// The program at `path`. A symlink is not resolved, because the program's name determines its
+    /// mode.
     pub fn at(path: &Path) -> Result<Self, Error> {
         let said = programs::run(Command::new(path).arg("--version"))?;
         match version(&said) {
@@ -89,7 +90,7 @@ impl RedisProgram {
         }
     }
 
-    /// Where it is.
+    /// The path of the program.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -104,12 +105,12 @@ impl RedisProgram {
         self.version
     }
 
-    /// What it calls itself.
+    /// The product name.
     pub fn name(&self) -> &'static str {
         if self.valkey { "Valkey" } else { "Redis" }
     }
 
-    /// What one of this version is to be started with besides.
+    /// The additional settings that this version needs.
     pub(super) fn own_settings(&self) -> &'static [(&'static str, &'static str)] {
         if self.version >= DEBUG_IS_ASKED_FOR {
             &[("enable-debug-command", "yes")]
@@ -119,7 +120,7 @@ impl RedisProgram {
     }
 }
 
-/// The version in what a server says of itself: `Redis server v=7.0.15 sha=…`.
+/// Parses the version from output such as `Redis server v=7.0.15 sha=…`.
 fn version(said: &str) -> Option<(u32, u32)> {
     let (_, rest) = said.split_once(" v=")?;
     let mut parts = rest.split(|letter: char| !letter.is_ascii_digit());

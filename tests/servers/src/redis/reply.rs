@@ -1,15 +1,15 @@
-//! What a server answers, read from a stream (RESP2).
+//! Parses a server's replies from a stream (RESP2).
 
 use std::io::{self, BufRead, ErrorKind};
 
 /// An answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// There is nothing.
+    /// A null reply.
     Nil,
-    /// A word of the protocol's own, such as `OK`.
+    /// A status reply, such as `OK`.
     Status(String),
-    /// A refusal.
+    /// An error reply.
     Error(String),
     /// A number.
     Number(i64),
@@ -20,7 +20,7 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// Reads one, whole.
+    /// Reads one complete reply.
     pub fn read(from: &mut impl BufRead) -> io::Result<Self> {
         let mut line = String::new();
         from.read_line(&mut line)?;
@@ -52,7 +52,7 @@ impl Reply {
         }
     }
 
-    /// Its text, or nothing where it has none.
+    /// Its text, or an empty string if it has none.
     pub fn text(&self) -> String {
         match self {
             Self::Nil | Self::List(_) => String::new(),
@@ -62,7 +62,7 @@ impl Reply {
         }
     }
 
-    /// What it lists; nothing where it is no list.
+    /// Its elements, or an empty slice if it is not a list.
     pub fn list(&self) -> &[Self] {
         match self {
             Self::List(replies) => replies,

@@ -1,13 +1,13 @@
-//! A Sentinel: it promotes a replica when enough of its kind see the primary gone.
+//! A Sentinel, which promotes a replica when enough Sentinels consider the primary down.
 
 use super::{Kind, Redis};
 use crate::error::Error;
 
-/// What the primary is called, as clients ask for it.
+/// The name by which clients ask for the primary.
 pub const SENTINEL_NAME: &str = "coordinator";
 
-/// Starts one that watches a primary. So many of them must agree that it is gone, and so many
-/// milliseconds it must have been silent. It asks no password.
+/// Starts a Sentinel that monitors `primary`. It fails over when `quorum` Sentinels agree that the
+/// primary has been silent for `silent_ms`. It requires no password.
 pub fn sentinel(primary: &Redis, quorum: u32, silent_ms: u32) -> Result<Redis, Error> {
     let mut server = Redis::prepare(&primary.program, Kind::Sentinel, String::new())?;
     let monitor = format!(
@@ -26,9 +26,9 @@ pub fn sentinel(primary: &Redis, quorum: u32, silent_ms: u32) -> Result<Redis, E
         .map(|line| ("sentinel", line.as_str()))
         .collect();
     server.first_start(&settings)?;
-    // They look at servers and at each other every ten seconds, and tell of themselves every two.
-    // What has no such command (before 7.0) takes its time. Four periods of publishing must be well
-    // over the second in which a Sentinel sees its promotion done: after them the others undo it.
+    // Speed up the defaults, which poll every ten seconds and publish every two. Versions before
+    // 7.0 lack this command and stay slow. Four publish periods must be well over the second that a
+    // Sentinel needs to see its promotion complete, because after them the others undo it.
     let hurry = ["info-period", "500", "publish-period", "750"];
     server
         .talk()?

@@ -1,5 +1,4 @@
-//! A connection that runs commands, one after the other: enough to set servers up and to look at
-//! them, without a client's crates.
+//! A minimal sequential connection, enough to set up and inspect servers without a client crate.
 
 use std::io::{BufReader, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -20,7 +19,7 @@ pub struct Talk {
 
 impl Talk {
     /// Connects to `redis://user:password@host:port/database`, of which all but the host may be
-    /// missing. What is behind a `?` is for other clients.
+    /// missing. A query string is ignored.
     pub fn to(url: &str) -> Result<Self, Error> {
         let place = Place::read(url)?;
         let doing = || format!("connect to {}:{}", place.host, place.port);
@@ -54,7 +53,7 @@ impl Talk {
         }
     }
 
-    /// Runs one command, whose refusal is an answer as well.
+    /// Runs one command, and returns an error reply like any other.
     pub fn try_ask(&mut self, command: &[&str]) -> Result<Reply, Error> {
         let doing = || format!("run {}", command.first().copied().unwrap_or_default());
         let sent = self.stream.get_mut().write_all(&request(command));
@@ -62,7 +61,7 @@ impl Talk {
         Reply::read(&mut self.stream).map_err(Error::io(doing()))
     }
 
-    /// What `INFO` says of something.
+    /// The value of one field of `INFO`.
     pub fn info(&mut self, section: &str, name: &str) -> Result<Option<String>, Error> {
         let text = self.ask(&["INFO", section])?.text();
         let mut pairs = text.lines().filter_map(|line| line.split_once(':'));
@@ -79,7 +78,7 @@ fn request(command: &[&str]) -> Vec<u8> {
     bytes
 }
 
-/// What a URL says.
+/// The parts of a URL.
 #[derive(Debug, PartialEq, Eq)]
 struct Place<'a> {
     user: &'a str,

@@ -1,5 +1,5 @@
-//! Effects in Redis: of events, and how far they have come, in one step that only the owner of the
-//! shard can take.
+//! Effects in Redis. The effects of events and the position are written in one step, which only the
+//! shard's owner can take.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,9 +12,9 @@ use coordinator_tests::effects::{EVENTS, Effect, key};
 use crate::order::Order;
 use crate::{say, shards};
 
-/// Runs the shards that are this node's, and applies the events of each, a few at a time, to the hash
-/// that the setting `to` names. Other settings: `store`, the URL of the application's own way to the
-/// server; `drain`.
+/// Runs this node's shards, and applies the events of each, a few at a time, to the hash that the
+/// setting `to` names. Other settings: `store`, the URL of the application's own connection;
+/// `drain`.
 pub(crate) async fn run(node: Node, order: Order) -> Result<(), BoxError> {
     let store = order.text("store").ok_or("`effects` in which `store`?")?;
     let target = Target {
@@ -42,7 +42,7 @@ struct Target {
 async fn apply(shard: OwnedShard, target: Target) -> Result<(), BoxError> {
     let number = shard.id().get();
     say(format_args!("applies {number}"));
-    // This claims: from here on nobody who owned it before changes what is read next.
+    // Loading claims the shard, so no former owner can change the data that is read next.
     let mut reached: u64 = shard.load().await?.unwrap_or(0);
     let mut effects = target.read().await?;
     while reached < EVENTS && shard.tick(Duration::from_millis(15)).await {
@@ -64,7 +64,7 @@ async fn apply(shard: OwnedShard, target: Target) -> Result<(), BoxError> {
 }
 
 impl Target {
-    /// All effects that there are.
+    /// Reads all effects.
     async fn read(&self) -> Result<BTreeMap<String, Effect>, BoxError> {
         let (url, hash) = (self.url.clone(), self.hash.clone());
         let read = move || Talk::to(&url)?.ask(&["HGETALL", &hash]);

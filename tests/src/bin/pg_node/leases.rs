@@ -41,8 +41,9 @@ pub(crate) async fn lead(
     }
 }
 
-/// Takes the lock, and holds it until told to end or until it is lost; settings: `ttl`, `every`, and
-/// `for`: gives it back after so long, and takes it again after as long, until told to end.
+/// Takes the lock, and holds it until told to end or until it is lost; settings: `ttl`, `every`,
+/// and `for`: releases it after that time, and takes it again after the same time, until told to
+/// end.
 pub(crate) async fn hold(
     node: Node,
     order: Order,
@@ -58,7 +59,7 @@ pub(crate) async fn hold(
     }
 }
 
-/// Whether it was neither told to end nor shut down.
+/// Holds the lock once. Returns `false` if it was told to end or the node shut down.
 async fn hold_once(
     node: &Node,
     order: &Order,
@@ -76,7 +77,7 @@ async fn hold_once(
     let reign = reign(name, guard.view(), order)?;
     let work = async {
         match turn {
-            // A turn that is over ends as if it had been asked for.
+            // An expired turn ends like a requested release.
             Some(turn) => drop(timeout(turn, reign).await),
             None => reign.await,
         }
@@ -153,7 +154,7 @@ fn told_of(name: &str, released: Result<(), ReleaseError>) {
     };
 }
 
-/// Why work ended that was not lost.
+/// Why work ended without losing its lease.
 enum Ending {
     /// `resign`.
     Asked,
@@ -163,7 +164,7 @@ enum Ending {
     Drained,
 }
 
-/// What may end the work beside its loss.
+/// The signals that may end the work, other than the loss of its lease.
 struct Ends<'a, D> {
     node: Node,
     end: &'a mut oneshot::Receiver<()>,
@@ -180,7 +181,8 @@ impl<'a, D: Future<Output = ()>> Ends<'a, D> {
         }
     }
 
-    /// Works until something ends it; `None`: the lease was lost. The work is gone when this returns.
+    /// Runs the work until something ends it. `None` means that the lease was lost. The work has
+    /// been dropped when this returns.
     async fn wait(self, work: impl Future<Output = ()>) -> Option<Ending> {
         tokio::select! {
             biased;

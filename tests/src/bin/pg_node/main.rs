@@ -1,8 +1,8 @@
 //! A node as a process of its own, for tests that kill, suspend and cut off processes, and for
 //! measurements.
 //!
-//! It prints one line for each event, with its moment on a clock that all processes share, and takes
-//! orders on its input, one a line; those on its command line come first.
+//! It prints one line for each event, with a timestamp from a clock that all processes share. It
+//! reads orders from its input, one per line, after those on its command line.
 //!
 //! | order | what it does, and says |
 //! |---|---|
@@ -19,11 +19,12 @@
 //! | `members` | `members`, and all their names, at each change |
 //! | `quit` | shuts the node down: `down` |
 //!
-//! Settings follow an order as `word=value`. Spans are milliseconds.
+//! Settings follow an order as `word=value`. Durations are in milliseconds.
 //!
-//! `elected NAME TOKEN LEFT` and `acts NAME TOKEN LEFT` say that at that moment it trusted to hold
-//! NAME under TOKEN, and to do so for LEFT more nanoseconds. `stopped NAME TOKEN` says that it acts no
-//! more, and `paused NAME TOKEN` that it may not act at that moment, because the store may have taken it for dead.
+//! `elected NAME TOKEN LEFT` and `acts NAME TOKEN LEFT` mean that at that moment it trusted its
+//! hold of NAME under TOKEN, for LEFT more nanoseconds. `stopped NAME TOKEN` means that it has
+//! stopped acting. `paused NAME TOKEN` means that it may not act at that moment, because the store
+//! may consider it dead.
 
 #![allow(
     clippy::print_stderr,
@@ -120,10 +121,10 @@ async fn run(options: Options) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// What is under way.
+/// The orders that are running.
 struct Work {
     node: Node,
-    /// Ends what bears a name.
+    /// The stop signal of each named election or lock.
     ends: BTreeMap<String, oneshot::Sender<()>>,
     tasks: JoinSet<()>,
 }
@@ -154,7 +155,7 @@ impl Work {
         Ok(())
     }
 
-    /// Ends when `resign` says so.
+    /// A signal that fires when `resign` names this election or lock.
     fn end_of(&mut self, name: &str) -> oneshot::Receiver<()> {
         let (end, ended) = oneshot::channel();
         self.ends.insert(name.to_owned(), end);
@@ -170,8 +171,8 @@ impl Work {
     }
 }
 
-/// The orders of the command line, and then those of the input. Its end is none: whoever has started
-/// this may have closed it.
+/// The orders from the command line, then those from the input. The end of the input is not an
+/// order, because the parent may simply have closed it.
 fn orders(first: Vec<String>) -> mpsc::UnboundedReceiver<String> {
     let (sender, orders) = mpsc::unbounded_channel();
     let send = move |line| sender.send(line).is_ok();
@@ -201,7 +202,7 @@ async fn members(node: Node) -> Result<(), BoxError> {
     }
 }
 
-/// Tells the test. It may be gone: then this process is about to be ended, too.
+/// Reports to the test. If the test is gone, this process is about to be killed too.
 fn say(text: impl Display) -> bool {
     report(text).is_ok()
 }

@@ -8,12 +8,13 @@ use tokio::time::{Interval, interval};
 use crate::order::Order;
 use crate::{chain, say};
 
-/// So many messages are under way at most.
+/// The most messages in flight.
 const IN_FLIGHT: usize = 256;
 
-/// Publishes numbers; settings: `from`, the first; `size`, the bytes of each; `every`, the pause
-/// between two; `each=1` to be told of each. Says `published TOPIC NUMBER OUTCOME` of those that fail,
-/// `accepted TOPIC NUMBER` of the others if it is to, and `published TOPIC` at the end.
+/// Publishes numbers. Settings: `from`, the first number; `size`, the bytes of each; `every`, the
+/// pause between two; `each=1` to report each one. Prints `published TOPIC NUMBER OUTCOME` for
+/// failures, `accepted TOPIC NUMBER` for the others if `each` is set, and `published TOPIC` at the
+/// end.
 pub(crate) async fn publish(node: Node, order: Order) -> Result<(), BoxError> {
     let topic = Topic::<Bytes>::named(order.subject()?.to_owned());
     let first: u64 = order.number("from")?.unwrap_or(0);
@@ -27,11 +28,12 @@ pub(crate) async fn publish(node: Node, order: Order) -> Result<(), BoxError> {
     let mut numbers = first..first + count;
     let mut draining = std::pin::pin!(node.draining());
     loop {
-        // In turns, so that each is told of when it is known, and none waits for another's pace.
+        // Interleave sends and outcomes, so that an outcome is reported at once and does not wait
+        // for the pace.
         let outcome = tokio::select! {
             biased;
             Some(outcome) = under_way.next() => outcome,
-            // What is under way still leaves.
+            // Messages in flight are still sent.
             () = &mut draining, if !numbers.is_empty() => {
                 numbers = 0..0;
                 continue;
@@ -59,14 +61,14 @@ pub(crate) async fn publish(node: Node, order: Order) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// When the next one may leave.
+/// Waits until the next message may be sent.
 async fn due(pace: &mut Option<Interval>) {
     if let Some(pace) = pace {
         pace.tick().await;
     }
 }
 
-/// A number, filled up to a size.
+/// A number, padded to `size`.
 fn payload(number: u64, size: usize) -> Bytes {
     let number = number.to_string();
     let filling = ".".repeat(size.saturating_sub(number.len()));

@@ -27,18 +27,18 @@ impl Order {
         order
     }
 
-    /// What to do.
+    /// The first word: the command.
     pub(crate) fn verb(&self) -> &str {
         self.words.first().map_or("", String::as_str)
     }
 
-    /// To what.
+    /// The second word: the name that the command applies to.
     pub(crate) fn subject(&self) -> Result<&str, BoxError> {
         let subject = self.words.get(1).map(String::as_str);
         subject.ok_or_else(|| format!("`{}` of what?", self.verb()).into())
     }
 
-    /// The number behind the subject.
+    /// The number after the subject.
     pub(crate) fn count<T: FromStr>(&self) -> Result<T, BoxError> {
         let count = self.words.get(2).and_then(|word| word.parse().ok());
         count.ok_or_else(|| format!("`{}` how many?", self.verb()).into())

@@ -1,5 +1,5 @@
-//! Projections: the effects of events, and how far they have come, in one transaction of the
-//! application's own.
+//! Projections: the effects of events and the position are written in one transaction of the
+//! application.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! One hold of a lease, and what is said of it.
+//! One hold of a lease, and the reports about it.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use coordinator_tests::servers::process::{now, report_at};
 
 use crate::say;
 
-/// While it lives this process may act. Its end is told.
+/// This process may act while the value exists. Dropping it reports the end.
 pub(crate) struct Reign {
     name: String,
     token: FencingToken,
@@ -16,7 +16,7 @@ pub(crate) struct Reign {
 }
 
 impl Reign {
-    /// Begins with a lease that has just been had. `None`: it is lost already.
+    /// Begins with a lease that was just acquired. Returns `None` if it is already lost.
     pub(crate) fn begin(name: &str, view: LeaseView) -> Option<Self> {
         let name = name.to_owned();
         let token = view.token().ok()?;
@@ -25,13 +25,14 @@ impl Reign {
         Some(reign)
     }
 
-    /// Does what a holder does, if it may.
+    /// Reports an action, if the lease is trusted.
     pub(crate) fn act(&self) {
         self.tell("acts");
     }
 
-    /// Says whether it trusts. If it does, with a moment read *before* it asked: that it trusted at a later one shows that it did at this
-    /// one, unless a pause has ended in between. If it is paused, with one read *afterwards*: it may have trusted until then.
+    /// Reports whether the lease is trusted. If it is, the timestamp is read *before* the check:
+    /// trust at a later moment implies trust at this one, unless a pause ended in between. If it is
+    /// paused, the timestamp is read *afterwards*, because it may have been trusted until then.
     fn tell(&self, verb: &str) {
         let at = now();
         let told = match self.view.token() {
@@ -50,7 +51,8 @@ impl Reign {
         drop(told);
     }
 
-    /// Acts every so often until the lease is lost, which is told; makes progress by it, or none.
+    /// Acts at intervals of `every` until the lease is lost, and reports the loss. With `progress`,
+    /// each action also signals progress.
     pub(crate) async fn act_until_lost(&self, every: Duration, progress: bool) {
         let mut ticks = tokio::time::interval(every);
         let lost = self.view.lost();

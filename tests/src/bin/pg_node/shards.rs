@@ -10,7 +10,7 @@ use crate::reign::Reign;
 /// How often the owner of a shard acts.
 const EVERY: Duration = Duration::from_millis(20);
 
-/// How the work on a shard goes.
+/// The timing of the work on a shard.
 #[derive(Debug, Clone)]
 struct Pace {
     keyspace: String,
@@ -32,7 +32,7 @@ pub(crate) async fn run(node: Node, order: Order) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// How the keyspace of an order is served.
+/// The shard configuration of an order.
 pub(crate) fn config(order: &Order) -> Result<ShardConfig, BoxError> {
     let drain = order.span("drain")?.unwrap_or(Duration::from_secs(2));
     let config = ShardConfig::new(order.subject()?, order.count()?);

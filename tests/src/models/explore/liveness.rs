@@ -1,22 +1,22 @@
 //! Whether good states are always reached, and how soon.
 //!
-//! Take the good states away. If what is left has no cycle, then every run, however unlucky, comes
-//! to a good state again; and the longest way through what is left is the longest time without one.
-//! No fairness is assumed but what the model's own actions say: time does not pass over what is due.
+//! Remove the good states. If the remaining graph has no cycle, every run reaches a good state
+//! again, and the longest remaining path is the longest time without one. The only fairness assumed
+//! is in the model's own actions: time does not advance while something is due.
 
 use super::{Counterexample, Graph, Model};
 
-/// What is known of the time from a state to the next good one.
+/// The time from a state to the next good one, as far as it is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Wait {
     Unknown,
-    /// On the way that is walked at the moment: met again, it is a cycle.
+    /// On the current path. Reaching it again means a cycle.
     Walked,
-    /// At most so many units.
+    /// At most this many units.
     Units(u16),
 }
 
-/// A state on the way, and what was found of its steps so far.
+/// A state on the current path, with the result of its steps so far.
 struct Stop {
     state: u32,
     step: usize,
@@ -40,7 +40,7 @@ impl Graph {
         Ok(longest)
     }
 
-    /// Walks all ways from `start` that meet no good state, depth first.
+    /// Walks, depth first, all paths from `start` that contain no good state.
     fn walk(&self, start: u32, waits: &mut [Wait]) -> Result<u16, Way> {
         let mut way = vec![Stop::at(start)];
         waits[start as usize] = Wait::Walked;
@@ -84,7 +84,7 @@ impl Stop {
         }
     }
 
-    /// The step at hand leads to a state from which it takes so many units more.
+    /// Records that the current step leads to a state that needs `units` more.
     fn take(&mut self, graph: &Graph, units: u16) {
         let (_, passes) = graph.steps_of(self.state)[self.step];
         self.longest = self.longest.max(units.saturating_add(passes));
@@ -92,7 +92,7 @@ impl Stop {
     }
 }
 
-/// A cycle: where it begins, and the steps once around.
+/// A cycle: its first state and its steps.
 struct Way {
     from: u32,
     steps: Vec<u16>,

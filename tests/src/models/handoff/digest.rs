@@ -1,4 +1,4 @@
-//! What of a state decides how it goes on.
+//! The digest: the parts of a state that determine its future.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -10,7 +10,7 @@ use super::{State, TTL};
 use crate::models::clock::{UNIT, moment};
 use crate::models::outline::{Look, Outline, Scale};
 
-/// So many classes of numbers are only compared with each other.
+/// How many classes of numbers matter only by their order.
 const RANKED: usize = 3;
 
 impl State {
@@ -68,7 +68,7 @@ impl State {
         outline.write(look, out);
     }
 
-    /// All that decides and is no machine's.
+    /// The relevant state outside the machines.
     fn facts(&self) -> impl Debug {
         let nodes: Vec<_> = self.nodes.iter().map(|node| self.facts_of(node)).collect();
         (self.faults, self.leader, self.dark, nodes)

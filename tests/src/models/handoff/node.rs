@@ -18,7 +18,8 @@ use super::{BEAT, DRAIN, SHARDS, TTL, WINDOW, keyspace};
 use crate::models::clock::{moment, span};
 use crate::models::outline::{Fork, Outline, Outlined};
 
-/// What stands before numbers that are only compared with each other, then before those of requests.
+/// The `Debug` prefixes of relative numbers: first those that matter only by their order, then
+/// request numbers.
 pub(super) const RELATIVE: &[&str] = &[
     "Epoch(",
     "Incarnation(",
@@ -45,25 +46,25 @@ impl Fork for Planner {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Run {
     Running,
-    /// It finishes when it likes.
+    /// It may finish at any time.
     Draining,
-    /// It is dropped: it does nothing more, and is gone before time passes.
+    /// It was dropped: it does nothing more, and ends before time advances.
     Cancelled,
 }
 
-/// What a planner asks of the store.
+/// A planner's request to the store.
 #[derive(Debug, Clone)]
 pub(super) struct Ask {
     pub(super) action: Rc<PlannerAction>,
     pub(super) outline: Rc<Outline>,
-    /// What the planner had been told of the members by then.
+    /// The planner's view of the members when it sent the request.
     pub(super) snapshot: Arc<Snapshot>,
 }
 
 impl Ask {
     fn new(action: PlannerAction, snapshot: Arc<Snapshot>) -> Self {
         let outline = if let PlannerAction::Swap(swap) = &action {
-            // Its bytes hold numbers that are told apart only when they are read.
+            // Decode the document, because the outline cannot recognise the numbers in its bytes.
             let document = Document::decode(Epoch::default(), &swap.document);
             let terms = (swap.token, swap.expected, swap.floor, &swap.ended);
             Outline::of(&(terms, document.ok()), RELATIVE)
@@ -78,33 +79,33 @@ impl Ask {
     }
 }
 
-/// What a shard runner has read.
+/// The result of a shard runner's last read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Read {
     /// Nothing yet.
     Never,
-    /// The document of this epoch; or that there was none.
+    /// The document of this epoch, or `None` if there was none.
     Seen(Option<Epoch>),
 }
 
-/// A process that runs.
+/// A running process.
 #[derive(Debug, Clone)]
 pub(super) struct Process {
     pub(super) runner: Outlined<ShardRunner>,
     pub(super) planner: Outlined<Planner>,
-    /// The present life, and when trust in it ends.
+    /// The current incarnation, and when trust in it ends.
     pub(super) life: Option<(Incarnation, u32)>,
     pub(super) beat_at: u32,
-    /// What was read last under this life.
+    /// The last read in this incarnation.
     pub(super) read: Read,
     pub(super) runs: BTreeMap<(ShardId, Epoch), Run>,
     pub(super) asleep: bool,
-    /// What the planner has asked, and was not answered yet.
+    /// The planner's unanswered requests.
     pub(super) asks: Vec<Ask>,
     pub(super) requests: u64,
-    /// What the planner was last told of the members.
+    /// The planner's latest view of the members.
     snapshot: Arc<Snapshot>,
-    /// Which of its reads of the members is the newest.
+    /// The request number of its newest read of the members.
     reading: u64,
 }
 
@@ -119,7 +120,7 @@ pub(super) struct Node {
     pub(super) deaf: bool,
     /// It cannot read the document before time passes.
     pub(super) blind: bool,
-    /// For how long the store has not heard of it.
+    /// The time since the store last heard from it.
     pub(super) away: u32,
 }
 
@@ -156,7 +157,7 @@ impl Process {
         }
     }
 
-    /// Whether what it runs is trusted.
+    /// Whether its work is trusted.
     pub(super) fn is_trusted(&self, now: u32) -> bool {
         self.life.is_some_and(|(_, until)| now < until)
     }
@@ -183,7 +184,7 @@ impl Process {
         Ok(self.runner.machine().check(moment(now))?)
     }
 
-    /// Feeds the planner. Whether it gives its lease back.
+    /// Feeds an event to the planner. Returns whether it releases its lease.
     pub(super) fn plan(&mut self, now: u32, event: PlannerEvent) -> bool {
         if let PlannerEvent::SnapshotAnswered {
             request,
@@ -265,7 +266,7 @@ impl Node {
         process.keep(now, ShardRunnerEvent::Read { document, under })
     }
 
-    /// A shard's work is gone.
+    /// Ends a shard's work.
     pub(super) fn end(&mut self, now: u32, run: usize) -> Result<(), String> {
         let Some(process) = &mut self.process else {
             return Ok(());
@@ -277,7 +278,7 @@ impl Node {
         process.keep(now, ShardRunnerEvent::Ended { shard, token })
     }
 
-    /// Whatever the clock makes due. Whether the planner gives its lease back.
+    /// Runs everything that is due by the clock. Returns whether the planner releases its lease.
     pub(super) fn settle(&mut self, now: u32, store: &mut Outlined<Store>) -> Result<bool, String> {
         let connected = self.is_connected();
         let Some(process) = self.process.as_mut().filter(|process| !process.asleep) else {

@@ -1,4 +1,4 @@
-//! What planners ask of the store, and what becomes of it.
+//! Handles the planners' requests to the store.
 
 use std::sync::Arc;
 
@@ -69,7 +69,8 @@ impl State {
         }))
     }
 
-    /// S2: what is stored may follow what was there, by what its planner knew.
+    /// S2: the stored document must be a legal successor of the previous one, given what its
+    /// planner knew.
     pub(super) fn swap(
         &mut self,
         swap: &PlannedSwap,
@@ -107,7 +108,7 @@ impl State {
     }
 }
 
-/// The answer to a request that came to nothing.
+/// The reply to a failed request.
 fn failed(action: &PlannerAction, kind: ErrorKind) -> Option<PlannerEvent> {
     Some(match action {
         PlannerAction::Lead { request, .. } => PlannerEvent::LeadAnswered {

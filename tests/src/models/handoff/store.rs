@@ -1,4 +1,4 @@
-//! The contracts of members and of assignments, in their plainest form.
+//! A minimal implementation of the membership and assignment contracts.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +15,7 @@ use super::{Defect, TTL, keyspace};
 use crate::models::clock::span;
 use crate::models::outline::Fork;
 
-/// After so many units nobody asks how long ago a life ended.
+/// After this many units, the time since an incarnation ended no longer matters.
 const LONG_AGO: u32 = 2 * TTL;
 
 #[derive(Debug, Clone)]
@@ -26,8 +26,8 @@ struct Record {
     report: KeyspaceReport,
 }
 
-/// What the store remembers. That its numbers rise through a loss of memory is the work of wall
-/// time (K1).
+/// The store's data. Its counters keep rising across a data loss, which a real store achieves
+/// through wall time (K1).
 #[derive(Clone)]
 pub(super) struct Store {
     defect: Option<Defect>,
@@ -41,7 +41,7 @@ pub(super) struct Store {
     silent_until: Moment,
 }
 
-/// What of it makes a difference.
+/// Prints only the fields that affect behaviour.
 impl fmt::Debug for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Store")
@@ -73,7 +73,7 @@ impl Store {
         }
     }
 
-    /// The memory is gone.
+    /// Loses all data.
     pub(super) fn forget(&mut self, now: Moment) {
         self.document = None;
         self.bytes = None;
@@ -82,12 +82,12 @@ impl Store {
         self.silent_until = now + span(TTL);
     }
 
-    /// Whether there is something that nobody can ask for any more.
+    /// Whether there are records that can no longer be requested.
     pub(super) fn is_untidy(&self, now: Moment) -> bool {
         self.members.iter().any(|member| self.is_stale(now, member))
     }
 
-    /// What nobody can ask for any more is gone.
+    /// Removes the records that can no longer be requested.
     pub(super) fn tidy(&mut self, now: Moment) {
         let stale: Vec<MemberLife> = (self.members.iter())
             .filter(|member| self.is_stale(now, *member))
@@ -107,7 +107,7 @@ impl Store {
         !named && ended.is_some_and(|(at, _)| now >= at + span(LONG_AGO))
     }
 
-    /// Begins a life; `None` while another one of the name lasts.
+    /// Begins an incarnation. Returns `None` while another one of the same id is live.
     pub(super) fn join(&mut self, now: Moment, id: &MemberId) -> Option<Incarnation> {
         let lives: Vec<MemberLife> = self
             .members
@@ -135,7 +135,7 @@ impl Store {
         Some(incarnation)
     }
 
-    /// Whether the life goes on.
+    /// Returns whether the incarnation is still live.
     pub(super) fn heartbeat(
         &mut self,
         now: Moment,
@@ -187,7 +187,7 @@ impl Store {
         PlannerFence::Led(self.bytes.clone())
     }
 
-    /// Stores the document that `swap` holds, if all is as its planner thinks.
+    /// Stores the document in `swap` if its planner's assumptions hold.
     pub(super) fn swap(&mut self, now: Moment, swap: &PlannedSwap) -> Result<Swapped, ErrorKind> {
         let unchecked = self.defect == Some(Defect::UncheckedSwap);
         if swap.token < self.planner && !unchecked {
@@ -261,7 +261,7 @@ impl Store {
         self.members.get(life).is_some_and(live)
     }
 
-    /// Makes a tombstone of a life that is due.
+    /// Turns an expired incarnation into a tombstone.
     fn end(&mut self, now: Moment, life: &MemberLife) {
         if let Some(record) = self.members.get_mut(life)
             && record.ended.is_none()

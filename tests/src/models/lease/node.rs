@@ -1,4 +1,4 @@
-//! A member: the machine of a campaign, the driver around it, and its requests under way.
+//! A member: its campaign machine, the driver around it, and its requests in flight.
 
 use coordinator_core::machine::lease::{Action, Config, Event, Lease, Patience};
 use coordinator_core::trust::LeaseTiming;
@@ -11,35 +11,35 @@ use super::{Defect, LINGER, MARGIN, TTL};
 use crate::models::clock::{moment, span};
 use crate::models::outline::{Fork, Outlined};
 
-/// Where a request is, or its answer.
+/// The location of a request or its reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Place {
-    /// On the way, and at the store before time passes.
+    /// In flight. It reaches the store before time advances.
     Prompt,
-    /// On the way for who knows how long.
+    /// In flight with an arbitrary delay.
     Slow,
-    /// Answered; and the answer is on the way for who knows how long.
+    /// Handled. The reply is in flight with an arbitrary delay.
     Back(Event),
-    /// Nowhere.
+    /// Lost in the network.
     Lost,
 }
 
 /// One request.
 #[derive(Debug, Clone)]
 pub(super) struct Call {
-    /// Of which of the node's attempts.
+    /// The node's attempt that sent it.
     pub(super) attempt: u32,
     pub(super) request: u64,
     pub(super) ask: Ask,
     pub(super) place: Place,
-    /// When the driver stops waiting; `None`: it has.
+    /// When the driver stops waiting, or `None` if it has stopped.
     pub(super) deadline: Option<Moment>,
     /// When it was sent.
     pub(super) since: u32,
 }
 
-/// A machine's generator is always as new: so chance is the same everywhere, and at the grain of a
-/// unit it makes no difference.
+/// A fork gets a fresh generator, so every machine draws the same numbers. At the resolution of a
+/// unit they make no difference.
 impl Fork for Lease {
     fn fork(&self) -> Self {
         self.fork(chance())
@@ -50,8 +50,8 @@ fn chance() -> StdRng {
     StdRng::seed_from_u64(0)
 }
 
-/// What stands before the numbers that count back from others: the store's newest token, and the
-/// newest request.
+/// The `Debug` prefixes of numbers that are relative to the store's newest token or to the newest
+/// request.
 pub(super) const RELATIVE: &[&str] = &[
     "FencingToken(",
     "request: ",
@@ -59,7 +59,7 @@ pub(super) const RELATIVE: &[&str] = &[
     "in_flight: Some(",
 ];
 
-/// A process that runs.
+/// A running process.
 #[derive(Debug, Clone)]
 pub(super) struct Process {
     pub(super) campaign: Outlined<Lease>,
@@ -76,12 +76,12 @@ pub(super) struct Process {
 #[derive(Debug, Clone)]
 pub(super) struct Node {
     pub(super) process: Option<Process>,
-    /// Attempts count through restarts.
+    /// The attempt counter, which survives restarts.
     pub(super) attempt: u32,
     pub(super) calls: Vec<Call>,
 }
 
-/// What a step of a machine brought about, for the properties.
+/// The tokens of the terms that a step began, for the property checks.
 pub(super) type Elected = Vec<FencingToken>;
 
 impl Process {
@@ -89,7 +89,7 @@ impl Process {
         let ttl = span(TTL);
         let trust = LeaseTiming::with_margin(ttl, span(MARGIN)).unwrap_or_default();
         let instance = Instance::from_random(0);
-        // The model tells the attempts apart; to the machine they are all alike.
+        // The model distinguishes the attempts, so the machine can use the same ids for all.
         let (key, owner) = (Key::new("k"), MemberId::from("m"));
         let config = Config {
             claim: Claim::new(key, owner, instance, ClaimId::new(1), ttl),
@@ -127,7 +127,7 @@ impl Node {
         self.process = Some(Process::new(moment(now)));
     }
 
-    /// What is in the network stays there, and nobody waits for it.
+    /// Crashes the process. Delayed requests stay in the network with no receiver for the reply.
     pub(super) fn crash(&mut self) {
         self.process = None;
         self.calls.retain(|call| call.place == Place::Slow);
@@ -147,7 +147,7 @@ impl Node {
             || self.awake().is_some_and(stopping)
     }
 
-    /// Whatever the clock makes due: answers that did not come, and the machine's own deadlines.
+    /// Runs everything that is due by the clock: request timeouts and the machine's own deadlines.
     pub(super) fn settle(
         &mut self,
         now: u32,
@@ -175,7 +175,7 @@ impl Node {
         deadline.is_some_and(|at| now >= at).then_some(Event::Tick)
     }
 
-    /// An answer has come to the process, if it is the one that asked.
+    /// Delivers a reply, if the process that sent the request still exists.
     pub(super) fn answer(
         &mut self,
         now: u32,
@@ -198,7 +198,7 @@ impl Node {
         self.tell(now, event, defect, elected)
     }
 
-    /// Feeds the machine, and does what it says.
+    /// Feeds an event to the machine, and performs its actions.
     pub(super) fn tell(
         &mut self,
         now: u32,
@@ -268,7 +268,7 @@ impl Node {
                 process.term = None;
                 process.drains = false;
             }
-            // Hints may never come; and the work may stop whenever it likes.
+            // Hints may never arrive, and the work may stop at any time.
             Action::WaitTurn | Action::Drain { .. } => {}
             Action::Finish(_) => self.start(now),
         }

@@ -1,4 +1,4 @@
-//! The contract of a lock backend, for one key, in its plainest form.
+//! A minimal implementation of the lock backend contract, for one key.
 
 use coordinator_core::machine::lease::Event;
 use coordinator_core::{ErrorKind, FencingToken, Holder, Instance, MemberId};
@@ -6,13 +6,13 @@ use coordinator_core::{ErrorKind, FencingToken, Holder, Instance, MemberId};
 use super::{Defect, TTL};
 use crate::models::clock::span;
 
-/// The end of a lease that does not end by itself.
+/// The expiry time of a lease that never expires.
 pub(super) const NEVER: u32 = u32::MAX;
 
-/// One attempt at the lease: whose, and which of that node's.
+/// One attempt at the lease: the node, and its attempt number.
 pub(super) type Attempt = (usize, u32);
 
-/// What a process asks of the store.
+/// A request to the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ask {
     Acquire { floor: Option<FencingToken> },
@@ -28,20 +28,20 @@ pub(super) struct Grant {
     pub(super) ends: u32,
 }
 
-/// What the store remembers.
+/// The store's data.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Store {
     pub(super) grant: Option<Grant>,
-    /// The attempt whose lease was given back, until the next grant.
+    /// The attempt whose lease was released, until the next grant.
     pub(super) released: Option<Attempt>,
-    /// The newest token. That it outlives the store's memory is the work of wall time (K1).
+    /// The newest token. It survives a data loss, which a real store achieves through wall time (K1).
     pub(super) last: FencingToken,
     /// The end of the quarantine, if there is one (I2).
     pub(super) silent_until: u32,
 }
 
 impl Store {
-    /// The memory is gone.
+    /// Loses all data.
     pub(super) fn forget(&mut self, now: u32, defect: Option<Defect>) {
         let silent = if defect == Some(Defect::NoQuarantine) {
             0
@@ -61,7 +61,7 @@ impl Store {
         self.grant.filter(|grant| now < grant.ends)
     }
 
-    /// Handles one request, which a process sent as its `request`th.
+    /// Handles one request. `request` is its number in the sending process.
     pub(super) fn serve(
         &mut self,
         now: u32,
@@ -133,7 +133,7 @@ impl Store {
     ) -> Event {
         let held = self.held(now);
         let same = held.is_some_and(|held| held.token == token);
-        // I6: nobody else can have been granted anything since.
+        // I6: no other member can have been granted the lease since.
         let forgotten = now < self.silent_until && held.is_none_or(|held| held.token < token);
         if !same && !forgotten {
             return Event::Gone { request };

@@ -1,11 +1,11 @@
-//! All that can happen next.
+//! The actions of the model, and when each is enabled.
 
 use super::process::{Life, Request, Session};
 use super::scope::{Closes, Defect, TakeOver};
 use super::store::{Statement, Transaction};
 use super::{DOWN, State, TTL};
 
-/// One thing that happens.
+/// A step of the model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     /// A unit of time passes.
@@ -23,14 +23,14 @@ pub enum Action {
     Start,
     /// A user begins a transaction under the token of a process, and shows the token to the fence.
     Begin {
-        /// Which transaction.
+        /// The index of the transaction.
         transaction: usize,
-        /// Whose token.
+        /// The process whose token is used.
         process: usize,
     },
     /// A transaction commits.
     Commit {
-        /// Which transaction.
+        /// The index of the transaction.
         transaction: usize,
     },
 }
@@ -49,13 +49,13 @@ pub enum Which {
 pub enum Event {
     /// The store handles the statement, and the answer arrives at once.
     Serve,
-    /// The store handles the statement, and the answer takes its time.
+    /// The store handles the statement, and the answer is delayed.
     DelayAnswer,
-    /// The statement takes its time.
+    /// The statement is delayed.
     Delay,
     /// The answer arrives.
     Answer,
-    /// The client gives up a control session that does not answer, and dials another.
+    /// The client abandons a control session that does not answer, and opens another.
     Abandon,
     /// The client learns that the server has ended a session.
     Notice(Which),
@@ -63,17 +63,17 @@ pub enum Event {
     Close(Which),
     /// The server ends both sessions.
     CloseBoth,
-    /// Nothing passes between the process and the server any more.
+    /// The network between the process and the server is cut.
     Cut,
-    /// The server ends both sessions, because it has heard nothing for too long.
+    /// The server ends both sessions, because they were silent for too long.
     TimeOut,
     /// The process can be reached again.
     Heal,
     /// The process is killed.
     Kill,
-    /// The process stops to run.
+    /// A process is paused.
     Freeze,
-    /// The process runs on.
+    /// A paused process resumes.
     Thaw,
     /// The runtime ends, and blocking work goes on under the guard.
     Exit,
@@ -81,7 +81,7 @@ pub enum Event {
     Finish,
     /// The holder stops its work, and releases the lease.
     Resign,
-    /// A watcher has got the lock that the store takes for the proof of life.
+    /// A watcher has acquired the lock that the store has recorded as the liveness proof.
     Judge,
 }
 
@@ -183,7 +183,7 @@ impl State {
         if self.faults.double_closes > 0 && (notices || model.closes == Closes::Any) {
             events.push(Event::CloseBoth);
         }
-        // The server bears as much silence as the longest ttl of a lease that has a proof.
+        // The server tolerates silence for the longest ttl of a lease that has a liveness proof.
         let silence = if model.has(Defect::ShortSilence) {
             1
         } else {
@@ -198,7 +198,7 @@ impl State {
     fn of_process(&self, process: usize, events: &mut Vec<Event>) {
         let it = &self.processes[process];
         let faults = &self.faults;
-        // No renewal is under way when a release leaves (W6).
+        // No renewal is in flight when a release is sent (W6).
         let may_resign = it.acts() && it.request.is_none();
         let possible = [
             (faults.kills > 0, Event::Kill),
@@ -225,7 +225,8 @@ impl State {
                 let token = holder.latest;
                 let is_known = token != 0 && token <= self.elected && holder.life != Life::Dead;
                 let passes = self.store.fence.max(self.store.announced) <= token;
-                // Each begins once in a unit, so that none of them goes on for ever without time.
+                // Each transaction begins at most once per unit, so that it cannot loop without
+                // time passing.
                 if is_known && passes && it.age > 0 {
                     actions.push(Action::Begin {
                         transaction,
@@ -236,8 +237,8 @@ impl State {
         }
     }
 
-    /// Whether A-CLOSE lets the server end this session of a living process: not the second one that
-    /// holds the lock which the store takes for the proof of life.
+    /// Whether A-CLOSE lets the server end this session of a live process. It must not end the
+    /// second session that holds the recorded liveness lock.
     fn may_close(&self, model: &TakeOver, process: usize, session: Session) -> bool {
         let row = self.store.processes[process].filter(|row| !row.void);
         let proof = row.and_then(|row| row.lock);
@@ -246,7 +247,7 @@ impl State {
         model.closes == Closes::Any || !(is_proof && is_second)
     }
 
-    /// Whether a watcher can have the lock that the store takes for the proof of life.
+    /// Whether a watcher can acquire the recorded liveness lock.
     fn can_judge(&self, model: &TakeOver, process: usize) -> bool {
         let row = self.store.processes[process].filter(|row| !row.dead && !row.void);
         let Some(row) = row.filter(|_| self.down.is_none()) else {

@@ -1,4 +1,4 @@
-//! The reactions of a process: to a lost session, to an answer, and to whatever is due.
+//! How a process reacts to a lost session, a reply, or a deadline.
 
 use super::actions::Which;
 use super::process::{Phase, Request, Session};
@@ -7,7 +7,7 @@ use super::store::{Answer, Statement};
 use super::{State, TTL};
 
 impl State {
-    /// Dials, begins the work of a term, and sends the next statement.
+    /// Connects, begins the work of a term, and sends the next statement.
     pub(super) fn settle(&mut self, model: &TakeOver, process: usize) -> Result<(), String> {
         let it = &mut self.processes[process];
         if !it.runs() {
@@ -39,7 +39,7 @@ impl State {
         }
         if it.session(Which::Listener).is_none() {
             it.sessions[Which::Listener as usize] = Some(Session::NEW);
-            // A call over the last listener may be lost.
+            // A notification over the previous listener may have been lost.
             it.retry_in(0);
         }
     }
@@ -81,7 +81,7 @@ impl State {
             },
             (Statement::Enqueue, Phase::Enqueuing) => {
                 it.phase = match answer {
-                    // Counted from the request, for the answer may have taken its time.
+                    // Counted from the request, because the answer may have been delayed.
                     Answer::Held(left) => Phase::Waiting(left.saturating_sub(request.age)),
                     _ => Phase::Acquiring,
                 }
@@ -100,8 +100,8 @@ impl State {
         }
     }
 
-    /// The store knows of no proof. Only now the old lock may go, and with it the sessions that were
-    /// abandoned.
+    /// The store has confirmed that there is no liveness proof. Only now may the old lock be
+    /// released and the abandoned sessions be closed.
     fn withdrawn(&mut self, process: usize) {
         let it = &mut self.processes[process];
         it.must_withdraw = false;
@@ -129,7 +129,7 @@ impl State {
         }
     }
 
-    /// Whether nobody can have taken this process for dead, as far as the client knows.
+    /// Whether, as far as the client knows, no watcher can have marked this process as dead.
     fn proves(&self, process: usize) -> bool {
         let it = &self.processes[process];
         let mut sessions = it.sessions.iter().flatten();
@@ -137,7 +137,8 @@ impl State {
         it.proof.is_none()
             || sessions.any(|session| session.lock == it.proof)
             || abandoned.any(|session| session.lock == it.proof)
-            // The backend pauses here as well (P17). The model does not, so that it shows what I1 is there for.
+            // The backend pauses here as well (P17). The model does not, in order to show why I1 is
+            // needed.
             || self.down.is_some()
     }
 }

@@ -1,5 +1,5 @@
-//! The digest of a state. Times are spans already; of tokens and versions only the order counts, and
-//! the processes are alike.
+//! The digest of a state. Times are already relative, only the order of tokens and versions
+//! matters, and the processes are interchangeable.
 
 use std::hash::{Hash, Hasher};
 
@@ -45,7 +45,7 @@ fn rank(mut numbers: Vec<&mut u8>) {
 }
 
 impl State {
-    /// The least digest of all orders of the processes, which are alike.
+    /// The smallest digest over all orders of the processes, which are interchangeable.
     pub(super) fn digest(&self) -> u128 {
         let orders: &[&[usize]] = match self.processes.len() {
             2 => &[&[0, 1], &[1, 0]],
@@ -88,7 +88,7 @@ impl State {
         state
     }
 
-    /// Numbers tokens and versions anew, from one on.
+    /// Renumbers tokens and versions, starting at one.
     pub(super) fn renumber(&mut self, model: &TakeOver) {
         let last = self.store.lease.map_or(0, |lease| lease.token);
         for process in &mut self.processes {

@@ -79,7 +79,7 @@ impl State {
             Event::Cut => it.cut = Some(0),
             Event::Heal => {
                 it.cut = None;
-                // The calls of the meantime arrive.
+                // The notifications that were sent meanwhile arrive.
                 it.retry_in(0);
             }
             Event::Kill | Event::Finish => {
@@ -148,7 +148,8 @@ impl State {
         }
     }
 
-    /// Calls the first waiter at once, and the second one for the end of the first one's turn.
+    /// Notifies the first waiter to retry at once, and the second to retry when the first one's
+    /// turn ends.
     fn call(&mut self, waiters: &[usize]) {
         for (waiter, after) in waiters.iter().zip([0, TURN]) {
             let it = &mut self.processes[*waiter];
@@ -159,12 +160,12 @@ impl State {
         }
     }
 
-    /// Marks a process as dead, and calls the waiters of its lease. Only a grant ends the lease.
+    /// Marks a process as dead, and notifies the waiters for its lease. Only a grant ends the lease.
     fn judge(&mut self, model: &TakeOver, process: usize) {
         if let Some(row) = &mut self.store.processes[process] {
             row.dead = true;
         }
-        // Its own place in the queue would cost the others a turn.
+        // Remove it from the queue, where it would cost the others a turn.
         self.store.queue.retain(|waiter| *waiter != process);
         let lease = self.store.lease.as_mut();
         if let Some(lease) = lease.filter(|it| it.owner == process && !it.released) {
@@ -175,7 +176,7 @@ impl State {
         }
     }
 
-    /// The server ends both sessions. `noticed`: a client that runs learns of it at once.
+    /// The server ends both sessions. With `noticed`, a running client learns of it at once.
     fn end_sessions(&mut self, model: &TakeOver, process: usize, noticed: bool) {
         self.abandoned.retain(|session| session.process != process);
         let it = &mut self.processes[process];
@@ -186,8 +187,8 @@ impl State {
         }
     }
 
-    /// Gives up the control session. Its statement may still arrive. `keeps`: the client leaves the
-    /// session open until the store knows that there is no proof.
+    /// Abandons the control session. Its statement may still arrive. With `keeps`, the client
+    /// leaves the session open until the store knows that there is no liveness proof.
     fn abandon(&mut self, process: usize, keeps: bool) {
         let it = &mut self.processes[process];
         let request = it.request.take();

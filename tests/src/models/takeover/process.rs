@@ -1,4 +1,4 @@
-//! A process: its two sessions, its proof of life, and the state of its campaign.
+//! A process: its two sessions, its liveness proof, and the state of its campaign.
 
 use super::actions::Which;
 use super::scope::{Defect, TakeOver};
@@ -20,7 +20,7 @@ pub(super) enum Life {
 pub(super) struct Session {
     /// Whether the server's half is open. The client learns of its end later.
     pub(super) open: bool,
-    /// The lock that the session holds as proof of life.
+    /// The liveness lock that the session holds.
     pub(super) lock: Option<u8>,
 }
 
@@ -31,7 +31,7 @@ impl Session {
     };
 }
 
-/// The statement that is under way in the control session.
+/// The statement in flight in the control session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Request {
     pub(super) statement: Statement,
@@ -51,7 +51,7 @@ pub(super) struct Request {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Term {
     pub(super) token: Token,
-    /// Units of trust.
+    /// The remaining trust, in units.
     pub(super) left: u8,
     pub(super) fenced: bool,
     /// Whether the work has begun, which needs both trust and the fence.
@@ -69,13 +69,13 @@ pub(super) struct Term {
 pub(super) enum Phase {
     Acquiring,
     Enqueuing,
-    /// In the queue. The process asks for the lease again in so many units.
+    /// In the queue. The process asks for the lease again after this many units.
     Waiting(u8),
     Holding(Term),
     Releasing(Token),
 }
 
-/// All that a process knows.
+/// The state of a process.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Process {
     pub(super) life: Life,
@@ -86,11 +86,11 @@ pub(super) struct Process {
     pub(super) request: Option<Request>,
     /// The version of the last report.
     pub(super) version: u8,
-    /// The lock that the store may take for the proof of life.
+    /// The lock that the store may have recorded as the liveness proof.
     pub(super) proof: Option<u8>,
     /// Whether the store must be told that there is no proof, because a session was lost or is new.
     pub(super) must_withdraw: bool,
-    /// The lock of which the server has ended one of the two sessions.
+    /// The lock, if the server has ended one of the two sessions that hold it.
     pub(super) half_closed: Option<u8>,
     pub(super) phase: Phase,
     /// The highest token that the process has had.
@@ -136,7 +136,7 @@ impl Process {
         self.runs() && self.cut.is_none() && ended
     }
 
-    /// Gives the lock of every session back.
+    /// Releases the lock in every session.
     pub(super) fn unlock(&mut self) {
         for session in self.sessions.iter_mut().flatten() {
             session.lock = None;
@@ -157,8 +157,8 @@ impl Process {
         }
     }
 
-    /// A waiter was called, and asks again in so many units. The call may be faster than the answer
-    /// to the statement that entered the queue.
+    /// Notifies a waiter, which asks again after `units`. The notification may overtake the reply
+    /// to the statement that enqueued it.
     pub(super) fn retry_in(&mut self, units: u8) {
         self.phase = match self.phase {
             Phase::Waiting(left) => Phase::Waiting(units.min(left)),
@@ -167,7 +167,7 @@ impl Process {
         };
     }
 
-    /// Sends the most urgent statement, if none is under way.
+    /// Sends the most urgent statement, if none is in flight.
     pub(super) fn send(&mut self, model: &TakeOver) {
         if self.request.is_none() && self.session(Which::Control).is_some() {
             self.request = self.next_statement(model).map(|statement| Request {
@@ -237,7 +237,7 @@ impl Process {
             fenced: grant.fenced,
             begun: false,
             paused: false,
-            // A grant whose window is over begins no trust before it was renewed (T3).
+            // A grant whose window has passed is not trusted until it is renewed (T3).
             renew: left == 0,
             raise: false,
         });

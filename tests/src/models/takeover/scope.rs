@@ -26,7 +26,7 @@ pub struct Faults {
     pub double_closes: u8,
     /// Processes that are cut off for a while.
     pub cuts: u8,
-    /// Statements or answers that take any time.
+    /// Statements or answers with an arbitrary delay.
     pub delays: u8,
     /// Restarts of the server.
     pub restarts: u8,
@@ -39,11 +39,11 @@ pub struct Faults {
 macro_rules! faults {
     ($($field:ident)*) => {
         impl Faults {
-            /// Nothing goes wrong.
+            /// No faults.
             pub const NONE: Self = Self { $($field: 0),* };
 
             $(
-                /// The same, with so many of these.
+                /// Sets the budget for this fault.
                 pub const fn $field(mut self, $field: u8) -> Self {
                     self.$field = $field;
                     self
@@ -56,7 +56,7 @@ macro_rules! faults {
 faults! { kills freezes exits closes double_closes cuts delays restarts crashes resigns }
 
 impl Faults {
-    /// Pays for an event, if that is a fault.
+    /// Charges an event to the budget, if it is a fault.
     pub(super) fn pay(&mut self, event: Event) {
         let left = match event {
             Event::Kill => &mut self.kills,
@@ -81,11 +81,11 @@ impl Faults {
     }
 }
 
-/// Which sessions of a living process the server may end (A-CLOSE).
+/// Which sessions of a live process the server may end (A-CLOSE).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Closes {
-    /// One of the two that hold the lock which the store takes for the proof of life. Both only at
-    /// once, and then the process learns of it before anybody else can make use of it.
+    /// One of the two that hold the recorded liveness lock. Both only at once, and then the process
+    /// learns of it before any other can exploit it.
     Assumed,
     /// Any, and the process learns of it at any time.
     Any,
@@ -96,33 +96,34 @@ pub enum Closes {
 pub enum Defect {
     /// The control session alone holds the lock that proves that the process lives.
     ControlAloneProves,
-    /// When one session is lost, the other gives the lock back before the store has answered.
+    /// When one session is lost, the other releases the lock before the store has answered.
     UnlocksEarly,
     /// A report overwrites one of a higher version.
     IgnoresVersions,
-    /// The judgement does not read the row of the process again behind the lock.
+    /// The watcher does not re-read the process's row after it has acquired the lock.
     JudgesBySnapshot,
-    /// The judgement ends the leases of the process.
+    /// Marking a process as dead ends its leases.
     JudgementEndsLeases,
     /// The sessions close with the runtime, although a guard lives.
     ClosesWithRuntime,
     /// A session that does not answer is closed before the store knows that there is no proof.
     ClosesSilentSession,
-    /// A lease has a proof although its ttl is longer than the silence that the server bears.
+    /// A lease has a liveness proof although its ttl exceeds the silence that the server tolerates.
     ShortSilence,
-    /// A holder that has lost both sessions acts on.
+    /// A holder that has lost both sessions keeps acting.
     NeverPauses,
     /// A holder that has lost both sessions acts again as soon as it has a new one.
     ActsBeforeRenewal,
     /// A holder renews over a new session before it reports that it has no proof.
     RenewsBeforeReport,
-    /// A holder acts again when any dial finds the server down, not only the first one after the loss.
+    /// A holder acts again when any connection attempt finds the server down, not only the first
+    /// one after the loss.
     TrustsAnyDial,
     /// The rows of processes are believed after a restart of the server.
     ProofOutlivesServer,
-    /// A lease is kept for a waiter that was called until that waiter comes.
+    /// A lease stays reserved for a notified waiter until that waiter comes.
     TurnBinds,
-    /// A waiter enters the queue without a look at the lease behind the lock of its row.
+    /// A waiter enters the queue without re-reading the lease under its row lock.
     EnqueuesBlindly,
     /// A statement waits for the row of the fence.
     WaitsForFence,
@@ -139,9 +140,9 @@ pub enum Defect {
 /// Processes that campaign for one lease.
 #[derive(Debug, Clone, Copy)]
 pub struct TakeOver {
-    /// How many processes.
+    /// The number of processes.
     pub processes: usize,
-    /// Whether a successor believes the judgement that a holder is dead.
+    /// Whether a successor relies on a holder being marked as dead.
     pub policy: Policy,
     /// Which sessions the server may end.
     pub closes: Closes,
@@ -154,7 +155,7 @@ pub struct TakeOver {
 }
 
 impl TakeOver {
-    /// So many processes that believe evidence, without faults.
+    /// A model of `processes` that rely on evidence of death, without faults.
     pub const fn of(processes: usize) -> Self {
         Self {
             processes,
@@ -166,26 +167,26 @@ impl TakeOver {
         }
     }
 
-    /// The same, with these faults.
+    /// Sets the fault budget.
     pub const fn faults(mut self, faults: Faults) -> Self {
         self.faults = faults;
         self
     }
 
-    /// The same, under another policy and another assumption on A-CLOSE.
+    /// Sets the policy and the assumption on A-CLOSE.
     pub const fn policy(mut self, policy: Policy, closes: Closes) -> Self {
         self.policy = policy;
         self.closes = closes;
         self
     }
 
-    /// The same, with users' transactions that hold the fence for so many units at most.
+    /// Adds users' transactions that hold the fence for at most `most` units.
     pub const fn writes(mut self, most: u8) -> Self {
         self.writes = Some(most);
         self
     }
 
-    /// The same, without this rule.
+    /// Leaves out one rule.
     pub const fn defect(mut self, defect: Defect) -> Self {
         self.defect = Some(defect);
         self

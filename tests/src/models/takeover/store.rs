@@ -1,6 +1,6 @@
 //! The store: the lease, its queue, the rows of the processes, and the statements on them.
 //!
-//! Each statement is atomic, because it reads what it needs behind the lock of the row that it writes.
+//! Each statement is atomic, because it reads what it needs under the lock of the row that it writes.
 
 use super::scope::{Defect, TakeOver};
 use super::{Policy, TTL, TURN, Token};
@@ -8,11 +8,11 @@ use super::{Policy, TTL, TURN, Token};
 /// A statement in a control session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Statement {
-    /// Reports that the process has no proof of life.
+    /// Reports that the process has no liveness proof.
     Withdraw {
         version: u8,
     },
-    /// Reports a lock as proof of life. The lock is named by the version of this report.
+    /// Reports a lock as liveness proof. The lock is named by the version of this report.
     Prove {
         version: u8,
     },
@@ -40,7 +40,7 @@ pub(super) enum Answer {
     Done,
     Refused,
     Granted(Grant),
-    /// The lease is held, and may be free in so many units.
+    /// The lease is held, and may be free after this many units.
     Held(u8),
 }
 
@@ -49,7 +49,7 @@ pub(super) enum Answer {
 pub(super) struct Grant {
     pub(super) token: Token,
     pub(super) fenced: bool,
-    /// Whether the same attempt was granted the lease before. Asking again prolongs nothing.
+    /// Whether the same attempt was granted the lease before. Asking again does not extend it.
     pub(super) again: bool,
 }
 
@@ -60,7 +60,7 @@ pub(super) struct Lease {
     pub(super) token: Token,
     pub(super) left: u8,
     pub(super) released: bool,
-    /// The waiter that was called, and for how long the lease is kept for it.
+    /// The notified waiter, and for how long the lease is reserved for it.
     pub(super) turn: Option<(usize, u8)>,
 }
 
@@ -70,7 +70,7 @@ pub(super) struct ProcessRow {
     pub(super) version: u8,
     pub(super) lock: Option<u8>,
     pub(super) dead: bool,
-    /// Whether the server has started anew since the row was written.
+    /// Whether the server has restarted since the row was written.
     pub(super) void: bool,
 }
 
@@ -82,7 +82,7 @@ pub(super) struct Transaction {
     pub(super) age: u8,
 }
 
-/// All that the store remembers.
+/// The store's data.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Store {
     pub(super) lease: Option<Lease>,
@@ -202,7 +202,7 @@ impl Store {
         Answer::Done
     }
 
-    /// Keeps the lease for the first waiter, who leaves the queue.
+    /// Releases the lease and reserves it for the first waiter, which leaves the queue.
     pub(super) fn release(&mut self, process: usize, token: Token) -> Answer {
         if self.held(process, token).is_none() {
             return Answer::Refused;
@@ -243,7 +243,7 @@ impl Store {
         }
     }
 
-    /// The server starts anew. A crash empties the unlogged tables.
+    /// Restarts the server. A crash empties the unlogged tables.
     pub(super) fn restart(&mut self, model: &TakeOver, crash: bool) {
         if crash {
             self.processes.fill(None);

@@ -1,4 +1,4 @@
-//! What of a state decides how it goes on.
+//! The digest: the parts of a state that determine its future.
 
 use coordinator_core::machine::vote::Body;
 use xxhash_rust::xxh3::xxh3_128;

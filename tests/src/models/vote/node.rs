@@ -1,4 +1,4 @@
-//! A voter: the machine, and somebody behind it who always wants to lead.
+//! A voter: the machine, and a driver that always wants to lead.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -16,8 +16,7 @@ use super::{Defect, MARGIN, MEMBERS, RENEW, WINDOW};
 use crate::models::clock::{moment, span};
 use crate::models::outline::{Fork, Outline, Outlined};
 
-/// What stands before the numbers that mean something only beside others: terms, then numbers of
-/// heartbeats.
+/// The `Debug` prefixes of relative numbers: first terms, then heartbeat numbers.
 const RELATIVE: &[&str] = &[
     "term: ",
     "highest: ",
@@ -26,10 +25,10 @@ const RELATIVE: &[&str] = &[
     "rounds: {",
     "}, ",
 ];
-/// So many of them are classes of terms.
+/// How many of those prefixes mark terms.
 pub(super) const TERMS: usize = 3;
 
-/// A generator that always says the same: what it says is decided by the model.
+/// A random generator that always returns the value that the model chose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Lot(pub(super) u64);
 
@@ -56,17 +55,17 @@ impl Fork for Vote<Lot> {
     }
 }
 
-/// A message under way.
+/// A message in flight.
 #[derive(Debug, Clone)]
 pub(super) struct Letter {
     pub(super) from: usize,
     pub(super) to: usize,
-    /// Which start of the addressee; `None`: any.
+    /// The instance of the addressee, or `None` for any.
     pub(super) addressee: Option<Instance>,
     pub(super) message: Rc<Message>,
-    /// In which round of the present unit it is heard.
+    /// The round of the current unit in which it arrives.
     pub(super) round: u32,
-    /// Whether it may take any time; else it arrives before time passes.
+    /// Whether it has an arbitrary delay. Otherwise it arrives before time advances.
     pub(super) slow: bool,
     pub(super) since: u32,
     pub(super) outline: Rc<Outline>,
@@ -78,12 +77,12 @@ impl fmt::Display for Letter {
     }
 }
 
-/// A process that runs.
+/// A running process.
 #[derive(Debug, Clone)]
 pub(super) struct Process {
     pub(super) vote: Outlined<Vote<Lot>>,
     pub(super) asleep: bool,
-    /// When to ask for the next confirmation. `None`: it is asked for, or there is no reign.
+    /// When to request the next confirmation. `None` if one is pending or it does not lead.
     pub(super) confirm_at: Option<u32>,
     /// By how much its clock is ahead of the steady one.
     pub(super) ahead: u32,
@@ -99,7 +98,7 @@ pub(super) struct Node {
     pub(super) process: Option<Process>,
 }
 
-/// What the steps of machines have sent.
+/// The messages that steps of the machines have sent.
 pub(super) type Sent = Vec<Letter>;
 
 pub(super) fn name(at: usize) -> MemberId {
@@ -110,7 +109,7 @@ fn instance(at: usize, starts: u32) -> Instance {
     Instance::from_random((u128::from(starts) << 8) + at as u128)
 }
 
-/// The lots of the members lie as far apart as they can.
+/// The members' random values are as far apart as possible.
 fn lot(at: usize) -> Lot {
     let share = u64::MAX / (MEMBERS as u64 - 1);
     Lot(share.saturating_mul(at as u64))
@@ -145,7 +144,7 @@ impl Node {
         let vote = Vote::new(config, reading, lot(self.at));
         let mut vote = Outlined::new(vote, RELATIVE);
         let stand = Event::Stand { floor: None };
-        // Nothing is due yet, so there is nothing to do about it.
+        // Nothing is due yet, so the step has no actions to perform.
         let _ = vote.change(|vote| vote.step(reading, stand));
         self.process = Some(Process {
             vote,
@@ -160,12 +159,12 @@ impl Node {
         self.process.as_ref().filter(|process| !process.asleep)
     }
 
-    /// Which start of it runs, or ran last.
+    /// Its current or last instance.
     pub(super) fn instance(&self) -> Instance {
         instance(self.at, self.starts)
     }
 
-    /// Whatever the clock makes due.
+    /// Runs everything that is due by the clock.
     pub(super) fn settle(
         &mut self,
         now: u32,
@@ -179,7 +178,7 @@ impl Node {
         self.confirm(now, defect, sent)
     }
 
-    /// Asks for a confirmation, if it is time. One at a time, so one number will do.
+    /// Requests a confirmation if one is due. Only one is pending at a time, so one number suffices.
     pub(super) fn confirm(
         &mut self,
         now: u32,
@@ -193,7 +192,7 @@ impl Node {
         Ok(())
     }
 
-    /// Feeds the machine, and does what it says.
+    /// Feeds an event to the machine, and performs its actions.
     pub(super) fn tell(
         &mut self,
         now: u32,
@@ -285,7 +284,7 @@ fn reading(now: u32, ahead: u32, defect: Option<Defect>) -> ClockReading {
     }
 }
 
-/// The wall clock, by which terms rise: how fast makes no difference.
+/// The wall clock, which makes terms rise. Its rate does not matter.
 pub(super) fn wall(now: u32, defect: Option<Defect>) -> u64 {
     if defect == Some(Defect::TermsFromOne) {
         return 0;

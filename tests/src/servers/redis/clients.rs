@@ -1,4 +1,4 @@
-//! Which clients of the backend tests run on.
+//! Selects the Redis clients that tests run on.
 
 use std::env;
 
@@ -8,11 +8,12 @@ const WANTED: &str = "COORDINATOR_TEST_REDIS_CLIENTS";
 /// All clients of the backend.
 const ALL: [&str; 2] = ["redis", "fred"];
 
-/// The clients on which the tests of faults and of several servers run, as URLs name them: the one that most will use,
-/// for time's sake, or those that a variable names. Conformance on one server runs on both, always.
+/// The clients for the fault and topology tests, by their names in URLs. To save time, the default
+/// is only the most common client; an environment variable can name others. Conformance on a single
+/// server always runs on both.
 ///
 /// # Panics
-/// Where it names none.
+/// If the variable names no client.
 pub fn wanted_clients() -> Vec<&'static str> {
     let wanted = env::var(WANTED).unwrap_or_else(|_| ALL[0].to_owned());
     let mut clients = ALL.to_vec();

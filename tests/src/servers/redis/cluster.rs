@@ -6,21 +6,21 @@ use super::{Redis, programs};
 use crate::servers::blocking::blocking;
 use crate::servers::settings::Settings;
 
-/// Primaries that share the slots between them, in order. The last clone that is dropped ends them.
+/// Primaries that share the slots between them, in order. Dropping the last clone stops them.
 #[derive(Debug, Clone)]
 pub struct Cluster {
     nodes: Vec<Redis>,
 }
 
 impl Cluster {
-    /// Starts one of so many primaries, with settings as in `redis.conf`, and waits until each says
-    /// that all is well. `None` where the machine has no program for it.
+    /// Starts a cluster of `count` primaries, with settings as in `redis.conf`, and waits until
+    /// each reports it healthy. Returns `None` if the machine has no server program.
     ///
     /// # Errors
     /// When there is a program and the cluster does not start.
     ///
     /// # Panics
-    /// Where the program is required and there is none.
+    /// If the program is required and there is none.
     pub async fn start(count: usize, settings: &[(&str, &str)]) -> Result<Option<Self>, Error> {
         let Some(program) = programs().await else {
             return Ok(None);
@@ -32,7 +32,7 @@ impl Cluster {
         Ok(Some(Self { nodes }))
     }
 
-    /// Its nodes, by the slots that they have.
+    /// Its nodes, in the order of their slots.
     pub fn nodes(&self) -> &[Redis] {
         &self.nodes
     }
@@ -57,7 +57,7 @@ impl Cluster {
         primary.with(start).await.map(Redis::from)
     }
 
-    /// Waits until all nodes that run say that all is well.
+    /// Waits until all running nodes report the cluster healthy.
     pub async fn until_well(&self) -> Result<(), Error> {
         for node in &self.nodes {
             node.until_cluster("cluster_state:ok").await?;
@@ -65,13 +65,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// Moves the slot of a key, with all that is in it, from the node that had it first to another.
+    /// Moves a key's slot, with all its keys, from its initial node to another.
     pub async fn move_slot_of(&self, key: &str) -> Result<(), Error> {
         let from = self.node_of(key).await?;
         self.move_slot(key, from, self.other_than(from)?).await
     }
 
-    /// A node that is not this one, always the same.
+    /// A node other than `node`. It is always the same one.
     pub fn other_than(&self, node: &Redis) -> Result<&Redis, Error> {
         let mut others = self.nodes.iter();
         let other = others.find(|other| other.port() != node.port());
@@ -84,7 +84,8 @@ impl Cluster {
         set_slot(from, key, "MIGRATING", &id(to).await?).await
     }
 
-    /// Moves the slot of a key, with all that is in it, from one node to another, as `redis-cli --cluster reshard` does.
+    /// Moves the slot of a key, with all its keys, from one node to another, as `redis-cli
+    /// --cluster reshard` does.
     pub async fn move_slot(&self, key: &str, from: &Redis, to: &Redis) -> Result<(), Error> {
         self.mark_slot(key, from, to).await?;
         self.move_keys(key, from, to).await?;
@@ -93,7 +94,7 @@ impl Cluster {
         set_slot(from, key, "NODE", &there).await
     }
 
-    /// Moves what is in the slot of a key, which is marked, and leaves the slot where it is.
+    /// Moves the keys in a key's slot, which must be marked, without reassigning the slot.
     pub async fn move_keys(&self, key: &str, from: &Redis, to: &Redis) -> Result<(), Error> {
         let slot = slot_of(from, key).await?;
         let (port, password) = (to.port().to_string(), to.password());

@@ -16,13 +16,13 @@ pub struct Sentinels {
 }
 
 impl Sentinels {
-    /// The shortest silence after which Sentinels may hold a primary for gone. A promotion closes their
-    /// connections, and they connect only once a second: with less they take the new primary for gone
+    /// The shortest usable `down-after` time. A promotion closes the Sentinels' connections, and
+    /// they reconnect only once a second. With a shorter time they consider the new primary down
     /// too, and promote the old one again.
     pub const SHORTEST_SILENCE: Duration = Duration::from_millis(2_500);
 
-    /// Starts so many, who hold the primary for gone when most of them have heard nothing of it for
-    /// so long; and waits until they know each other and that one replica.
+    /// Starts `count` Sentinels, which consider the primary down when a majority has not heard from
+    /// it for `silent`. Waits until they know each other and the one replica.
     pub async fn of(primary: &Redis, count: u32, silent: Duration) -> Result<Self, Error> {
         let silent = u32::try_from(silent.as_millis()).unwrap_or(u32::MAX);
         let mut sentinels = Vec::new();
@@ -49,7 +49,7 @@ impl Sentinels {
         Ok(sentinels)
     }
 
-    /// The URL by which clients find whoever is the primary now, with the password of the servers.
+    /// The URL by which clients find the current primary, with the password of the servers.
     pub fn url(&self, server: &Redis) -> String {
         let ports = self.sentinels.iter().map(Redis::port);
         let hosts: Vec<_> = ports.map(|port| format!("127.0.0.1:{port}")).collect();

@@ -8,10 +8,10 @@ use coordinator_servers::{Error, Talk};
 use super::shared;
 use crate::servers::names::fresh_name;
 
-/// So many keys are looked at in one step.
+/// The `COUNT` of one `SCAN` step.
 const STEP: &str = "1000";
 
-/// A namespace that nobody else uses. The keys under it go with this, also when the test fails.
+/// A unique namespace. Its keys are removed on drop, even if the test fails.
 #[derive(Debug)]
 pub struct Space {
     url: String,
@@ -21,13 +21,13 @@ pub struct Space {
 /// A namespace in the server that this run's tests share; none where there is no server.
 ///
 /// # Panics
-/// Where a server is required and there is none.
+/// If a server is required and there is none.
 pub fn fresh_space() -> Option<Space> {
     shared().map(Space::at)
 }
 
 impl Space {
-    /// A namespace in another server, by the URL of one who may remove its keys.
+    /// A namespace in another server. The URL's user must be allowed to remove its keys.
     pub fn at(url: impl Into<String>) -> Self {
         let (url, name) = (url.into(), fresh_name());
         Self { url, name }
@@ -72,8 +72,7 @@ impl Space {
 
 impl Drop for Space {
     fn drop(&mut self) {
-        // The test's runtime may be paused, or the one thread that runs it may be ours: this needs
-        // none.
+        // Uses no runtime: the test's may be paused, or this may be its only thread.
         let removed = thread::scope(|scope| {
             let removed = scope.spawn(|| self.remove().map_err(|error| error.to_string()));
             removed.join().unwrap_or_else(|_| Err("a panic".to_owned()))

@@ -4,11 +4,11 @@ use super::{Invariant, Verdict, that};
 use crate::sim::scene::{Hold, Scene, Sort};
 use crate::sim::seen::{Seen, Swap};
 
-/// A shard is granted to another only when the work of its owner has really stopped, or its owner's
-/// life has ended.
+/// A shard is granted to another member only after its owner's work has stopped or its owner's
+/// incarnation has ended.
 ///
-/// S1, S2, S3, S4, S11, G7; H8, M3. At every swap that takes a shard from an owner: either no work
-/// goes on under the grant that is taken, or the store counts that owner's life as ended.
+/// S1, S2, S3, S4, S11, G7; H8, M3. Checked at every swap that takes a shard from an owner: either
+/// no work runs under the revoked grant, or the store counts that owner's incarnation as ended.
 #[derive(Debug, Default)]
 pub struct AckBeforeGrant;
 
@@ -55,11 +55,11 @@ fn owner<'a>(document: &'a Document, slot: &Slot) -> Option<&'a MemberLife> {
 
 fn has_ended(swap: &Swap, life: &MemberLife) -> bool {
     let record = swap.members.get(&life.0, life.1);
-    // Absence is no end (G7).
+    // A missing record does not prove that the incarnation has ended (G7).
     record.is_some_and(|record| !matches!(record.state, MemberState::Live { .. }))
 }
 
-/// Who still works under this grant.
+/// The hold that still works under this grant, if any.
 fn at_work<'a>(scene: &'a Scene, swap: &Swap, shard: u16, token: u64) -> Option<&'a Hold> {
     let keyspace = format!("{}/{}", swap.group, swap.keyspace);
     let fixed = format!("{keyspace}/{shard}");

@@ -7,11 +7,11 @@ use crate::sim::figures::is_led;
 use crate::sim::scene::{Phase, Scene, What};
 use crate::sim::seen::Seen;
 
-/// When faults have stopped and a member lives, every shard is at work within a bounded time, and
-/// is never without work for longer again.
+/// Once faults have stopped and a member is alive, every shard is worked on within a bounded time,
+/// and is never idle for longer than that again.
 ///
-/// S2 to S7, S9, S11, S12, G4, G7; H4, H5, H12. From the last fault on, at every look: no shard and
-/// no dense keyspace has been without a trusted owner that runs for longer than
+/// S2 to S7, S9, S11, S12, G4, G7; H4, H5, H12. Checked at every sample after the last fault: no
+/// shard and no dense keyspace has been without a trusted, running owner for longer than
 /// [`Terms::owned_within`](crate::sim::bounds::Terms::owned_within).
 #[derive(Debug, Default)]
 pub struct AllOwned(Idle);
@@ -28,7 +28,7 @@ impl Invariant for AllOwned {
     }
 }
 
-/// What nobody serves, and since when.
+/// The elections and shards that are not served, and since when.
 #[derive(Debug, Default)]
 pub(super) struct Idle {
     since: BTreeMap<What, Duration>,

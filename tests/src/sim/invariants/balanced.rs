@@ -2,11 +2,12 @@ use super::{Invariant, Verdict, that};
 use crate::sim::scene::{Phase, Scene};
 use crate::sim::seen::Seen;
 
-/// When faults have stopped, the fleet comes within a bounded time to where it should be: all is
-/// served, and no member has two shards more than another.
+/// Once faults have stopped, the fleet converges within a bounded time: everything is served, and
+/// no member has two shards more than another.
 ///
-/// S7, S8; H1, H7. From the last fault on: the world says at every look what is not as it should
-/// be; that ends within [`Terms::balanced_within`](crate::sim::bounds::Terms::balanced_within).
+/// S7, S8; H1, H7. After the last fault, the world reports at every sample why it has not
+/// converged. These reports must stop within
+/// [`Terms::balanced_within`](crate::sim::bounds::Terms::balanced_within).
 #[derive(Debug, Default)]
 pub struct Balanced;
 

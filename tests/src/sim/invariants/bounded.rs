@@ -3,23 +3,23 @@ use crate::sim::bounds::Terms;
 use crate::sim::scene::{Phase, Scene};
 use crate::sim::seen::Seen;
 
-/// Every queue, table, retry and wait has a bound: so there are never more tasks than the members
-/// and what they hold account for, and none when all members have ended.
+/// Every queue, table, retry and wait is bounded. So the number of tasks is bounded by the members
+/// and what they hold, and is zero when all members have ended.
 ///
-/// U8, W6; E10, E13, B11. The runtime's count of tasks, at every second.
+/// U8, W6; E10, E13, B11. Checks the runtime's task count every second.
 #[derive(Debug, Default)]
 pub struct Bounded;
 
-/// Tasks of one node beside those of its shards and claims.
+/// Tasks of one node, besides those of its shards and claims.
 const NODE: usize = 24;
-/// Tasks of one shard: its work, its runs, its requests under way.
+/// Tasks of one shard: its work, its runs and its requests in flight.
 const SHARD: usize = 8;
-/// What is under way from the dead, and the store's own.
+/// Requests still in flight from dead processes, and the store's own tasks.
 const REST: usize = 64;
 
 fn most(terms: &Terms) -> usize {
     let shards = usize::from(terms.shards) * terms.keyspaces;
-    // For a moment a shard may be at work in two processes: one of them has lost it.
+    // A shard may briefly run in two processes, one of which has lost it.
     terms.members * (NODE + terms.keyspaces * 4) + shards * SHARD * 2 + REST
 }
 

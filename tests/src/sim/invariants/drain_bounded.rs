@@ -2,11 +2,11 @@ use super::{Invariant, Verdict, that};
 use crate::sim::scene::Scene;
 use crate::sim::seen::Seen;
 
-/// Work that is asked to finish has ended by the drain timeout, whether it wants to or not.
+/// Work that is asked to finish ends by the drain timeout, even if it does not cooperate.
 ///
-/// S4, W1, W2; H8. At every look: no work of a process that runs has been asked to finish for
+/// S4, W1, W2; H8. Checked at every sample: no work of a running process has been draining for
 /// longer than [`Terms::drained_within`](crate::sim::bounds::Terms::drained_within). Work whose
-/// guard the test has hidden from the runtime is left out: nothing can end that but the lease.
+/// guard the test has hidden from the runtime is exempt, because only the lease can end it.
 #[derive(Debug, Default)]
 pub struct DrainBounded;
 

@@ -10,12 +10,12 @@ use crate::sim::seen::Seen;
 
 type Life = (Group, MemberId, Incarnation);
 
-/// A life of a member that has ended never comes back.
+/// An incarnation that has ended never comes back.
 ///
-/// G1, G2, G7, S1; M2, M3. By the store's own account: no heartbeat is accepted of a life that has
-/// left, that a swap has counted as ended, or whose last ttl has passed by the store's wall clock. A
-/// store that loses its memory forgets ends, too: a heartbeat that was long on its way may find the
-/// record of a life that its own member has left.
+/// G1, G2, G7, S1; M2, M3. Checked on the store's events: no heartbeat is accepted from an
+/// incarnation that has left, that a swap has counted as ended, or whose last ttl has passed by the
+/// store's wall clock. A store that loses its data also forgets which incarnations have ended, so a
+/// delayed heartbeat may then find the record of one that has left.
 #[derive(Debug, Default)]
 pub struct EndedStaysEnded {
     ended: BTreeSet<Life>,

@@ -2,11 +2,11 @@ use super::{Invariant, Verdict, that};
 use crate::sim::scene::Scene;
 use crate::sim::seen::Seen;
 
-/// Each event of each shard is handled in order and exactly once, into a resource that refuses
-/// older tokens: as one process would have done it.
+/// Each event of each shard is handled in order and exactly once, as a single process would do it,
+/// given a resource that refuses older tokens.
 ///
-/// C1, C2, S2; H15. At every event that the resource has taken: its number is how many the
-/// resource had taken before.
+/// C1, C2, S2; H15. Checked at every event that the resource accepts: its number equals the count
+/// of events accepted before it.
 #[derive(Debug, Default)]
 pub struct ExactlyOnce;
 

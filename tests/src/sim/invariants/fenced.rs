@@ -7,11 +7,10 @@ use super::{Invariant, Verdict, that};
 use crate::sim::scene::Scene;
 use crate::sim::seen::Seen;
 
-/// A write that carries a token lower than the highest claimed is refused by the store.
+/// The store refuses a write whose token is lower than the highest one claimed.
 ///
-/// C1, C2; H8, H14. By the store's own account: neither a claim nor a save is accepted under a
-/// lower token than one before it on the same shard. A store that loses its memory forgets its
-/// fences, too.
+/// C1, C2; H8, H14. Checked on the store's events: no claim or save is accepted with a lower token
+/// than an earlier one on the same shard. A store that loses its data also loses its fences.
 #[derive(Debug, Default)]
 pub struct Fenced {
     fences: BTreeMap<(Group, Keyspace, ShardId), u64>,

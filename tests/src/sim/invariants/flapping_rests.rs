@@ -12,21 +12,21 @@ use crate::sim::seen::{Seen, Swap};
 /// The longest penalty.
 const LONGEST: Duration = Duration::from_mins(5);
 
-/// A member that has expired again and again is given nothing new for a while, unless there is
-/// nobody else.
+/// A member that has expired repeatedly gets no new shards for a while, unless no other member is
+/// available.
 ///
-/// S7. At every swap of a fixed layout: who is granted a shard that was not its own before has no
-/// former life whose penalty still runs, by the store's own account of when and how often it
-/// expired; or there was nobody else to give it to.
+/// S7. Checked at every swap of a fixed layout: a member that is granted a new shard has no earlier
+/// incarnation whose penalty still runs, by the store's record of when and how often it expired.
+/// The exception is that no other member could take the shard.
 #[derive(Debug, Default)]
 pub struct FlappingRests {
-    /// The faults on each member, and when one last came or went.
+    /// The number of active faults on each member, and when one last began or ended.
     troubles: BTreeMap<usize, (u32, Duration)>,
     /// When the store's clock was set back, and by how much.
     set_back: Vec<(Duration, Duration)>,
 }
 
-/// For how long a life has been over that earned a penalty, and the penalty.
+/// For an incarnation that earned a penalty: the time since it ended, and the penalty.
 fn penalty(member: &Member) -> Option<(Duration, Duration)> {
     let MemberState::Ended {
         ago,
@@ -41,15 +41,16 @@ fn penalty(member: &Member) -> Option<(Duration, Duration)> {
     (flaps > 0).then_some((ago, penalty))
 }
 
-/// It may have run when the plan was made: looked, thought, and been on its way to the store.
+/// Whether the penalty may still have run when the plan was made. Allows for the time to read the
+/// members, plan, and reach the store.
 fn penalty_ran(member: &Member) -> bool {
     penalty(member).is_some_and(|(ago, penalty)| ago < penalty + member.ttl * 2)
 }
 
-/// Who is granted something by this swap that was not its own, or meant for it, before.
+/// The members that this swap grants a shard which they neither owned nor were designated for.
 fn granted(swap: &Swap) -> BTreeSet<&MemberId> {
     let Some(previous) = &swap.previous else {
-        return BTreeSet::new(); // What was whose, the planner alone remembers.
+        return BTreeSet::new(); // Only the planner remembers the former owners.
     };
     let (mut granted, slots) = (BTreeSet::new(), previous.slots.iter().zip(&swap.next.slots));
     for (from, to) in slots {
@@ -63,7 +64,8 @@ fn granted(swap: &Swap) -> BTreeSet<&MemberId> {
         };
         let had = had.and_then(|member| previous.member(member));
         let gets = swap.next.member(*member);
-        // A planner that grants to a former life has not seen its end, and knows of no penalty.
+        // A planner that grants to an earlier incarnation has not seen it end, so it knows of no
+        // penalty.
         let present = |(id, life): &MemberLife| swap.members.get(id, *life).is_some_and(lives);
         if *token == swap.next.epoch
             && let Some((id, _)) = gets.filter(|(id, _)| had.is_none_or(|had| had.0 != *id))
@@ -84,8 +86,8 @@ fn receives(member: &Member, keyspace: &Keyspace) -> bool {
 }
 
 impl FlappingRests {
-    /// Whether the penalty runs by the planner's clock. That may run fast, and is not set back with
-    /// the store's, by which an expiry then seems more recent than it is.
+    /// Whether the penalty still runs by the planner's clock. That clock may run fast. It is also
+    /// not set back with the store's clock, which then makes an expiry seem more recent than it is.
     fn penalty_runs(&self, scene: &Scene, member: &Member) -> bool {
         let Some((mut ago, penalty)) = penalty(member) else {
             return false;
@@ -98,8 +100,9 @@ impl FlappingRests {
         ago < penalty.mul_f64(0.99)
     }
 
-    /// Whether some other owner, who has no penalty, could have been given it: it has lived, served
-    /// and been undisturbed for so long that no planner can have overlooked it (S9).
+    /// Whether another owner without a penalty could have taken the shard. That owner must have
+    /// been live, serving and free of faults for so long that no planner can have overlooked it
+    /// (S9).
     fn has_another(&self, scene: &Scene, swap: &Swap, flapping: &BTreeSet<&MemberId>) -> bool {
         let owners = swap.previous.iter().flat_map(|previous| {
             let owners = previous.slots.iter().filter_map(Slot::owner);
@@ -133,9 +136,9 @@ impl FlappingRests {
 
     fn swapped(&self, scene: &Scene, swap: &Swap) -> Verdict {
         if swap.next.layout == Layout::Dense {
-            return Ok(()); // Every cut is new: who has a part keeps one.
+            return Ok(()); // Every cut is new, and a member with a part keeps one.
         }
-        // What this very swap has counted as ended, its planner could not know for expired.
+        // The planner could not know of an expiry that this same swap records.
         let known = |it: &&Member| !swap.ended.contains(&(it.id.clone(), it.incarnation));
         let those = |which: &dyn Fn(&Member) -> bool| -> BTreeSet<&MemberId> {
             let members = swap.members.members.iter();
@@ -180,7 +183,7 @@ mod tests {
     use super::super::kit::{Stage, document, swapped};
     use super::*;
 
-    /// A swap that grants shard 0 to m0, of whom an earlier life expired so long ago.
+    /// A swap that grants shard 0 to m0, whose earlier incarnation expired `expired_ago` seconds ago.
     fn grant(expired_ago: u64, others: &[usize]) -> Seen {
         let live: Vec<usize> = others.iter().copied().chain([0]).collect();
         let mut seen = swapped(Some(document(4, &[Some((1, 3))])), document(5, &[Some((0, 5))]), &live);

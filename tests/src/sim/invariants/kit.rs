@@ -1,4 +1,4 @@
-//! For tests of invariants: a scene of three members, and events that never were.
+//! Support for testing invariants: a scene of three members, and synthetic events.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,13 +19,13 @@ pub(crate) struct Stage {
     invariant: Box<dyn Invariant>,
 }
 
-/// The first start of a member.
+/// The first process of a member.
 pub(crate) fn m(seat: usize) -> Process {
     Process { seat, life: 1 }
 }
 
 impl Stage {
-    /// Three members run, and are well.
+    /// Starts with three healthy members.
     pub(crate) fn new(invariant: impl Invariant + 'static) -> Self {
         let wanted = ["g/leader", "g/orders/0"].map(What::from);
         let mut stage = Self {
@@ -55,13 +55,13 @@ impl Stage {
         self.invariant.see(&self.scene, &seen)
     }
 
-    /// It is no violation.
+    /// Asserts that the event is not a violation.
     pub(crate) fn ok(&mut self, seen: Seen) {
         let verdict = self.see(seen);
         assert_eq!(verdict, Ok(()), "{}", self.invariant.name());
     }
 
-    /// It is one.
+    /// Asserts that the event is a violation.
     pub(crate) fn bad(&mut self, seen: Seen) {
         let verdict = self.see(seen);
         assert!(verdict.is_err(), "{} holds", self.invariant.name());
@@ -99,7 +99,7 @@ impl Stage {
         self.begin(seat, "g/mails", Sort::Part { cut, index, count }, cut)
     }
 
-    /// The same, of two, under a token of its own.
+    /// Like `part`, for a cut into two parts and with a separate token.
     pub(crate) fn part_with(&mut self, seat: usize, index: u16, cut: u64, token: u64) -> HoldId {
         let count = 2;
         self.begin(seat, "g/mails", Sort::Part { cut, index, count }, token)
@@ -152,7 +152,7 @@ pub(crate) fn memory_lost() -> Seen {
     })
 }
 
-/// A document in which each shard is owned as said: by a member, since an epoch.
+/// A document with the given owner and grant epoch for each shard.
 pub(crate) fn document(epoch: u64, owners: &[Option<(u16, u64)>]) -> Document {
     let shards = u16::try_from(owners.len()).unwrap();
     let layout = Layout::Fixed { shards };
@@ -173,7 +173,7 @@ pub(crate) fn document(epoch: u64, owners: &[Option<(u16, u64)>]) -> Document {
     document
 }
 
-/// A member as the store tells of it.
+/// A member as the store reports it.
 fn member(seat: usize, lives: bool) -> Member {
     let id = MemberId::new(format!("m{seat}"));
     let ttl = Duration::from_secs(10);
@@ -191,7 +191,7 @@ fn member(seat: usize, lives: bool) -> Member {
     member
 }
 
-/// A swap of one document for another; of the three members those live that are named.
+/// A swap of one document for another. Of the three members, those in `live` are live.
 pub(crate) fn swapped(previous: Option<Document>, next: Document, live: &[usize]) -> Seen {
     Seen::Swapped(Box::new(Swap {
         group: "g".into(),

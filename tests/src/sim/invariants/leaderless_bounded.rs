@@ -4,11 +4,11 @@ use crate::sim::figures::is_led;
 use crate::sim::scene::Scene;
 use crate::sim::seen::Seen;
 
-/// When faults have stopped and a member lives, somebody leads within a bounded time, and nobody
-/// leads for longer never again.
+/// Once faults have stopped and a member is alive, a leader is elected within a bounded time, and
+/// the election is never without one for longer than that again.
 ///
-/// I2, T6, W2, W4, P10; E4, E7, E8, E9, E13. From the last fault on, at every look: no election has
-/// been without a trusted leader that runs for longer than
+/// I2, T6, W2, W4, P10; E4, E7, E8, E9, E13. Checked at every sample after the last fault: no
+/// election has been without a trusted, running leader for longer than
 /// [`Terms::led_within`](crate::sim::bounds::Terms::led_within).
 #[derive(Debug, Default)]
 pub struct LeaderlessBounded(Idle);

@@ -10,9 +10,9 @@ type Owners = BTreeMap<u16, MemberId>;
 
 /// A change of members moves no more shards than balance requires.
 ///
-/// S8; H1, H2, H3, H7. In a fleet that serves, between one document in which every shard is owned
-/// and the next: the shards that have passed to another name are at most those of names that are
-/// gone, and what others held above their quota.
+/// S8; H1, H2, H3, H7. Checked in a settled fleet, between two consecutive documents in which every
+/// shard is owned: at most the shards of departed members move, plus those that the others held
+/// above their quota.
 #[derive(Debug, Default)]
 pub struct LeastMoved {
     stable: BTreeMap<(Group, Keyspace), Owners>,
@@ -46,7 +46,7 @@ impl Invariant for LeastMoved {
     }
 }
 
-/// Who owns what, if everything of a fixed layout is owned.
+/// The owner of each shard, if the layout is fixed and every shard is owned.
 fn owners(document: &Document) -> Option<Owners> {
     if document.layout == Layout::Dense {
         return None;
@@ -69,8 +69,8 @@ fn counts(owners: &Owners) -> BTreeMap<&MemberId, usize> {
     counts
 }
 
-/// How many must move from one to the other: all of who is gone, and what is above a quota; the
-/// larger quotas go to those who hold most.
+/// The number of shards that must move: all those of departed members, and those above a quota. The
+/// larger quotas go to the members that hold the most.
 fn needed(before: &Owners, after: &Owners) -> usize {
     let (held, now) = (counts(before), counts(after));
     let (each, rest) = (after.len() / now.len().max(1), after.len() % now.len().max(1));

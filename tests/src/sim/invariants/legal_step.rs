@@ -4,12 +4,12 @@ use super::{Invariant, Verdict};
 use crate::sim::scene::Scene;
 use crate::sim::seen::{Seen, Swap};
 
-/// Each stored assignment follows the one before it by the table of legal steps: ownership passes
-/// only by an ack or an end.
+/// Each stored assignment follows from the previous one by the table of legal steps: ownership
+/// passes only after an ack or the end of the owner's incarnation.
 ///
-/// S2, S4, S11; H9. At every swap, by the members as the store knows them at that moment. A planner
-/// grants to who lived when it looked: so whoever ended since then counts here as living, too, and
-/// whose record was deleted counts as it was last.
+/// S2, S4, S11; H9. Checked at every swap, against the store's members at that moment. A planner
+/// grants to the members that were live when it read them. So a member that has ended since also
+/// counts as live here, and one whose record was deleted counts with its last known state.
 #[derive(Debug, Default)]
 pub struct LegalStep;
 
@@ -44,7 +44,7 @@ impl Invariant for LegalStep {
     }
 }
 
-/// Whom the swap counts as ended, and who has ended.
+/// The incarnations that have ended, or that the swap counts as ended.
 fn ended(swap: &Swap) -> Vec<MemberLife> {
     let gone = swap
         .members

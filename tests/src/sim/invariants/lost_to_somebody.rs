@@ -8,11 +8,11 @@ use super::{Invariant, Verdict, that};
 use crate::sim::scene::{Scene, Sort};
 use crate::sim::seen::Seen;
 
-/// A lease that runs is lost to nobody: its holder is told that another has it only if it has.
+/// A holder is told that its unexpired lease is superseded only if another holder really has it.
 ///
-/// I6, T6, R2; E4, E20. Of each election and lock that is lost as superseded: the store has granted
-/// a higher token, or the lease has run out by the store's own account. That the store has lost its
-/// memory is no reason: whoever still trusts registers again.
+/// I6, T6, R2; E4, E20. Checked for each election and lock that is lost as superseded: the store
+/// has granted a higher token, or the lease has expired by the store's events. Data loss in the
+/// store is no valid cause, because a holder that still trusts its lease registers it again.
 #[derive(Debug, Default)]
 pub struct LostToSomebody {
     leases: BTreeMap<Key, Lease>,

@@ -9,17 +9,17 @@ use crate::sim::faults::Class;
 use crate::sim::scene::Scene;
 use crate::sim::seen::{Seen, Swap};
 
-/// After an outage of the store nobody is counted as ended for one ttl: members return first.
+/// For one ttl after a store outage no member is counted as ended, so that members can reconnect.
 ///
-/// G4; M7. At every swap within a ttl of an outage that was longer than a ttl, by a planner that has
-/// lived through it: none of the lives that it counts as ended was live when the outage began, unless
-/// it has ended since, or another life of its name has begun. A planner whose clock jumps during the
-/// outage, or after it, is excused: it thinks that its ttl has passed.
+/// G4; M7. Checked at every swap within a ttl of an outage longer than a ttl, if the planner ran
+/// throughout the outage. No incarnation that the swap counts as ended was live when the outage
+/// began, unless it has ended since or a new incarnation of its id has begun. A planner whose clock
+/// jumps during or after the outage is exempt, because it believes that the ttl has passed.
 #[derive(Debug, Default)]
 pub struct MercyKept {
-    /// The present life of each name, and when it expires by the store's wall clock.
+    /// The current incarnation of each member, and when it expires by the store's wall clock.
     lives: BTreeMap<(Group, MemberId), (Incarnation, Duration)>,
-    /// By group as well: planners of two groups may get one token.
+    /// Keyed by group too, because planners of two groups may get the same token.
     planners: BTreeMap<(Group, FencingToken), MemberId>,
     outage: Option<Outage>,
     /// When the clock of each member last jumped.
@@ -29,13 +29,13 @@ pub struct MercyKept {
 #[derive(Debug, Clone, Copy)]
 struct Outage {
     began: Duration,
-    /// By the store's wall clock.
+    /// The start of the outage by the store's wall clock.
     wall: Duration,
     ended: Option<Duration>,
 }
 
 impl MercyKept {
-    /// Whether a planner of this swap must spare who was live when the outage began.
+    /// The outage, if this swap's planner must spare the members that were live when it began.
     fn spares(&self, scene: &Scene, swap: &Swap) -> Option<Outage> {
         let outage = self.outage?;
         let (ended, ttl) = (outage.ended?, scene.terms.ttl);
@@ -50,7 +50,7 @@ impl MercyKept {
         (long && recent && lived_through).then_some(outage)
     }
 
-    /// A swap ends the lives that it names for good, so a later swap only repeats that.
+    /// A swap ends the incarnations that it names for good, so a later swap only repeats that.
     fn swapped(&mut self, scene: &Scene, swap: &Swap) -> Verdict {
         let outage = self.spares(scene, swap);
         for (id, incarnation) in &swap.ended {
@@ -62,7 +62,7 @@ impl MercyKept {
         Ok(())
     }
 
-    /// Forgets a life. Returns when it would have expired, unless it had ended before.
+    /// Forgets an incarnation. Returns when it would have expired, unless it had ended before.
     fn end(&mut self, group: &Group, id: &MemberId, incarnation: Incarnation) -> Option<Duration> {
         let name = (group.clone(), id.clone());
         let (_, expires) = *self.lives.get(&name).filter(|life| life.0 == incarnation)?;
@@ -134,7 +134,7 @@ mod tests {
     use super::super::kit::{Stage, document, joined, swapped};
     use super::*;
 
-    /// `m0` plans, and counts `m1` as ended some seconds after an outage of 12.
+    /// `m0` plans, and counts `m1` as ended `after` seconds after a 12 s outage.
     fn burial(after: u64) -> (Stage, Seen) {
         let mut stage = Stage::new(MercyKept::default());
         stage.ok(joined(1, 1));

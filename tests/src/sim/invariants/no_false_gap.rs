@@ -6,10 +6,10 @@ use super::{Invariant, Verdict, that};
 use crate::sim::scene::{Process, Scene};
 use crate::sim::seen::Seen;
 
-/// Nobody is told that a message is missing which is not.
+/// No gap is reported where no message is missing.
 ///
-/// U1, U2; B8. Of origins whose name one process has borne: between two messages that follow each
-/// other a subscriber is told of no gap of that origin.
+/// U1, U2; B8. Checked for origins whose id only one process has used: a subscriber gets no gap of
+/// that origin between two consecutive messages.
 #[derive(Debug, Default)]
 pub struct NoFalseGap {
     subscribers: BTreeMap<Process, Subscriber>,
@@ -18,7 +18,7 @@ pub struct NoFalseGap {
 #[derive(Debug, Default)]
 struct Subscriber {
     told_of: BTreeMap<MemberId, u64>,
-    /// The last message of each origin, and how often a gap of it had been told until then.
+    /// The last message of each origin, and the number of its gaps reported until then.
     heard: BTreeMap<Process, (u64, u64)>,
 }
 

@@ -8,16 +8,15 @@ use super::{Invariant, Verdict, that};
 use crate::sim::scene::{Hold, Scene, Sort};
 use crate::sim::seen::Seen;
 
-/// No lease is kept alive that nobody holds: not after a cancelled call, not after a guard's end.
+/// No lease is renewed without a holder, whether after a cancelled call or after its guard ended.
 ///
-/// W4, W5, W6; E9, E19. At every renewal that the store accepts of an election or lock: its
-/// guard exists, or ended at most
-/// [`Terms::let_go_within`](crate::sim::bounds::Terms::let_go_within) ago; or it never had one, and
-/// the grant is no older than
+/// W4, W5, W6; E9, E19. Checked at every accepted renewal of an election or lock: its guard exists,
+/// or ended at most [`Terms::let_go_within`](crate::sim::bounds::Terms::let_go_within) ago; or it
+/// never had one, and the grant is no older than
 /// [`Terms::unconfirmed_within`](crate::sim::bounds::Terms::unconfirmed_within).
 #[derive(Debug, Default)]
 pub struct NoOrphanLease {
-    /// Of each key that anybody ever held: its last grant.
+    /// The last grant of each key that was ever held.
     granted: BTreeMap<Key, (u64, Duration)>,
     guards: BTreeMap<(Key, u64), usize>,
 }
@@ -74,7 +73,7 @@ impl Invariant for NoOrphanLease {
     }
 }
 
-/// Planners hold leases, too, and have no guards that anybody sees.
+/// Planners hold leases too, but the witness sees no guards for them.
 fn is_guarded(key: &Key) -> bool {
     !key.as_str().contains("/planner/")
 }

@@ -2,9 +2,9 @@ use super::{Invariant, Verdict};
 use crate::sim::scene::Scene;
 use crate::sim::seen::Seen;
 
-/// A guard that was lost once never gives a token again.
+/// A guard that was lost never returns a token again.
 ///
-/// T2, T3, T4, R2; E18. At every look at every guard, until a while after its work has ended.
+/// T2, T3, T4, R2; E18. Checked at every sample of every guard, until a while after its work has ended.
 #[derive(Debug, Default)]
 pub struct NoRevival;
 

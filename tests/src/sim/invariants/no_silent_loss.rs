@@ -9,33 +9,33 @@ use crate::sim::seen::{Outcome, Seen};
 
 /// A subscriber gets each message of an origin in order and once, or is told of the gap.
 ///
-/// U1 to U4, U8; B7, B8, B11. Every origin numbers its messages. At every message that a subscriber
-/// is given: the number is higher than the last one; and between the two the subscriber was told
-/// that messages are missing, or the origin was told that none of those was sent. The first one
-/// that is heard of an origin which spoke before the subscription may be any (U4); of others it is
-/// the first. In the end the tails, too: of each origin that still lives, and has spoken since the
-/// last fault. A bus that loses a last message and every beacon after it, and does not say that it
-/// was cut, loses them for good.
+/// U1 to U4, U8; B7, B8, B11. Every origin numbers its messages. Each delivered message must have a
+/// higher number than the previous one. If numbers are skipped, either the subscriber got a gap
+/// between the two, or the origin was told that none of them was sent. If an origin published
+/// before the subscription, its first delivered message may have any number (U4); otherwise it must
+/// be the first. At the end of the run the tails are checked too, but only of origins that are
+/// alive and have published since the last fault: a bus that drops a last message and every later
+/// beacon, without reporting a disconnect, loses them undetectably.
 #[derive(Debug, Default)]
 pub struct NoSilentLoss {
     /// The last number that each origin has published, and when.
     published: BTreeMap<Process, (u64, Duration)>,
-    /// What never left, or of what the origin was told nothing.
+    /// Messages that were never sent, or whose outcome the origin never learned.
     excused: BTreeSet<(Process, u64)>,
     subscribers: BTreeMap<Process, Subscriber>,
 }
 
 #[derive(Debug, Default)]
 struct Subscriber {
-    /// How often it was told that anybody's messages are missing.
+    /// The number of reported gaps that name no origin.
     told: u64,
     told_of: BTreeMap<MemberId, u64>,
     heard: BTreeMap<Process, Heard>,
-    /// What each origin had published when the subscription went live.
+    /// The last number of each origin when the subscription went live.
     live_from: BTreeMap<Process, u64>,
 }
 
-/// The last message of an origin, and what the subscriber had been told until then.
+/// The last message of an origin, and the gaps reported to the subscriber until then.
 #[derive(Debug, Default, Clone, Copy)]
 struct Heard {
     last: u64,
@@ -53,8 +53,8 @@ impl Subscriber {
         })
     }
 
-    /// Whether nothing is known of what came before the next message: the origin spoke before the
-    /// subscription, and was not heard since.
+    /// Whether the next message sets the baseline: the origin published before the subscription,
+    /// and nothing has arrived from it since.
     fn is_baseline(&self, origin: Process) -> bool {
         !self.heard.contains_key(&origin) && self.live_from.contains_key(&origin)
     }
@@ -64,7 +64,7 @@ impl Subscriber {
         name.and_then(|name| self.told_of.get(name)).copied().unwrap_or(0)
     }
 
-    /// Whether it was told of missing messages since the last one of this origin.
+    /// Whether a gap was reported since the last message of this origin.
     fn knows(&self, origin: Process, scene: &Scene) -> bool {
         let heard = self.heard(origin);
         self.told > heard.told || self.told_of(origin, scene) > heard.told_of
@@ -82,7 +82,7 @@ impl NoSilentLoss {
         };
         let heard = subscriber.heard(origin);
         let known = subscriber.heard.contains_key(&origin);
-        // What was under way when the subscription went live may still arrive.
+        // A message that was in flight when the subscription went live may still arrive.
         that(number > heard.last || !known, || {
             format!("{at} receives {number} of {origin} after {}", heard.last)
         })?;
@@ -106,7 +106,7 @@ impl NoSilentLoss {
         Ok(())
     }
 
-    /// The tails: all is published, and has had its time.
+    /// Checks the tails, once everything is published and has had time to arrive.
     fn closes(&self, scene: &Scene) -> Verdict {
         let healed = scene.healed.unwrap_or_default();
         let spoke = |origin: &Process, at: &Duration| scene.is_alive(*origin) && *at >= healed;

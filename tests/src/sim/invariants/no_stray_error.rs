@@ -2,10 +2,10 @@ use super::{Invariant, Verdict};
 use crate::sim::scene::Scene;
 use crate::sim::seen::Seen;
 
-/// No call fails with an error that it does not name for such a case, and nothing panics.
+/// No call fails with an error that is undocumented for the case, and nothing panics.
 ///
-/// W5, H11; E7, E13, E14. Whatever the work of a world is told beyond what it expects; and every
-/// panic of a task that no work has asked for.
+/// W5, H11; E7, E13, E14. Fails on every error that a world's work does not expect, and on every
+/// task panic that is not deliberate.
 #[derive(Debug, Default)]
 pub struct NoStrayError;
 

@@ -4,10 +4,10 @@ use super::{Invariant, Verdict, that};
 use crate::sim::scene::{Process, Scene};
 use crate::sim::seen::Seen;
 
-/// Nothing is worked on, and nothing delivered, after a shutdown has returned.
+/// No work runs and no message is delivered after a shutdown has returned.
 ///
-/// W1; H17, B3, E13. When a shutdown returns and says that all work has ended, none of that
-/// process's is open; and from then on none begins, acts, or receives a message, whatever it said.
+/// W1; H17, B3, E13. When a shutdown reports that all work has ended, the process has no open hold.
+/// After any shutdown, whatever it reported, no work begins, acts, or receives a message.
 #[derive(Debug, Default)]
 pub struct NoWorkAfterStop {
     down: BTreeMap<Process, bool>,

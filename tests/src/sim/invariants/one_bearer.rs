@@ -9,11 +9,11 @@ use crate::sim::faults::Class;
 use crate::sim::scene::Scene;
 use crate::sim::seen::Seen;
 
-/// A name has one bearer: a life begins only when the one before it of the same name has ended.
+/// A member id has one live incarnation: a new one begins only after the previous one has ended.
 ///
-/// G2, S1; M2. By the store's own account: at every join, the last life of that name has left,
-/// was counted as ended, or its ttl has passed by the store's wall clock; unless somebody has
-/// deleted its record, or the store has lost its memory.
+/// G2, S1; M2. Checked on the store's events: at every join, the previous incarnation of that id
+/// has left, was counted as ended, or has expired by the store's wall clock. The exceptions are a
+/// deleted record and data loss in the store.
 #[derive(Debug, Default)]
 pub struct OneBearer {
     lives: BTreeMap<(Group, MemberId), (Incarnation, Duration)>,

@@ -8,12 +8,12 @@ use super::{Invariant, Verdict, that};
 use crate::sim::scene::Scene;
 use crate::sim::seen::Seen;
 
-/// The store grants a lease only when the last one was released or has run out, and renews none
-/// that has.
+/// The store grants a lease only after the previous one was released or has expired, and never
+/// renews a lease that has ended.
 ///
-/// R1, R2, I2; L2. By the store's own account and its wall clock: at every grant the last lease
-/// of the key has ended; at every renewal it has not, unless the store has lost its memory since
-/// and brings it back (I6).
+/// R1, R2, I2; L2. Checked on the store's events, by its wall clock. At every grant the key's
+/// previous lease has ended. At every renewal it has not, unless the store has lost its data since
+/// and is restoring the lease (I6).
 #[derive(Debug, Default)]
 pub struct OneGrant {
     leases: BTreeMap<Key, Lease>,
@@ -55,7 +55,8 @@ impl Invariant for OneGrant {
                     ends: now + *ttl,
                 };
                 let last = self.leases.insert(key.clone(), lease);
-                // What an older holder had sent before it gave up may arrive first, and must give way.
+                // A request that an older holder sent before it gave up may arrive first, and must
+                // yield.
                 let gives_way =
                     |last: &Lease| scene.is_quarantined() && last.token < token.get();
                 let ended = last.filter(|last| last.ends <= now || last.token != token.get());

@@ -4,9 +4,9 @@ use crate::sim::seen::Seen;
 
 /// At no instant do two members both hold an unexpired trust window of one election or lock.
 ///
-/// T1, T2, T5, W6; E4, E5, E8, E12, E20. At every beginning of work, every grant of the store, and
-/// every look: of all guards of one name in living processes, at most one says by its own member's
-/// clock that it is trusted.
+/// T1, T2, T5, W6; E4, E5, E8, E12, E20. Checked at every start of work, every grant and every
+/// sample: of all guards of one name in live processes, at most one is trusted by its own member's
+/// clock.
 #[derive(Debug, Default)]
 pub struct OneLeader;
 
@@ -25,7 +25,7 @@ impl Invariant for OneLeader {
     }
 }
 
-/// Whether of the holds of these sorts no two exclude each other.
+/// Checks that no two trusted holds of these sorts exclude each other.
 pub(super) fn alone(scene: &Scene, sorts: impl Fn(&Sort) -> bool) -> Verdict {
     let trusted = || {
         let open = scene.open_holds();
@@ -48,7 +48,7 @@ pub(super) fn alone(scene: &Scene, sorts: impl Fn(&Sort) -> bool) -> Verdict {
     Ok(())
 }
 
-/// Work that failed begins again under the same grant, in the same process.
+/// Failed work restarts under the same grant, in the same process.
 fn same(one: &crate::sim::scene::Hold, other: &crate::sim::scene::Hold) -> bool {
     one.process == other.process && one.token == other.token && one.sort == other.sort
 }

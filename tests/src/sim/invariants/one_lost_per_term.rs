@@ -2,9 +2,9 @@ use super::{Invariant, Verdict, that};
 use crate::sim::scene::Scene;
 use crate::sim::seen::Seen;
 
-/// A term is lost once, and the first cause stays.
+/// A term is lost only once, and the cause never changes.
 ///
-/// W6, W2; E18. At every look at every guard: whoever asks later is told the same cause.
+/// W6, W2; E18. Checked at every sample of every guard: it still reports the first cause.
 #[derive(Debug, Default)]
 pub struct OneLostPerTerm;
 

@@ -5,9 +5,9 @@ use crate::sim::seen::Seen;
 
 /// At no instant do two members both hold one shard, or two parts of a dense keyspace that overlap.
 ///
-/// S1, S2, S3, S11, S12, I2, G1; H4, H5, H6, M3. At every beginning of work and every look: of all
-/// guards of one shard in living processes, at most one says that it is trusted; and parts of two
-/// dense cuts are never trusted at one time.
+/// S1, S2, S3, S11, S12, I2, G1; H4, H5, H6, M3. Checked at every start of work and every sample:
+/// of all guards of one shard in live processes, at most one is trusted. Parts of two dense cuts
+/// are never trusted at the same time.
 #[derive(Debug, Default)]
 pub struct OneOwner;
 

@@ -7,16 +7,17 @@ use crate::sim::faults::Class;
 use crate::sim::scene::{Phase, Scene};
 use crate::sim::seen::Seen;
 
-/// Plans are few: a bounded number for each change, and none where nothing changes.
+/// Each change causes a bounded number of plans, and there are none without a change.
 ///
-/// S6, S8, S11; H10. Of all swaps so far there are no more than the joins, ends and losses of
-/// memory so far account for: each takes one plan, one swap for each owner whose acks it awaits,
-/// and a few. So does each second in which calls are dropped: who drops its service, and serves anew,
-/// is a change as well. In a fleet that serves, and that nobody leaves or joins, there is none.
+/// S6, S8, S11; H10. The total of swaps is bounded by the joins, ends and data losses so far. Each
+/// allows one plan, one swap for each owner whose acks it awaits, and a few more. So does each
+/// second in which calls are cancelled, because a member that stops serving and starts again is a
+/// change too. A settled fleet that no member leaves or joins has no swaps.
 #[derive(Debug, Default)]
 pub struct PlansBounded {
     causes: usize,
-    /// How many members drop their calls now, and until when that is counted.
+    /// The number of members whose calls are being cancelled. `counted` is the time up to which
+    /// they were counted.
     dropping: usize,
     counted: Duration,
     swaps: usize,
@@ -67,7 +68,7 @@ impl Invariant for PlansBounded {
                 that(scene.phase != Phase::Settled || self.disturbed, || {
                     format!("{} is planned anew without a cause", swap.keyspace)
                 })?;
-                // A penalty that ends is a cause, too, and comes after an end.
+                // The end of a penalty is a cause too, and follows the end of an incarnation.
                 let each = scene.terms.members + 6;
                 let most = 8 + self.causes * each * scene.terms.keyspaces;
                 that(self.swaps <= most, || {

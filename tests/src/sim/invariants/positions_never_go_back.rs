@@ -7,17 +7,16 @@ use super::{Invariant, Verdict, that};
 use crate::sim::scene::{Scene, What};
 use crate::sim::seen::Seen;
 
-/// The position of a shard never goes back, and whoever takes a shard over begins where the last
-/// one came to.
+/// The position of a shard never goes back, and a new owner resumes where the previous one stopped.
 ///
-/// C1, C2; H14. By the store's own account: no position is stored that is lower than the last one;
-/// a claim reads the last one. By the work: it was never told that a position is stored which the
-/// store has not, and it loads what the store has read. A store that loses its memory forgets
-/// positions, too.
+/// C1, C2; H14. Checked on the store's events: no stored position is lower than the previous one,
+/// and a claim reads the latest one. Checked on the work: it is never told that a position is
+/// stored which the store lacks, and it loads what the store has read. A store that loses its data
+/// also loses positions.
 #[derive(Debug, Default)]
 pub struct PositionsNeverGoBack {
     stored: BTreeMap<What, u64>,
-    /// Never forgotten.
+    /// The highest position ever stored. It survives data loss in the store.
     highest: BTreeMap<What, u64>,
 }
 

@@ -4,11 +4,11 @@ use super::{Invariant, Verdict, that};
 use crate::sim::scene::Scene;
 use crate::sim::seen::Seen;
 
-/// A store that has lost its memory grants nothing, and counts nobody as ended, until whoever may
-/// still trust what it forgot has stopped.
+/// A store that has lost its data grants nothing and counts no member as ended until every holder
+/// of a forgotten lease has stopped trusting it.
 ///
-/// I2, I4, I6, K4; E20, M7. By the store's own account: no grant and no swap within one `max_ttl`
-/// of a loss of memory.
+/// I2, I4, I6, K4; E20, M7. Checked on the store's events: there is no grant and no swap within one
+/// `max_ttl` of a data loss.
 #[derive(Debug, Default)]
 pub struct QuarantineKept;
 

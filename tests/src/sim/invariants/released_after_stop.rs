@@ -7,10 +7,10 @@ use super::{Invariant, Verdict, that};
 use crate::sim::scene::{HoldId, Scene, Sort};
 use crate::sim::seen::Seen;
 
-/// A lease is given back only when the work under it has really stopped; otherwise it runs out.
+/// A lease is released only after the work under it has stopped. Otherwise it expires.
 ///
-/// W1, W5, P10; E13. At every release of an election or lock that the store accepts: no
-/// work goes on under that token.
+/// W1, W5, P10; E13. Checked at every accepted release of an election or lock: no work runs under
+/// that token.
 #[derive(Debug, Default)]
 pub struct ReleasedAfterStop {
     begun: BTreeMap<(Key, u64), HoldId>,

@@ -8,15 +8,15 @@ use crate::sim::seen::Seen;
 
 /// A rolling restart of static names within the grace period moves no shard.
 ///
-/// S5; H16. From the first restart of a fleet that serves: no shard is granted to another name than
-/// the one that had it, and no dense keyspace is cut anew.
+/// S5; H16. Checked from the first restart in a settled fleet: no shard is granted to a different
+/// member id, and no dense keyspace is cut again.
 #[derive(Debug, Default)]
 pub struct RollingMovesNothing {
     owners: BTreeMap<(Group, Keyspace), BTreeMap<u16, Owner>>,
     rolls: bool,
 }
 
-/// Whose a shard is, and by which cut.
+/// The owner of a shard and, in a dense layout, the epoch of its cut.
 type Owner = (MemberId, Option<Epoch>);
 
 impl Invariant for RollingMovesNothing {

@@ -2,10 +2,10 @@ use super::{Invariant, Verdict, that};
 use crate::sim::scene::{HoldId, Phase, Scene};
 use crate::sim::seen::Seen;
 
-/// In a fleet that serves, and that nobody disturbs, nothing changes hands.
+/// In a settled, undisturbed fleet, no leader or owner changes.
 ///
-/// T6, W7; E11, M5. From the moment at which everything serves until the first request to leave: no
-/// term and no tenure that the fleet wants begins, ends, or is lost.
+/// T6, W7; E11, M5. Checked from the moment the fleet settles until the first request to leave: no
+/// hold on a wanted election or shard begins, ends, or is lost.
 #[derive(Debug, Default)]
 pub struct Steady {
     disturbed: bool,

@@ -4,10 +4,10 @@ use crate::sim::seen::Seen;
 
 /// A leader whose work is stuck does not lead for ever.
 ///
-/// W3; E21. At every look, where the election has a stall limit: no term whose work has shown no
-/// progress is trusted for longer than
-/// [`Terms::stuck_ends_within`](crate::sim::bounds::Terms::stuck_ends_within); while it drains, the
-/// drain timeout comes on top.
+/// W3; E21. Checked at every sample, if the election has a stall limit: no term whose work has
+/// shown no progress is trusted for longer than
+/// [`Terms::stuck_ends_within`](crate::sim::bounds::Terms::stuck_ends_within), plus the drain
+/// timeout while it drains.
 #[derive(Debug, Default)]
 pub struct StuckTermEnds;
 

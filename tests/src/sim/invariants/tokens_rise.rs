@@ -8,10 +8,10 @@ use crate::sim::scene::{Process, Scene, Sort, What};
 use crate::sim::seen::Seen;
 
 /// Tokens of one key strictly increase over all grants ever made, through crash, restart and
-/// fail-over of the store; so do epochs of a keyspace, and incarnations of a name.
+/// fail-over of the store. So do the epochs of a keyspace and the incarnations of a member id.
 ///
-/// K1, K2, K3, K4, S1; E15, E20, M2. By the store's own account, act by act; and by the guards: no
-/// work begins under a lower token than work of the same name has had.
+/// K1, K2, K3, K4, S1; E15, E20, M2. Checked on each of the store's events, and on the guards: no
+/// work begins with a lower token than earlier work of the same name.
 #[derive(Debug, Default)]
 pub struct TokensRise {
     granted: BTreeMap<Key, u64>,
@@ -20,7 +20,7 @@ pub struct TokensRise {
     worked: BTreeMap<What, BTreeMap<Option<Part>, (u64, Process)>>,
 }
 
-/// The epoch of a dense cut, and the place in it.
+/// The epoch of a dense cut, and the index of a part in it.
 type Part = (u64, u16);
 
 impl Invariant for TokensRise {
@@ -52,7 +52,7 @@ impl Invariant for TokensRise {
                     Sort::Lease(_) | Sort::Vote | Sort::Shard { .. } => None,
                 };
                 let worked = self.worked.entry(hold.what.clone()).or_default();
-                // Parts of one cut have nothing in common, and their own tokens.
+                // The parts of one cut are disjoint, and each has its own token.
                 let overlap = |other: &Option<Part>| match (part, *other) {
                     (Some((cut, index)), Some((other, there))) => cut != other || index == there,
                     _ => true,
@@ -61,7 +61,7 @@ impl Invariant for TokensRise {
                 let former = before.map(|(_, work)| *work).max();
                 let work = (hold.token, hold.process);
                 worked.insert(part, former.map_or(work, |former| former.max(work)));
-                // Work that failed and begins again has the same token.
+                // Failed work restarts with the same token.
                 let rises = former.is_none_or(|former| former == work || former.0 < work.0);
                 that(rises, || {
                     format!("{} is held by {work:?} after {former:?}", hold.what)

@@ -10,16 +10,16 @@ use crate::sim::seen::Seen;
 
 /// Trust in a lease ends before the lease does, by true time and the store's wall clock.
 ///
-/// T1, T2, T3, T4, T5, S3, I6; E5, E12, H5, M4. At every beginning of work and every look: of each
-/// guard that is trusted, the lease that the store last granted or renewed under its token has not
-/// run out; for shards it is the membership of their owner, and its last heartbeat. What the store
-/// has forgotten since changes nothing of that.
+/// T1, T2, T3, T4, T5, S3, I6; E5, E12, H5, M4. Checked at every start of work and every sample:
+/// for each trusted guard, the lease that the store last granted or renewed under its token has not
+/// expired. For a shard, that lease is the owner's membership as of its last heartbeat. Later data
+/// loss in the store does not change this.
 #[derive(Debug, Default)]
 pub struct TrustWithinLease {
     leases: BTreeMap<(Key, u64), Duration>,
     members: BTreeMap<MemberId, Duration>,
-    /// The ends that the store had promised when it lost its memory. It may know earlier ones since,
-    /// but its quarantine outlasts these (I2).
+    /// The expiry times that the store had promised when it lost its data. It may have recorded
+    /// earlier ones since, but its quarantine outlasts these (I2).
     forgotten: BTreeMap<MemberId, Duration>,
 }
 
@@ -130,7 +130,7 @@ mod tests {
         stage.ok(Seen::Begins(hold));
         stage.at(5).ok(beat(0, 1));
         stage.ok(memory_lost());
-        // The replica knows the join alone.
+        // The replica has only the join.
         let mut stale = beat(0, 1);
         if let Seen::Store(Event::Beat { ttl, .. }) = &mut stale {
             *ttl = Duration::from_secs(5);

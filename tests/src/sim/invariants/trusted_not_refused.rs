@@ -2,9 +2,9 @@ use super::{Invariant, Verdict, that};
 use crate::sim::scene::Scene;
 use crate::sim::seen::Seen;
 
-/// Who is trusted at the moment of an effect is never refused: no resource has seen a higher token.
+/// A holder that is trusted when it acts is never refused: no resource has seen a higher token.
 ///
-/// K1, T5, C2; E12, E15, H8. At every effect of work on a resource that refuses older tokens.
+/// K1, T5, C2; E12, E15, H8. Checked at every effect of work on a resource that refuses older tokens.
 #[derive(Debug, Default)]
 pub struct TrustedNotRefused;
 

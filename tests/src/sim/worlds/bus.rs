@@ -1,4 +1,4 @@
-//! Everyone publishes numbered messages, and everyone subscribes.
+//! Every member publishes numbered messages and subscribes to them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,14 +14,14 @@ use super::super::seen::{Outcome, Seen};
 use super::draw::{ANY, BUS, Draw};
 use super::{Life, Living, SeatPlan, World};
 
-/// What the messages are: who published it, and its number.
+/// The checked topic. A message names its publisher and its sequence number.
 const NEWS: Topic<String> = Topic::new("news");
-/// What nobody listens to, and what must not disturb the numbers of the news (U1).
+/// A topic without subscribers. It must not disturb the sequence numbers of `NEWS` (U1).
 const NOISE: Topic<String> = Topic::new("noise");
-/// So many messages may wait for a subscriber.
+/// The size of a subscriber's buffer, in messages.
 const CAPACITY: usize = 32;
 
-/// A fleet that talks.
+/// A fleet that uses the bus.
 #[derive(Debug, Clone)]
 pub(super) struct Talk {
     terms: Terms,
@@ -37,7 +37,7 @@ impl Talk {
         let reserves = draw.reserves(members);
         let mut terms = draw.terms();
         terms.members = members + reserves;
-        // The more there are, the less each says.
+        // In a larger fleet, each member publishes less often.
         let each = u64::try_from(members * members).unwrap_or(u64::MAX);
         let pause = Duration::from_millis([60, 120, 250][draw.number(0..3)] * each);
         Self {
@@ -95,7 +95,7 @@ impl World for Talk {
         }
     }
 
-    /// Nobody says anything any more, and every loss comes to light.
+    /// Publishing has stopped. Every loss must be reported within this time.
     fn calm(&self) -> Duration {
         self.terms.told_within().total()
     }
@@ -114,10 +114,10 @@ async fn speak(mut life: Life, pause: Duration) {
             let span = life.span(pause * 2);
             sleep(span).await;
             if life.random.random_bool(0.2) {
-                // Whether it is heard or not is all the same.
+                // The outcome does not matter.
                 drop(timeout(pause, bus.publish(&NOISE, &String::new())).await);
             }
-            // Some come one by one, some many at once.
+            // Publish single messages and bursts.
             for _ in 0..[1, 1, 1, 5][life.random.random_range(0..4)] {
                 number += 1;
                 life.witness.see(Seen::Publishes(life.process, number));
@@ -167,11 +167,11 @@ async fn listen(mut life: Life) {
                 tokio::select! {
                     biased;
                     () = hear(&mut part, subscription) => return,
-                    // Dropped, and made anew.
+                    // Drop the subscription and subscribe again.
                     () = life.cancelled() => {}
                 }
             }
-            // Tried again: it waits by itself while the bus is away.
+            // Retry. The call itself waits while the bus is unavailable.
             Err(BusError::Unavailable { .. } | BusError::Indeterminate { .. }) => {}
             Err(error) if life.node.health().draining => return drop(error),
             Err(error) => return life.complain(format!("{error}: {error:?}")),
@@ -192,7 +192,7 @@ async fn hear(life: &mut Life, mut subscription: Subscription<String>) {
             Incoming::Gap(gap) => life.witness.see(Seen::Misses(life.process, gap.origin)),
             Incoming::Malformed(malformed) => life.complain(format_args!("{malformed:?}")),
         }
-        // Slow to take in what it hears.
+        // Simulates a slow consumer.
         life.drain_slowly(Duration::from_millis(400)).await;
     }
 }

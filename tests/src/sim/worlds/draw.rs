@@ -1,4 +1,4 @@
-//! What the seed decides of a world.
+//! Draws the settings of a world from its seed.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -38,14 +38,14 @@ impl Draw {
         }
     }
 
-    /// How many more join for a while.
+    /// The number of temporary members.
     pub(super) fn reserves(&mut self, members: usize) -> usize {
         self.number(1..2 + members / 2)
     }
 
-    /// Spans that fit each other.
+    /// A consistent set of timing parameters.
     pub(super) fn terms(&mut self) -> Terms {
-        // The longer they are, the fewer heartbeats a second of virtual time costs.
+        // A longer ttl costs fewer heartbeats per second of virtual time.
         let seconds = [3, 10, 10, 15, 20][self.number(0..5)];
         let ttl = Duration::from_secs(seconds);
         let max_ttl = (ttl * [1, 1, 2][self.number(0..3)]).min(Duration::from_secs(30));
@@ -60,7 +60,7 @@ impl Draw {
         }
     }
 
-    /// How long every message takes at most: often no time at all, which costs least.
+    /// The maximum message latency. It is often zero, which is the cheapest to simulate.
     pub(super) fn latency(&mut self) -> Duration {
         match self.number(0..10) {
             0..7 => Duration::ZERO,
@@ -70,7 +70,7 @@ impl Draw {
     }
 }
 
-/// What may happen to any fleet.
+/// Faults that apply to any fleet.
 pub(super) const ANY: [(Class, u32); 26] = [
     (Class::Crash, 6),
     (Class::RestartSameId, 4),
@@ -100,10 +100,10 @@ pub(super) const ANY: [(Class, u32); 26] = [
     (Class::FailingWork, 2),
 ];
 
-/// What befalls work that must end when it is asked to.
+/// Faults of work that must end on request.
 pub(super) const WORK: [(Class, u32); 2] = [(Class::WedgedWork, 4), (Class::SlowDrain, 4)];
 
-/// What befalls the bus.
+/// Faults of the bus.
 pub(super) const BUS: [(Class, u32); 4] = [
     (Class::Duplication, 3),
     (Class::Reordering, 3),
@@ -111,5 +111,5 @@ pub(super) const BUS: [(Class, u32); 4] = [
     (Class::BusSplit, 3),
 ];
 
-/// What befalls the records of members and shards.
+/// Faults of the records of members and shards.
 pub(super) const RECORDS: [(Class, u32); 2] = [(Class::RecordDeleted, 2), (Class::LateWrite, 3)];

@@ -1,5 +1,5 @@
-//! An election, and a lock that all want: with stall limits, priorities and transfers, with calls
-//! that are dropped midway, and with work that misbehaves.
+//! An election and a contended lock, with stall limits, priorities, transfers, cancelled calls and
+//! misbehaving work.
 
 use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
@@ -21,7 +21,7 @@ use super::super::scene::{Scene, Sort, What};
 use super::draw::{ANY, BUS, Draw, WORK};
 use super::{Life, Living, ON_PURPOSE, SeatPlan, World};
 
-/// So long a transfer is asked for, at most.
+/// The timeout of a transfer request.
 pub(super) const TRANSFER: Duration = Duration::from_secs(20);
 /// How often a leader acts.
 pub(super) const PERIOD: Duration = Duration::from_secs(1);
@@ -112,7 +112,7 @@ impl Leases {
     }
 }
 
-/// Whether somebody leads.
+/// Checks that there is a leader.
 pub(super) fn leads(scene: &Scene, what: &str) -> Result<(), String> {
     if scene.is_served(&what.into()) {
         Ok(())
@@ -132,7 +132,7 @@ pub(super) async fn lead(mut life: Life, config: ElectionConfig, world: impl Lea
             biased;
             ended = led => match ended {
                 Ok(Ok(()) | Err(RunError::Acquire(AcquireError::ShuttingDown { .. }))) => return,
-                // Cut short by the end of its node.
+                // The node's shutdown cut the work short.
                 Ok(Err(RunError::Lost(lost))) if lost.cause == LostCause::Overran => return,
                 // Work that fails on purpose.
                 Ok(Err(RunError::Work { .. })) | Err(_) => sleep(Duration::from_millis(300)).await,
@@ -146,11 +146,11 @@ pub(super) async fn lead(mut life: Life, config: ElectionConfig, world: impl Lea
     }
 }
 
-/// What a leader's work needs to know.
+/// The settings that a leader's work needs.
 pub(super) trait Leads: Clone + Send + Sync + 'static {
     fn drain(&self) -> Duration;
     fn resources(&self) -> &Resources;
-    /// By what right a leader leads.
+    /// The kind of a leader's hold.
     fn sort(&self, key: Key) -> Sort {
         Sort::Lease(key)
     }
@@ -198,7 +198,7 @@ async fn leading(mut life: Life, term: Leadership, world: impl Leads) -> WorkRes
     Ok(())
 }
 
-/// Takes the lock now and then, in every way there is.
+/// Takes the lock now and then, through each of the acquire methods.
 async fn lock(mut life: Life, world: &Leases) {
     let draining = life.node.draining();
     let mut draining = std::pin::pin!(draining);
@@ -220,7 +220,7 @@ async fn lock(mut life: Life, world: &Leases) {
                 }
             }
             1 => {
-                // Dropped midway, if it takes too long.
+                // Cancelled if it takes too long.
                 if let Ok(Ok(guard)) = timeout(patience, lock.acquire()).await {
                     hold(&mut life, guard, world).await;
                 }
@@ -247,7 +247,7 @@ async fn hold(life: &mut Life, guard: LockGuard, world: &Leases) {
     let (Some(tenure), Ok(token)) = (begun, guard.token()) else {
         return;
     };
-    // Nobody but this function drops the guard.
+    // Only this function drops the guard.
     tenure.keeps_guard();
     let span = life.span(world.terms.ttl * 2);
     let held = guard.until_drain(sleep(span)).await;
@@ -267,7 +267,7 @@ async fn hold(life: &mut Life, guard: LockGuard, world: &Leases) {
     }
 }
 
-/// Asks the leader to hand over, whenever that is wanted of this member.
+/// Asks the leader to hand over whenever a transfer fault hits this member.
 pub(super) async fn hand_over(mut life: Life, config: ElectionConfig) {
     let (election, draining) = (life.node.election(config), life.node.draining());
     let asked = async {
@@ -290,6 +290,6 @@ async fn transfer(life: &mut Life, election: &Election) {
     };
     let successor: MemberId = successor.id.clone();
     let patience = life.span(TRANSFER);
-    // It may fail in many ways; what counts is what it leaves behind.
+    // The transfer may fail in many ways. Only the resulting state is checked.
     drop(timeout(patience, election.transfer_to(&successor)).await);
 }

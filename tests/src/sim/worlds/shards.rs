@@ -1,5 +1,5 @@
-//! Keyspaces: of a fixed number of shards or of as many parts as members, in one group or in two,
-//! with positions, and with events that are handled exactly once.
+//! Keyspaces with a fixed or a dense layout, in one group or two, with positions and exactly-once
+//! handling of events.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,7 +24,7 @@ use super::{Encore, Life, Living, ON_PURPOSE, SeatPlan, World};
 
 /// How often an owner works.
 const PERIOD: Duration = Duration::from_secs(3);
-/// The pause before work that failed begins again, at first.
+/// The initial pause before failed work restarts.
 const RESTART: Duration = Duration::from_millis(200);
 
 /// One keyspace, or one in each of two groups.
@@ -38,7 +38,7 @@ pub(super) struct Shards {
     fixed_names: bool,
     dense: bool,
     leads: bool,
-    /// By seat; none: all are alike.
+    /// The weight of each member. Empty if all are equal.
     weights: Vec<u32>,
     resources: Resources,
 }
@@ -76,7 +76,7 @@ impl Shards {
         world
     }
 
-    /// Enough for a member to drain, to end and to come back.
+    /// Long enough for a member to drain, exit and come back.
     fn grace(&self) -> Duration {
         self.terms.drain + self.terms.ttl + Duration::from_secs(20)
     }
@@ -99,7 +99,7 @@ impl Shards {
             .map(|_| [1, 1, 2, 3][draw.number(0..4)])
             .collect();
         if world.members > 3 {
-            // It shall have none.
+            // This member must get no shards.
             world.weights[1] = 0;
         }
         world
@@ -204,7 +204,7 @@ impl World for Shards {
         }
         if self.terms.grace > Duration::ZERO {
             faults.push((Class::RollingRestart, 6));
-            // Shards are kept for a name.
+            // Shards are reserved by member id, so ids must not change.
             faults.retain(|(class, _)| *class != Class::RestartNewId);
         }
         faults
@@ -252,7 +252,7 @@ impl World for Shards {
 
     fn encore(&self) -> Encore {
         if !self.weights.is_empty() {
-            // LEAST-MOVED reckons with equal shares.
+            // LEAST-MOVED assumes equal shares.
             Encore::None
         } else if self.terms.grace > Duration::ZERO && self.fixed_names {
             Encore::Rolling
@@ -276,7 +276,7 @@ fn held(scene: &Scene, seats: std::ops::Range<usize>) -> BTreeMap<usize, u32> {
     held
 }
 
-/// Whether nobody has two more than another.
+/// Whether no member has two shards more than another.
 fn is_even(held: &BTreeMap<usize, u32>) -> bool {
     let ends = held.values().min().zip(held.values().max());
     ends.is_some_and(|(least, most)| most - least <= 1)
@@ -305,7 +305,7 @@ async fn serve(mut life: Life, world: Shards) {
             biased;
             ended = served => match ended {
                 Ok(()) | Err(RunError::Acquire(AcquireError::ShuttingDown { .. })) => return,
-                // Cut short by the end of its node.
+                // The node's shutdown cut the work short.
                 Err(RunError::Lost(lost)) if lost.cause == LostCause::Overran => return,
                 Err(error) => return life.complain(format!("{error}: {error:?}")),
             },
@@ -338,7 +338,7 @@ async fn owning(mut life: Life, shard: OwnedShard, world: Shards) -> WorkResult 
         trusted: view.token().is_ok(),
     };
     if life.mood.is(&life.mood.cancels) {
-        // Dropped midway: the claim goes on in the background, and is made again.
+        // Cancel the call: the claim continues in the background, and is made again.
         let patience = life.span(Duration::from_millis(20));
         drop(timeout(patience, shard.load::<u64>()).await);
     }
@@ -356,7 +356,7 @@ async fn owning(mut life: Life, shard: OwnedShard, world: Shards) -> WorkResult 
         }
         let save = shard.save(next);
         if life.mood.is(&life.mood.cancels) {
-            // Dropped midway: it goes on in the background.
+            // Cancel the call: the save continues in the background.
             drop(timeout(life.span(Duration::from_millis(20)), save).await);
         } else {
             save.await?;

@@ -1,4 +1,4 @@
-//! Elections by vote: over nothing but a bus, and over a bus with a store that decides.
+//! Elections by vote: over a bus alone, and over a bus with a store that decides.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -27,21 +27,20 @@ pub(super) struct Votes {
     members: usize,
     live: bool,
     priorities: bool,
-    /// The last one was configured with another window by mistake, and so is a stranger (V9).
+    /// Whether the last member is misconfigured with a different window, which excludes it (V9).
     stranger: bool,
-    /// Its members ask for transfers all the time, until the faults have stopped: so there are many
-    /// elections.
+    /// Whether members keep requesting transfers until the faults stop, to cause many elections.
     busy: bool,
     resources: Resources,
 }
 
 impl Votes {
-    /// A fixed list of voters, who have nothing but a bus.
+    /// A fixed list of voters that have only a bus.
     pub(super) fn fixed(draw: &mut Draw) -> Self {
         Self::draw(draw, false)
     }
 
-    /// Whoever is seen chooses who asks the store.
+    /// The visible members vote on which of them asks the store.
     pub(super) fn live(draw: &mut Draw) -> Self {
         Self::draw(draw, true)
     }
@@ -57,7 +56,7 @@ impl Votes {
         terms.stall = draw.chance(0.5).then(|| window * 2 + leases::PERIOD * 2);
         terms.restless = priorities;
         terms.window = Some(window);
-        // What comes later than a window is stale, and does little.
+        // A message that is more than a window late is stale, and has little effect.
         terms.delay = window * [1, 2, 4][draw.number(0..3)] / 4;
         terms.drain = terms.drain.min(Duration::from_secs(2));
         Self {
@@ -92,10 +91,10 @@ impl Votes {
     }
 }
 
-/// What has no meaning where nobody else may join, or no store is asked.
+/// Whether a fault class applies. Some do not with a fixed set of voters or without a store.
 fn fits(class: Class, live: bool) -> bool {
     match class {
-        // Voters have names of their own, and strangers do not vote.
+        // Voters have static names, and other members do not vote.
         Class::RestartNewId | Class::MassJoin => false,
         Class::StoreOutage
         | Class::StoreRestart
@@ -123,7 +122,7 @@ impl World for Votes {
     }
 
     fn faults(&self) -> Vec<(Class, u32)> {
-        // What a voter forgets is what elections by vote are about.
+        // Favour faults that make a voter lose state, the main risk in an election by vote.
         let own = [
             (Class::Transfer, 6),
             (Class::MemberWall, 3),
@@ -162,11 +161,11 @@ impl World for Votes {
 
     fn settled(&self, scene: &Scene) -> Result<(), String> {
         leases::leads(scene, "g/leader")?;
-        // The one that is being asked for, and the one that is next.
+        // Allow for the transfer in progress and the next one.
         if self.busy && scene.since(scene.phase_began) < leases::TRANSFER * 2 {
             return Err("a transfer may still be asked for".to_owned());
         }
-        // A voter that abstains still is missing at the next renewal (V4).
+        // A voter that still abstains would be missing at the next renewal (V4).
         let window = self.terms.window.unwrap_or_default() * 2;
         for at in scene.present() {
             let up = scene.now.saturating_sub(scene.seats[at].running_since);
@@ -196,7 +195,7 @@ impl Leads for Votes {
     }
 }
 
-/// Asks for transfers, again and again, as long as there are faults.
+/// Keeps requesting transfers during the fault phase.
 async fn transfers(mut life: Life, world: Votes) {
     let window = world.terms.window.unwrap_or_default();
     let draining = life.node.draining();

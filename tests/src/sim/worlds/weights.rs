@@ -1,4 +1,4 @@
-//! When shards are shared out by weight.
+//! Checks for the distribution of shards by weight.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,10 @@ use coordinator_node::core::{Candidate, MemberId, MemberIndex, PlacementInput, S
 use super::super::scene::{Scene, Sort};
 use super::SeatPlan;
 
-/// Where members of different weights run.
+/// The zones of the weighted members.
 pub(super) const ZONES: [&str; 2] = ["east", "west"];
 
-/// Whether everybody's number is within one of the exact share by weight.
+/// Whether each member's shard count is within one of its exact share by weight.
 pub(super) fn is_by_weight(held: &BTreeMap<usize, u32>, weights: &[u32]) -> bool {
     let (shards, all) = held.iter().fold((0, 0), |(shards, all), (seat, held)| {
         (shards + held, all + weights[*seat])
@@ -21,7 +21,7 @@ pub(super) fn is_by_weight(held: &BTreeMap<usize, u32>, weights: &[u32]) -> bool
 }
 
 /// Whether the strategy would move nothing. Shares can be rounded in many ways, and a member that
-/// was kept from receiving may get its part later: only then nothing changes any more.
+/// was barred from receiving may get its share later, so the fleet is stable only when this holds.
 pub(super) fn is_at_rest(scene: &Scene, seats: &[SeatPlan], shards: u16) -> bool {
     let id = |seat: usize| {
         let facts = &scene.seats[seat];

@@ -20,13 +20,13 @@ const TERMINATE: &str = "SELECT pg_terminate_backend(pid) FROM (SELECT pid, \
 const TABLES: &str = "SELECT relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
     WHERE nspname = 'soak' AND relkind = 'r'";
 
-/// One look at the server. Made anew each time: the server comes and goes.
+/// A connection for one inspection. It is not reused, because the server may restart.
 pub(super) struct Look {
     client: Client,
 }
 
 impl Look {
-    /// Once it answers.
+    /// Connects, retrying until the server answers.
     pub(super) async fn at(url: &str) -> Result<Self, String> {
         let connect = async {
             loop {
@@ -50,7 +50,7 @@ impl Look {
         Ok(row.get(0))
     }
 
-    /// Ends one of the nodes' sessions: at that share of all.
+    /// Terminates one of the nodes' connections. The fraction `which` selects it.
     pub(super) async fn terminate(&self, which: f64) -> Result<(), String> {
         self.client
             .execute(TERMINATE, &[&which])

@@ -1,4 +1,4 @@
-//! A Redis server, as it shows itself.
+//! The statistics of a Redis server.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use crate::servers::{Error, Redis, Reply};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 const AGAIN: Duration = Duration::from_millis(100);
-/// So many keys are looked at in one step.
+/// The `COUNT` of one `SCAN` step.
 const STEP: &str = "1000";
 
-/// The connections of the nodes: each line of `CLIENT LIST` but that of who asks.
+/// The connections of the nodes: every line of `CLIENT LIST` but our own.
 async fn connections(server: &Redis) -> Result<Vec<String>, Error> {
     let list = server.ask(&["CLIENT", "LIST"]).await?.text();
     let others = list.lines().filter(|line| !line.contains("cmd=client"));
@@ -26,7 +26,7 @@ pub(super) async fn sessions(server: &Redis) -> Result<i64, String> {
     Ok(i64::try_from(connections.len()).unwrap_or(i64::MAX))
 }
 
-/// Ends one of the nodes' connections: at that share of all.
+/// Terminates one of the nodes' connections. The fraction `which` selects it.
 pub(super) async fn terminate(server: &Redis, which: f64) -> Result<(), String> {
     let connections = connections(server).await.map_err(said)?;
     let ids = connections.iter().filter_map(|line| {
