@@ -94,51 +94,51 @@ impl Edit {
 pub(crate) const EXCEPTIONS: &[(&str, &str)] = &[
     (
         "K2",
-        "the bound is for readers that keep numbers in doubles, and none is simulated",
+        "the bound protects readers that store numbers as doubles, and none is simulated",
     ),
     (
         "G3",
-        "versions that grow too often cost traffic, and break no promise: the tests of idle fleets count it",
+        "needless version changes cost traffic but break no invariant; tests of idle fleets count the traffic",
     ),
     (
         "R1",
-        "a grant that nobody awaits runs out after a ttl, within the bound on any leader's absence; a conformance check shows the rule",
+        "an abandoned grant expires after a ttl, within the allowed time without a leader; a conformance check covers the rule",
     ),
     (
         "G6",
-        "it decides who is shown, and never who leads or owns: no promise of the simulation rests on it",
+        "it affects only the member list, never leaders or owners, so no simulated invariant depends on it",
     ),
     (
         "G8",
-        "the memory backend tells the whole group each time: tests of what is known, and of what a join costs on real servers, show the rule",
+        "the memory backend always returns the whole group; tests of the known member list, and of the cost of a join on real servers, cover the rule",
     ),
     (
         "S9",
-        "the parts of the memory store fail together, so no planner keeps its lease while it cannot plan; the planner's own tests show the rule",
+        "the parts of the memory store fail together, so no planner keeps its lease while it cannot plan; the planner's own tests cover the rule",
     ),
     (
         "V3",
-        "the lease on top of the votes ends at the end of its trust (T2), and resigns: a reign that lingers below it has no leader",
+        "the lease above the vote machine ends with its trust window (T2) and resigns, so no work runs even if that machine still counts itself as leader",
     ),
     (
         "V6",
-        "promises alone keep a leader (V1): without pre-votes a member that comes back costs messages, not a term",
+        "promises alone protect a leader (V1), so without pre-votes a returning member causes extra messages but ends no term",
     ),
     (
         "W4",
-        "a grant that nobody awaits runs out after a ttl, within the bound on any leader's absence; tests of every poll of a dropped campaign show the rule",
+        "an abandoned grant expires after a ttl, within the allowed time without a leader; tests that drop a campaign at every poll cover the rule",
     ),
     (
         "W5",
-        "the simulation's work acts through its guard, so it always captures it; tests of closures that ignore their guard show the rule",
+        "simulated work always uses its guard, and so captures it; tests of closures that ignore their guard cover the rule",
     ),
     (
         "W6",
-        "a lease that is brought back runs out after a ttl, within the same bound; a test of renewals under way shows the rule",
+        "a lease that a late renewal restores expires after a ttl, within the same bound; a test of in-flight renewals covers the rule",
     ),
     (
         "W7",
-        "leaders that push each other out break no promise; tests of priorities show the rule",
+        "leaders that preempt each other break no invariant; tests of priorities cover the rule",
     ),
     ("U10", "the memory backend keeps no log of messages"),
     ("U11", "the memory backend keeps no log of messages"),
@@ -147,7 +147,7 @@ pub(crate) const EXCEPTIONS: &[(&str, &str)] = &[
     ("U17", "the memory backend adds a subscription at once"),
     (
         "U18",
-        "the memory backend is one server, with one kind of channels",
+        "the memory backend is one server, with one kind of channel",
     ),
     (
         "U19",
@@ -163,21 +163,21 @@ pub(crate) const EXCEPTIONS: &[(&str, &str)] = &[
     ),
     (
         "I5",
-        "the memory backend knows whether it is new; tests drop the schema, and empty the server, of those who trust",
+        "the memory backend knows whether it is new; tests drop the schema, or flush the server, while holders still trust their leases",
     ),
     (
         "I7",
-        "the memory backend is the server itself; tests promote a replica, and restart a server, below the client",
+        "the memory backend is the server itself; tests promote a replica, or restart a server, under a running client",
     ),
     ("I8", "the memory backend has no standbys"),
     ("G5", SESSIONS),
     (
         "D2",
-        "the memory backend loses no wake-up; tests on a real server lose them, and find the waiter served",
+        "the memory backend loses no wake-up; tests on a real server drop wake-ups, and check that the waiter still gets the lease",
     ),
     (
         "D3",
-        "the memory backend evicts nothing; a test on a real server whose policy evicts shows the refusal",
+        "the memory backend evicts nothing; a test on a real server with an evicting policy checks the refusal",
     ),
     ("P7", SESSIONS),
     ("P12", SESSIONS),
@@ -193,12 +193,12 @@ pub(crate) const EXCEPTIONS: &[(&str, &str)] = &[
     ("F2", SESSIONS),
     (
         "F3",
-        "the memory backend has no transactions; a test of what a fenced transaction holds up shows it",
+        "the memory backend has no transactions; a test of what a fenced transaction blocks covers the rule",
     ),
 ];
 
 const SESSIONS: &str = "the memory backend has no sessions: the model of take-overs, which has its \
-    own planted defects, and tests on a real server show the rule";
+    own planted defects, and tests on a real server cover the rule";
 
 /// All mutants, by subject.
 pub(crate) fn all() -> Vec<Mutant> {

@@ -22,7 +22,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "renew-counted-from-the-reply",
         world: "leases",
         rules: &["T1"],
-        does: "A renewal is trusted from when its answer came.",
+        does: "A renewal's trust window starts when its response arrives.",
         caught_by: &["ONE-LEADER", "TRUST-WITHIN-LEASE"],
         edits: &[expression(
             LEASE,
@@ -35,7 +35,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "grant-counted-from-the-reply",
         world: "leases",
         rules: &["T1"],
-        does: "A grant is trusted from when its answer came.",
+        does: "A grant's trust window starts when its response arrives.",
         caught_by: &["ONE-LEADER", "TRUST-WITHIN-LEASE"],
         edits: &[expression(
             CAMPAIGN,
@@ -59,8 +59,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "unanswered-acquire-forgotten",
         world: "leases",
         rules: &["T1"],
-        does: "A grant is trusted from the last acquire, though an unanswered one before it may have \
-               been granted.",
+        does: "The trust window starts at the last acquire, although an earlier, unanswered one \
+            may have been granted.",
         caught_by: &["ONE-LEADER", "TRUST-WITHIN-LEASE"],
         edits: &[statement(
             CAMPAIGN,
@@ -72,7 +72,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "late-answer-revives",
         world: "leases",
         rules: &["T2"],
-        does: "A term whose trust is over goes on while a renewal is unanswered.",
+        does: "A term continues past its trust window while a renewal is unanswered.",
         caught_by: &["ONE-LEADER", "TRUST-WITHIN-LEASE", "NO-REVIVAL"],
         edits: &[
             expression(
@@ -100,7 +100,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "late-grant-trusted-at-once",
         world: "leases",
         rules: &["T3"],
-        does: "A grant that comes when its window is over is trusted from now on, unrenewed.",
+        does: "A grant that arrives after its trust window is trusted without a renewal.",
         caught_by: &["ONE-LEADER", "TRUST-WITHIN-LEASE"],
         edits: &[statement(
             CAMPAIGN,
@@ -112,7 +112,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "trust-only-announced",
         world: "leases",
         rules: &["T5"],
-        does: "A guard does not compare the clock itself: it believes until it is told otherwise.",
+        does: "A guard does not check the clock, and stays valid until it is notified.",
         caught_by: &["ONE-LEADER", "ONE-OWNER", "TRUST-WITHIN-LEASE"],
         edits: &[BLIND_GUARD, DEAF_GUARD],
     },

@@ -14,7 +14,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "heartbeat-counted-from-the-reply",
         world: "shards",
         rules: &["T1"],
-        does: "A heartbeat is trusted from when its answer came.",
+        does: "A heartbeat's trust window starts when its response arrives.",
         caught_by: &["ONE-OWNER", "TRUST-WITHIN-LEASE"],
         edits: &[expression(
             MEMBERSHIP,
@@ -27,7 +27,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "work-outlives-membership",
         world: "shards",
         rules: &["T2", "S3"],
-        does: "Shards go on when the membership is lost.",
+        does: "Shards keep running after the membership is lost.",
         caught_by: &["ONE-OWNER", "TRUST-WITHIN-LEASE"],
         edits: &[
             statement(
@@ -43,7 +43,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "expired-member-revived",
         world: "shards",
         rules: &["G1"],
-        does: "A late heartbeat brings a member back that was due already.",
+        does: "A late heartbeat revives a member whose ttl has already passed.",
         caught_by: &["ENDED-STAYS-ENDED"],
         edits: &[expression(
             MEMBERS,
@@ -56,7 +56,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "name-borne-twice",
         world: "shards",
         rules: &["G2"],
-        does: "Who joins under the name of another live member does not wait for its end.",
+        does: "A process joins under a live member's name without waiting for it to end.",
         caught_by: &["ONE-BEARER"],
         edits: &[text(
             MEMBERS,
@@ -68,7 +68,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "no-mercy-after-an-outage",
         world: "shards",
         rules: &["G4"],
-        does: "After an outage whoever is back first counts all others as ended.",
+        does: "After an outage, the first member to reconnect counts all others as ended.",
         caught_by: &["MERCY-KEPT"],
         edits: &[
             expression(PLANNER, "cut_off", "false").within("if cut_off {"),

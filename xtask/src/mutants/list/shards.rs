@@ -14,7 +14,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "name-owns",
         world: "shards",
         rules: &["S1"],
-        does: "Who comes back under a name goes on with what its former life owned.",
+        does: "A member that rejoins keeps the shards of its previous incarnation.",
         caught_by: &["ONE-OWNER", "POSITIONS-NEVER-GO-BACK"],
         edits: &[expression(
             SHARD_RUNNER,
@@ -27,7 +27,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "grant-before-ack",
         world: "shards",
         rules: &["S2"],
-        does: "A shard passes to its next owner without being given back by the last one.",
+        does: "A shard is granted to its next owner before the previous owner has acked.",
         caught_by: &["ONE-OWNER", "ACK-BEFORE-GRANT", "LEGAL-STEP"],
         edits: &[expression(
             FIXED,
@@ -39,7 +39,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "ack-not-tied-to-its-epoch",
         world: "shards",
         rules: &["S3"],
-        does: "A report that does not name a shard acks its revocation, however old the report is.",
+        does: "Any report that omits a shard acks its revocation, however old it is.",
         caught_by: &["ONE-OWNER", "ACK-BEFORE-GRANT", "LEGAL-STEP"],
         edits: &[expression(
             VIEW,
@@ -63,7 +63,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "evicted-counts-as-ended",
         world: "shards",
         rules: &["S4"],
-        does: "The shards of a member that was put out are granted at once, while it may still trust.",
+        does: "An evicted member's shards are granted while it may still trust them.",
         caught_by: &["ONE-OWNER", "ACK-BEFORE-GRANT", "LEGAL-STEP"],
         edits: &[
             expression(VIEW, "OwnerStatus::Evicted", "OwnerStatus::Ended")
@@ -79,7 +79,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "grace-counted-by-the-planner",
         world: "static",
         rules: &["S5"],
-        does: "The time for which shards are kept for an absent member begins anew at each look.",
+        does: "An absent member's grace period restarts each time the planner checks it.",
         caught_by: &["ALL-OWNED"],
         edits: &[expression(
             VIEW,
@@ -92,7 +92,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "empty-difference-is-a-plan",
         world: "shards",
         rules: &["S6"],
-        does: "An assignment is written anew where nothing differs.",
+        does: "An assignment is written again although nothing has changed.",
         caught_by: &["PLANS-BOUNDED"],
         edits: &[expression(
             TERM,
@@ -104,7 +104,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "flapping-unpunished",
         world: "shards",
         rules: &["S7"],
-        does: "A member that expires again and again is given new shards each time.",
+        does: "A member that expires repeatedly is given new shards each time.",
         caught_by: &["FLAPPING-RESTS"],
         edits: &[expression(
             VIEW,
@@ -116,7 +116,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "cut-without-barrier",
         world: "dense",
         rules: &["S11"],
-        does: "A dense keyspace is cut anew while parts of the old cut are worked on.",
+        does: "A dense keyspace is repartitioned while work on the old parts still runs.",
         caught_by: &["ONE-OWNER", "ACK-BEFORE-GRANT", "LEGAL-STEP"],
         edits: &[
             expression(DENSE, "has_active_owners(view, current)", "false")
@@ -127,8 +127,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "stale-document-ignored",
         world: "dense",
         rules: &["S12"],
-        does: "A document that a fail-over made older is ignored, and the work under the lost one \
-               goes on.",
+        does: "An assignment that a fail-over rolled back is ignored, and work continues under \
+            the lost one.",
         caught_by: &["ONE-OWNER", "ACK-BEFORE-GRANT"],
         edits: &[expression(SHARD_RUNNER, "epoch < self.seen", "false")],
     },

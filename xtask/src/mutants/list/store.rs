@@ -12,8 +12,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "claim-without-instance",
         world: "leases",
         rules: &["T4"],
-        does: "A claim is known by its number alone: another process's, of the same number, is the \
-               same claim.",
+        does: "Claims of different processes with the same number count as one claim.",
         caught_by: &["ONE-LEADER"],
         edits: &[expression(
             LOCKS,
@@ -25,7 +24,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "last-token-forgotten",
         world: "leases",
         rules: &["K3"],
-        does: "A lease that is released takes the last token of its key along.",
+        does: "Releasing a lease deletes the last token of its key.",
         caught_by: &["TOKENS-RISE"],
         edits: &[statement(
             LOCKS,
@@ -37,7 +36,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "memory-without-identity",
         world: "dense",
         rules: &["I1"],
-        does: "A store that lost its memory calls it by the same name as before.",
+        does: "A store that lost its data keeps its memory identity.",
         caught_by: &["ONE-OWNER", "ACK-BEFORE-GRANT"],
         edits: &[statement(
             STATE,
@@ -49,7 +48,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "no-quarantine",
         world: "leases",
         rules: &["I2"],
-        does: "A store that lost its memory grants at once.",
+        does: "A store that lost its data grants leases at once.",
         caught_by: &["ONE-LEADER", "ONE-OWNER", "QUARANTINE-KEPT"],
         edits: &[expression(
             STATE,
@@ -61,7 +60,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "shards-granted-in-quarantine",
         world: "shards",
         rules: &["I2"],
-        does: "A store that lost its memory replaces assignments at once.",
+        does: "A store that lost its data replaces assignments at once.",
         caught_by: &["ONE-OWNER", "QUARANTINE-KEPT"],
         edits: &[statement(
             ASSIGNMENTS,
@@ -73,7 +72,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "quarantine-shorter-than-a-lease",
         world: "leases",
         rules: &["I4"],
-        does: "A quarantine lasts a tenth of the longest lease, and not as long as one.",
+        does: "A quarantine lasts only a tenth of the longest ttl.",
         caught_by: &["ONE-LEADER", "ONE-OWNER", "QUARANTINE-KEPT"],
         edits: &[expression(
             STATE,
@@ -85,7 +84,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "holders-forgotten-in-quarantine",
         world: "leases",
         rules: &["I6"],
-        does: "In quarantine nobody may register again what the store forgot.",
+        does: "In quarantine, holders cannot restore the leases that the store lost.",
         caught_by: &["LOST-TO-SOMEBODY"],
         edits: &[expression(
             LOCKS,
@@ -97,7 +96,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "turn-kept-for-ever",
         world: "leases",
         rules: &["P2"],
-        does: "A turn that is not taken does not pass on.",
+        does: "A lease stays reserved for a waiter that never takes it.",
         caught_by: &["LEADERLESS-BOUNDED"],
         edits: &[expression(
             WAIT_QUEUES,
@@ -110,7 +109,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "hand-over-kept-for-ever",
         world: "leases",
         rules: &["P10"],
-        does: "A lease that is handed over is kept for that member alone, even if it has died.",
+        does: "A transferred lease stays reserved for the successor, even if it has died.",
         caught_by: &["LEADERLESS-BOUNDED"],
         edits: &[expression(
             WAIT_QUEUES,
@@ -122,7 +121,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "expired-lease-renewed",
         world: "live",
         rules: &["R2"],
-        does: "A lease that has run out is renewed if nobody has taken it yet.",
+        does: "An expired lease is renewed if no other process has taken it yet.",
         caught_by: &["ONE-GRANT"],
         edits: &[expression(LOCKS, "self.lease(now).is_some()", "true")],
     },
@@ -130,7 +129,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "swap-without-expected-epoch",
         world: "shards",
         rules: &["S2"],
-        does: "An assignment is replaced whatever it was planned upon.",
+        does: "A swap of an assignment does not check the expected epoch.",
         caught_by: &["ONE-OWNER", "LEGAL-STEP", "ACK-BEFORE-GRANT"],
         edits: &[expression(ASSIGNMENTS, "found != swap.expected", "false")],
     },
@@ -138,7 +137,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "deposed-planner-writes",
         world: "shards",
         rules: &["S2"],
-        does: "An assignment is replaced by whoever once planned, and whatever it was planned upon.",
+        does: "A swap checks neither the planner's token nor the expected epoch.",
         caught_by: &["ONE-OWNER", "LEGAL-STEP", "ACK-BEFORE-GRANT"],
         edits: &[
             expression(ASSIGNMENTS, "found != swap.expected", "false"),
@@ -149,7 +148,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "loaded-without-claim",
         world: "shards",
         rules: &["C1"],
-        does: "Who loads a position does not shut older owners out.",
+        does: "Loading a checkpoint does not fence out earlier owners.",
         caught_by: &["FENCED", "POSITIONS-NEVER-GO-BACK", "EXACTLY-ONCE"],
         edits: &[statement(
             "coordinator-core/src/rules/checkpoint_record.rs",
@@ -161,7 +160,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "late-save-counts",
         world: "shards",
         rules: &["C1"],
-        does: "A save that was overtaken by a later one of the same owner replaces it.",
+        does: "A delayed save overwrites a newer save of the same owner.",
         caught_by: &["POSITIONS-NEVER-GO-BACK"],
         edits: &[expression(
             "coordinator-core/src/rules/checkpoint_record.rs",

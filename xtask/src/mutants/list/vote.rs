@@ -15,7 +15,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "promise-broken-by-a-higher-term",
         world: "votes",
         rules: &["V1"],
-        does: "A voter follows whoever comes with a higher term, whatever it has promised.",
+        does: "A voter follows any member with a higher term, despite its promise.",
         caught_by: &["ONE-LEADER"],
         edits: &[
             expression(
@@ -34,7 +34,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "trust-renews-itself",
         world: "votes",
         rules: &["V2"],
-        does: "A leader that is trusted is confirmed at once, without a heartbeat that a quorum acks.",
+        does: "A trusted leader is renewed without a heartbeat that a quorum acks.",
         caught_by: &["ONE-LEADER"],
         edits: &[text(
             LEADER,
@@ -51,7 +51,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "votes-are-trust",
         world: "votes",
         rules: &["V2"],
-        does: "A candidate leads as soon as it is voted for, before a quorum has promised to follow.",
+        does: "An elected candidate leads before a quorum has promised to follow it.",
         caught_by: &["ONE-LEADER", "TOKENS-RISE"],
         edits: &[text(
             LOCKS,
@@ -69,7 +69,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "acks-add-up",
         world: "votes",
         rules: &["V2"],
-        does: "Acks of different heartbeats make one quorum.",
+        does: "Acks of different heartbeats count towards one quorum.",
         caught_by: &["ONE-LEADER"],
         edits: &[expression(
             LEADER,
@@ -90,7 +90,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "ack-while-abstaining",
         world: "votes",
         rules: &["V4"],
-        does: "A voter that has just started acks heartbeats, though it votes for nobody.",
+        does: "A voter that has just started acks heartbeats, although it does not vote.",
         caught_by: &["ONE-LEADER", "TOKENS-RISE"],
         edits: &[expression(VOTER, "!self.abstains(at)", "true")
             .within("!self.abstains(at) && leader_id.term >= self.term")],
@@ -99,7 +99,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "terms-from-one",
         world: "votes",
         rules: &["V5"],
-        does: "A term is one more than the highest that was heard of.",
+        does: "A new term is one more than the highest term seen.",
         caught_by: &["TOKENS-RISE"],
         edits: &[expression(
             CAMPAIGN,
@@ -111,7 +111,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "release-voids-every-promise",
         world: "votes",
         rules: &["V7"],
-        does: "A release, however late it comes, voids the promise to whomever it was made.",
+        does: "A late release also voids promises made to other leaders.",
         caught_by: &["ONE-LEADER"],
         edits: &[expression(VOTE, "promise.to == leader_id", "true")
             .within("self.promise.take_if(|promise| promise.to == leader_id);")],
@@ -120,7 +120,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "mixed-voter-lists",
         world: "votes",
         rules: &["V9"],
-        does: "Messages count, whatever list of voters and whatever window their sender has.",
+        does: "Messages are accepted from senders with another voter list or window.",
         caught_by: &["ONE-LEADER"],
         edits: &[expression(
             WIRE,
@@ -132,7 +132,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "live-without-the-store",
         world: "live",
         rules: &["Live"],
-        does: "Whoever has the votes of the members it sees goes on, without asking the store again.",
+        does: "A leader with the votes of the members it sees continues without asking the \
+            store again.",
         caught_by: &["ONE-LEADER", "TRUST-WITHIN-LEASE"],
         edits: &[expression(
             LIVE,

@@ -24,7 +24,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "released-while-cancelled-work-runs",
         world: "leases",
         rules: &["W1"],
-        does: "A lease whose work overran its drain is released though the work has not stopped.",
+        does: "After the drain timeout, a lease is released while its work still runs.",
         caught_by: &["RELEASED-AFTER-STOP"],
         edits: &[text(
             LEASE,
