@@ -30,7 +30,7 @@ struct Data {
 struct Map {
     data: Arc<Mutex<Data>>,
     namespace: String,
-    /// How long a swap is on its way.
+    /// The delay of each swap.
     delay: Duration,
     /// If present, the store serves one call at a time, in a millisecond.
     queue: Option<Arc<tokio::sync::Mutex<()>>>,
@@ -230,7 +230,7 @@ async fn a_call_that_hangs_holds_up_neither_other_keys_nor_the_retry() {
     assert!(matches!(read("a", SECOND).await, Ok(Ok(None))));
 }
 
-/// As nodes do after each plan: all report something new, and answer each hint with a heartbeat.
+/// Emulates nodes after each plan: all report a change, and answer each hint with a heartbeat.
 #[tokio::test(start_paused = true)]
 async fn the_heartbeats_of_a_large_group_do_not_starve_each_other() {
     let map = Map {

@@ -188,7 +188,7 @@ async fn nothing_that_was_published_in_an_outage_arrives_long_after_it() {
     assert_eq!(texts, ["news"]);
 }
 
-/// The counterpart of W4 for messages: a lost reply causes no duplicate.
+/// W4's counterpart for messages: a lost reply causes no duplicate.
 #[tokio::test(start_paused = true)]
 async fn a_message_whose_reply_was_lost_arrives_once() {
     let (store, a, b) = pair(6).await;

@@ -102,7 +102,7 @@ async fn a_leader_that_was_paused_past_its_lease_has_lost_it_when_it_wakes() {
     assert!(second.token().is_ok(), "E12: waking up usurps nothing");
 }
 
-/// E13: start twice, stop twice, stop in an outage, restart after a stop, drop without a stop.
+/// E13: start twice, stop twice, stop during an outage, restart after a stop, and drop without a stop.
 #[tokio::test(start_paused = true)]
 async fn stopping_is_idempotent_and_bounded_also_in_an_outage() {
     let store = MemoryStore::new();

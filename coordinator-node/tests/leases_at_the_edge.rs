@@ -40,7 +40,7 @@ enum Oddity {
     Slow,
     /// A lease is granted, and its answer lost.
     NeverTells,
-    /// A hint comes at once.
+    /// A hint is returned at once.
     Ready,
     /// A call, or a hint, fails at once.
     Fails,
@@ -306,7 +306,7 @@ async fn a_period_of_zero_lets_others_run_between_the_ticks() {
     assert!(others.is_finished(), "it starved");
 }
 
-/// A signal ends the node as fast as a call does.
+/// A signal shuts the node down as fast as a call does.
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_by_signal_waits_for_nothing_but_the_work() {
     let store = MemoryStore::new();
@@ -586,7 +586,7 @@ async fn no_backend_keeps_a_node_from_its_shutdown() {
     }
 }
 
-/// Clause 9: hints that come for no reason, or fail at once, make no hot loop.
+/// Clause 9: spurious hints, and hints that fail at once, cause no hot loop.
 #[tokio::test(start_paused = true)]
 async fn senseless_hints_make_no_hot_loop() {
     for oddity in [Oddity::Ready, Oddity::Fails, Oddity::Panics] {

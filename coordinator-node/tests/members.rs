@@ -14,7 +14,7 @@ fn names(members: &Members) -> Vec<String> {
     current.iter().map(|member| member.id.to_string()).collect()
 }
 
-/// Waits until these members live.
+/// Waits until these members are live.
 async fn sees(members: &mut Members, wanted: &[&str]) {
     within(60.0, async {
         while names(members) != wanted {

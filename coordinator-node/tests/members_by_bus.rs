@@ -57,7 +57,7 @@ fn names(members: &Members) -> Vec<String> {
     current.iter().map(|member| member.id.to_string()).collect()
 }
 
-/// Waits until these members live.
+/// Waits until these members are live.
 async fn sees(members: &mut Members, wanted: &[&str]) {
     within(60.0, async {
         while names(members) != wanted {
@@ -338,7 +338,7 @@ async fn fifty_members_know_each_other_at_a_bounded_price() {
     assert!((1_450..=1_950).contains(&idle), "{idle} beats in ten ttl");
 }
 
-/// A node starts where the bus cannot be reached, says so, and finds the others when it can.
+/// A node starts while the bus is unreachable, reports that, and finds the others once the bus is back.
 #[tokio::test(start_paused = true)]
 async fn a_node_starts_without_its_bus_and_hears_the_others_when_that_is_there() {
     let store = MemoryStore::new();
@@ -355,7 +355,7 @@ async fn a_node_starts_without_its_bus_and_hears_the_others_when_that_is_there()
     assert!(!is_isolated(&b));
 }
 
-/// What a member announces reaches the others within a thirtieth of a ttl, and newcomers as well.
+/// A member's announcement reaches the others within a thirtieth of a ttl, and also reaches members that join later.
 #[tokio::test(start_paused = true)]
 async fn an_announcement_is_heard_by_all() {
     let store = MemoryStore::new();
@@ -406,7 +406,7 @@ async fn metadata_that_the_bus_cannot_carry_is_refused() {
     assert!(matches!(refused.await, Err(StartError::Rejected { .. })));
 }
 
-/// A restart under a static name replaces the previous incarnation at once, and that one does not count as a duplicate.
+/// A restart under a static name replaces the previous incarnation at once, with a higher one.
 #[tokio::test(start_paused = true)]
 async fn a_restart_under_the_same_name_takes_its_place_at_once() {
     let store = MemoryStore::new();
@@ -517,7 +517,7 @@ async fn a_feed_that_breaks_is_opened_again() {
     assert_eq!(names(&c.members()), ["a", "b", "c"]);
 }
 
-/// A shutdown with the bus cut off, or silent, ends, and soon.
+/// A shutdown ends promptly, even if the bus is cut off or silent.
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_does_not_wait_for_a_bus_that_is_gone() {
     let store = MemoryStore::new();

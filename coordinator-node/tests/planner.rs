@@ -74,7 +74,7 @@ impl Drop for Working {
     }
 }
 
-/// A node that serves, and its service.
+/// Serves the keyspace on a node in the background, and returns the task.
 fn serve(node: &Node, floor: &Floor, config: ShardConfig) -> JoinHandle<()> {
     let (node, floor, who) = (node.clone(), floor.clone(), node.id().to_string());
     tokio::spawn(async move {
@@ -144,15 +144,15 @@ async fn the_shards_of_a_cut_off_member_pass_on_after_its_ttl_without_overlap() 
         store.link(victim).cut();
         let rest: Vec<_> = names.into_iter().filter(|name| *name != victim).collect();
         floor.settles(&rest, &[6, 6]).await;
-        // Its ttl, at most another one for the planner's own lease, and a round.
+        // The bound is its ttl, at most one more for the planner's own lease, and a round.
         assert!(watch.seconds() < 22.0, "{victim}: {}", watch.seconds());
         store.link(victim).heal();
-        // H5: it comes back with nothing, and gets its share when it no longer flaps.
+        // H5: it rejoins without shards, and gets its share once it no longer counts as flapping.
         floor.settles(&names, &[4, 4, 4]).await;
     }
 }
 
-/// H12: a planner that dies between revoke and grant is followed by one that goes on.
+/// H12: if a planner dies between revoke and grant, its successor completes the handoff.
 #[tokio::test(start_paused = true)]
 async fn a_handoff_outlives_its_planner() {
     let (store, floor) = (MemoryStore::new(), Floor::default());

@@ -140,8 +140,8 @@ async fn counted(store: &MemoryStore, name: &str, counts: &Arc<Counts>) -> Node 
         .expect("a healthy store takes every member")
 }
 
-/// T6, G3, H10: heartbeats at their pace and slow reads, when nothing happens; no swap at all. And
-/// a member that joins costs each of the others a few requests.
+/// T6, G3, H10: an idle fleet sends only regular heartbeats and infrequent reads, and no swap. A join costs each of the
+/// other members a few requests.
 #[tokio::test(start_paused = true)]
 async fn an_idle_fleet_sends_heartbeats_at_their_pace_and_little_else() {
     let (store, counts, log) = (MemoryStore::new(), Arc::default(), Log::default());

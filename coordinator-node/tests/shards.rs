@@ -75,7 +75,7 @@ async fn a_drain_that_overruns_is_cancelled_at_its_deadline() {
     assert!(log.held_by("a").is_empty());
 }
 
-/// W1: what is cut short by a shutdown is no success, and is named.
+/// W1: work that a shutdown cuts short does not count as a success, and the error names it.
 #[tokio::test(start_paused = true)]
 async fn work_that_a_shutdown_cuts_short_is_told_as_lost() {
     let store = MemoryStore::new();
@@ -461,7 +461,7 @@ async fn a_keyspace_that_is_served_no_longer_is_drained_acked_and_the_others_go_
     drop(shards);
     within(5.0, taken.draining()).await;
     until(|| !served()).await;
-    // Revoked after it is served no longer: acked all the same, when the guard is gone.
+    // A shard that is revoked after serving has stopped is still acked, once its guard is gone.
     plan.say(&[Say::Revoking("a", token), Say::Revoking("a", token)])
         .await;
     pass(2.0).await;
@@ -476,13 +476,13 @@ async fn a_keyspace_that_is_served_no_longer_is_drained_acked_and_the_others_go_
     pass(60.0).await;
     assert_eq!(plan.life("a").await, life, "it was never put out");
     assert_eq!(other.held_by("a"), [0]);
-    // And served again, it gets shards again.
+    // When the keyspace is served again, the member gets shards again.
     let mut again = a.shards(orders()).await.unwrap();
     plan.say(&[Say::Owned("a"), Say::Free]).await;
     assert!(within(5.0, again.next()).await.is_some());
 }
 
-/// Dropped, `run_shards` drops its work without drain, and the shards are handed on.
+/// Dropping `run_shards` drops its work without a drain, and the shards are handed over.
 #[tokio::test(start_paused = true)]
 async fn a_dropped_run_drops_its_work_at_once_and_acks_in_the_background() {
     let store = MemoryStore::new();
@@ -558,7 +558,7 @@ async fn nothing_runs_after_shutdown_has_returned() {
     assert!(!a.members().changed().await);
 }
 
-/// A node without the parts says which one is missing; a router without a store knows nobody.
+/// A node that lacks a backend part names it. A router without a store knows no owner.
 #[tokio::test(start_paused = true)]
 async fn missing_parts_are_named() {
     let store = MemoryStore::new();

@@ -189,7 +189,7 @@ async fn a_document_that_cannot_be_read_is_not_acked_and_costs_no_shard() {
     }
 }
 
-/// S9, S10: planners that cannot read the document give up in turns, slowly, and hurt nobody.
+/// S9, S10: planners that cannot read the document give up one after the other, slowly, and disturb no owner.
 #[tokio::test(start_paused = true)]
 async fn planners_that_cannot_read_the_document_leave_everyone_at_work() {
     let (store, log) = (MemoryStore::new(), Log::default());
@@ -219,8 +219,8 @@ async fn planners_that_cannot_read_the_document_leave_everyone_at_work() {
     }
 }
 
-/// `run_shards` dropped and called again, at once and at every moment: the keyspace is never
-/// refused, and served in the end.
+/// `run_shards` is dropped at any point and called again at once. The keyspace is never refused, and is served in the
+/// end.
 #[tokio::test(start_paused = true)]
 async fn a_service_that_is_dropped_and_begun_again_at_once_is_served() {
     let (store, log) = (MemoryStore::new(), Log::default());
@@ -390,8 +390,8 @@ impl AssignmentStore for Jumpy {
     }
 }
 
-/// BOUNDED: a store whose hints mean nothing is not asked in a hot loop, whether there is a
-/// document or not, by shard runners or by routers.
+/// BOUNDED: spurious hints do not make shard runners or routers poll the store in a hot loop, with or without a
+/// document.
 #[tokio::test(start_paused = true)]
 async fn hints_without_news_make_no_hot_loop() {
     let (store, loads) = (MemoryStore::new(), Arc::new(AtomicU32::new(0)));

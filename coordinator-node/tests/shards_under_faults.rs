@@ -185,8 +185,8 @@ struct Seat {
     life: u64,
     task: Option<JoinHandle<()>>,
     stop: Arc<Notify>,
-    /// Whether it serves the two keyspaces: a change of the number drops the service and begins a
-    /// new one at once; an odd number is a pause.
+    /// Controls the service of the two keyspaces. A new number drops the service and starts a new one at once. An odd
+    /// number pauses it.
     orders: watch::Sender<u64>,
     mails: watch::Sender<u64>,
 }
@@ -392,7 +392,7 @@ impl Fleet {
         entries.iter().filter(swapped).count()
     }
 
-    /// Who works on what, now: the fixed shards, and the parts of the cut.
+    /// The current owners of the fixed shards and of the dense parts.
     fn owners(&self) -> (Owners, Parts) {
         let witness = lock(&self.witness);
         let (mut fixed, mut dense) = (BTreeMap::new(), BTreeMap::new());
@@ -628,7 +628,7 @@ async fn run(seed: u64) {
     end(seed, &mut fleet).await;
 }
 
-/// The faults are over: all is owned in time, and balanced (ALL-OWNED, S8).
+/// After the faults, all shards must be owned in time, and then balanced (ALL-OWNED, S8).
 async fn settle(seed: u64, fleet: &mut Fleet, all: usize) {
     let healed = Instant::now();
     fleet.store.start();

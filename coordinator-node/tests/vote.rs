@@ -151,7 +151,7 @@ async fn a_killed_leader_is_replaced_within_the_bound() {
     }
 }
 
-/// V7, P10: a transfer goes to whom it names.
+/// V7, P10: a transfer goes to the named member.
 #[tokio::test(start_paused = true)]
 async fn a_transfer_goes_to_the_named_member() {
     let store = MemoryStore::new();
@@ -183,7 +183,7 @@ async fn a_transfer_goes_to_the_named_member() {
     }
 }
 
-/// Bad input says what was given, and what is allowed.
+/// The error for bad input names the given value and the allowed ones.
 #[tokio::test(start_paused = true)]
 async fn what_cannot_be_is_refused_with_its_reason() {
     let store = MemoryStore::new();
@@ -284,7 +284,7 @@ async fn a_node_that_votes_shuts_down_in_bounded_time() {
     ended.expect("a shutdown is no error");
 }
 
-/// A single lease machine drives both: one campaign leads whoever asked for it first.
+/// One lease machine drives both campaigns, and the one that asked first leads.
 #[tokio::test(start_paused = true)]
 async fn two_campaigns_of_one_node_take_turns() {
     let store = MemoryStore::new();

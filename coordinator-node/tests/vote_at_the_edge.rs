@@ -182,7 +182,7 @@ async fn a_bus_that_misbehaved_at_the_start_costs_no_election() {
     }
 }
 
-/// E8, E11: the same in the middle of a term: it may cost the term, and not the election.
+/// E8, E11: a bus that misbehaves during a term may end the term, but not the election.
 #[tokio::test(start_paused = true)]
 async fn a_bus_that_misbehaves_in_a_term_costs_the_term_at_most() {
     for oddity in ALL {

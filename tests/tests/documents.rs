@@ -55,7 +55,7 @@ fn every_file_that_a_document_names_or_links_to_exists() -> Checked {
     }
 }
 
-/// Paths in backticks: with a slash and a known ending, from the top of the project.
+/// The paths in backticks that contain a slash and have a known extension. They are relative to the project root.
 fn named(text: &str) -> impl Iterator<Item = &str> {
     let code = text.split('`').skip(1).step_by(2);
     let endings = [".rs", ".md", ".toml", ".csv"];

@@ -6,7 +6,7 @@ use coordinator_tests::models::lease::{Defect, Election, Faults};
 use coordinator_tests::models::takeover::{self, Closes, Policy, TakeOver};
 use coordinator_tests::models::{Model, explore, handoff, vote};
 
-/// More states than any of these has.
+/// A state limit that none of these models reaches.
 const MOST: usize = 2_000_000;
 
 fn shows(model: &impl Model) {
@@ -15,7 +15,7 @@ fn shows(model: &impl Model) {
     }
 }
 
-/// The counterexample of a model with a defect names this property, and is this short.
+/// Asserts that a model with a defect has a counterexample to this property, no longer than `most`.
 fn finds(model: &impl Model, property: &str, most: usize) {
     let Err(counterexample) = explore(model, MOST) else {
         panic!("the defect goes unnoticed");
@@ -209,7 +209,7 @@ fn an_ack_that_is_tied_to_no_epoch_is_found() {
 
 const CALM: takeover::Faults = takeover::Faults::NONE;
 
-/// Two processes with these faults, without this rule.
+/// A model of two processes with these faults and this defect.
 fn take_over(defect: takeover::Defect, faults: takeover::Faults) -> TakeOver {
     TakeOver::of(2).faults(faults).defect(defect)
 }
@@ -241,7 +241,7 @@ fn transactions_hold_no_take_over_off_and_commit_nothing_late() {
     }
 }
 
-/// A-CLOSE: the residual of the default policy. `WaitOut` does not have it, even if holders never pause.
+/// A-CLOSE: the residual risk of the default policy. `WaitOut` does not have it, even if holders never pause.
 #[test]
 fn closing_both_sessions_of_a_holder_unnoticed_makes_two_leaders_by_evidence_alone() {
     for faults in [CALM.double_closes(1), CALM.closes(2)] {
@@ -304,7 +304,7 @@ fn sessions_that_close_while_a_guard_lives_are_found() {
     finds(&silent, "ONE-LEADER", 11);
 }
 
-/// P18: the holder is cut off, and trusts.
+/// P18: the holder is cut off, and still trusts its lease.
 #[test]
 fn a_proof_of_life_for_a_ttl_above_the_silence_that_is_borne_is_found() {
     let model = take_over(takeover::Defect::ShortSilence, CALM.cuts(1));

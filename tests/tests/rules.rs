@@ -371,7 +371,8 @@ impl Run {
     }
 }
 
-/// Without what stores need not tell: what ordinary heartbeats change, and reports of tombstones.
+/// Removes the fields that stores need not report: those that ordinary heartbeats change, and the reports of
+/// tombstones.
 fn timeless(mut members: Vec<Member>) -> Vec<Member> {
     for member in &mut members {
         if let MemberState::Ended { .. } = member.state {

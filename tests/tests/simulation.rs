@@ -106,7 +106,7 @@ fn many_seeds_are_counted_together_whatever_the_number_of_threads() {
     assert!(faults.len() > 5 && elections > 4 && checks > 1_000);
 }
 
-/// A promise that nobody makes: that there are not both a pause and a crash.
+/// A deliberately false invariant: that no run has both a pause and a crash.
 #[derive(Default)]
 struct Planted {
     seen: BTreeSet<Class>,
@@ -180,7 +180,7 @@ fn a_run_takes_seeds_of_its_own_and_says_how_to_run_them_again() {
     assert_eq!(first_line(&again), one);
 }
 
-/// What other tools rely on.
+/// Other tools rely on this line.
 #[test]
 fn the_program_ends_with_one_line_that_says_how_it_went() {
     let sim = env!("CARGO_BIN_EXE_sim");

@@ -56,7 +56,7 @@ struct Node {
     stubborn: bool,
 }
 
-/// An answer to a planner, under way.
+/// An answer in flight to a planner.
 struct Letter {
     at: Moment,
     to: usize,

@@ -8,7 +8,7 @@ use crate::scan::{Citation, Place};
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Defined {
     pub(crate) id: String,
-    /// Of a scenario: who is to show it.
+    /// For a scenario, the marks that say which kinds of tests must cover it.
     pub(crate) marks: String,
 }
 

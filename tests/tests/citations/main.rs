@@ -30,7 +30,7 @@ const NOT_FAULTED: &[(&str, &str)] = &[(
     "what publishing costs the host application is measured, not tested",
 )];
 
-/// Those that no test on a real Redis shows, and why.
+/// Scenarios marked F that no test on a real Redis shows, and why.
 const NOT_FAULTED_ON_REDIS: &[(&str, &str)] = &[
     ("L6", "there is no pooler in front of a Redis"),
     ("B15", "a Redis has no transactions of the caller's"),
@@ -38,11 +38,11 @@ const NOT_FAULTED_ON_REDIS: &[(&str, &str)] = &[
     ("B20", "a Redis has no transactions of the host application"),
 ];
 
-/// Where tests are that break real servers. Those of `common_faults` run on both stores.
+/// The directories of tests that inject faults into real servers. Those in `common_faults` run on both stores.
 const FAULTS: &[&str] = &["tests/tests/postgres", "tests/tests/common_faults"];
 const FAULTS_ON_REDIS: &[&str] = &["tests/tests/redis", "tests/tests/common_faults"];
 
-/// Where tests are that simulate.
+/// The directory of the simulation tests.
 const SIMULATION: &str = "tests/";
 
 /// Rules that no test can show yet, and why.
@@ -65,7 +65,7 @@ fn no_complaints(complaints: &[String]) -> Checked {
     Err(format!("\n{}\n", complaints.join("\n")).into())
 }
 
-/// Who shows an id: tests and checks.
+/// The tests and conformance checks that cite an id.
 fn shown<'a>(citations: &'a [Citation], id: &'a str) -> impl Iterator<Item = &'a Citation> {
     let shows = |place: &Place| matches!(place, Place::Test(_) | Place::Check(_));
     citations
@@ -138,7 +138,7 @@ fn every_rule_is_shown_by_a_test_or_named_with_the_reason() -> Checked {
     complete(&rules.iter().collect::<Vec<_>>(), &[""], RULES_NOT_SHOWN)
 }
 
-/// Whether each is shown by a test below one of these directories, or is an exception.
+/// Checks that each id is cited by a test below one of these directories, or is listed as an exception.
 fn complete(wanted: &[&Defined], below: &[&str], exceptions: &[(&str, &str)]) -> Checked {
     assert!(!wanted.is_empty(), "the document defines nothing");
     let citations = scan::citations(&root())?;
@@ -188,7 +188,7 @@ fn the_table_of_scenarios_tells_the_truth() -> Checked {
     )
 }
 
-/// What the table says is so. It may lack what has been cited since: that is no lie.
+/// Checks that every entry in the table is true. Citations that were added later may be missing from it.
 fn truthful(name: &str, path: &Path, text: &str, now: &Index) -> Checked {
     if env::var_os("COORDINATOR_UPDATE_DOCS").is_some() {
         fs::write(path, now.written_into(name, text)?)?;

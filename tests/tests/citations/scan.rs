@@ -32,16 +32,16 @@ pub(crate) struct Citation {
     pub(crate) place: Place,
 }
 
-/// Where a mention stands.
+/// The location of a citation.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Place {
     /// In a test of this name.
     Test(String),
     /// In the list of conformance checks, beside a check of this name.
     Check(String),
-    /// In code that is no test.
+    /// In code outside tests.
     Code,
-    /// Among tests, but in none of them.
+    /// In test code, but outside any test function.
     Elsewhere,
 }
 
@@ -124,7 +124,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Whether a module's text begins in this line. One that lies in a file of its own does not.
+    /// Whether an inline module begins in this line. A module in its own file does not count.
     fn begins_module(&self, number: usize) -> bool {
         let line = self.lines.get(number).map_or("", |line| line.trim());
         line.starts_with("mod ") && line.ends_with('{')
@@ -162,12 +162,12 @@ impl<'a> Reader<'a> {
         is_name.then_some((name, covers))
     }
 
-    /// Where a comment in this line stands.
+    /// The location to which a comment in this line belongs.
     fn place(&self, number: usize) -> Place {
         if !self.is_test {
             return Place::Code;
         }
-        // A comment above a function belongs to it, whatever stands between.
+        // A comment above a function belongs to it, even with attributes or other comments in between.
         let own_line = self.lines[number].trim_start().starts_with("//");
         let below = || {
             self.lines[number..]
@@ -203,7 +203,7 @@ fn test(name: &str, is_test: bool) -> Place {
     }
 }
 
-/// Comments and attributes stand above a function.
+/// Whether this line is a comment or an attribute, which may precede a function.
 fn is_above_function(line: &str) -> bool {
     let line = line.trim_start();
     line.starts_with("//") || line.starts_with("#[") || line.starts_with(")]")

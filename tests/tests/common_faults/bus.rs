@@ -72,14 +72,14 @@ async fn b8_a_durable_subscriber_that_is_cut_off_loses_nothing() -> Tested {
     Ok(())
 }
 
-/// B8: the same with best effort: what is missing is told, and its size is right.
+/// B8: the same with best-effort delivery: each loss is reported with its exact size.
 #[tokio::test]
 async fn b8_a_best_effort_subscriber_that_is_cut_off_is_told_how_many_it_lost() -> Tested {
     for place in Place::each() {
         let proxy = Proxy::before(place.server()).await?;
         let [mut publisher, mut subscriber] = pair(&place, &proxy, &["subscribe t"]).await?;
         publisher.tell(&format!("publish t {COUNT} every=1 size=40"))?;
-        // What is lost of a stream that was never heard is a gap of unknown size.
+        // Wait for a first message: a loss in a stream that was never received is a gap of unknown size.
         subscriber.until("got t p ").await?;
         for round in 0..8 {
             sleep(ms(350)).await;
@@ -106,7 +106,7 @@ async fn b8_a_best_effort_subscriber_that_is_cut_off_is_told_how_many_it_lost() 
     Ok(())
 }
 
-/// B9: a subscription that is made while the connection is being made anew is live after it.
+/// B9: a subscription that is made during a reconnect is live afterwards.
 #[tokio::test]
 async fn b9_a_subscription_made_during_a_reconnect_is_live_after_it() -> Tested {
     for place in Place::each() {
@@ -128,8 +128,7 @@ async fn b9_a_subscription_made_during_a_reconnect_is_live_after_it() -> Tested 
     Ok(())
 }
 
-/// B7: the messages of one origin keep their order, whichever way each of them travels: by
-/// itself, in pieces, packed with others, or stored aside.
+/// B7: the messages of one origin keep their order, whether they are sent whole, in fragments, batched or by reference.
 #[tokio::test]
 async fn b7_messages_of_all_sizes_keep_their_order() -> Tested {
     for place in Place::each().chain(Place::each_durable()) {
@@ -155,8 +154,8 @@ async fn b7_messages_of_all_sizes_keep_their_order() -> Tested {
     Ok(())
 }
 
-/// Connecting takes more round trips than a request. Callers that have time for the request alone, as
-/// voters and renewals, must get through all the same.
+/// Connecting takes more round trips than a request. Callers whose timeout only covers the request, such as voters and
+/// renewals, must still get through.
 #[tokio::test]
 async fn callers_with_no_time_for_a_new_connection_get_one() -> Tested {
     let (one_way, patience) = (Duration::from_millis(100), Duration::from_millis(350));

@@ -13,21 +13,21 @@ use coordinator_node::Node;
 
 use crate::kit::{Member, Place, Store as _, Tested};
 
-/// A ttl at which a test need not wait for long.
+/// A ttl that is short enough for tests to wait out.
 pub(crate) const TTL: Duration = Duration::from_secs(1);
 
-/// How a member campaigns with it.
+/// The command that makes a member campaign with that ttl.
 pub(crate) const LEAD: &str = "lead x ttl=1000";
 
-/// The ttl of a leader that must keep its lease. Its trust outlasts a second in which it or the server stands still; with
-/// [`TTL`], 570 ms are left when a renewal is due.
+/// The ttl of a leader that must keep its lease. Its trust outlasts a one-second stall of the leader or the server.
+/// With [`TTL`], only 570 ms are left when a renewal is due.
 pub(crate) const KEPT_TTL: Duration = Duration::from_secs(2);
 
-/// The span in which a leader that is cut off, or whose death is not seen, has a successor: its ttl, and what a busy
-/// machine adds.
+/// The bound for replacing a leader that is cut off, or whose death is not detected: its ttl, plus slack for a busy
+/// machine.
 pub(crate) const CUT_OFF: Duration = Duration::from_millis(1_000 + 1_500);
 
-/// For what is done without a wait: on a busy machine.
+/// The bound, on a busy machine, for operations that involve no waiting.
 pub(crate) const AT_ONCE: Duration = Duration::from_secs(1);
 
 /// Starts members that campaign for `x` with [`TTL`], the first of them first, so that it leads, and
@@ -63,7 +63,7 @@ pub(crate) fn candidate(name: &str, url: &str, ttl: Duration) -> Tested<Member> 
     Ok(Member::start(name, url, ttl, &[order.as_str()])?)
 }
 
-/// A node in this process, whose ttl no test waits for.
+/// Starts a node in this process, with a ttl that no test waits out.
 async fn node(place: &Place, name: &str) -> Tested<Node> {
     let node = Node::builder("g").url(place.url()).member(name);
     Ok(node.ttl(Duration::from_secs(20)).start().await?)

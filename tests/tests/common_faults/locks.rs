@@ -2,8 +2,8 @@
 
 use crate::kit::{Member, Place, Store as _, Tested, ms, one_at_a_time, reigns};
 
-/// L4, D2: the holder dies, and the one that waits has the lock: long before the ttl where the store sees deaths, else when the
-/// lease has run out.
+/// L4, D2: the holder dies, and the waiter gets the lock: long before the ttl if the store detects deaths, otherwise
+/// when the lease expires.
 #[tokio::test]
 async fn l4_the_waiter_is_woken_when_the_holder_dies() -> Tested {
     for place in Place::each_kind_of_lease() {

@@ -16,8 +16,7 @@ use crate::kit::{
 
 const TTL: Duration = Duration::from_secs(1);
 
-/// M3, G7: the record of a member is deleted underneath: it joins anew, and none of its shards had two
-/// owners meanwhile.
+/// M3, G7: a running member's record is deleted. It rejoins, and none of its shards has two owners meanwhile.
 #[tokio::test]
 async fn m3_a_member_whose_record_is_deleted_joins_anew() -> Tested {
     for place in Place::each() {
@@ -31,7 +30,7 @@ async fn m3_a_member_whose_record_is_deleted_joins_anew() -> Tested {
                 &["shards k 4", "members"],
             )?);
         }
-        // In whichever order they come, each has its shards then.
+        // After this each has its shards, whichever of them joined first.
         members[0].until("elected k/").await?;
         members[1].until("elected k/").await?;
         let since = now();
@@ -55,7 +54,7 @@ async fn m3_a_member_whose_record_is_deleted_joins_anew() -> Tested {
     Ok(())
 }
 
-/// A clock whose wall is wrong, and whose readings began at another time.
+/// A clock with a wrong wall time, and with a different origin for its readings.
 struct Wrong {
     ahead: bool,
 }
@@ -85,8 +84,8 @@ impl Clock for Wrong {
     }
 }
 
-/// M4: members whose clocks are an hour off, either way, live and lead as others do: none expires, and
-/// none asks more often.
+/// M4: members whose clocks are an hour ahead or behind stay live and lead like any other. None expires, and none sends
+/// more requests.
 #[tokio::test]
 async fn m4_a_clock_an_hour_off_makes_no_hot_loop_and_no_false_end() -> Tested {
     for place in Place::each() {
@@ -109,7 +108,7 @@ async fn m4_a_clock_an_hour_off_makes_no_hot_loop_and_no_false_end() -> Tested {
             nodes.push(node);
         }
         let before = place.heartbeats().await?;
-        // Each leads in turn, past a ttl.
+        // Each leads in turn, for longer than a ttl.
         for node in &nodes {
             let election = node.election(ElectionConfig::new("x").ttl(KEPT_TTL));
             let leadership = timeout(LONG, election.campaign()).await??;
@@ -120,7 +119,7 @@ async fn m4_a_clock_an_hour_off_makes_no_hot_loop_and_no_false_end() -> Tested {
         let after = place.heartbeats().await?;
         assert_eq!(before.len(), 3);
         for (life, before) in &before {
-            // The same life.
+            // The incarnation must be the same.
             let made = after.get(life).context("it has ended")? - before;
             println!("M4 heartbeats of `{life}` in 6.6 s, {place}: {made}");
             assert!((5..=25).contains(&made), "{life}: {made} heartbeats");
@@ -133,8 +132,8 @@ async fn m4_a_clock_an_hour_off_makes_no_hot_loop_and_no_false_end() -> Tested {
     Ok(())
 }
 
-/// M7: the whole store is out for longer than a ttl. When it is back all are members again, each shard
-/// has one owner, and the server is not stormed.
+/// M7: the whole store is down for longer than a ttl. When it is back, all members rejoin, each shard has one owner,
+/// and there is no request storm.
 #[tokio::test]
 async fn m7_after_a_long_outage_all_come_back_without_a_storm() -> Tested {
     for (server, place) in Place::each_alone().await? {
@@ -153,7 +152,7 @@ async fn m7_after_a_long_outage_all_come_back_without_a_storm() -> Tested {
             member.until("elected k/").await?;
         }
         server.crash().await?;
-        // The scenario's own span: nobody is a member any more by its own clock, nor by the store's.
+        // The scenario needs this wait: every membership expires, both by the member's clock and by the store's.
         members[0].listen(TTL * 2).await;
         for member in &mut members {
             member.skip().await;
@@ -180,7 +179,7 @@ async fn m7_after_a_long_outage_all_come_back_without_a_storm() -> Tested {
             let all = reigns(&mut members, &format!("k/{shard}")).await;
             let overlap = longest_overlap(&all);
             assert!(overlap.is_zero(), "shard {shard}: {all:#?}");
-            // One before, and a few after: those that return first are not given all.
+            // One grant before the outage and a few after it: the members that return first are not given all shards.
             assert!(all.len() <= 12, "shard {shard}: {} grants", all.len());
         }
         for member in &mut members {

@@ -8,8 +8,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::fixture::{client, connect};
 
-/// R1: rows are made and locked in the order of their ids, whatever the order in which they are asked for, so that two statements never wait for
-/// each other. Somebody makes the first row and then the second one; a batch for both waits for the first, and has not touched the second.
+/// R1: rows are created and locked in the order of their ids, not of the requests, so that two statements never
+/// deadlock. Another session creates the first row and then the second. A batch for both waits for the first, and has
+/// not touched the second.
 #[tokio::test]
 async fn a_batch_makes_its_rows_in_the_order_of_their_ids() {
     let Some(schema) = fresh_schema() else { return };

@@ -18,13 +18,13 @@ use tokio_postgres::Client;
 
 use crate::fixture::{client, connect};
 
-/// So long that nothing here expires.
+/// Long enough that nothing expires in these tests.
 const TTL: Duration = Duration::from_secs(10);
 /// Longer than it takes to notice that a session is silent.
 const LONG: Duration = Duration::from_secs(29);
 /// Much sooner than any expiry.
 const SOON: Duration = Duration::from_secs(5);
-/// Long enough to tell what does not come from what comes soon.
+/// Long enough to distinguish an event that never comes from one that comes soon.
 const A_WHILE: Duration = Duration::from_millis(1_500);
 
 fn group() -> Group {
@@ -38,7 +38,7 @@ fn instance_of(name: &str) -> Instance {
     )
 }
 
-/// A process: a backend of its own, whose sessions the server lists under its name.
+/// Stands for a process: a separate backend, whose sessions the server lists under its name.
 struct Process {
     members: Arc<dyn MembershipStore>,
     locks: Arc<dyn LockBackend>,
@@ -80,7 +80,7 @@ impl Process {
         self.members.heartbeat(&beat).await.expect("an answer")
     }
 
-    /// Ends without a word. What is asked in its name goes over another process from now on.
+    /// Ends the process without leaving. Later requests in its name go through `beside`.
     fn die(&mut self, beside: &Self) {
         self.members = beside.members.clone();
         self.locks = beside.locks.clone();
@@ -104,7 +104,7 @@ impl Process {
         false
     }
 
-    /// The server's processes for its sessions of a kind.
+    /// The server PIDs of its sessions of one kind.
     async fn sessions(&self, server: &Client, which: &str) -> Vec<i32> {
         let asked =
             format!("select a.pid from pg_stat_activity a where application_name = $1 and {which}");
@@ -119,7 +119,7 @@ impl Process {
         }
     }
 
-    /// Ends its sessions of a kind on the server's side. Says how many.
+    /// Terminates its sessions of one kind on the server. Returns their number.
     async fn lose(&self, server: &Client, which: &str) -> usize {
         let ended = format!(
             "select pg_terminate_backend(a.pid) from pg_stat_activity a where application_name = $1 and {which}"
@@ -155,7 +155,7 @@ fn is_dead(state: MemberState) -> bool {
 }
 
 const ALL: &str = "true";
-/// Both sessions share one lock, and the listener says by another that the schema is in use.
+/// Both sessions share one lock. The listener holds a second one, which marks the schema as in use.
 const LISTENER: &str = "(select count(*) from pg_locks l where l.pid = a.pid and locktype = 'advisory' and mode = 'ShareLock' and granted) = 2";
 const CONTROL: &str = "(select count(*) from pg_locks l where l.pid = a.pid and locktype = 'advisory' and mode = 'ShareLock' and granted) = 1";
 
@@ -171,7 +171,7 @@ async fn says_direct(server: &Client, schema: &Schema, process: &Process) -> boo
     row.expect("a record").get(0)
 }
 
-/// Waits until each of so many processes is watched by another: a session waits for its lock.
+/// Waits until each of the processes is watched by another, which means that a session waits for its lock.
 async fn until_watched(server: &Client, schema: &Schema, processes: i64) {
     let asked = format!(
         "select count(distinct p.lock) from {}.process p join pg_locks l on locktype = 'advisory' and not granted \
@@ -189,7 +189,7 @@ async fn until_watched(server: &Client, schema: &Schema, processes: i64) {
     }
 }
 
-/// Heartbeats until the record says again that there is evidence.
+/// Sends heartbeats until the member's record has liveness evidence again.
 async fn recover(server: &Client, schema: &Schema, process: &mut Process) {
     let deadline = Instant::now() + SOON * 2;
     loop {
@@ -212,7 +212,7 @@ async fn until_back(server: &Client, process: &Process) {
     }
 }
 
-/// How many session locks it has, but for the one by which its listener says that the schema is in use.
+/// The number of its session locks, without the one by which its listener marks the schema as in use.
 async fn locks(server: &Client, process: &Process) -> i64 {
     let asked = "select count(*) from pg_locks l join pg_stat_activity a using (pid) \
         where application_name = $1 and locktype = 'advisory' and granted";
@@ -220,8 +220,8 @@ async fn locks(server: &Client, process: &Process) -> i64 {
     row.expect("a count").get::<_, i64>(0) - 1
 }
 
-/// G5: with all its sessions its lock is free, and whoever watches it has the store declare it dead. What
-/// is left to A-CLOSE: a process that lives all the same is told so by its next heartbeat.
+/// G5: when all sessions of a process end, its lock is free, and its watcher has the store declare it dead. The
+/// remaining case is left to A-CLOSE: a process that is in fact alive finds out from its next heartbeat.
 #[tokio::test]
 async fn a_member_whose_sessions_have_all_ended_is_dead_before_it_expires() {
     let Some(schema) = fresh_schema() else { return };
@@ -239,14 +239,15 @@ async fn a_member_whose_sessions_have_all_ended_is_dead_before_it_expires() {
     told.expect("the group is told").expect("no error");
     assert!(b.sees_dead_soon(&a).await);
     assert_eq!(a.heartbeat().await, HeartbeatOutcome::Expired);
-    // Its watch goes on: the next in the ring.
+    // The watcher moves on to the next process in the ring.
     until_watched(&server, &schema, 2).await;
     c.die(&b);
     assert!(b.sees_dead_soon(&c).await);
 }
 
-/// P19: the leases of a dead process are free before the end of its members is on disk, which may have to wait for others. If whoever
-/// watched it fails meanwhile, somebody ends them all the same, be it the only process that is left.
+/// P19: the leases of a dead process are freed before the end of its members is committed, which may have to wait for
+/// other transactions. If its watcher fails meanwhile, another process still ends the members, even if it is the only
+/// one left.
 #[tokio::test]
 async fn the_leases_of_a_dead_process_do_not_wait_for_the_end_of_its_members() {
     for others in [1, 2] {
@@ -273,7 +274,7 @@ async fn a_death_whose_members_end_late(others: usize) {
     };
     let granted = a.locks.acquire(&claim("a")).await;
     assert!(matches!(granted, Ok(Acquisition::Granted(_))));
-    // As long as this lasts, no member of the group can end.
+    // While this transaction is open, no member of the group can end.
     let locked = format!(
         "begin; select from {}.member_group for update",
         schema.name()
@@ -300,7 +301,7 @@ async fn a_death_whose_members_end_late(others: usize) {
     assert!(b.sees_dead_soon(&a).await);
 }
 
-/// P13: whoever enters the ring is watched, also where many enter at once.
+/// P13: every process that enters the ring is watched, even if many enter at once.
 #[tokio::test]
 async fn processes_that_start_together_are_all_watched() {
     let Some(schema) = fresh_schema() else { return };
@@ -316,7 +317,7 @@ async fn processes_that_start_together_are_all_watched() {
     drop((first, others));
 }
 
-/// G5: one closed session is a hint, never a reason; and what is left of the locks is made whole.
+/// G5: one closed session is only a hint, never proof of death. The lost locks are acquired again.
 #[tokio::test]
 async fn a_member_that_has_lost_one_of_its_sessions_lives() {
     let Some(schema) = fresh_schema() else { return };
@@ -341,7 +342,7 @@ async fn a_member_that_has_lost_one_of_its_sessions_lives() {
     assert!(b.sees_dead_soon(&a).await, "evidence is evidence again");
 }
 
-/// P7, G5: where something stands between, its closed connections tell nothing of the process.
+/// P7, G5: behind a proxy, closed connections say nothing about the process.
 #[tokio::test]
 async fn a_member_behind_a_proxy_dies_of_its_ttl_alone() {
     let Some(schema) = fresh_schema() else { return };
@@ -357,7 +358,7 @@ async fn a_member_behind_a_proxy_dies_of_its_ttl_alone() {
     assert!(matches!(seen, MemberState::Live { .. }), "{seen:?}");
 }
 
-/// G2, G5: a name is free as soon as its last process is seen to be dead, also where nobody watched it.
+/// G2, G5: a name is free as soon as its last process is found dead, even if nobody was watching it.
 #[tokio::test]
 async fn the_name_of_a_dead_process_is_free_at_once() {
     let Some(schema) = fresh_schema() else { return };
@@ -382,7 +383,7 @@ async fn the_name_of_a_dead_process_is_free_at_once() {
     assert!(is_dead(former), "{former:?}");
 }
 
-/// G5 is each deployment's choice.
+/// G5 is optional for each deployment.
 #[tokio::test]
 async fn without_fast_death_nobody_is_seen_to_die() {
     let Some(schema) = fresh_schema() else { return };
@@ -396,8 +397,8 @@ async fn without_fast_death_nobody_is_seen_to_die() {
     assert!(matches!(seen, MemberState::Live { .. }), "{seen:?}");
 }
 
-/// G5, I1: a server that begins anew frees the locks of all, and that is evidence of nobody's death: not of one who
-/// has not come back yet. Where all are back, evidence is evidence again.
+/// G5, I1: a server restart frees all locks. That is no evidence of any death, even for a process that has not
+/// reconnected yet. Once all have reconnected, the evidence counts again.
 #[tokio::test]
 async fn a_server_that_begins_anew_has_seen_nobody_die() {
     let Some(server) = Postgres::start(&[]).await.expect("a server") else {
@@ -416,11 +417,11 @@ async fn a_server_that_begins_anew_has_seen_nobody_die() {
         for process in [&mut a, &mut b, &mut c] {
             recover(&look, &schema, process).await;
         }
-        // If `a` came back before it dies, the new run would see a true death.
+        // If `a` reconnected before it dies, the restarted server would see a real death.
         let refuse = format!("alter role {role} nologin");
         look.batch_execute(&refuse).await.expect("refused");
         if stays_up {
-            // Its first process lives on, and its start time with it.
+            // The server's main process survives, so its start time stays the same.
             let victim = client(schema.url()).await;
             let pid = victim.query_one("select pg_backend_pid()", &[]).await;
             let pid: i32 = pid.expect("a process").get(0);
@@ -429,14 +430,14 @@ async fn a_server_that_begins_anew_has_seen_nobody_die() {
         } else {
             server.restart(Stop::Fast).await.expect("restarted");
         }
-        // Connections are still taken until the server has seen that it must begin anew.
+        // The server still accepts connections until it notices that it must restart.
         let deadline = Instant::now() + SOON * 4;
         while !look.is_closed() {
             assert!(Instant::now() < deadline, "the old run ends");
             sleep(Duration::from_millis(10)).await;
         }
         let look = until_up(&server).await;
-        // It connects again no more, and nobody holds its locks in the new run.
+        // It never reconnects, so nobody holds its locks after the restart.
         a.die(&b);
         for process in [&mut b, &mut c] {
             until_back(&look, process).await;
@@ -452,7 +453,7 @@ async fn a_server_that_begins_anew_has_seen_nobody_die() {
     }
 }
 
-/// Waits until a server that begins anew takes connections; gives one.
+/// Waits until a restarting server accepts connections, and returns one.
 async fn until_up(server: &Postgres) -> Client {
     let deadline = Instant::now() + SOON * 4;
     loop {
@@ -466,8 +467,8 @@ async fn until_up(server: &Postgres) -> Client {
     }
 }
 
-/// P14: a listener that is given up for its silence is kept open until the store has answered that it proves nothing any more: closed by its
-/// own process, it would free the lock that others take for its life.
+/// P14: a listener that is abandoned as unresponsive stays open until the store confirms that it no longer counts as
+/// proof. Closing it earlier would free the lock from which others conclude that the process is alive.
 #[tokio::test]
 async fn a_listener_that_is_given_up_is_kept_until_the_store_knows() {
     let Some(server) = Postgres::start(&[]).await.expect("a server") else {
@@ -528,7 +529,8 @@ async fn a_listener_that_is_given_up_is_kept_until_the_store_knows() {
     assert!(b.sees_dead_soon(&a).await, "evidence is evidence again");
 }
 
-/// R1: what a session was asked before it was given up is not done when its server process runs on: nobody would know of the lease.
+/// R1: a request on an abandoned session is not executed when its server process resumes, because nobody would know of
+/// the lease.
 #[tokio::test]
 async fn a_lease_that_a_lost_session_was_asked_for_is_not_granted_later() {
     let Some(server) = Postgres::start(&[]).await.expect("a server") else {

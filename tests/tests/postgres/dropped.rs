@@ -17,7 +17,7 @@ use tokio_postgres::error::SqlState;
 use crate::fixture::{client, connect};
 
 const TTL: Duration = Duration::from_secs(2);
-/// Of the schemas here: how long a quarantine lasts.
+/// The maximum TTL of these schemas, and so the length of a quarantine.
 const MAX_TTL: Duration = Duration::from_secs(3);
 
 fn config(schema: &Schema, leases: Leases) -> PostgresConfig {
@@ -44,7 +44,7 @@ async fn granted(locks: &Arc<dyn LockBackend>, claim: &Claim) -> FencingToken {
     }
 }
 
-/// Within how long it may grant.
+/// Returns the remaining quarantine.
 async fn quarantine(locks: &Arc<dyn LockBackend>, claim: &Claim) -> Duration {
     match locks.acquire(claim).await {
         Err(LockError::Quarantined { ends_within, .. }) => ends_within,
@@ -78,8 +78,8 @@ async fn until_nobody(server: &Client, schema: &Schema) {
     }
 }
 
-/// I2, I5, K1: a schema that was dropped under a process that lives grants nothing for the longest ttl, and lets no
-/// unknown static name in; one that nobody uses grants at once.
+/// I2, I5, K1: a schema that was dropped while a process used it grants nothing for the maximum ttl, and admits no
+/// unknown static name. A schema that nobody uses grants at once.
 #[tokio::test]
 async fn a_schema_that_was_dropped_under_its_holders_is_quarantined() {
     let Some(schema) = fresh_schema() else { return };
@@ -132,8 +132,8 @@ async fn a_schema_that_was_dropped_under_its_holders_is_quarantined() {
     granted(&alone, &claim("c", 3)).await;
 }
 
-/// I5, I6: behind poolers no session tells who lives, so a schema of row leases waits when it is made, unless it is
-/// trusted to be new; and holders of one that was dropped hold on.
+/// I5, I6: behind poolers, sessions do not show which processes are alive. So a new schema with row leases starts in
+/// quarantine, unless it is trusted to be new. Holders from a dropped schema keep their leases.
 #[tokio::test]
 async fn a_schema_of_row_leases_waits_unless_it_is_trusted_to_be_new() {
     let Some(schema) = fresh_schema() else { return };
@@ -157,14 +157,15 @@ async fn a_schema_of_row_leases_waits_unless_it_is_trusted_to_be_new() {
     assert!(matches!(other, Acquisition::HeldBy(_)), "{other:?}");
 }
 
-/// I1, I2: a schema that was dropped and came back from a dump, with every row as it was then, is another memory.
+/// I1, I2: a schema that was dropped and restored from a dump has a new memory identity, although all rows are the
+/// same.
 #[tokio::test]
 async fn a_schema_that_was_restored_from_a_dump_is_quarantined() {
     let Some(schema) = fresh_schema() else { return };
     let server = client(schema.url()).await;
     let locks = locks(connect(&schema, config(&schema, Leases::Advisory)).await);
     granted(&locks, &claim("a", 1)).await;
-    // What a restore does to this table: another with the same columns and rows.
+    // Emulates a restore, which creates a new table with the same columns and rows.
     let restored = "alter table {schema}.identity rename to lost; \
         create table {schema}.identity (like {schema}.lost including all); \
         insert into {schema}.identity select * from {schema}.lost; drop table {schema}.lost";

@@ -19,10 +19,10 @@ use crate::fixture::{client, connect};
 
 const LEVELS: [&str; 3] = ["read committed", "repeatable read", "serializable"];
 const KEY: &str = "fleet/lock/ledger";
-/// Whatever is awaited comes within this time, on a machine that does much else.
+/// The timeout for expected events. It allows for a busy machine.
 const SOON: Duration = Duration::from_secs(20);
 
-/// A guard, as a node gives them.
+/// A stand-in for the guards that a node returns.
 #[derive(Debug, Clone)]
 struct Guard {
     lease: Result<Lease, Lost>,
@@ -95,7 +95,7 @@ impl Place {
         self.guard(key.as_str(), token)
     }
 
-    /// What a take-over does (F2): the announcement alone.
+    /// Performs only the announcement step of a take-over (F2).
     async fn announce(&self, token: u64) {
         let statement = format!(
             "insert into {{schema}}.closing (id, key, token) select id, key, {token} from {{schema}}.fence \
@@ -145,7 +145,7 @@ impl Place {
         lines.expect("lines")
     }
 
-    /// A keyspace that is assigned, as each is whose shards are owned.
+    /// Assigns the keyspace, as is always the case before its shards are owned.
     async fn assign(&self) -> Arc<dyn CheckpointStore> {
         let backend = Backend::from(self.backend.clone());
         let assignments = backend.assignments.expect("assignments");
@@ -191,7 +191,7 @@ async fn an_old_token_is_refused_at_every_isolation_level() {
             matches!(&refused, Err(FenceError::Refused { higher, .. }) if *higher == by),
             "{level}: {refused:?}"
         );
-        // Whoever commits all the same commits nothing.
+        // A commit after the refusal writes nothing.
         drop(tx.commit().await);
     }
     let mut lines = LEVELS.map(str::to_owned);
@@ -299,7 +299,7 @@ async fn short_writers_do_not_starve_a_take_over() {
     }
 }
 
-/// What is no lease of this store is not fenced by it.
+/// A store does not fence leases that are not its own.
 #[tokio::test]
 async fn leases_of_other_stores_lost_ones_and_unknown_ones_are_told_apart() {
     let Some(place) = Place::new().await else {
@@ -355,7 +355,8 @@ async fn the_function_of_sql_fences_too() {
     }
 }
 
-/// C2: the work's writes, its position and the fence are one transaction; the next owner's claim ends it for the earlier one.
+/// C2: the work's writes, its position and the fence form one transaction. After the next owner's claim, the earlier
+/// owner can commit no more.
 #[tokio::test]
 async fn a_position_commits_with_the_work_or_not_at_all() {
     let Some(place) = Place::new().await else {
@@ -407,7 +408,8 @@ async fn a_position_commits_with_the_work_or_not_at_all() {
     }
 }
 
-/// C2, F2: a claim waits for the transaction of the earlier owner, who begins no new one; and holds nothing else up.
+/// C2, F2: a claim waits for the earlier owner's transaction, keeps that owner from starting a new one, and blocks
+/// nothing else.
 #[tokio::test]
 async fn a_claim_waits_for_a_transaction_and_holds_up_nothing_else() {
     let Some(place) = Place::new().await else {

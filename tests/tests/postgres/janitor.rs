@@ -18,7 +18,7 @@ use crate::fixture::{client, connect};
 
 const TTL: Duration = Duration::from_secs(10);
 const INSTANCE: Instance = Instance::from_bytes([7; 16]);
-/// So many of a kind that one part of a round does not forget them all.
+/// More rows of one kind than one part of a round deletes.
 const MANY: i64 = 2_500;
 
 /// Every table that grows with use.
@@ -36,7 +36,7 @@ const TABLES: [&str; 11] = [
     "row_lease",
 ];
 
-/// Moves all that is stored so many milliseconds into the past.
+/// Moves all stored data `{ms}` milliseconds into the past.
 const AGE: &str = "
     update {schema}.fence set token = greatest(1, token - {ms}), released_at = released_at - {span};
     update {schema}.closing set token = greatest(1, token - {ms});
@@ -56,7 +56,7 @@ const AGE: &str = "
     update {schema}.claiming set token = greatest(1, token - {ms});
     update {schema}.swept set at = at - {span};";
 
-/// Processes whose own janitors do nothing while the test looks.
+/// A configuration whose janitor stays idle during the test.
 fn idle(schema: &Schema) -> PostgresConfig {
     PostgresConfig::new(schema.url()).clean_every(Duration::MAX)
 }
@@ -110,7 +110,7 @@ impl Place {
         counts
     }
 
-    /// Whole rounds, whatever the rhythm; says how many parts the last of them had.
+    /// Runs whole rounds, regardless of the interval. Returns the number of parts in the last one.
     async fn sweep(&self) -> usize {
         let mut parts = 0;
         while sweep(&self.client, &self.schema, 0).await.1 {
@@ -124,7 +124,7 @@ impl Place {
         backend.locks.expect("locks")
     }
 
-    /// Leaves the leases with keys like this as programs of schema version 1 do that hold them by session locks.
+    /// Rewrites the matching leases as if programs of schema version 1 held them by session locks.
     async fn as_by_session_lock(&self, keys: &str) {
         let changed = format!(
             "insert into {{schema}}.beat (id, token, at, witness)
@@ -151,7 +151,7 @@ impl Place {
         left.expect("an answer");
     }
 
-    /// Assigns a keyspace by a document that names a life.
+    /// Assigns a keyspace with a document that names one incarnation.
     async fn assign(&self, group: &str, keyspace: &str, name: &str, life: Incarnation) -> Epoch {
         let token = FencingToken::new(1);
         let mut document = Document::new(token, Layout::Fixed { shards: 4 }, Routing::default());
@@ -173,7 +173,7 @@ impl Place {
         assert!(matches!(loaded, Load::Loaded(_)), "{loaded:?}");
     }
 
-    /// Multiplies a fence row.
+    /// Makes many copies of a fence row.
     async fn many_fences(&self, like: &str) {
         let fill = format!(
             "insert into {{schema}}.fence select (jsonb_populate_record(f, jsonb_build_object( \
@@ -184,13 +184,13 @@ impl Place {
     }
 }
 
-/// The call of a part of a round. Tests share a database, so each has a lock of its own.
+/// The SQL call for one part of a round. Tests share a database, so each uses its own lock.
 fn sweep_of(schema: &Schema, every: &str) -> String {
     let name = schema.name();
     format!("{name}.sweep(hashtextextended('{name}', 0), {every})")
 }
 
-/// A part of a round: how many rows went, and whether there is more.
+/// Runs one part of a round. Returns the number of deleted rows, and whether more remain.
 async fn sweep(client: &Client, schema: &Schema, every: i64) -> (i64, bool) {
     let sweep = format!("select gone, more from {}", sweep_of(schema, "$1"));
     let row = client.query_one(&sweep, &[&every]).await;
@@ -210,8 +210,8 @@ async fn granted(locks: &Arc<dyn LockBackend>, claim: &Claim) -> FencingToken {
     }
 }
 
-/// K3: short-lived leases, members, groups and keyspaces leave nothing behind, by whichever end they came; and the next
-/// numbers are higher than those that are forgotten.
+/// K3: short-lived leases, members, groups and keyspaces leave no rows, however they ended. New numbers are higher than
+/// the deleted ones.
 #[tokio::test]
 async fn tables_return_to_their_size() {
     let Some(place) = Place::new().await else {
@@ -249,14 +249,14 @@ async fn tables_return_to_their_size() {
     }
     let full = place.counts().await;
 
-    // A day later every number is needed still.
+    // A day later, every number is still needed.
     place.age(24).await;
     place.sweep().await;
     let later = place.counts().await;
     for ((table, was), (_, is)) in full.iter().zip(&later) {
         assert!(is == was || *table == "member", "{table}: {was}, {is}");
     }
-    // Those who have expired are dead since the last round, so another day must pass.
+    // Expired members were only marked dead in the last round, so another day must pass.
     place.age(7 * 24).await;
     let parts = place.sweep().await;
     assert!(parts > 2, "{MANY} rows went in {parts} parts");
@@ -268,7 +268,7 @@ async fn tables_return_to_their_size() {
     assert!(granted(&locks, &claim("Row/0", 2)).await > newest);
 }
 
-/// K3, G7, U14: what lives, or a number that is needed, stays; so does what users have stored.
+/// K3, G7, U14: live rows, numbers that are still needed, and user data are kept.
 #[tokio::test]
 async fn what_lives_or_is_needed_stays() {
     let Some(place) = Place::new().await else {
@@ -299,7 +299,7 @@ async fn what_lives_or_is_needed_stays() {
     place.age(9 * 24).await;
     place
         .run(
-            // Living: heard just now, with tokens of nine days ago.
+            // These are live: just renewed, with tokens that are nine days old.
             "update {schema}.beat set at = clock_timestamp()
                 where id in (select id from {schema}.fence where key = 's/long');
              update {schema}.row_lease set expires_at = clock_timestamp() + interval '10 s' where key = 'r/long';
@@ -340,7 +340,7 @@ async fn what_lives_or_is_needed_stays() {
     assert!(stored.is_some_and(|stored| stored.epoch < epoch));
 }
 
-/// I6: in quarantine nothing is forgotten, for holders may come back with what they had.
+/// I6: nothing is deleted during a quarantine, because holders may return with their old leases.
 #[tokio::test]
 async fn nothing_is_forgotten_in_quarantine() {
     let Some(place) = Place::new().await else {
@@ -360,7 +360,7 @@ async fn nothing_is_forgotten_in_quarantine() {
     assert_eq!(gone, 2, "of row_lease and fence");
 }
 
-/// A claim that has been made needs no announcement any more, however young.
+/// The announcement of a completed claim is deleted, however recent it is.
 #[tokio::test]
 async fn announced_claims_go_when_they_are_made() {
     let Some(place) = Place::new().await else {
@@ -379,8 +379,8 @@ async fn announced_claims_go_when_they_are_made() {
     }
 }
 
-/// Janitors of many processes: one at a time, nobody waits, and nothing is deleted twice; all together they do one round
-/// in a span.
+/// The janitors of many processes run one at a time, never wait, and delete nothing twice. Together they do one round
+/// per interval.
 #[tokio::test]
 async fn janitors_do_not_collide() {
     let Some(place) = Place::new().await else {
@@ -439,7 +439,7 @@ async fn janitors_do_not_collide() {
     assert_eq!(sweep(&place.client, &place.schema, span).await.0, 2);
 }
 
-/// F1: the janitor does not wait for a fenced transaction, and the transaction does not for the janitor.
+/// F1: the janitor and a fenced transaction do not wait for each other.
 #[tokio::test]
 async fn a_row_that_a_transaction_holds_is_skipped() {
     let Some(place) = Place::new().await else {
@@ -467,7 +467,7 @@ async fn a_row_that_a_transaction_holds_is_skipped() {
     assert_eq!(place.count("closing").await, 0);
 }
 
-/// Every process cleans up by itself; and a group that nobody joins or leaves, too.
+/// Every process runs the cleanup by itself, also for a group that nobody joins or leaves.
 #[tokio::test]
 async fn each_process_cleans_up() {
     let Some(place) = Place::new().await else {
@@ -487,7 +487,7 @@ async fn each_process_cleans_up() {
     drop(cleaner);
 }
 
-/// Our own pool leads to the host that let our sessions in, whichever of the URL's that is.
+/// Our own pool connects to whichever host in the URL accepted our sessions.
 #[tokio::test]
 async fn a_process_cleans_up_at_whichever_host_lets_it_in() {
     let Some(place) = Place::new().await else {
@@ -531,7 +531,7 @@ async fn a_process_cleans_up_through_a_pooler() {
     }
 }
 
-/// How many tombstones there are, of those who were long due.
+/// The number of tombstones of members that expired long ago.
 async fn dead(place: &Place) -> i64 {
     place.count("member where reason = 'expired'").await
 }

@@ -48,8 +48,8 @@ async fn join(members: &Arc<dyn MembershipStore>, name: &str) -> Incarnation {
     }
 }
 
-/// A notification of what is known already is no hint: C may answer with a change before W
-/// hears of it.
+/// A notification of a known change gives no hint: the control session may return a change before the listener is
+/// notified of it.
 #[tokio::test]
 async fn a_notification_that_brings_nothing_new_is_no_hint() {
     let Some(schema) = fresh_schema() else { return };
@@ -58,7 +58,7 @@ async fn a_notification_that_brings_nothing_new_is_no_hint() {
     let known = members.snapshot(&group()).await.expect("members").versions;
     let (group, bus) = (group(), backend.bus.clone().expect("a bus"));
     let mut changed = std::pin::pin!(members.changed(&group, known));
-    // Listens, and has compared.
+    // By now it is listening, and has compared the versions.
     let topic = Topic::new("after");
     let topics = [topic.clone()];
     let mut feed = tokio::select! {
@@ -70,7 +70,7 @@ async fn a_notification_that_brings_nothing_new_is_no_hint() {
         schema.name()
     );
     client.batch_execute(&ring).await.expect("ring");
-    // Behind the notification on the same channel.
+    // This frame follows the notification on the same channel.
     let instance = Instance::from_bytes([7; 16]);
     let frame = Frame::new(topic, MemberId::from("one"), instance, Bytes::new());
     bus.publish(&[frame]).await.expect("published");
@@ -83,7 +83,7 @@ async fn a_notification_that_brings_nothing_new_is_no_hint() {
     changed.await.expect("told of the change");
 }
 
-/// Clause 11 of members, S10: where the greatest group is made behind the store's back.
+/// Clause 11 of members, S10. The test fills the group to its maximum size directly in the tables.
 #[tokio::test]
 async fn a_full_group_takes_nobody_more() {
     let Some(schema) = fresh_schema() else { return };
@@ -100,7 +100,7 @@ async fn a_full_group_takes_nobody_more() {
     assert_eq!(refused.kind(), ErrorKind::Rejected, "{refused}");
     let snapshot = members.snapshot(&group()).await.expect("an answer");
     assert_eq!(snapshot.live().count(), MAX_MEMBERS);
-    // Only the living count: whoever was killed says no farewell.
+    // Only live members count, because a killed process does not leave the group.
     let kill = format!(
         "update {}.member set expires_at = clock_timestamp()",
         schema.name()
@@ -111,7 +111,7 @@ async fn a_full_group_takes_nobody_more() {
     assert_eq!(snapshot.live().count(), 1);
 }
 
-/// G8: all are told of who is due, each time, so nobody stays so.
+/// G8: every answer lists the members that are due, so none may stay due for long.
 #[tokio::test]
 async fn who_has_been_due_for_a_minute_is_a_tombstone() {
     let Some(schema) = fresh_schema() else { return };
@@ -139,7 +139,7 @@ async fn who_has_been_due_for_a_minute_is_a_tombstone() {
     );
 }
 
-/// G8: what a member hears when another joins its group does not grow with the group.
+/// G8: the data that a member receives when another joins does not grow with the group.
 #[tokio::test]
 async fn a_join_costs_the_others_what_has_changed() {
     let Some(schema) = fresh_schema() else { return };
@@ -158,7 +158,7 @@ async fn a_join_costs_the_others_what_has_changed() {
             schema.name()
         );
         client.batch_execute(&fill).await.expect("rows");
-        // What was made behind the store's back is told with the next change.
+        // The rows that the test inserted directly are reported with the next change.
         join(&members, &format!("next-{size}")).await;
         let known = far.snapshot(&group()).await.expect("an answer").versions;
         join(&members, &format!("one-more-{size}")).await;
@@ -178,7 +178,7 @@ async fn a_join_costs_the_others_what_has_changed() {
     assert!(cost[1] < cost[0] * 2, "{cost:?}");
 }
 
-/// What the server counts of a table, once its statistics have come: updates, and those of them that were HOT.
+/// Waits for the server's statistics of a table. Returns the number of updates, and how many of them were HOT.
 async fn updates(client: &Client, schema: &Schema, least: i64) -> (i64, i64) {
     let count = "select n_tup_upd, n_tup_hot_upd from pg_catalog.pg_stat_user_tables \
         where schemaname = $1 and relname = 'member'";
@@ -215,11 +215,11 @@ async fn heartbeats_are_hot_updates() {
             );
         }
     }
-    // A session tells its statistics when it is idle, or ends.
+    // A session reports its statistics when it is idle or ends.
     drop((backend, members));
     let (all, hot) = updates(&client, &schema, 3 * BEATS).await;
-    // Where another test's open transaction keeps the server from clearing a page that is full, one update goes to another
-    // page, and those after it stay there again. With an index on what they change, none would be HOT.
+    // If another test's open transaction keeps the server from pruning a full page, one update moves to another page,
+    // and later ones stay there. With an index on the updated columns, none would be HOT.
     assert!(hot * 100 >= all * 80, "{hot} of {all} updates were HOT");
 }
 
@@ -282,13 +282,13 @@ async fn a_tombstone_stays_while_a_document_names_it() {
         .await
         .expect("older");
     join(&members, "one-more").await;
-    // Who knows of it is not told that it is forgotten: nobody comes back from the dead.
+    // A process that knows the tombstone is not told of its deletion, because a dead member never returns.
     let (_other, others, _) = self::backend(&schema).await;
     let snapshot = others.snapshot(&group()).await.expect("an answer");
     assert_eq!(snapshot.get(&MemberId::from("named"), named), None);
 }
 
-/// Clause 12: a change is heard in another process within a moment.
+/// Clause 12: another process is notified of a change promptly.
 #[tokio::test]
 async fn a_join_and_a_swap_are_heard_elsewhere() {
     let Some(schema) = fresh_schema() else { return };

@@ -5,7 +5,7 @@ use coordinator_tests::servers::fresh_schema;
 
 use crate::fixture::client;
 
-/// They make a schema, and bring one of version 1 up to date; run again, they change nothing.
+/// The statements create a schema, and upgrade one of version 1. Running them again changes nothing.
 #[tokio::test]
 async fn printed_statements_make_a_schema_and_bring_an_older_one_up_to_date() {
     let Some(schema) = fresh_schema() else { return };

@@ -84,7 +84,8 @@ fn claim(number: u64) -> Claim {
     Claim::new(Key::from("k"), owner, instance, id, TTL)
 }
 
-/// P21: each kind refuses while the other holds, tokens rise over both, and each learns of the other's release.
+/// P21: each kind of program is refused while the other holds the lease, tokens rise across both, and each learns of
+/// the other's release.
 #[tokio::test]
 async fn old_programs_and_new_ones_respect_each_others_leases() {
     let Some(schema) = fresh_schema() else { return };
@@ -112,7 +113,7 @@ async fn old_programs_and_new_ones_respect_each_others_leases() {
     let holder = locks.holder(&second.key).await.expect("an answer");
     assert_eq!(holder.map(|holder| holder.owner), Some("old".into()));
 
-    // Who waits by row is called by the release of an old program, long before the ttl has passed.
+    // An old program's release wakes a row-based waiter long before the ttl has passed.
     let (waiting, waits) = (locks.clone(), second.clone());
     let turn = tokio::spawn(async move { waiting.wait_turn(&waits).await });
     let queued = format!("select count(*) from {}.lease_waiter", schema.name());

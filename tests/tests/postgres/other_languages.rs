@@ -21,7 +21,7 @@ struct PriceChanged {
 
 const PRICES: Topic<Json<PriceChanged>> = Topic::new("prices");
 
-/// What is in blocks of that language under that heading, in the schema of the test.
+/// The code blocks in this language under this heading, adapted to the test's schema.
 fn blocks(schema: &Schema, heading: &str, language: &str) -> Vec<String> {
     let section = PAGE.split("\n## ").find(|part| part.starts_with(heading));
     let section = section.expect("a section of that name");
@@ -33,7 +33,7 @@ fn blocks(schema: &Schema, heading: &str, language: &str) -> Vec<String> {
         .collect()
 }
 
-/// Statements within programs, which have places for three values.
+/// The statements embedded in the example programs. They have three placeholders.
 fn statements(schema: &Schema, language: &str) -> Vec<String> {
     let programs = blocks(schema, "Publish", language).concat();
     let quoted = programs.split(['"', '\'']).map(|text| {

@@ -19,7 +19,7 @@ fn new_schema(config: PostgresConfig) -> PostgresConfig {
 }
 
 const TTL: Duration = Duration::from_secs(2);
-/// Nothing here takes so long.
+/// A timeout that no operation in these tests should reach.
 const WITHIN: Duration = Duration::from_secs(60);
 
 fn claim(owner: &str, instance: u8) -> Claim {
@@ -86,8 +86,8 @@ async fn a_take_over_waits_for_a_fenced_transaction_and_keeps_its_lease() {
     assert_eq!(renewal, Renewal::Renewed);
 }
 
-/// F3: who holds a take-over up is told, and is ended where that is asked for; also behind a pooler that moves
-/// statements between sessions.
+/// F3: a writer that blocks a take-over is reported, and terminated if that is configured. This also works behind a
+/// pooler that moves statements between sessions.
 #[tokio::test]
 async fn a_writer_that_holds_a_start_up_is_named_and_evicted_where_that_is_asked_for() {
     let Some(schema) = fresh_schema() else { return };
@@ -144,7 +144,7 @@ async fn a_writer_that_holds_a_start_up_is_named_and_evicted_where_that_is_asked
     }
 }
 
-/// R3: a release is heard by who waits, in another process.
+/// R3: a release wakes a waiter in another process.
 #[tokio::test]
 async fn a_release_wakes_who_waits() {
     let Some(schema) = fresh_schema() else { return };
@@ -171,8 +171,8 @@ async fn a_release_wakes_who_waits() {
     granted(&there, &new).await;
 }
 
-/// P7, R3: behind a pooler with its default settings leases, members and cleaning work in both of its modes; one line in the log says what is slower,
-/// and why.
+/// P7, R3: leases, members and cleanup work behind a pooler with default settings, in both pooling modes. One log line
+/// says what is slower, and why.
 #[tokio::test]
 async fn leases_members_and_cleaning_work_behind_poolers() {
     for pooling in [Pooling::Transaction, Pooling::Session] {
@@ -188,7 +188,7 @@ async fn leases_members_and_cleaning_work_behind_poolers() {
         assert!(said.contains("look once a second"), "{said}");
         let first = Backend::from(first);
         let here = first.locks.expect("locks");
-        // Sessions of the server go from hand to hand.
+        // The pooler passes server sessions from client to client.
         let there = locks(&schema, &pooler.url()).await;
         assert!(!here.capabilities().wakes, "nobody can listen behind it");
         let (mut long, new) = (claim("a", 1), claim("b", 2));
@@ -204,7 +204,7 @@ async fn leases_members_and_cleaning_work_behind_poolers() {
         let mut old = claim("a", 1);
         old.id = ClaimId::new(2);
         let token = granted(&here, &old).await;
-        // The holder says no more: its lease runs out, and who waits has a timer of its own.
+        // The holder stops renewing. Its lease expires, and the waiter is woken by its own timer.
         let waited = timeout(TTL * 4, there.wait_turn(&new)).await;
         waited.expect("woken").expect("an answer");
         assert!(granted(&there, &new).await > token);

@@ -32,8 +32,8 @@ const SOON: Duration = Duration::from_secs(60);
 /// one is remembered.
 const FAR: u64 = 5_000_000_000_000;
 
-/// Makes this server the one that wrote the data: its transactions are numbered above those of the log, and its identity
-/// stands in the rows.
+/// Makes this server look like the one that wrote the data: its transaction ids are above those in the log, and the
+/// rows have its identity.
 const SAME_SERVER: [&str; 2] = [
     "do $do$ begin
         while pg_current_xact_id() <= (select xid from {schema}.log order by xid desc limit 1) loop commit; end loop;
@@ -64,14 +64,14 @@ const MOVE_TIMES: &str = "do $do$ declare one record; span interval := {by}; beg
         end loop;
     end $do$";
 
-/// A schema as the released version left it, but for its name.
+/// A schema as the released version left it, under a different name.
 struct Released {
     leases: Leases,
     schema: Schema,
     client: Client,
     /// For each key the highest token.
     tokens: BTreeMap<String, FencingToken>,
-    /// Nobody but its holder may have the lease `held` before.
+    /// Until this time, only its holder may have the lease `held`.
     held_until: Instant,
 }
 
@@ -130,7 +130,7 @@ impl Released {
         row.expect("one row").get(0)
     }
 
-    /// Reads all tables, as `pg_dump` does, until it is dropped: perhaps for hours.
+    /// Holds read locks on all tables until it is dropped, as `pg_dump` does, possibly for hours.
     async fn back_up(&self) -> Client {
         let backup = client(self.schema.url()).await;
         let locks = "select string_agg(format('lock table {schema}.%I in access share mode', tablename), ';') \
@@ -202,7 +202,7 @@ fn claim(key: &str) -> Claim {
     )
 }
 
-/// A lease that is free is granted at the first asking, under a token above all of the past.
+/// Asserts that a free lease is granted on the first request, with a token above all earlier ones.
 async fn is_granted_at_once(released: &Released, locks: &Arc<dyn LockBackend>, key: &str) {
     let answer = locks.acquire(&claim(key)).await.expect("an answer");
     let Acquisition::Granted(token) = answer else {
@@ -243,7 +243,8 @@ async fn position(
     }
 }
 
-/// All members of the group are told as they were. `lasting`: those that lived then live still.
+/// Asserts that all members of the group are reported as they were. With `lasting`, those that were live are still
+/// live.
 async fn members_are_known(members: &Arc<dyn MembershipStore>, lasting: bool) {
     let snapshot = members.snapshot(&fleet()).await.expect("an answer");
     let mut states = BTreeSet::new();
@@ -313,7 +314,7 @@ async fn members_are_known(members: &Arc<dyn MembershipStore>, lasting: bool) {
         lasting,
         "{beat:?}"
     );
-    // Of this one nothing was left but its number.
+    // Only the incarnation number of this member was left.
     let join = Join::new(
         fleet(),
         MemberId::from("far"),
@@ -326,7 +327,7 @@ async fn members_are_known(members: &Arc<dyn MembershipStore>, lasting: bool) {
     assert!(incarnation.get() > FAR, "{incarnation}");
 }
 
-/// Documents are read, refuse planners of the past, and are replaced under higher epochs.
+/// Asserts that documents are readable, that earlier planners are refused, and that replacements get higher epochs.
 async fn documents_are_known(assignments: &Arc<dyn AssignmentStore>) {
     for (keyspace, layout) in [
         ("orders", Layout::Fixed { shards: 4 }),
@@ -386,7 +387,8 @@ async fn checkpoints_are_known(released: &Released, checkpoints: &Arc<dyn Checkp
     );
 }
 
-/// A reader goes on behind its cursor. On another server it is told that the log is another, and misses nothing.
+/// Asserts that a reader resumes after its cursor. On another server it is told that the log was replaced, and misses
+/// nothing.
 async fn the_log_goes_on(released: &Released, same_server: bool) {
     let by_transaction = released.connect(|config| config.spill(Spill::Always)).await;
     let by_number = |config: PostgresConfig| config.spill(Spill::Always).cursors(Cursors::Counter);
@@ -465,7 +467,7 @@ async fn a_node_takes_over(released: &Released) {
     running.await.expect("no panic").expect("shards that ran");
 }
 
-/// The server goes on, and all processes were replaced at once.
+/// The server stays the same, and all processes are replaced at once.
 async fn opens_in_place(leases: Leases) {
     let Some(released) = Released::load(leases).await else {
         return;

@@ -19,12 +19,12 @@ use crate::warnings::Warnings;
 
 const TTL: Duration = Duration::from_secs(5);
 const SOON: Duration = Duration::from_secs(2);
-/// For what must happen at all, however busy the machine is.
+/// The timeout for events that must happen eventually, however busy the machine is.
 const AT_LAST: Duration = Duration::from_secs(20);
-/// Long enough to tell what does not come from what comes soon.
+/// Long enough to distinguish an event that never comes from one that comes soon.
 const A_WHILE: Duration = Duration::from_millis(300);
 
-/// A process: a backend of its own, whose sessions the server lists under its name.
+/// Stands for a process: a separate backend, whose sessions the server lists under its name.
 pub(crate) struct Process {
     pub(crate) locks: Arc<dyn LockBackend>,
     name: String,
@@ -69,7 +69,7 @@ impl Process {
         }
     }
 
-    /// Waits for its turn, and takes it. A turn is a hint.
+    /// Waits for its turn, and acquires the lease. A turn is only a hint.
     pub(crate) async fn next(&self, claim: &Claim) -> FencingToken {
         loop {
             self.locks.wait_turn(claim).await.expect("a turn");
@@ -86,7 +86,7 @@ fn bits_of(name: &str) -> u128 {
     })
 }
 
-/// Ends the sessions of a process for which this holds, on the server's side. Says how many.
+/// Terminates the sessions of a process that match this condition, on the server. Returns their number.
 async fn end_sessions(server: &Client, process: &Process, which: &str) -> usize {
     let ended = format!(
         "select pg_terminate_backend(a.pid) from pg_stat_activity a where application_name = $1 and {which}"
@@ -99,7 +99,8 @@ async fn waits(wait: &mut (impl Future<Output = FencingToken> + Unpin), why: &st
     assert!(timeout(A_WHILE, wait).await.is_err(), "{why}");
 }
 
-/// P13: the sessions of a process say nothing of a lease that it was granted over another connection object, which proves nothing.
+/// P13: the sessions of a process are no evidence about a lease that it acquired through another connection object,
+/// which provides no proof of life.
 #[tokio::test]
 async fn a_lease_is_judged_by_the_connection_object_that_it_was_granted_over() {
     let Some(schema) = fresh_schema() else { return };
@@ -153,7 +154,7 @@ async fn a_dropped_wait_leaves_the_queue() {
         let wait = b.locks.wait_turn(&waiting);
         assert!(timeout(Duration::from_micros(micros), wait).await.is_err());
     }
-    // Answered after the waits that were sent: an empty queue is then one that they have left.
+    // This is answered after the waits that were sent, so an empty queue means that they have left it.
     b.locks.holder(&claim.key).await.expect("an answer");
     let waiters = format!("select count(*) from {}.lease_waiter", schema.name());
     let began = Instant::now();
@@ -175,7 +176,8 @@ async fn a_dropped_wait_leaves_the_queue() {
     b.granted(&b.claim("k", 99, TTL)).await;
 }
 
-/// P20: a claim for a lease that another process holds locks nothing, so that many of them do not keep its holder from releasing it.
+/// P20: a claim for a lease that another process holds takes no locks, so many such claims cannot delay the holder's
+/// release.
 #[tokio::test]
 async fn who_asks_for_a_held_lease_does_not_hold_its_release_up() {
     let Some(schema) = fresh_schema() else { return };
@@ -196,7 +198,8 @@ async fn who_asks_for_a_held_lease_does_not_hold_its_release_up() {
     assert_eq!(released.expect("an answer"), Release::Released);
 }
 
-/// P12, P14, E6: a holder that loses one of its sessions goes on, whichever it is; and when it dies after that, this is seen at once.
+/// P12, P14, E6: a holder that loses either of its sessions keeps its lease. If it dies later, that is detected at
+/// once.
 #[tokio::test]
 async fn a_holder_that_loses_one_session_stays_and_its_death_is_seen() {
     let Some(schema) = fresh_schema() else { return };
@@ -213,7 +216,7 @@ async fn a_holder_that_loses_one_session_stays_and_its_death_is_seen() {
     );
     let instance = a.instance.to_string();
     let mut known = 0_i64;
-    // By turns the control session and the listener.
+    // Terminates the control session and the listener alternately.
     for lost in [None, Some(0), Some(1), Some(0)] {
         if let Some(lost) = lost {
             let session = sessions_with_locks(&server, &a).await[lost];
@@ -253,7 +256,7 @@ async fn sessions_with_locks(server: &Client, process: &Process) -> Vec<i32> {
     rows.iter().map(|row| row.get(0)).collect()
 }
 
-/// P17: a holder all of whose sessions are ended at once is told so at once, before it could ask.
+/// P17: a holder whose sessions are all terminated together gets an alarm at once, before it could send a request.
 #[tokio::test]
 async fn a_holder_that_may_be_taken_for_dead_is_alarmed() {
     let Some(schema) = fresh_schema() else { return };
@@ -310,8 +313,8 @@ async fn is_reported(server: &Client, schema: &Schema, process: &Process) -> boo
     row.is_some_and(|row| row.get(0))
 }
 
-/// P15: with `WaitOut`, and with every session of a living holder ended from outside, nobody starts
-/// before the rest of its window has passed.
+/// P15: with `WaitOut`, if all sessions of a live holder are terminated, no successor starts until the holder's trust
+/// window has passed.
 #[tokio::test]
 async fn without_evidence_the_rest_of_the_window_is_waited_out() {
     let Some(schema) = fresh_schema() else { return };
@@ -331,7 +334,8 @@ async fn without_evidence_the_rest_of_the_window_is_waited_out() {
     assert!(asked.elapsed() >= ttl, "after {:?}", asked.elapsed());
 }
 
-/// P18: the end of sessions that bear a silence for a shorter time than a lease lasts proves nothing of it: its TTL is waited for.
+/// P18: if sessions time out on silence sooner than a lease expires, their end is no evidence about that lease, and its
+/// TTL is waited out.
 #[tokio::test]
 async fn a_lease_that_outlasts_the_silence_that_is_borne_ends_by_its_ttl() {
     let Some(schema) = fresh_schema() else { return };
@@ -355,7 +359,7 @@ async fn a_lease_that_outlasts_the_silence_that_is_borne_ends_by_its_ttl() {
     assert!(asked.elapsed() >= TTL, "after {:?}", asked.elapsed());
 }
 
-/// E1, E3: a process that is gone passes its lease on in milliseconds, and one that resigns, too.
+/// E1, E3: a lease passes on in milliseconds when its process exits or resigns.
 #[tokio::test]
 async fn a_lease_passes_on_in_milliseconds() {
     let Some(schema) = fresh_schema() else { return };
@@ -386,14 +390,14 @@ async fn a_lease_passes_on_in_milliseconds() {
     }
     killed.sort();
     resigned.sort();
-    // A machine that does other work besides is slower; a window that is waited out takes seconds.
+    // The limit allows for a busy machine. Waiting out a trust window would take seconds.
     for spans in [killed, resigned] {
         assert!(spans[5] < TTL / 10, "{spans:?}");
     }
 }
 
-/// F3: a take-over that a fenced transaction holds up may end the writer, though who asks gives up and asks again after each third of the ttl,
-/// as nodes do. A session that only waits for the same fence is left alone.
+/// F3: a take-over that a fenced transaction blocks may terminate the writer, even though the claimant gives up and
+/// retries every third of the ttl, as nodes do. A session that only waits for the same fence is left alone.
 #[tokio::test]
 async fn a_writer_that_holds_a_start_up_is_evicted_where_that_is_asked_for() {
     let Some(schema) = fresh_schema() else { return };
@@ -441,7 +445,7 @@ async fn a_writer_that_holds_a_start_up_is_evicted_where_that_is_asked_for() {
     );
 }
 
-/// L1: renewals are gathered for a part of the shortest ttl among them, not of the longest.
+/// L1: renewals are batched for a fraction of the shortest ttl among them, not of the longest.
 #[tokio::test]
 async fn a_short_lease_beside_a_long_one_is_renewed_in_time() {
     let Some(schema) = fresh_schema() else { return };
@@ -454,7 +458,7 @@ async fn a_short_lease_beside_a_long_one_is_renewed_in_time() {
     let (long_token, short_token) = (a.granted(&long).await, a.granted(&short).await);
     for _ in 0..4 {
         let later = async {
-            // The long one is being gathered by then.
+            // By then the long lease's renewal is waiting in a batch.
             sleep(Duration::from_millis(10)).await;
             timeout(short.ttl / 2, a.locks.renew(&short, short_token)).await
         };
@@ -469,7 +473,7 @@ fn why(error: &LockError) -> String {
     std::error::Error::source(error).map_or_else(String::new, ToString::to_string)
 }
 
-/// P20: a name that the server cannot hold is refused by itself, and takes nobody else's request along.
+/// P20: a name that the server cannot store is refused without failing other requests.
 #[tokio::test]
 async fn a_zero_byte_is_refused_before_the_store_is_asked() {
     let Some(schema) = fresh_schema() else { return };
@@ -491,7 +495,7 @@ async fn a_zero_byte_is_refused_before_the_store_is_asked() {
     assert_eq!(released.expect("an answer"), Release::Released);
 }
 
-/// A backend is made within a runtime, and becomes part of a node wherever that is built.
+/// A backend is created inside a runtime, but the node that uses it may be built outside one.
 #[test]
 fn a_backend_is_taken_apart_outside_of_a_runtime() {
     let Some(schema) = fresh_schema() else { return };
@@ -532,7 +536,7 @@ async fn a_collision_of_hashes_is_rejected_with_both_names() {
         .batch_execute(&other)
         .await
         .expect("a row of another key");
-    // Asked for together with others, which are granted.
+    // It is requested together with others, which are granted.
     let (another, refused) = (a.claim("x", 2, TTL), a.claim("k", 3, TTL));
     let (granted, answer) = tokio::join!(a.granted(&another), a.locks.acquire(&refused));
     assert!(granted.get() > 0);
@@ -547,7 +551,7 @@ async fn a_collision_of_hashes_is_rejected_with_both_names() {
     );
 }
 
-/// What `leases=` chose is accepted, whatever the schema was made for.
+/// Any `leases=` value is accepted, whichever kind the schema was created for.
 #[tokio::test]
 async fn processes_that_name_different_leases_share_them() {
     let Some(schema) = fresh_schema() else { return };

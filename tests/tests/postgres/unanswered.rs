@@ -25,8 +25,8 @@ async fn behind(proxy: &Proxy, schema: &Schema) -> Process {
     at(schema, "far", proxy.url(schema.url())).await
 }
 
-/// F3: a lease is there before its fence is raised. If the server is lost between the two, nobody is told that nothing has happened: the lease began
-/// with this claim, and not with the next.
+/// F3: a lease exists before its fence is raised. If the server is lost in between, the caller must not be told that
+/// nothing happened: the lease began with this claim, and not with the next.
 #[tokio::test]
 async fn a_grant_that_waits_for_its_fence_is_not_denied_when_the_server_is_lost() {
     let Some(schema) = fresh_schema() else { return };
@@ -73,7 +73,7 @@ async fn a_grant_that_waits_for_its_fence_is_not_denied_when_the_server_is_lost(
     );
 }
 
-/// D2: a waiter whose looks bring no answer keeps its place, and is called when the lease is free.
+/// D2: a waiter whose polls get no answer keeps its place, and is woken when the lease is free.
 #[tokio::test]
 async fn a_waiter_that_was_cut_off_is_called_all_the_same() {
     let Some(schema) = fresh_schema() else { return };
@@ -109,7 +109,7 @@ async fn a_waiter_that_was_cut_off_is_called_all_the_same() {
     timeout(TTL / 4, next).await.expect("called at once");
 }
 
-/// What stands between may bear a dead server for minutes, while another has taken its place.
+/// A proxy may keep a connection to a dead server open for minutes after that server was replaced.
 #[tokio::test]
 async fn a_session_that_answers_no_more_is_replaced() {
     let Some(schema) = fresh_schema() else { return };
@@ -129,7 +129,7 @@ async fn a_session_that_answers_no_more_is_replaced() {
     }
 }
 
-/// What one name does to the statement is no matter of those who asked at the same time.
+/// A name that fails the statement must not affect other requests in the same batch.
 #[tokio::test]
 async fn a_name_that_the_database_cannot_hold_is_refused_alone() {
     let Some(mut schema) = fresh_schema() else {

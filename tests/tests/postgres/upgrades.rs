@@ -18,8 +18,8 @@ const TTL: Duration = Duration::from_secs(10);
 const SOON: Duration = Duration::from_secs(20);
 const GROUP: &str = "fleet";
 
-/// What a newer build may do to the schema: every table gets a column, and there are things that this build does not
-/// know. A function of its own is made again under the same signature.
+/// Simulates a newer build's migration: every table gets a column, and there are objects that this build does not know.
+/// One function is recreated with the same signature.
 const NEWER: &str = "do $do$ declare one text; begin
         for one in select tablename from pg_catalog.pg_tables where schemaname = '{schema}' loop
             execute format('alter table {schema}.%I add column added_by_3 text not null default ''three''', one);
@@ -174,8 +174,8 @@ async fn message(bus: &Arc<dyn ClusterBus>, name: &str) {
     }
 }
 
-/// The processes that were there before go on, with every statement that their sessions have planned; and new ones of
-/// this build begin, with and without the right to make a schema.
+/// Existing processes keep working, including every statement that their sessions have planned. New processes of this
+/// build start, with and without the right to create a schema.
 async fn serves(leases: Leases) {
     let Some(schema) = fresh_schema() else { return };
     let before = processes(&schema, leases, true).await;

@@ -13,14 +13,14 @@ use crate::kit::{
     until_answer,
 };
 
-/// L5: a holder is cut off in the middle of a fenced transaction, and its process is taken for dead. The next one starts when that transaction
-/// has committed, and not before; what the old holder begins afterwards is refused at every level.
+/// L5: a holder is cut off during a fenced transaction, and its process is declared dead. The next holder starts only
+/// after that transaction has committed. The old holder's later transactions are refused at every isolation level.
 #[tokio::test]
 async fn l5_a_take_over_waits_for_the_transaction_in_flight_and_refuses_the_next() -> Tested {
     let Some(place) = Place::shared() else {
         return Ok(());
     };
-    // Nothing but the test closes connections there.
+    // Only the test closes connections on this path.
     let place = place.with("direct", "true");
     let proxy = Proxy::before(place.server()).await?;
     let node = async |name: &str, url: String| -> Tested<Node> {
@@ -104,14 +104,14 @@ async fn l5_a_take_over_waits_for_the_transaction_in_flight_and_refuses_the_next
     Ok(())
 }
 
-/// L6: a pooler in transaction mode is no hindrance: who waits has the lock after a release and after a death, and nothing is left
-/// locked at the server.
+/// L6: locks work behind a pooler in transaction mode. A waiter gets the lock after a release and after a death, and no
+/// lock is left on the server.
 #[tokio::test]
 async fn l6_locks_work_behind_a_pooler_in_transaction_mode() -> Tested {
     let Some(place) = Place::shared() else {
         return Ok(());
     };
-    // It is: nobody had a schema of this name before (I5).
+    // The empty store can be trusted: no schema had this name before (I5).
     let place = place.with("trust_empty_store", "true");
     let settings = [
         ("default_pool_size", "2"),
@@ -159,8 +159,8 @@ async fn l6_locks_work_behind_a_pooler_in_transaction_mode() -> Tested {
     Ok(())
 }
 
-/// P16: `main` returns while a job that blocks a thread holds the lock. The job's process is no dead one: the next holder begins when the job
-/// has dropped its guard or view, or when the ttl has passed, and never while the job trusts.
+/// P16: `main` returns while a blocking job holds the lock. The process must not count as dead: the next holder starts
+/// when the job has dropped its guard or view, or when the ttl has passed, and never while the job trusts the lock.
 #[tokio::test]
 async fn p16_a_job_that_outlives_main_keeps_its_lock_until_it_has_ended_or_its_ttl_has() -> Tested {
     for (lasts, ttl, holds) in [

@@ -32,7 +32,7 @@ fn url(server: &Postgres, host: &str, parameters: &str) -> String {
     format!("{url}?{parameters}")
 }
 
-/// A lease by the sessions, and a message that the pool reads back.
+/// Exercises the sessions with a lease, and the pool with a message that it reads back.
 async fn works(url: &str) -> Tested {
     let backend = PostgresBackend::connect(PostgresConfig::from_url(url)?.spill(Spill::Always));
     let backend = Backend::from(timeout(LONG, backend).await??);
@@ -88,7 +88,7 @@ async fn whoever_is_trusted_is_reached_and_nobody_else() -> Tested {
             format!("sslmode=verify-full&sslrootcert={others}"),
         ),
         ("localhost", format!("sslmode=require&sslrootcert={others}")),
-        // Nobody whom the system trusts has signed for `localhost`.
+        // No CA that the system trusts has signed a certificate for `localhost`.
         ("localhost", "sslrootcert=system".to_owned()),
     ] {
         let (error, text) =
@@ -96,7 +96,7 @@ async fn whoever_is_trusted_is_reached_and_nobody_else() -> Tested {
         assert!(matches!(error, ConnectError::Tls { .. }), "{error:?}");
         assert!(!error.is_transient(), "{text}");
     }
-    // Whom the system trusts has signed a certificate, for another name: as anybody can have one.
+    // A CA that the system trusts has signed a certificate for another name. Anybody can get such a certificate.
     let child = std::process::Command::new(std::env::current_exe()?)
         .env("SSL_CERT_FILE", authority.ca())
         .env("TLS_URL", url(&server, "127.0.0.1", "sslrootcert=system"))
@@ -119,7 +119,7 @@ async fn child() -> Tested {
     Ok(())
 }
 
-/// As `openssl req -x509` makes it.
+/// Uses a CA certificate, as `openssl req -x509` creates it.
 #[tokio::test]
 async fn a_certificate_for_signing_others_is_told_from_a_stranger() -> Tested {
     let authority = Authority::new("ours")?;

@@ -105,7 +105,7 @@ async fn what_was_trimmed_is_counted() {
     }
 }
 
-/// U15: a log that is gone is told as another, to who listens and to who comes back with a cursor.
+/// U15: a lost log is reported as replaced, both to live subscribers and to those that resume from a cursor.
 #[tokio::test]
 async fn a_log_that_was_lost_is_told() {
     for client in CLIENTS {
@@ -133,7 +133,7 @@ async fn a_log_that_was_lost_is_told() {
     }
 }
 
-/// U2: what a publisher stores twice, for it had no answer, is delivered once, live and replayed.
+/// U2: a message that is stored twice because the publisher got no answer is delivered once, both live and in a replay.
 #[tokio::test]
 async fn what_is_stored_twice_is_delivered_once() {
     for client in CLIENTS {
@@ -159,8 +159,7 @@ async fn what_is_stored_twice_is_delivered_once() {
     }
 }
 
-/// U14: a log that nobody writes to any more goes by itself, but no message before it is too old, whoever
-/// wrote it.
+/// U14: an idle log expires by itself, but no message is deleted before its retention ends, whichever process wrote it.
 #[tokio::test]
 async fn a_silent_log_goes_when_its_last_message_is_too_old() {
     for client in CLIENTS {
@@ -186,7 +185,7 @@ async fn a_silent_log_goes_when_its_last_message_is_too_old() {
     }
 }
 
-/// U14: a process that keeps messages for another time than the others says so with its first one.
+/// U14: a process whose retention differs from the others' warns when it publishes its first message.
 #[tokio::test]
 async fn another_retention_is_told_with_the_first_message() {
     let mut warnings = Warnings::listen();
@@ -204,8 +203,7 @@ async fn another_retention_is_told_with_the_first_message() {
     }
 }
 
-/// The same for a process that keeps another number of entries, also beside programs that do not store theirs, as older ones
-/// do not.
+/// The same for a different entry limit, also alongside older programs, which do not store their limit.
 #[tokio::test]
 async fn another_number_of_entries_is_told_with_the_first_message() {
     let mut warnings = Warnings::listen();
@@ -227,7 +225,7 @@ async fn another_number_of_entries_is_told_with_the_first_message() {
     }
 }
 
-/// The greatest limits are more than the server can count with.
+/// The largest limits exceed the numbers that the server can handle.
 #[tokio::test]
 async fn whoever_keeps_everything_is_told_that_it_was_stored() {
     for client in CLIENTS {
@@ -244,7 +242,8 @@ async fn whoever_keeps_everything_is_told_that_it_was_stored() {
     }
 }
 
-/// U19: who works in another database of the same server is not heard, but for older programs, which do not say where they work.
+/// U19: messages from another database of the same server are not delivered, except those of older programs, which do
+/// not name their database.
 #[tokio::test]
 async fn messages_stay_in_their_database() -> anyhow::Result<()> {
     for client in CLIENTS {
@@ -273,7 +272,8 @@ async fn messages_stay_in_their_database() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// U20: processes that publish in different ways hear each other, also what is too large to be told whole.
+/// U20: processes with different publishing modes receive each other's messages, including those too large to be sent
+/// inline.
 #[tokio::test]
 async fn best_effort_and_durable_processes_hear_each_other() -> anyhow::Result<()> {
     for client in CLIENTS {
@@ -313,7 +313,7 @@ async fn best_effort_and_durable_processes_hear_each_other() -> anyhow::Result<(
     Ok(())
 }
 
-/// U22: a channel of the server, where programs of any kind publish to each other.
+/// U22: a plain pub/sub channel, on which any program can publish.
 #[tokio::test]
 async fn a_channel_of_the_server_is_heard_and_spoken_on() {
     for client in CLIENTS {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::fixture::{CLIENTS, Change, connect};
 
-/// A guard, as a node gives them.
+/// A stand-in for the guards that a node returns.
 #[derive(Debug, Clone)]
 struct Guard {
     lease: Result<Lease, Lost>,
@@ -121,7 +121,7 @@ impl Place {
     }
 }
 
-/// F1: what the newest holder writes is written, all at once; what an older one writes is not.
+/// F1: the newest holder's writes are applied atomically, and an older holder's are refused.
 #[tokio::test]
 async fn only_the_newest_token_writes() {
     for client in CLIENTS {
@@ -155,7 +155,8 @@ async fn only_the_newest_token_writes() {
     }
 }
 
-/// D3: a grant that a fail-over has lost still shuts out older ones, once it has written; and the next grant exceeds it.
+/// D3: a grant that a fail-over has lost still fences older ones once it has written, and the next grant has a higher
+/// token.
 #[tokio::test]
 async fn a_token_that_the_store_has_lost_refuses_older_ones_once_it_has_written() {
     for client in CLIENTS {
@@ -181,7 +182,7 @@ async fn a_token_that_the_store_has_lost_refuses_older_ones_once_it_has_written(
     }
 }
 
-/// K3: a store that knows nothing of the lease refuses.
+/// K3: a store that does not know the lease refuses the write.
 #[tokio::test]
 async fn a_lease_that_the_store_does_not_know_writes_nothing() {
     for client in CLIENTS {
@@ -209,7 +210,7 @@ async fn a_lease_that_the_store_does_not_know_writes_nothing() {
     }
 }
 
-/// A script is not undone: what cannot be written is found before anything is.
+/// A script cannot be rolled back, so invalid writes are detected before anything is written.
 #[tokio::test]
 async fn a_key_of_another_type_stops_the_whole_batch() {
     for client in CLIENTS {
@@ -233,7 +234,7 @@ async fn a_key_of_another_type_stops_the_whole_batch() {
     }
 }
 
-/// So are a key that is written as two types, and a command without fields.
+/// A key that is written as two types, and a command without fields, are also detected up front.
 #[tokio::test]
 async fn a_batch_that_contradicts_itself_writes_nothing() {
     for client in CLIENTS {
@@ -257,7 +258,7 @@ async fn a_batch_that_contradicts_itself_writes_nothing() {
     }
 }
 
-/// C2: a shard's fence claims, and its position moves together with what the work writes.
+/// C2: a fenced write claims the shard, and saves its position atomically with the work's writes.
 #[tokio::test]
 async fn a_shard_is_claimed_and_its_position_saved_with_the_writes() {
     for client in CLIENTS {

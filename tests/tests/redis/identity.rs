@@ -17,7 +17,7 @@ const TTL: Duration = Duration::from_millis(500);
 const LONGEST: Duration = Duration::from_secs(1);
 const LONG: Duration = Duration::from_secs(20);
 
-/// In a store that is not trusted where it is empty.
+/// Connects without trusting an empty store.
 async fn locks(space: &Space) -> Arc<dyn LockBackend> {
     let config = RedisConfig::new(space.url()).namespace(space.name());
     let backend = RedisBackend::connect(config.max_ttl(LONGEST)).await;
@@ -31,7 +31,7 @@ async fn acquire(locks: &Arc<dyn LockBackend>, key: &str) -> Result<Acquisition,
     locks.acquire(&claim).await
 }
 
-/// Says how long nothing is granted yet.
+/// Returns the remaining quarantine.
 async fn quarantine(locks: &Arc<dyn LockBackend>, key: &str) -> Duration {
     match acquire(locks, key).await {
         Err(LockError::Quarantined { ends_within, .. }) => ends_within,
@@ -52,7 +52,8 @@ async fn wait_out(locks: &Arc<dyn LockBackend>, key: &str) {
     assert!(matches!(granted, Acquisition::Granted(_)), "{granted:?}");
 }
 
-/// I2, I5: a namespace waits once, and not each of its groups, leases and processes; after a flush all wait.
+/// I2, I5: the quarantine applies once per namespace, not per group, lease or process. After a flush it applies to all
+/// of them.
 #[tokio::test]
 async fn a_group_that_is_new_in_a_known_namespace_starts_at_once_and_a_flush_makes_all_wait() {
     let Some(space) = fresh_space() else { return };
@@ -76,8 +77,8 @@ async fn a_group_that_is_new_in_a_known_namespace_starts_at_once_and_a_flush_mak
     wait_out(&here, "a/lock/x").await;
 }
 
-/// I1, I7: a server that follows another for a while and is promoted again has that one's data, in the same run: here a copy from before a
-/// lease was granted.
+/// I1, I7: a server that is a replica for a while and is then promoted again has the other server's data, without a
+/// restart. Here that is a copy from before a lease was granted.
 #[tokio::test]
 async fn a_server_that_got_an_older_copy_of_its_data_grants_nothing_at_first() -> anyhow::Result<()>
 {

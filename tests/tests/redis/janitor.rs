@@ -27,7 +27,7 @@ async fn take(backend: &Backend, name: &str) {
     released.expect("an answer");
 }
 
-/// Makes a lease as old as if it had been granted so long ago.
+/// Backdates the grant of a lease by this duration.
 fn age(space: &Space, talk: &mut Talk, name: &str, by: Duration) {
     let now = SystemTime::UNIX_EPOCH.elapsed().expect("a clock");
     let at = now.checked_sub(by).expect("an old clock").as_millis();
@@ -40,7 +40,7 @@ fn age(space: &Space, talk: &mut Talk, name: &str, by: Duration) {
         .expect("an answer");
 }
 
-/// K3: a lease that is free and older than seven days is forgotten; a younger one is kept, for its token is needed.
+/// K3: a free lease that is older than seven days is deleted. A younger one is kept, because its token is still needed.
 #[tokio::test]
 async fn only_leases_are_forgotten_whose_tokens_the_clock_alone_exceeds() {
     for client in CLIENTS {
@@ -76,7 +76,7 @@ struct Remains<'a> {
 }
 
 impl<'a> Remains<'a> {
-    /// Of a group whose member has planned a keyspace.
+    /// Creates a group whose member has planned a keyspace.
     async fn new(space: &'a Space, parts: &'a Backend, name: &str) -> Self {
         let (group, id) = (Group::from(name), MemberId::from("m"));
         let join = Join::new(group.clone(), id, Instance::from_bytes([1; 16]), TTL * 12);
@@ -95,7 +95,7 @@ impl<'a> Remains<'a> {
         }
     }
 
-    /// Its member has left, and the hour of its tombstone has passed.
+    /// Simulates that its member has left, and that the tombstone's one-hour retention has passed.
     async fn bury(&self, talk: &mut Talk) {
         let names = self.ask(talk, &["HGET", "names", "m"]);
         let incarnation = names.split(' ').next().and_then(|last| last.parse().ok());
@@ -110,7 +110,7 @@ impl<'a> Remains<'a> {
         until("the tombstone is kept", || !self.has("lives")).await;
     }
 
-    /// All that is left is as if it had been written so long ago.
+    /// Backdates all remaining data by this duration.
     fn age(&self, talk: &mut Talk, by: Duration) {
         let at = before(by);
         self.ask(talk, &["HSET", "names", "m", &format!("{at} ")]);
@@ -120,7 +120,7 @@ impl<'a> Remains<'a> {
         self.ask(talk, &[&["HSET", "assignment"][..], &document].concat());
     }
 
-    /// Runs a command on one of its keys: the second word.
+    /// Runs a command on one of the group's keys, which the command's second word names.
     fn ask(&self, talk: &mut Talk, command: &[&str]) -> String {
         let mut words: Vec<String> = command.iter().map(|&word| word.to_owned()).collect();
         words[1] = self.key(command[1]);
@@ -147,7 +147,7 @@ impl<'a> Remains<'a> {
         !keys.iter().any(|key| key.starts_with(&self.tag))
     }
 
-    /// When it was last looked at.
+    /// When the janitor last visited the group.
     fn looked_at(&self, talk: &mut Talk) -> String {
         let index = format!("{{{}:}}:tags:", self.space.name());
         let score = talk.ask(&["ZSCORE", &index, &self.tag]);
@@ -155,7 +155,7 @@ impl<'a> Remains<'a> {
     }
 }
 
-/// So long ago, in milliseconds.
+/// The time `by` ago, in milliseconds.
 fn before(by: Duration) -> String {
     let now = SystemTime::UNIX_EPOCH.elapsed().expect("a clock");
     let at = now.checked_sub(by).expect("an old clock");
@@ -170,8 +170,8 @@ async fn until(otherwise: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// K3, G7: a group without members is forgotten with its plans when all its numbers are older than seven days; one that is younger, or
-/// lives, or has positions, is kept; and the namespace remembers that it is not new.
+/// K3, G7: a group without members is deleted with its plans once all its numbers are older than seven days. A group
+/// that is younger, has live members or has positions is kept. The namespace still records that it is not new.
 #[tokio::test]
 async fn only_groups_are_forgotten_that_are_empty_old_and_without_positions() {
     let Some(space) = fresh_space() else { return };
@@ -201,7 +201,7 @@ async fn only_groups_are_forgotten_that_are_empty_old_and_without_positions() {
         old.looked_at(&mut talk).is_empty()
     })
     .await;
-    // Twice from here on: the first look has ended.
+    // Waits for two more visits, so that the first of them has completed.
     for _ in 0..2 {
         for remains in [&young, &placed, &living] {
             let last = remains.looked_at(&mut talk);

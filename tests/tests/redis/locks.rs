@@ -17,7 +17,7 @@ use crate::fixture::{CLIENTS, Change, by_fred, by_redis, connect, store};
 coordinator_conformance::lock_backend! { lock_backend, store(by_redis).locks() }
 coordinator_conformance::lock_backend! { lock_backend_by_fred, store(by_fred).locks() }
 
-/// So long that no poll of a waiter, which comes after half of it, is taken for a wake-up.
+/// Long enough that a waiter's poll, which comes after half the TTL, is not mistaken for a wake-up.
 const TTL: Duration = Duration::from_secs(20);
 /// Long enough for a call to have begun, short against any poll.
 const BEGUN: Duration = Duration::from_millis(150);
@@ -44,7 +44,7 @@ async fn granted(locks: &Arc<dyn LockBackend>, claim: &Claim) -> FencingToken {
     }
 }
 
-/// Waits for its turn from now on, and takes the lease. Says when.
+/// Starts waiting for its turn, and acquires the lease. The task reports when it did.
 fn take_in_turn(
     locks: &Arc<dyn LockBackend>,
     claim: &Claim,
@@ -56,7 +56,7 @@ fn take_in_turn(
     })
 }
 
-/// The same, and returns when the store has the waiter in line.
+/// Like `take_in_turn`, but returns once the store has queued the waiter.
 async fn stand_in_line(
     space: &Space,
     locks: &Arc<dyn LockBackend>,
@@ -68,14 +68,14 @@ async fn stand_in_line(
     waiter
 }
 
-/// Waits until a member has a place in line, or has none.
+/// Waits until a member is in the queue, or is not, as `wanted` says.
 async fn until_in_line(space: &Space, owner: &str, wanted: bool) {
     let mut talk = Talk::to(space.url()).expect("a connection");
     let key = format!("{{{}:g}}:waiters:g/lock/x", space.name());
     let began = Instant::now();
     loop {
         let places = talk.ask(&["HVALS", &key]).expect("an answer");
-        // The owner is the last word of a place.
+        // The owner is the last word of a queue entry.
         let is_its = |place: &Reply| place.text().rsplit(' ').next() == Some(owner);
         if places.list().iter().any(is_its) == wanted {
             return;
@@ -85,7 +85,7 @@ async fn until_in_line(space: &Space, owner: &str, wanted: bool) {
     }
 }
 
-/// D2: a release wakes the first in line, in another process, and nobody else; a dead waiter is passed over.
+/// D2: a release wakes only the first waiter, which is in another process. A dead waiter is skipped.
 #[tokio::test]
 async fn a_release_wakes_the_first_who_still_waits() {
     for client in CLIENTS {
@@ -93,7 +93,7 @@ async fn a_release_wakes_the_first_who_still_waits() {
         let (here, there) = (locks(client, &space).await, locks(client, &space).await);
         let held = claim("a", 1, TTL);
         let token = granted(&here, &held).await;
-        // Its process ends without a word: the runtime drops the wait, and nobody sends that it has left.
+        // Its process ends abruptly: the runtime drops the wait, and the store is not told.
         let url = space.url().to_owned();
         let name = space.name().to_owned();
         std::thread::spawn(move || {
@@ -107,7 +107,7 @@ async fn a_release_wakes_the_first_who_still_waits() {
                 let dead = Backend::from(backend.expect("connected"))
                     .locks
                     .expect("locks");
-                // A short TTL: its place lapses soon.
+                // With a short TTL, its queue entry expires soon.
                 let gone = claim("d", 1, Duration::from_millis(200));
                 drop(timeout(BEGUN, dead.wait_turn(&gone)).await);
             });
@@ -176,7 +176,7 @@ async fn a_dropped_wait_is_in_nobody_s_way() {
     }
 }
 
-/// P10: a hand-over passes the others in line by.
+/// P10: a hand-over bypasses the other waiters.
 #[tokio::test]
 async fn a_hand_over_goes_to_whom_it_names() {
     for client in CLIENTS {
@@ -196,7 +196,7 @@ async fn a_hand_over_goes_to_whom_it_names() {
             .expect("woken")
             .expect("no panic");
         assert!(!first.is_finished());
-        // To somebody who is not there: the first in line has it when the second has passed.
+        // After a hand-over to an absent member, the first waiter gets the lease one second later.
         let nobody = MemberId::from("z");
         there
             .release(&named, token, Some(&nobody))
@@ -225,7 +225,7 @@ async fn a_holder_is_alarmed_by_another_grant_and_not_by_its_own() {
         locks.renew(&held, token).await.expect("an answer");
         sleep(BEGUN).await;
         assert!(!alarm.is_finished(), "nothing has happened");
-        // As a fail-over does that has lost the grant.
+        // Emulates a fail-over that has lost the grant.
         let mut talk = Talk::to(space.url()).expect("a connection");
         for key in space.keys().expect("keys") {
             if key.contains(":lock:") {

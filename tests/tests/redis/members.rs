@@ -43,7 +43,7 @@ async fn join(members: &Members, name: &str) -> Result<Incarnation, String> {
     }
 }
 
-/// Only the living count: whoever was killed says no farewell.
+/// Only live members count, because a killed process does not leave the group.
 #[tokio::test]
 async fn dead_members_fill_no_group() {
     for client in CLIENTS {
@@ -63,7 +63,8 @@ async fn dead_members_fill_no_group() {
     }
 }
 
-/// G8: all are told of who is due, each time, so nobody stays so. And tombstones that a document names keep no others there.
+/// G8: every answer lists the members that are due, so none may stay due for long. Tombstones that a document names do
+/// not keep others from being deleted.
 #[tokio::test]
 async fn who_has_been_due_for_a_minute_is_a_tombstone_and_old_ones_go() {
     let Some(space) = fresh_space() else { return };
@@ -114,7 +115,7 @@ fn micros() -> u128 {
     since.expect("a clock after 1970").as_micros()
 }
 
-/// G8: what a member hears when another joins its group does not grow with the group.
+/// G8: the data that a member receives when another joins does not grow with the group.
 #[tokio::test]
 async fn a_join_costs_the_others_what_has_changed() {
     for client in CLIENTS {

@@ -12,17 +12,17 @@ use crate::kit::{
     one_owner_each, reigns, rise, until_promoted, wanted_clients,
 };
 
-/// A ttl at which a test need not wait for long, and the longest.
+/// A ttl that is short enough for tests to wait out, and the maximum ttl.
 const TTL: u64 = 1_000;
 const MAX_TTL: u64 = 2_000;
-/// A node of these clusters is held for gone after so long, and so long it may take writes that are lost.
+/// A cluster node counts as failed after this time. Until then it may accept writes that are lost.
 const NODE_TIMEOUT: u64 = 2_000;
-/// The keys of the group of all members.
+/// The hash tag of the keys of the members' group.
 const TAG: &str = "{ours:g}";
-/// What members do that own shards.
+/// The command that makes a member serve shards.
 const SERVE: &str = "shards k 6";
 
-/// Three primaries, of which the one that has a key has a replica.
+/// Starts three primaries, and a replica of the one that holds `key`.
 async fn cluster_of(key: &str) -> Tested<Option<(Cluster, Redis, Redis)>> {
     let Some(cluster) = Cluster::start(3, &[]).await? else {
         return Ok(None);
@@ -84,8 +84,8 @@ async fn e20_a_primary_of_a_cluster_fails_over_without_two_leaders_or_owners() -
     Ok(())
 }
 
-/// B8, U15: the primary of a durable topic fails while messages are published. What was accepted is delivered, or its loss
-/// is told.
+/// B8, U15: the primary of a durable topic fails while messages are published. Each accepted message is delivered or
+/// reported as lost.
 #[tokio::test]
 async fn b8_a_topic_of_a_cluster_loses_nothing_untold_in_a_fail_over() -> Tested {
     for client in wanted_clients() {
@@ -128,8 +128,8 @@ async fn b8_a_topic_of_a_cluster_loses_nothing_untold_in_a_fail_over() -> Tested
     Ok(())
 }
 
-/// B8, U18: the primary of a topic that is not kept fails while messages are published. The subscriber goes over to the replica, where its
-/// channels are sharded as before, and what it has missed is told.
+/// B8, U18: the primary of a best-effort topic fails while messages are published. The subscriber switches to the
+/// replica, still with sharded channels, and is told what it missed.
 #[tokio::test]
 async fn b8_a_live_topic_of_a_cluster_is_heard_from_the_next_primary() -> Tested {
     const COUNT: u64 = 3_000;
@@ -156,18 +156,18 @@ async fn b8_a_live_topic_of_a_cluster_is_heard_from_the_next_primary() -> Tested
         };
         assert!(heard_at(&primary).await?);
         members[0].tell(&format!("publish t {COUNT} every=2"))?;
-        // What is lost of a stream that was never heard is a gap of unknown size.
+        // Wait for a first message: a loss in a stream that was never received is a gap of unknown size.
         members[1].until("got t p ").await?;
         members[0].listen(ms(1_000)).await;
         primary.crash().await?;
         replica.until_info("replication", "role", "master").await?;
         let promoted = now();
         members[0].until("published t all").await?;
-        // What comes before the subscriber is there is lost, too.
+        // Messages that are published before the subscriber has reconnected are lost too.
         let mut last = COUNT;
         let heard = loop {
             members[0].tell(&format!("publish t 1 from={last}"))?;
-            // Two orders that are read together run in any order.
+            // Two commands that are read together run in any order.
             members[0].until("published t all").await?;
             let got = format!("got t p {last} ");
             if let Ok(heard) = members[1].until_within(&got, ms(200)).await {
@@ -192,11 +192,11 @@ async fn b8_a_live_topic_of_a_cluster_is_heard_from_the_next_primary() -> Tested
     Ok(())
 }
 
-/// I1, I7: the slot of a group moves to another node, whose run is another: that is a new memory of the store. The holder leads on
-/// (I6), nobody else is granted anything until the quarantine has passed, and nothing is silent.
+/// I1, I7: a group's slot moves to another node with another run id, which gives the store a new memory identity. The
+/// holder keeps leading (I6), nobody else gets a grant until the quarantine has passed, and nothing goes unreported.
 #[tokio::test]
 async fn i1_a_slot_that_moves_is_a_new_memory_and_its_holder_leads_on() -> Tested {
-    // So long that the quarantine outlasts the last lease of the holder.
+    // Long enough that the quarantine outlasts the holder's last lease.
     let longest = RESTART_TTL * 2;
     for client in wanted_clients() {
         let Some(cluster) = Cluster::start(3, &[]).await? else {

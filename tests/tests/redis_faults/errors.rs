@@ -15,7 +15,7 @@ use coordinator_redis::{ConnectError, RedisBackend, RedisConfig};
 
 use crate::kit::{SECRET, refused, start_refusal};
 
-/// The error of a connection that must not come about, and its words. It comes soon.
+/// Expects the connection to fail promptly. Returns the error and its text.
 pub(crate) async fn refusal(config: impl Into<RedisConfig>) -> (ConnectError, String) {
     let config = config.into();
     let limit = config.connect_timeout + Duration::from_secs(5);

@@ -12,7 +12,7 @@ use crate::kit::{
     LONG, Member, Place, Store as _, Tested, ms, one_at_a_time, reigns, wanted_clients,
 };
 
-/// L4, D2: the wake-up is lost, because the one that waits hears nothing at that moment: it polls.
+/// L4, D2: the wake-up is lost because the waiter receives nothing at that moment. It recovers by polling.
 #[tokio::test]
 async fn l4_a_wake_up_that_is_lost_is_made_up_for_by_a_poll() -> Tested {
     for place in Place::each() {
@@ -37,8 +37,8 @@ async fn l4_a_wake_up_that_is_lost_is_made_up_for_by_a_poll() -> Tested {
     Ok(())
 }
 
-/// L5, K1: a holder is cut off, and another takes over. What the first one writes afterwards, by
-/// whatever way, is refused; what the other writes is applied.
+/// L5, K1: a holder is cut off, and another takes over. The first holder's later writes are refused, by whatever path
+/// they arrive, and the new holder's are applied.
 #[tokio::test]
 async fn l5_the_writes_of_a_superseded_holder_are_refused() -> Tested {
     for place in Place::each() {
@@ -53,7 +53,7 @@ async fn l5_the_writes_of_a_superseded_holder_are_refused() -> Tested {
             let write = backend.fenced(&guard).set(&key, &value);
             write.apply().await?;
             if name == "a" {
-                // As an administrator does: expired now, whatever its holder thinks.
+                // Expires the lease now without telling its holder, as an administrator would.
                 let lease = guard.lease()?.key.clone();
                 let mut talk = Talk::to(place.server())?;
                 for found in place.keys("lock")? {
@@ -113,7 +113,7 @@ async fn l5_a_lease_guards_writes_that_reach_the_server_by_another_url() -> Test
     Ok(())
 }
 
-/// L3: a lock goes to and fro between two that want it all the time, and each turn is short.
+/// L3: two members contend for a lock continuously, and each turn is short.
 #[tokio::test]
 async fn l3_a_lock_goes_to_and_fro_by_push() -> Tested {
     for place in Place::each() {

@@ -21,7 +21,7 @@ struct Server {
 }
 
 impl Server {
-    /// With a certificate for these names. `wants_ours`: clients must show one as well.
+    /// Starts a server with a certificate for these names. With `wants_ours`, it requires client certificates.
     async fn start(
         authority: &Authority,
         names: &[&str],
@@ -49,7 +49,7 @@ impl Server {
         }))
     }
 
-    /// Its URL by TLS, or without at the same port.
+    /// Its URL on the TLS port, with any scheme.
     fn url(&self, scheme: &str, host: &str, parameters: &str) -> String {
         let (password, port) = (self.redis.password(), self.port);
         format!("{scheme}://:{password}@{host}:{port}{parameters}")
@@ -81,7 +81,7 @@ async fn a_node_works_over_tls_and_comes_back() -> Tested {
     Ok(())
 }
 
-/// The same with a node of a cluster, which says itself where it listens for clients that come over TLS.
+/// The same with a cluster node, which announces its own address for TLS clients.
 #[tokio::test]
 async fn a_node_of_a_cluster_is_reached_over_tls_alone() -> Tested {
     let authority = Authority::new("ours")?;
@@ -116,7 +116,7 @@ async fn works(url: &str, server: &Redis) -> Tested {
     for round in ["first", "second"] {
         let lock = node.lock(LockConfig::new(round));
         timeout(LONG, lock.acquire()).await??.release().await?;
-        // What is said while nobody is connected is lost, so it is said again until it is heard.
+        // Messages are lost while the subscriber is disconnected, so publish until one arrives.
         let heard = async {
             loop {
                 node.bus().publish(&NEWS, &round.to_owned()).await.ok();
@@ -135,7 +135,7 @@ async fn works(url: &str, server: &Redis) -> Tested {
     Ok(())
 }
 
-/// A user of the server's own, by its address, whose certificate names that.
+/// Connects as a named user, by IP address, to a server whose certificate names that address.
 #[tokio::test]
 async fn a_user_comes_over_tls_with_a_certificate_where_one_is_wanted() -> Tested {
     let authority = Authority::new("ours")?;
@@ -173,11 +173,11 @@ async fn a_user_comes_over_tls_with_a_certificate_where_one_is_wanted() -> Teste
     Ok(())
 }
 
-/// Whoever answers is not believed unless the right one has signed for the right name.
+/// A server is rejected unless the expected CA has signed its certificate for the expected name.
 #[tokio::test]
 async fn a_stranger_is_not_believed_and_what_to_do_is_told() -> Tested {
     let authority = Authority::new("ours")?;
-    // Another, and one that took the name of ours.
+    // An unrelated CA, and one with the same name as ours.
     let (other, alike) = (Authority::new("other")?, Authority::new("ours")?);
     let Some(server) = Server::start(&authority, &["localhost"], false).await? else {
         return Ok(());
@@ -190,7 +190,7 @@ async fn a_stranger_is_not_believed_and_what_to_do_is_told() -> Tested {
         for (host, ca, advice) in [
             ("localhost", other_ca.as_str(), "`ca=`"),
             ("localhost", alike_ca.as_str(), "`ca=`"),
-            // The system's own.
+            // Uses the system's CAs.
             ("localhost", "", "`ca=`"),
             ("127.0.0.1", right_ca.as_str(), "another name"),
         ] {
@@ -203,7 +203,7 @@ async fn a_stranger_is_not_believed_and_what_to_do_is_told() -> Tested {
     Ok(())
 }
 
-/// As `openssl req -x509` makes it.
+/// Uses a CA certificate, as `openssl req -x509` creates it.
 #[tokio::test]
 async fn a_certificate_for_signing_others_is_told_from_a_stranger() -> Tested {
     let authority = Authority::new("ours")?;
@@ -222,7 +222,7 @@ async fn a_certificate_for_signing_others_is_told_from_a_stranger() -> Tested {
     Ok(())
 }
 
-/// TLS where there is none, and none where there is: told soon, both ways.
+/// TLS on a plain port, and plain text on a TLS port, both fail promptly with an explanation.
 #[tokio::test]
 async fn a_port_of_the_other_kind_is_told_and_nobody_hangs() -> Tested {
     let authority = Authority::new("ours")?;
@@ -234,7 +234,7 @@ async fn a_port_of_the_other_kind_is_told_and_nobody_hangs() -> Tested {
         let place = Place::on(client, &server.redis);
         let began = Instant::now();
         let url = place.at(&format!("{plain}?ca={}", authority.ca().display()));
-        // Redis waits for the end of a line that is none.
+        // Redis waits for a line ending that never comes.
         let within = Duration::from_secs(1);
         let config = RedisConfig::from_url(&url)?.connect_timeout(within);
         let (error, text) = refusal(config).await;

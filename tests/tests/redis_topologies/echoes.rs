@@ -8,9 +8,9 @@ use coordinator_tests::servers::redis::shared_cluster;
 use crate::fixture::{clients, fresh_name};
 use crate::messages::{bus, frame, next};
 
-/// So many topics lie on all of three nodes.
+/// Enough topics to cover all three nodes.
 const TOPICS: usize = 6;
-/// What is published before a subscription takes its listening connection a while to read.
+/// The burst before a subscription is large enough to keep its listening connection busy for a while.
 const BURST: u64 = 40;
 const BYTES: usize = 50_000;
 const ROUNDS: u64 = 25;
@@ -28,8 +28,8 @@ async fn next_message(feed: &mut Box<dyn Feed>) -> (Topic, u64) {
     }
 }
 
-/// U17: what was published before `subscribe` is not for the new feed, though the process that listens has not read it yet; what is
-/// published after it is. The topics' nodes are not those of the process's own channel.
+/// U17: a new feed gets the messages published after `subscribe`, and none from before, even if the listening process
+/// has not read them yet. The topics are on other nodes than the process's own channel.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_feed_begins_behind_all_that_was_published_before_it_on_every_node() {
     let Some(url) = shared_cluster() else { return };

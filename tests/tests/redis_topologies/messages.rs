@@ -10,19 +10,19 @@ use coordinator_core::{
 use coordinator_redis::{ClientKind, RedisBackend, RedisConfig};
 use tokio::time::{Instant, sleep, timeout};
 
-/// Longer than anything here takes.
+/// A timeout that no operation in these tests should reach.
 pub(crate) const LONG: Duration = Duration::from_secs(30);
 
 /// A subscription is refused, or live, within this.
 const SOON: Duration = Duration::from_secs(8);
 
-/// How one more process connects.
+/// The configuration of one more process.
 pub(crate) fn config(client: ClientKind, url: &str, namespace: &str) -> RedisConfig {
     let config = RedisConfig::new(url).client(client).namespace(namespace);
     config.trust_empty_store(true)
 }
 
-/// Its bus.
+/// Connects, and returns the bus.
 pub(crate) async fn bus_of(config: RedisConfig) -> Arc<dyn ClusterBus> {
     let backend = RedisBackend::connect(config).await;
     let backend = Backend::from(backend.expect("servers that run take connections"));
@@ -34,7 +34,7 @@ pub(crate) async fn bus(client: ClientKind, url: &str, namespace: &str) -> Arc<d
     bus_of(config(client, url, namespace)).await
 }
 
-/// A message of so many bytes.
+/// A message with a payload of this size.
 pub(crate) fn frame(topic: &Topic, sequence: u64, bytes: usize) -> Frame {
     let instance = Instance::from_bytes([1; 16]);
     let payload = vec![0; bytes].into();
@@ -50,7 +50,7 @@ pub(crate) async fn publish(bus: &dyn ClusterBus, topic: &Topic, sequence: u64) 
     }
 }
 
-/// Subscribes as the runtime does: again, where it is refused.
+/// Subscribes, and retries if refused, as the runtime does.
 pub(crate) async fn subscribe(bus: &dyn ClusterBus, topic: &Topic) -> Box<dyn Feed> {
     let began = Instant::now();
     loop {
@@ -62,10 +62,10 @@ pub(crate) async fn subscribe(bus: &dyn ClusterBus, topic: &Topic) -> Box<dyn Fe
     }
 }
 
-/// Publishes until a message comes. Of one that does not, the feed must have told. Says how often it did.
+/// Publishes until a message arrives, and asserts that the feed reported any loss. Returns the number of such reports.
 ///
-/// A frame may come before the feed is live again. That one does not count: a `Connected` that is left
-/// in the feed merges with the next `Disconnected`, and the next call would see no loss.
+/// A frame may come before the feed is live again. That one does not count: a `Connected` that is left in the feed
+/// merges with the next `Disconnected`, and the next call would see no loss.
 pub(crate) async fn until_heard(
     bus: &dyn ClusterBus,
     topic: &Topic,

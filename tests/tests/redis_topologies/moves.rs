@@ -28,7 +28,8 @@ fn kinds(client: ClientKind, cluster: &Cluster) -> [RedisConfig; 2] {
         .map(|(namespace, is_sharded)| config(client, &url, namespace).sharded(is_sharded))
 }
 
-/// U17: a slot moves at each moment of `subscribe`: that fails soon, or the feed is live or tells when it is. None hangs.
+/// U17: a slot moves at any point during `subscribe`. The call fails promptly, or the feed is live or reports when it
+/// is. Nothing hangs.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_subscription_whose_slot_moves_meanwhile_is_refused_or_live() {
     for client in clients() {
@@ -50,8 +51,8 @@ async fn a_subscription_whose_slot_moves_meanwhile_is_refused_or_live() {
     }
 }
 
-/// Where a subscription is live, its slot moves, and moves back before anybody may have looked. Each loss is told, and messages come
-/// again.
+/// The slot of a live subscription moves, and moves back before the client can have noticed. Each loss is reported, and
+/// messages arrive again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slot_that_moves_under_a_subscription_is_told_and_heard_where_it_is() {
     let topic = Topic::new("t");
@@ -80,14 +81,15 @@ async fn a_slot_that_moves_under_a_subscription_is_told_and_heard_where_it_is() 
                     ways.len(),
                     moved.elapsed()
                 );
-                // Nodes pass plain messages on to each other, wherever one listens.
+                // Nodes forward plain messages to each other, so it does not matter where a client listens.
                 assert!(losses > 0 || !is_sharded, "{client:?}: no loss is told");
             }
         }
     }
 }
 
-/// An operator may leave it so for hours: no script may name a key that is missing then. And nodes may send on without saying to which host.
+/// An operator may leave a slot marked as moving for hours, and no script may then name a missing key. Nodes may also
+/// redirect without naming a host.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slot_that_is_marked_as_moving_costs_neither_leases_nor_members() {
     let (group, member) = (Group::from("g"), MemberId::from("a"));

@@ -24,7 +24,7 @@ async fn cluster() -> Option<Cluster> {
     Some(cluster)
 }
 
-/// Where the decision is.
+/// The key that stores the choice of channels.
 fn identity(namespace: &str) -> String {
     format!("{{{namespace}:}}:identity:")
 }
@@ -61,7 +61,7 @@ async fn let_in(cluster: &Cluster, rights: &str) {
     }
 }
 
-/// Cuts all who listen: when they are there again, they look at the store.
+/// Disconnects all listeners. They read the store again when they reconnect.
 async fn cut(cluster: &Cluster) {
     for node in cluster.nodes() {
         let killed = node.ask(&["CLIENT", "KILL", "TYPE", "pubsub"]).await;
@@ -76,7 +76,8 @@ async fn channels(node: &Redis, kind: &str) -> Vec<String> {
     channels
 }
 
-/// U18: what the bus hears, and its echoes, are sharded channels where all nodes have them; or plain ones where that was chosen.
+/// U18: the bus and its echoes use sharded channels if all nodes support them, or plain channels if that was
+/// configured.
 #[tokio::test]
 async fn a_bus_has_sharded_channels_where_all_nodes_have_them() {
     let Some(cluster) = cluster().await else {
@@ -108,7 +109,7 @@ async fn a_bus_has_sharded_channels_where_all_nodes_have_them() {
     }
 }
 
-/// U18: who comes later does as the first has decided, or is told that it cannot.
+/// U18: a later process follows the first one's decision, or gets an error if it cannot.
 #[tokio::test]
 async fn the_first_decides_for_all() {
     let Some(cluster) = cluster().await else {
@@ -134,7 +135,7 @@ async fn the_first_decides_for_all() {
     }
 }
 
-/// U18: another decision is followed, and told as a loss; one that the store has lost is put back.
+/// U18: a changed decision is followed and reported as a loss. A decision that the store has lost is written back.
 #[tokio::test]
 async fn another_decision_is_followed_and_a_lost_one_is_put_back() {
     let Some(cluster) = cluster().await else {
@@ -150,7 +151,7 @@ async fn another_decision_is_followed_and_a_lost_one_is_put_back() {
             decide(&cluster, &namespace, what).await;
             cut(&cluster).await;
             until_channels(&cluster, &namespace, what).await;
-            // One who comes by now does as all do.
+            // A process that starts now uses the same channels as the others.
             let publisher = bus_of(config.clone()).await;
             assert!(until_heard(publisher.as_ref(), &TOPIC, &mut feed).await > 0);
         }
@@ -166,7 +167,7 @@ async fn another_decision_is_followed_and_a_lost_one_is_put_back() {
     }
 }
 
-/// U18: of a decision that is gone, what was known of it is not enough: who comes later would have its own.
+/// U18: a lost decision must be written back, not only remembered, or a later process would make its own.
 #[tokio::test]
 async fn a_decision_alone_that_is_gone_is_put_back() {
     let Some(cluster) = cluster().await else {
@@ -191,7 +192,8 @@ async fn a_decision_alone_that_is_gone_is_put_back() {
     }
 }
 
-/// U18: a channel that a user may hear no longer is refused to who asks for it then, and heard again with the right.
+/// U18: after the right to a channel is revoked, new subscriptions to it are refused. It works again once the right is
+/// restored.
 #[tokio::test]
 async fn a_right_that_is_taken_away_in_a_cluster_is_told_to_who_comes_later() {
     let Some(cluster) = cluster().await else {
@@ -224,7 +226,8 @@ async fn a_right_that_is_taken_away_in_a_cluster_is_told_to_who_comes_later() {
     }
 }
 
-/// U18: when all must have followed a new decision, those are told of a loss who followed it, or came, while others had not.
+/// U18: once all processes must have adopted a new decision, a loss is reported to those that adopted it, or started,
+/// before the others did.
 #[tokio::test]
 async fn what_was_lost_until_all_have_followed_is_told() {
     let Some(cluster) = cluster().await else {
@@ -246,7 +249,7 @@ async fn what_was_lost_until_all_have_followed_is_told() {
     }
 }
 
-/// Cuts those who listen to plain channels alone, as what looks at the store does.
+/// Disconnects only the listeners on plain channels, such as the one that watches the store.
 async fn cut_bells(cluster: &Cluster) {
     for node in cluster.nodes() {
         let clients = node.ask(&["CLIENT", "LIST"]).await.expect("an answer");
@@ -284,7 +287,8 @@ async fn until_channels(cluster: &Cluster, namespace: &str, kind: &str) {
     }
 }
 
-/// U18: where a node has no sharded channels, none are chosen; and whoever must use them says what to do.
+/// U18: if a node lacks sharded channels, plain ones are chosen. A process that must use sharded ones fails, and says
+/// what to do.
 #[tokio::test]
 async fn nodes_without_sharded_channels_have_plain_ones() {
     let without = [("rename-command", "SPUBLISH \"\"")];
@@ -317,7 +321,7 @@ async fn nodes_without_sharded_channels_have_plain_ones() {
     }
 }
 
-/// U18: the rights that an error prints are enough; a channel that a user may not hear is refused alone.
+/// U18: the rights that an error prints are sufficient. A forbidden channel is refused without affecting others.
 #[tokio::test]
 async fn the_rights_of_a_namespace_are_enough_for_sharded_channels() {
     let Some(cluster) = cluster().await else {

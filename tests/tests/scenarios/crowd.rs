@@ -13,7 +13,7 @@ use coordinator_node::core::{
 use coordinator_node::{ElectionConfig, FencingToken, Key, Leadership, MemberId, Node};
 use tokio::time::sleep;
 
-/// What is asked of the store.
+/// Counts the requests to the store.
 #[derive(Debug, Default)]
 struct Asked {
     requests: AtomicU64,

@@ -17,20 +17,20 @@ use super::undisturbed::{Undisturbed, is_over, keeps_its_leader};
 /// By lease, by vote, and by vote with a store that decides.
 const ALL: [Kind; 3] = [Kind::Leases, Kind::Votes, Kind::Live];
 
-/// Who leads, if somebody does.
+/// The current leader, if there is one.
 fn leader(scene: &Scene) -> Option<&Hold> {
     let mut holds = scene.open_holds().map(|(_, hold)| hold);
     holds.find(|hold| is_led(&hold.what) && hold.is_trusted())
 }
 
-/// Whether a process that has just been killed led.
+/// Whether a process that has just been killed was the leader.
 fn was_leading(scene: &Scene, process: Process) -> bool {
     let holds = scene.holds.iter().rev();
     let mut its = holds.filter(|hold| hold.process == process && is_led(&hold.what));
     its.any(|hold| hold.lost.is_none() && hold.stopped == Some(scene.now))
 }
 
-/// From the death of a leader, when all others are well, to the next.
+/// The bound from a leader's death to the next leader, if all other members are healthy.
 fn successor_within(terms: &Terms) -> Bound {
     let bound = match terms.window {
         None => Bound::new()
@@ -44,8 +44,7 @@ fn successor_within(terms: &Terms) -> Bound {
     bound.and("cool-down", COOL_DOWN)
 }
 
-/// E4: from each death of a leader on, a successor within the bound, counted from the last death or
-/// return of anybody.
+/// E4: every killed leader has a successor within the bound, counted from the last death or return of any member.
 #[test]
 fn e4_a_killed_leader_has_a_successor_within_the_bound() {
     let scenario = Scenario::of(&ALL, &[Class::Crash, Class::RestartSameId]);
@@ -58,7 +57,7 @@ fn e4_a_killed_leader_has_a_successor_within_the_bound() {
                     counts.add("leaders killed");
                     since = Some(scene.now);
                 }
-                // Who is back abstains for a while, and a turn may have been its.
+                // A restarted member abstains for a while, and it may have been its turn.
                 Seen::Crashed(_) | Seen::Started(_) if since.is_some() => since = Some(scene.now),
                 Seen::Begins(id) if is_led(&scene.holds[*id].what) && since.take().is_some() => {
                     counts.add("successors");
@@ -81,7 +80,7 @@ fn e4_a_killed_leader_has_a_successor_within_the_bound() {
     played.at_least(8, "successors");
 }
 
-/// E5: cut off in every way, it steps down while it lives, and only then another leads.
+/// E5: however a leader is cut off, it steps down while it is still running, and only then does another lead.
 #[test]
 fn e5_a_leader_that_is_cut_off_steps_down_before_its_successor() {
     let classes = [
@@ -123,7 +122,7 @@ fn e5_a_leader_that_is_cut_off_steps_down_before_its_successor() {
     played.at_least(3, "successors");
 }
 
-/// E8: ONE-LEADER and LEADERLESS-BOUNDED say the rest.
+/// E8: ONE-LEADER and LEADERLESS-BOUNDED check the rest.
 #[test]
 fn e8_many_short_cuts_never_make_two_leaders_and_leave_one() {
     let cuts = [Class::Partition, Class::HalfOpen, Class::OneWayIn];
@@ -159,7 +158,7 @@ fn e8_many_short_cuts_never_make_two_leaders_and_leave_one() {
     }
 }
 
-/// E9: NO-ORPHAN-LEASE and LEADERLESS-BOUNDED say that nothing is left hanging.
+/// E9: NO-ORPHAN-LEASE and LEADERLESS-BOUNDED check that nothing is left hanging.
 #[test]
 fn e9_a_candidate_dies_in_the_midst_of_its_campaign() {
     let classes = [Class::Crash, Class::RestartSameId, Class::CancelledCall];
@@ -178,7 +177,7 @@ fn e9_a_candidate_dies_in_the_midst_of_its_campaign() {
     assert!(played.figures.elections > played.runs * 2, "{played:?}");
 }
 
-/// E11: whoever joins or comes back finds a leader, and leaves it in peace.
+/// E11: a member that joins or returns does not depose the existing leader.
 #[test]
 fn e11_a_newcomer_never_deposes_a_healthy_leader() {
     let newcomers = [Class::RestartSameId, Class::Leave];
@@ -199,7 +198,7 @@ fn e11_a_newcomer_never_deposes_a_healthy_leader() {
     }
 }
 
-/// E12: FENCED and ENDED-STAYS-ENDED say that a leader that wakes too late does nothing more.
+/// E12: FENCED and ENDED-STAYS-ENDED check that a leader that resumes too late does nothing more.
 #[test]
 fn e12_who_wakes_neither_usurps_nor_acts_on() {
     let scenario = Scenario::of(&ALL, &[Class::Pause]).seeds(3);
@@ -225,7 +224,7 @@ fn e12_who_wakes_neither_usurps_nor_acts_on() {
     played.at_least(2, "leaders that woke too late");
 }
 
-/// E15: also when the store loses its memory, or a part of it.
+/// E15: this also holds if the store loses some or all of its data.
 #[test]
 fn e15_tokens_strictly_rise() {
     let by_store = [
@@ -256,7 +255,7 @@ fn e15_tokens_strictly_rise() {
     }
 }
 
-/// E21: and nobody's term ends for a stall that was none.
+/// E21: also checks that no term ends for a stall that did not happen.
 #[test]
 fn e21_work_that_is_stuck_ends_its_term_at_the_stall_limit() {
     let scenario = Scenario::of(&ALL, &[Class::WedgedWork]).seeds(3);

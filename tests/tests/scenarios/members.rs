@@ -18,7 +18,7 @@ use super::undisturbed::keeps_its_leader;
 /// By lease, and with shards, in one group and in two.
 const STORED: [Kind; 4] = [Kind::Leases, Kind::Shards, Kind::Dense, Kind::TwoGroups];
 
-/// While there are faults, nobody's membership, leadership or shard ends but on request.
+/// While there are faults, no membership, leadership or shard ends except on request.
 fn nothing_ends(scene: &Scene, seen: &Seen) -> Verdict {
     if scene.phase != Phase::Wild {
         return Ok(());
@@ -30,7 +30,7 @@ fn nothing_ends(scene: &Scene, seen: &Seen) -> Verdict {
         Seen::Store(Event::Evicted { id, .. }) => Err(format!("{id} was evicted")),
         Seen::Lost(id, cause) => {
             let hold = &scene.holds[*id];
-            // Who lets go says so.
+            // A voluntary release has the cause `Released`.
             let let_go = *cause == LostCause::Released;
             that(let_go, || {
                 format!("{} of {}: {cause}", hold.what, hold.process)
@@ -62,7 +62,7 @@ fn writes(classes: &[Class]) -> u64 {
     played.count("writes")
 }
 
-/// M4: off by an hour, again and again, either way. As much is written as without it.
+/// M4: clocks are repeatedly an hour ahead or behind. The store gets as many writes as without the fault.
 #[test]
 fn m4_a_clock_that_is_an_hour_off_spins_no_loop_and_ends_nobody() {
     let (off, calm) = (writes(&[Class::MemberWall]), writes(&[]));
@@ -98,7 +98,7 @@ fn m5_one_missed_heartbeat_is_tolerated() {
                     counts.add("missed heartbeats");
                 }
             }
-            // Of a member that was cut off twice in a row more than one may be missing.
+            // A member that was cut off twice in a row may miss more than one heartbeat.
             let often = |seat: &usize| twice.get(seat).is_some_and(|at| scene.since(*at) < ttl * 3);
             let excused = match seen {
                 Seen::Lost(id, _) => often(&scene.holds[*id].process.seat),
@@ -113,8 +113,8 @@ fn m5_one_missed_heartbeat_is_tolerated() {
     played.at_least(10, "missed heartbeats");
 }
 
-/// M7: the store is away for longer than the ttl, and back. Each member joins anew at most once an
-/// outage, and what is written in the first second is in proportion to the members.
+/// M7: the store is down for longer than the ttl. Each member rejoins at most once per outage, and the writes in the
+/// first second afterwards are proportional to the number of members.
 #[test]
 fn m7_after_an_outage_of_the_whole_store_there_is_no_overlap_and_no_storm() {
     let kinds = [Kind::Leases, Kind::Shards, Kind::TwoGroups];

@@ -13,7 +13,7 @@ use coordinator_tests::sim::worlds::{Kind, World};
 
 use super::play::{Scenario, that};
 
-/// Of a fixed number, and as many as members.
+/// Fixed keyspaces, and dense ones with one part per member.
 const BOTH: [Kind; 2] = [Kind::Shards, Kind::Dense];
 
 fn is_shard(hold: &Hold) -> bool {
@@ -24,7 +24,7 @@ fn all_served(scene: &Scene) -> bool {
     scene.wanted.iter().all(|what| scene.is_served(what))
 }
 
-/// Who has any shard, by seat.
+/// The seats of the members that own any shard.
 fn owners(scene: &Scene) -> BTreeSet<usize> {
     let holds = scene.open_holds().map(|(_, hold)| hold);
     let owning = holds.filter(|hold| is_shard(hold) && hold.is_trusted());
@@ -67,7 +67,7 @@ fn h1_from_one_member_to_three_and_back() {
     }
 }
 
-/// H2: while one is away that left, nobody else loses a shard. LEAST-MOVED says the rest.
+/// H2: while a member that left is away, no other member loses a shard. LEAST-MOVED checks the rest.
 #[test]
 fn h2_a_survivor_keeps_its_shards() {
     let played = Scenario::of(&[Kind::Shards], &[Class::Crash])
@@ -108,7 +108,7 @@ fn h2_a_survivor_keeps_its_shards() {
     played.at_least(4, "survivors");
 }
 
-/// H3: everything is served while a member is away that stands between others.
+/// H3: all shards are served while a member from the middle of the order is away.
 #[test]
 fn h3_a_member_in_the_middle_leaves_no_hole() {
     let scenario = Scenario::of(&BOTH, &[Class::Leave]);
@@ -138,7 +138,7 @@ fn h3_a_member_in_the_middle_leaves_no_hole() {
     played.at_least(4, "served without the one in the middle");
 }
 
-/// H4: ALL-OWNED says that others take over.
+/// H4: ALL-OWNED checks that others take over.
 #[test]
 fn h4_each_position_crashes_in_turn_and_the_planner_too() {
     const POSITIONS: [&str; 3] = ["the first", "the second", "the third"];
@@ -175,7 +175,7 @@ fn h4_each_position_crashes_in_turn_and_the_planner_too() {
     played.at_least(2, "the planner");
 }
 
-/// H5: when it is back, it begins nothing under what it had before.
+/// H5: when the owner returns, it starts nothing under its earlier grants.
 #[test]
 fn h5_an_isolated_owner_stops_by_its_deadline_and_comes_back_with_nothing() {
     let cuts = [Class::Partition, Class::OneWayOut, Class::OneWayIn];
@@ -258,7 +258,7 @@ fn h6_two_groups_of_ten_members_at_once() {
     played.at_least(played.runs, "ends");
 }
 
-/// H8: FENCED says that late writes are refused, DRAIN-BOUNDED that no drain takes longer.
+/// H8: FENCED checks that late writes are refused, and DRAIN-BOUNDED that no drain overruns.
 #[test]
 fn h8_a_drain_is_over_or_cancelled_before_the_new_owner_starts() {
     let faults = [
@@ -295,7 +295,7 @@ fn h8_a_drain_is_over_or_cancelled_before_the_new_owner_starts() {
     played.at_least(10, "owners after a drain");
 }
 
-/// What the newest plan says of a hold that begins: it is its owner's still, since that epoch.
+/// Whether the newest plan still gives a starting hold to its owner, since the same epoch.
 fn is_in_force(newest: &Swap, hold: &Hold) -> bool {
     match hold.sort {
         Sort::Shard { number } => {
@@ -308,8 +308,7 @@ fn is_in_force(newest: &Swap, hold: &Hold) -> bool {
     }
 }
 
-/// H9: members that hear late never begin under a plan that is no more in force, and never work
-/// under two.
+/// H9: members that receive plans late never start under an outdated plan, and never work under two.
 #[test]
 fn h9_a_late_older_plan_is_ignored() {
     let faults = [
@@ -355,7 +354,7 @@ fn one_cut(scene: &Scene) -> Verdict {
     that(cuts.len() <= 1, || format!("a mixture of {cuts:?}"))
 }
 
-/// H10: PLANS-BOUNDED says the rest.
+/// H10: PLANS-BOUNDED checks the rest.
 #[test]
 fn h10_many_that_join_at_once_cost_few_plans() {
     let scenario = Scenario::of(&BOTH, &[Class::MassJoin]).fitting(|world| {
@@ -388,7 +387,7 @@ fn h10_many_that_join_at_once_cost_few_plans() {
     played.at_least(played.runs, "plans that grew");
 }
 
-/// H12: ALL-OWNED says that no shard stays owned and idle.
+/// H12: ALL-OWNED checks that no shard stays owned and idle.
 #[test]
 fn h12_a_release_that_failed_is_retried() {
     let cuts = [Class::ReplyLost, Class::Loss, Class::HalfOpen];
@@ -428,7 +427,7 @@ fn h12_a_release_that_failed_is_retried() {
     played.at_least(5, "owned again");
 }
 
-/// H15: as a single process would: 0, 1, 2, and so on, shard by shard.
+/// H15: each shard handles its events in the order 0, 1, 2 and so on, as a single process would.
 #[test]
 fn h15_events_are_handled_in_order_and_exactly_once() {
     let faults = [
@@ -466,7 +465,7 @@ fn h15_events_are_handled_in_order_and_exactly_once() {
     );
 }
 
-/// H16: from the first restart on, no shard is another name's.
+/// H16: from the first restart on, no shard moves to another name.
 #[test]
 fn h16_a_rolling_restart_of_static_names_moves_no_shard() {
     let played = Scenario::of(&[Kind::Static], &[Class::RollingRestart])

@@ -10,7 +10,8 @@ use super::warnings::Warnings;
 
 const TTL: Duration = Duration::from_millis(500);
 
-/// Else a shard whose work computes for longer than a ttl is lost and begun again for ever, and the log says no more than "expired".
+/// Without this warning, a shard whose work computes for longer than a ttl is lost and restarted for ever, and the log
+/// only says "expired".
 #[tokio::test]
 async fn work_that_blocks_the_runtime_is_told_what_to_do_in_real_time() {
     let mut warnings = Warnings::listen();

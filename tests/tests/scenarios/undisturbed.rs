@@ -12,15 +12,15 @@ use coordinator_tests::sim::worlds::{Kind, World};
 
 use super::play::{Scenario, that};
 
-/// Whether a world keeps a leader that is well: no other is better.
+/// Whether a healthy leader keeps its term in this world, because no other member is preferred.
 pub(crate) fn keeps_its_leader(world: &dyn World) -> bool {
     !world.terms().restless
 }
 
-/// Says whether a leader was deposed for no reason of its own.
+/// Detects a leader that is deposed through no fault of its own.
 #[derive(Default)]
 pub(crate) struct Undisturbed {
-    /// When there was no majority last that had run for a while.
+    /// The last time at which no majority had been running for a while.
     shaken: Option<Duration>,
 }
 
@@ -34,7 +34,7 @@ impl Undisturbed {
             return Ok(());
         };
         let hold = &scene.holds[*id];
-        // Who lets go says so.
+        // A voluntary release has the cause `Released`.
         let deposed = *cause != LostCause::Released && is_led(&hold.what);
         if !deposed || is_over(scene) || !runs_on(scene, hold) {
             return Ok(());
@@ -68,7 +68,7 @@ fn has_steady_majority(scene: &Scene, patience: Duration) -> bool {
     steady.count() > scene.seats.len() / 2
 }
 
-/// Cuts leaders off, and takes that for no reason to end.
+/// Cuts leaders off, and does not accept that as a reason for a term to end.
 fn cut_off(kind: Kind) {
     let scenario = Scenario::of(&[kind], &[Class::Partition]).fitting(keeps_its_leader);
     scenario

@@ -21,7 +21,7 @@ fn owned(scene: &Scene) -> usize {
     owned.count()
 }
 
-/// H7: members come, go and crash. BALANCED says that each comes to have its share by weight.
+/// H7: members join, leave and crash. BALANCED checks that each ends up with its share by weight.
 #[test]
 fn h7_shards_sum_up_and_are_balanced_by_weight() {
     let faults = [Class::Crash, Class::Leave, Class::MassJoin];
@@ -59,7 +59,7 @@ fn h7_shards_sum_up_and_are_balanced_by_weight() {
     }
 }
 
-/// H7: the same seed, the same plans.
+/// H7: the same seed gives the same plans.
 #[test]
 fn h7_plans_are_the_same_whenever_they_are_made() {
     let plan = Plan {
@@ -69,7 +69,7 @@ fn h7_plans_are_the_same_whenever_they_are_made() {
     assert_eq!(compare(&plan).unwrap(), None);
 }
 
-/// H7: what nobody holds goes evenly to the zones, whatever the number of members.
+/// H7: unowned shards are spread evenly over the zones, whatever the number of members.
 #[test]
 fn h7_zones_share_what_equal_members_could_have_either_way() {
     let names: Vec<String> = (0..7).map(|at| format!("m{at}")).collect();
@@ -78,7 +78,7 @@ fn h7_zones_share_what_equal_members_could_have_either_way() {
         let all: Vec<Candidate<'_>> = (0..7)
             .map(|at| Candidate::new(&names[at]).zone(zone(at)))
             .collect();
-        // One each, and one more for two of them: for one in each zone, if both are as large.
+        // Each member gets one shard, and two get one more: one in each zone, if the zones have the same size.
         let target = Sticky::new().target(&PlacementInput::new(&all, &[None; 9]));
         let in_east = |owner: &Option<MemberIndex>| owner.is_some_and(|at| usize::from(at) < east);
         let count = target.iter().filter(|owner| in_east(owner)).count();

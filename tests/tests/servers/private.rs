@@ -51,7 +51,7 @@ async fn the_end_of_one_session_by_force_cuts_off_all_others() -> Tested {
     let process = value(&victim, "SELECT pg_backend_pid()").await?.parse()?;
     server.kill_session(process).await?;
     while other.batch_execute("SELECT 1").await.is_ok() {}
-    // Not a process of the server: it is let be.
+    // A process that does not belong to the server is not killed.
     assert!(server.kill_session(std::process::id()).await.is_err());
     Ok(())
 }
@@ -72,7 +72,7 @@ async fn a_suspended_server_is_silent_and_goes_on_where_it_was() -> Tested {
     );
     server.thaw().await?;
     timeout(LONG, answer).await??;
-    // One that is suspended can be stopped as well.
+    // A suspended server can be stopped too.
     server.freeze().await?;
     Ok(server.stop(Stop::Fast).await?)
 }

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use crate::support::{LONG, Tested, connect, value};
 
-/// Long enough for anything to pass, and short enough to wait for nothing.
+/// Long enough for any data to pass, and short enough to wait out when none is expected.
 const A_WHILE: Duration = Duration::from_millis(150);
 
 /// Both ends of one connection through a proxy.
@@ -34,19 +34,19 @@ async fn line() -> anyhow::Result<Line> {
     })
 }
 
-/// What comes next.
+/// Reads the next `count` bytes.
 async fn read(stream: &mut TcpStream, count: usize) -> anyhow::Result<String> {
     let mut bytes = vec![0; count];
     timeout(LONG, stream.read_exact(&mut bytes)).await??;
     Ok(String::from_utf8(bytes)?)
 }
 
-/// Whether nothing comes for a while, not even an end.
+/// Whether nothing arrives for a while, not even the end of the stream.
 async fn is_silent(stream: &mut TcpStream) -> bool {
     timeout(A_WHILE, stream.read_u8()).await.is_err()
 }
 
-/// How it ends: with 0 bytes, or with an error.
+/// How the stream ends: with 0 bytes, or with an error.
 async fn end(stream: &mut TcpStream) -> Result<usize, ErrorKind> {
     let mut bytes = [0; 1024];
     loop {
@@ -214,7 +214,7 @@ async fn who_comes_while_all_is_held_is_let_through_afterwards_or_cut_off() -> T
 
     line.proxy.set(Direction::Both, Mode::Hold);
     let mut other = TcpStream::connect(line.proxy.address()).await?;
-    // The third is there when the proxy has taken it.
+    // The third connection only counts once the proxy has accepted it.
     while line.proxy.connections() < 3 {
         tokio::task::yield_now().await;
     }

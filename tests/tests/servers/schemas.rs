@@ -44,7 +44,7 @@ async fn a_failed_test_leaves_no_schema_behind_also_with_a_paused_clock() -> Tes
     };
     let url = schema.url().to_owned();
     let name = schema.name().to_owned();
-    // A paused clock and a real socket do not go together: another thread talks.
+    // A paused clock does not work with a real socket, so another thread does the I/O.
     let ask = move |schema: Option<Schema>| {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

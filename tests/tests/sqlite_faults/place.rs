@@ -33,7 +33,7 @@ thread_local! {
     static HAS_SKIPPED: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 
-/// The nearest that a file has to a server: while its lock is held, it answers nobody.
+/// The equivalent of a server outage for a file: while its lock is held, no request gets an answer.
 pub(crate) struct Outage {
     lock: File,
     path: String,
@@ -104,7 +104,7 @@ impl Store for Place {
     }
 
     fn each_durable() -> impl Iterator<Item = Self> {
-        // Says so if the whole scenario is skipped.
+        // Prints a notice if the whole scenario is skipped.
         drop(Self::each());
         iter::empty()
     }
@@ -128,7 +128,7 @@ impl Store for Place {
         false
     }
 
-    /// Between two transactions. Within one, it would be an outage for all, which M7 shows.
+    /// Suspends the process between two transactions. Within one, it would cause an outage for all, which M7 covers.
     fn suspend(program: &mut Program, url: &str) -> io::Result<Duration> {
         let lock = Outage::of(url)?.lock;
         lock.lock()?;

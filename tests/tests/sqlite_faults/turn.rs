@@ -15,7 +15,7 @@ thread_local! {
     static HELD: OnceCell<Slots> = const { OnceCell::new() };
 }
 
-/// Waits for so many slots, unless this test has some. It keeps them until its thread ends.
+/// Waits for `count` slots, unless this test already has some. The test keeps them until its thread ends.
 pub(crate) fn take(count: usize) {
     HELD.with(|held| {
         held.get_or_init(|| {

@@ -31,8 +31,7 @@ async fn disturb(fleet: &mut Fleet, names: &[String], random: &mut StdRng) {
     link.resume();
 }
 
-/// Starts every member anew with another plan, in a random order, one after the other. Each is away
-/// for so long.
+/// Restarts the members one after the other, in random order, with another plan. Each is down for the given time.
 async fn roll(
     fleet: &mut Fleet,
     names: &[String],
@@ -54,8 +53,8 @@ async fn roll(
     }
 }
 
-/// V9: one name at a time, from three voters to five and back, under faults: never two leaders, and
-/// one whenever the lists agree. Two names at once would make two majorities.
+/// V9: the voter list grows from three to five and back, one name at a time, under faults. There are never two leaders,
+/// and there is one whenever the lists agree. Changing two names at once would allow two majorities.
 #[tokio::test(start_paused = true)]
 async fn a_list_of_voters_that_changes_by_one_name_at_a_time_has_one_leader() {
     for seed in 0..SEEDS {
@@ -117,8 +116,8 @@ async fn two_versions_of_the_messages_elect_together_through_a_rolling_upgrade()
     }
 }
 
-/// V4, V9: a window becomes longer by a rolling restart, and shorter by one in which each process is
-/// away for the older window, so that no promise of its former life still holds.
+/// V4, V9: a rolling restart can lengthen the window. To shorten it, each process must stay down for the old window, so
+/// that no promise from before its restart still holds.
 #[tokio::test(start_paused = true)]
 async fn a_window_may_grow_by_a_rolling_restart_and_shrink_by_a_slow_one() {
     for seed in 0..SEEDS {
@@ -139,8 +138,8 @@ async fn a_window_may_grow_by_a_rolling_restart_and_shrink_by_a_slow_one() {
     }
 }
 
-/// V4: why it must be a slow one. Whoever comes back abstains for its own window, and the leader
-/// trusts for a longer one what was promised to it.
+/// V4: shows why that restart must be slow. A restarted voter abstains for its own, shorter window, while the leader
+/// trusts the old promise for the longer one.
 #[tokio::test(start_paused = true)]
 async fn a_window_that_shrinks_by_a_quick_restart_makes_two_leaders() {
     let mut fleet = Fleet::new(1);

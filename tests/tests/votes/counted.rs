@@ -14,7 +14,7 @@ pub(crate) struct Count {
 }
 
 impl Count {
-    /// Sent and delivered so far, oneself's own not counted.
+    /// The messages sent and delivered so far, without deliveries to the sender itself.
     pub(crate) fn so_far(&self) -> (u64, u64) {
         let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
         (read(&self.sent), read(&self.delivered))

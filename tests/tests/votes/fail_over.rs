@@ -12,13 +12,13 @@ use tokio::time::{Instant, sleep};
 
 use super::fleet::{Fleet, Plan, WINDOW, names};
 
-/// All of them within this.
+/// The bound for every fail-over.
 const ALWAYS: Duration = Duration::from_secs(3);
-/// At least ninety-nine in a hundred within this.
+/// The bound for at least 99% of fail-overs.
 const MOSTLY: Duration = Duration::from_secs(2);
 const SIZES: [usize; 8] = [3, 4, 5, 7, 9, 12, 17, 25];
 
-/// Kills the leader at a random moment, and says for how long there was none.
+/// Kills the leader at a random moment, and returns how long there was no leader.
 async fn kill(fleet: &mut Fleet, plan: &Plan, random: &mut StdRng) -> Duration {
     let leader = fleet.leader(None, ALWAYS * 2).await;
     sleep(WINDOW.mul_f64(random.random_range(1.0..3.0))).await;
@@ -61,7 +61,7 @@ async fn a_killed_leader_is_replaced_within_two_seconds_as_good_as_always() {
             leaderless.push(span);
         }
         fleet.no_complaints(seed);
-        // Or it would go on beside those that follow.
+        // Otherwise this fleet would keep running alongside the next ones.
         for name in &names {
             fleet.kill(name).await;
         }

@@ -50,7 +50,7 @@ async fn split(seed: u64, quorum: Quorum) -> (Watched, Watched) {
         link.delay(Duration::from_micros(200)..Duration::from_millis(3));
         fleet.start(name, &plan);
     }
-    // Members find each other, and the terms of before are over.
+    // Lets members find each other, and earlier terms end.
     sleep(Duration::from_secs(40)).await;
     fleet.store.partition(&all[..2], &all[2..]);
     let during = watch(&fleet, CUT).await;
@@ -78,7 +78,7 @@ async fn live_never_has_two_leaders_while_the_bus_is_split() {
     }
 }
 
-/// What `Urgent` gives up: measured, for its documentation.
+/// Measures the safety that `Urgent` gives up, for its documentation.
 #[tokio::test(start_paused = true)]
 async fn urgent_has_a_leader_on_each_side_of_a_split_bus_and_one_after_it() {
     let (mut cut, mut healed, mut longest) =

@@ -27,8 +27,7 @@ fn counted(seed: u64, voters: usize) -> (Fleet, Arc<Count>) {
     (fleet, count)
 }
 
-/// Starts so many at once; says how many messages were sent and delivered until one leads, for each
-/// member.
+/// Starts the voters at once. Returns the messages per member that were sent and delivered until one leads.
 async fn start_at_once(seed: u64, voters: usize) -> (u64, u64) {
     let (fleet, count) = counted(seed, voters);
     let leader = fleet.leader(None, Duration::from_secs(10)).await;
@@ -71,7 +70,7 @@ async fn e10_three_or_ten_that_start_at_once_elect_one_leader_with_few_messages(
     few_messages(10).await;
 }
 
-/// V10: idle, at most two deliveries per member and heartbeat, of which there are three a window.
+/// V10: an idle election costs at most two deliveries per member and heartbeat, with three heartbeats per window.
 #[tokio::test(start_paused = true)]
 async fn an_election_at_rest_costs_two_deliveries_per_member_and_heartbeat() {
     for voters in [3, 10, 25] {

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::{AT_ONCE, node};
 use crate::kit::{LONG, Place, Store as _, Tested};
 
-/// Polls a future so many times, and drops it.
+/// Polls a future `times` times, and drops it.
 async fn polled<F: Future>(future: F, times: usize) -> Option<F::Output> {
     let mut future = pin!(future);
     let mut left = times;
@@ -25,7 +25,7 @@ async fn polled<F: Future>(future: F, times: usize) -> Option<F::Output> {
     .await
 }
 
-/// E19: an acquire of a free lock is dropped at any moment; another has the lock at once, each time.
+/// E19: an acquire of a free lock is dropped at any point. Each time, another member gets the lock at once.
 #[tokio::test]
 async fn e19_an_acquire_that_is_dropped_leaves_no_lock_that_nobody_holds() -> Tested {
     for place in Place::each_kind_of_lease() {
@@ -55,8 +55,7 @@ async fn e19_an_acquire_that_is_dropped_leaves_no_lock_that_nobody_holds() -> Te
     Ok(())
 }
 
-/// E19, D2: an acquire that waits is dropped: it waits no more at the store either, and the lock goes to
-/// whoever comes next.
+/// E19, D2: a waiting acquire that is dropped also leaves the store's queue, and the lock goes to the next waiter.
 #[tokio::test]
 async fn e19_a_wait_that_is_dropped_leaves_the_queue() -> Tested {
     for place in Place::each() {

@@ -20,7 +20,7 @@ impl Pair {
         Self::with_ttl(place, TTL).await
     }
 
-    /// The same, where the leader has this ttl.
+    /// Like `at`, with this ttl for the leader.
     pub(crate) async fn with_ttl(place: Place, ttl: Duration) -> Tested<Self> {
         let proxy = Proxy::before(place.server()).await?;
         let mut a = candidate("a", &place.through(&proxy), ttl)?;
@@ -36,13 +36,13 @@ impl Pair {
         })
     }
 
-    /// Waits for `b`, and gives how long that took since.
+    /// Waits until `b` is elected, and returns the time from `since` until then.
     pub(crate) async fn taken_over(&mut self, since: Duration) -> Tested<Duration> {
         let elected = self.members[1].until("elected x").await?;
         Ok(elected.at.saturating_sub(since))
     }
 
-    /// Lets everything pass again: `a` comes back, and `b` leads on.
+    /// Heals the network: `a` returns, and `b` stays the leader.
     async fn healed(&mut self) -> Tested {
         self.proxy.close_client_side().await;
         self.proxy.set(Direction::Both, Mode::Pass);
@@ -55,8 +55,7 @@ impl Pair {
     }
 }
 
-/// E5, R4, D3: nothing passes between the leader and the server, and both think that the connection is
-/// there.
+/// E5, R4, D3: no traffic passes between the leader and the server, and both consider the connection open.
 #[tokio::test]
 async fn e5_a_leader_behind_a_silent_network_steps_down_before_the_next_starts() -> Tested {
     for place in Place::each_kind_of_lease() {
@@ -74,7 +73,7 @@ async fn e5_a_leader_behind_a_silent_network_steps_down_before_the_next_starts()
     Ok(())
 }
 
-/// E5: the server's half of all connections is closed, and the leader lives and hears nothing of it.
+/// E5: the server's side of all connections is closed, while the leader keeps running and does not notice.
 #[tokio::test]
 async fn e5_a_leader_whose_connections_end_at_the_server_alone_is_waited_for() -> Tested {
     for place in Place::each() {
@@ -89,12 +88,12 @@ async fn e5_a_leader_whose_connections_end_at_the_server_alone_is_waited_for() -
     Ok(())
 }
 
-/// E16, T2, D1: what the leader sent while it was cut off arrives when another leads.
+/// E16, T2, D1: requests that the leader sent while it was cut off arrive after another member has taken over.
 #[tokio::test]
 async fn e16_renewals_that_arrive_late_renew_nothing() -> Tested {
     for place in Place::each_kind_of_lease() {
         let mut pair = Pair::at(place).await?;
-        // Its renewals wait in the network; it hears the server still.
+        // Its renewals are held in the network, but it still receives from the server.
         pair.proxy.set(Direction::ToServer, Mode::Hold);
         pair.taken_over(now()).await?;
         let before = pair.proxy.passed(Direction::ToServer);
@@ -113,8 +112,7 @@ async fn e16_renewals_that_arrive_late_renew_nothing() -> Tested {
     Ok(())
 }
 
-/// E16, V9, by vote: heartbeats of a leader that the network has held back arrive when another leads,
-/// and nobody follows them.
+/// E16, V9, by vote: a leader's delayed heartbeats arrive after another member has taken over, and nobody follows them.
 #[tokio::test]
 async fn e16_heartbeats_that_arrive_late_revive_no_claim() -> Tested {
     for place in Place::each() {

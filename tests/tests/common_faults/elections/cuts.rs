@@ -14,20 +14,19 @@ use tokio::time::sleep;
 use super::{LEAD, TTL};
 use crate::kit::{Member, Place, Reign, Store as _, Tested, first_of, ms, one_at_a_time, reigns};
 
-/// So many cuts there are for each kind of election, unless `COORDINATOR_CUTS` says otherwise.
+/// The number of network cuts for each kind of election, unless `COORDINATOR_CUTS` sets it.
 const CUTS: usize = 12;
 
-/// So many fleets are cut at once.
+/// The number of fleets that are cut concurrently.
 const FLEETS: usize = 2;
 
-/// E8, D3: members campaign by lease, and the network of one after the other fails for half a second
-/// to five, in every way it can.
+/// E8, D3: members campaign by lease, and their networks fail in turn, in every possible way, for 0.5 to 5 s.
 #[tokio::test]
 async fn e8_by_lease_cuts_never_make_two_leaders_and_leave_one() -> Tested {
     of_each(LEAD).await
 }
 
-/// Cuts fleets that campaign in this way.
+/// Runs the network cuts on fleets that campaign with this command.
 pub(crate) async fn of_each(order: &str) -> Tested {
     let asked = env::var("COORDINATOR_CUTS");
     let cuts = match &asked {
@@ -45,7 +44,7 @@ pub(crate) async fn of_each(order: &str) -> Tested {
     try_join_all(fleets).await.map(drop)
 }
 
-/// Cuts a fleet of three so many times.
+/// Cuts the network of a fleet of three `cuts` times.
 async fn cut_off(place: &Place, order: &str, fleet: usize, cuts: usize) -> Tested<Vec<Reign>> {
     let mut draw = StdRng::seed_from_u64(8 + u64::try_from(fleet)?);
     let (mut ways, mut members) = (Vec::new(), Vec::new());
@@ -56,7 +55,7 @@ async fn cut_off(place: &Place, order: &str, fleet: usize, cuts: usize) -> Teste
     }
     let (leader, _) = first_of(&mut members, "elected x").await?;
     for cut in 0..cuts {
-        // The first silences whoever leads for longer than anybody trusts: somebody must follow.
+        // The first cut silences the leader for longer than any trust window, which forces a take-over.
         let (whose, fault, least) = match cut {
             0 => (leader, 4, 4_000),
             _ => (
@@ -76,7 +75,7 @@ async fn cut_off(place: &Place, order: &str, fleet: usize, cuts: usize) -> Teste
             3 => way.set(Direction::ToClient, Mode::Lose),
             _ => way.set(Direction::Both, Mode::Hold),
         }
-        // The scenario's own span; most are longer than trust.
+        // This duration is part of the scenario. Most cuts outlast the trust window.
         sleep(ms(draw.random_range(least..5_000))).await;
         way.set(Direction::Both, Mode::Pass);
         way.close_client_side().await;

@@ -3,8 +3,8 @@
 use super::{KEPT_TTL, TTL, campaigning_with};
 use crate::kit::{Place, Store as _, Tested, first_of, ms, one_at_a_time, reigns};
 
-/// A primary that is demoted under its leader: the leader steps down by its own clock, nobody leads
-/// on a server that only reads, and one leads when it is a primary again.
+/// The primary is demoted during a term. The leader steps down by its own clock, nobody leads on a read-only server,
+/// and one member leads once it is a primary again.
 #[tokio::test]
 async fn a_demoted_primary_is_stepped_down_from() -> Tested {
     for (server, place) in Place::each_alone().await? {

@@ -19,9 +19,9 @@ async fn e3_a_resign_is_pushed_to_the_next() -> Tested {
     Ok(())
 }
 
-/// Two nodes lead in turn, each as soon as the other resigns. Ends both.
+/// Two nodes lead in turn, each as soon as the other resigns. Shuts both down.
 pub(crate) async fn lead_in_turn(place: &Place, a: &Node, b: &Node) -> Tested {
-    // No renewal falls into what is measured, and no poll.
+    // The long ttl keeps renewals and polls out of the measurement.
     let election = ElectionConfig::new("x").ttl(Duration::from_secs(20));
     let mut took = Vec::new();
     for _ in 0..10 {
@@ -49,13 +49,14 @@ pub(crate) async fn lead_in_turn(place: &Place, a: &Node, b: &Node) -> Tested {
     Ok(())
 }
 
-/// E4, D2: a killed leader has a successor, a hundred times of a hundred: at once, where the ttl is so long that only the end
-/// of its connections can have told; else when its lease has run out, by the timer of whoever waits.
+/// E4, D2: each of a hundred killed leaders gets a successor. If the store detects deaths, that happens at once, and
+/// the ttl is so long that only the closed connections can explain it. Otherwise the waiter's timer fires when the
+/// lease expires.
 #[tokio::test]
 async fn e4_a_killed_leader_has_a_successor_each_time() -> Tested {
     const KILLS: usize = 100;
     for place in Place::each() {
-        // A machine that is busy with other tests adds to it; the benchmark has the limit.
+        // These limits allow for a machine that is busy with other tests. The benchmark checks the strict one.
         let (ttl, limit) = if place.sees_deaths() {
             (10_000, ms(3_000))
         } else {
@@ -71,7 +72,8 @@ async fn e4_a_killed_leader_has_a_successor_each_time() -> Tested {
         let (mut dead, mut took) = (Vec::new(), Vec::new());
         for number in 0..KILLS {
             let mut killed = members.swap_remove(leader);
-            // Kills can follow each other faster than processes start, and a start is no part of a take-over.
+            // Kills can follow each other faster than processes start, and start-up time must not count towards a
+            // take-over.
             until_one_is_ready(&mut members).await?;
             let at = killed.kill()?;
             dead.push(killed);

@@ -3,7 +3,7 @@
 use super::{CUT_OFF, KEPT_TTL, TTL, campaigning_with};
 use crate::kit::{Member, Place, Store as _, Tested, ms, one_at_a_time, reigns};
 
-/// E12: a follower that was suspended for longer than a ttl usurps nothing when it goes on.
+/// E12: a follower that was suspended for longer than a ttl does not seize leadership when it resumes.
 #[tokio::test]
 async fn e12_a_follower_that_stood_still_does_not_usurp() -> Tested {
     for place in Place::each_kind_of_lease() {
@@ -18,8 +18,7 @@ async fn e12_a_follower_that_stood_still_does_not_usurp() -> Tested {
     Ok(())
 }
 
-/// E12: a leader that was suspended for longer than its ttl has a successor, and acts no more when it
-/// goes on.
+/// E12: a leader that was suspended for longer than its ttl is replaced, and does not act when it resumes.
 #[tokio::test]
 async fn e12_a_leader_that_stood_still_acts_no_more() -> Tested {
     for place in Place::each_kind_of_lease() {

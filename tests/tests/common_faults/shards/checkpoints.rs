@@ -25,8 +25,8 @@ fn at(token: u64, number: u64, position: &str) -> Checkpoint {
     .number(number)
 }
 
-/// H14, H8: the writes of an owner whose shard went to another are refused, whether they come before
-/// or after the other's first; and a duplicate that was delayed moves nothing back.
+/// H14, H8: after a shard has moved, the old owner's writes are refused, before and after the new owner's first write.
+/// A delayed duplicate does not move the checkpoint back.
 #[tokio::test]
 async fn h14_a_checkpoint_never_goes_back_and_is_refused_from_an_old_owner() -> Tested {
     for place in Place::each() {
@@ -39,7 +39,7 @@ async fn h14_a_checkpoint_never_goes_back_and_is_refused_from_an_old_owner() -> 
         assert_eq!(claim(&old, 5).await?, Load::Loaded(None));
         assert_eq!(old.save(&at(5, 1, "10")).await?, Save::Saved);
         assert_eq!(old.save(&at(5, 2, "20")).await?, Save::Saved);
-        // Told again, late.
+        // A delayed duplicate arrives.
         assert_eq!(old.save(&at(5, 1, "10")).await?, Save::Superseded);
 
         let Load::Loaded(position) = claim(&new, 7).await? else {

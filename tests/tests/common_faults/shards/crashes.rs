@@ -7,8 +7,8 @@ use crate::kit::{
     Member, Place, SHARDS, Store as _, Tested, all_served, one_owner_each, owned, reigns,
 };
 
-/// H4: each member in turn is killed, the planner among them: the others own all within the bound, and
-/// no shard ever has two owners.
+/// H4: each member is killed in turn, including the planner. The others own all shards within the bound, and no shard
+/// ever has two owners.
 #[tokio::test]
 async fn h4_each_member_in_turn_dies_and_its_shards_are_owned_again() -> Tested {
     for place in Place::each() {
@@ -22,7 +22,7 @@ async fn h4_each_member_in_turn_dies_and_its_shards_are_owned_again() -> Tested 
                 "H4 kill -9 of {turn} to all owned, {place}: {:?}",
                 served.saturating_sub(killed)
             );
-            // Where a death is not seen, all wait for the ttl of the dead first.
+            // If the store does not detect deaths, the dead member's ttl has to pass first.
             let bound = if place.sees_deaths() { 4 } else { 5 };
             assert!(served.saturating_sub(killed) < TTL * bound);
             members.push(start(&format!("m{}", turn + 3))?);
@@ -37,8 +37,8 @@ async fn h4_each_member_in_turn_dies_and_its_shards_are_owned_again() -> Tested 
     Ok(())
 }
 
-/// H5: an owner that is cut off stops by its own clock before its shards go to others, and has none
-/// when it comes back, until they are granted anew.
+/// H5: an owner that is cut off stops by its own clock before its shards move. When it returns, it has none until they
+/// are granted again.
 #[tokio::test]
 async fn h5_an_isolated_owner_stops_in_time_and_comes_back_with_nothing() -> Tested {
     for place in Place::each() {
@@ -62,7 +62,7 @@ async fn h5_an_isolated_owner_stops_in_time_and_comes_back_with_nothing() -> Tes
             members[0].until("elected k/").await?;
         }
         one_owner_each(&mut members).await;
-        // Granted anew, each under a number of its own: none goes on where it was.
+        // Each shard is granted again under a new token. None resumes under its old grant.
         for shard in 0..SHARDS {
             let all = reigns(&mut members, &format!("k/{shard}")).await;
             let owners: Vec<_> = all.iter().map(|reign| reign.member.as_str()).collect();

@@ -12,8 +12,8 @@ use crate::kit::{
 /// No member may expire in these tests, and none of them waits for a ttl.
 const TTL: Duration = Duration::from_secs(5);
 
-/// H8: the old owner finishes before the new one starts, however long it takes within its time; and
-/// when it overruns that, it is cancelled first.
+/// H8: the old owner finishes before the new one starts, however much of its drain timeout it uses. If it overruns the
+/// timeout, it is cancelled first.
 #[tokio::test]
 async fn h8_the_drain_ends_before_the_next_owner_starts_also_when_it_overruns() -> Tested {
     for (linger, drain, took) in [(500, 5_000, ms(500)), (60_000, 700, ms(700))] {
@@ -37,7 +37,7 @@ async fn h8_the_drain_ends_before_the_next_owner_starts_also_when_it_overruns() 
     Ok(())
 }
 
-/// H12: what an owner says of its release is lost on the way: it says it again, and no shard rests.
+/// H12: an owner's report of its release is lost. The owner repeats it, and no shard stays idle.
 #[tokio::test]
 async fn h12_a_release_that_is_lost_on_the_way_is_told_again() -> Tested {
     for place in Place::each() {
@@ -51,7 +51,7 @@ async fn h12_a_release_that_is_lost_on_the_way_is_told_again() -> Tested {
         )?];
         all_served(&mut members).await?;
         members.push(Member::start("b", &place.url(), TTL, &[SERVE])?);
-        // It has been told, and finishes; its word of it is lost, and the connection with it.
+        // The owner has received the revocation and finishes. Its report is lost, along with the connection.
         members[0].until("stopped k/").await?;
         proxy.set(Direction::ToServer, Mode::Lose);
         members[0].listen(ms(600)).await;

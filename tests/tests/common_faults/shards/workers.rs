@@ -18,7 +18,7 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    /// The order may depend on the URL by which it reaches its store.
+    /// The command may depend on the URL by which the member reaches its store.
     pub(crate) async fn start(
         place: &Place,
         number: usize,
@@ -31,7 +31,7 @@ impl Worker {
     }
 }
 
-/// Members are killed, suspended and cut off at random, and others join. Says how often each was done.
+/// Kills, suspends and cuts off members at random, and starts new ones. Returns the count of each action.
 pub(crate) async fn disturb(
     workers: &mut Vec<Worker>,
     start: impl AsyncFn(usize) -> Tested<Worker>,

@@ -28,7 +28,7 @@ async fn refusal(bus: &Bus, topic: &Topic<String>, message: &str) -> String {
     refused.expect_err("it cannot be sent").to_string()
 }
 
-/// U22: whoever listens for notifications is a process like ours, or `psql`; and whoever notifies may be a trigger.
+/// U22: the listener on a channel may be one of our processes or `psql`, and the sender may be a trigger.
 #[tokio::test]
 async fn a_channel_of_the_server_is_heard_and_spoken_on() {
     for spill in [Spill::Overflow, Spill::Always] {
@@ -51,7 +51,7 @@ async fn a_channel_of_the_server_is_heard_and_spoken_on() {
         );
         client.batch_execute(&trigger).await.expect("a trigger");
         assert_eq!(next(&mut events).await, r#"{"id":7}"#);
-        // Ours arrives as it is, to others as to us, and as often as it is said.
+        // Our message arrives unchanged, at other listeners and at us, as often as it is sent.
         let (bus, refresh) = (node.bus(), "refresh".to_owned());
         let said = [bus.publish(&topic, &refresh), bus.publish(&topic, &refresh)];
         for said in join_all(said).await {
@@ -75,7 +75,7 @@ async fn a_channel_of_the_server_is_heard_and_spoken_on() {
         let others = bus.subscribe(&topic).others_only().await;
         assert!(others.is_err(), "nobody can tell whose a message is");
 
-        // One of two who listen goes, and the other hears on.
+        // One of two subscribers leaves, and the other keeps receiving.
         let mut other = bus.subscribe(&topic).await.expect("subscribed");
         drop(events);
         client.batch_execute(&notify).await.expect("notified");

@@ -14,10 +14,10 @@ use crate::fixture;
 use crate::warnings::Warnings;
 
 const NEWS: Topic<String> = Topic::new("news");
-/// As a node of group `g` calls it.
+/// The topic's name on the wire, for a node of group `g`.
 const WIRE: &str = "g/topic/news";
 
-/// B15, U13: delivered on commit, and at once; gone on rollback.
+/// B15, U13: a message is delivered at once on commit, and discarded on rollback.
 #[tokio::test]
 async fn the_outbox_delivers_what_is_committed_and_nothing_else() {
     for cursors in MODES {
@@ -53,7 +53,7 @@ async fn the_outbox_delivers_what_is_committed_and_nothing_else() {
     }
 }
 
-/// B15: without rows there is nothing that a transaction could hold.
+/// B15: a bus that stores no rows cannot publish within a transaction.
 #[tokio::test]
 async fn the_outbox_of_a_bus_that_keeps_nothing_says_what_to_choose() {
     let Some(kit) = Kit::new(|config| config) else {
@@ -73,7 +73,7 @@ async fn the_outbox_of_a_bus_that_keeps_nothing_says_what_to_choose() {
     pool.close().await;
 }
 
-/// B18, U9, U12: commits overtake each other; whoever resumes from any cursor skips nothing.
+/// B18, U9, U12: commits overtake each other, and a reader that resumes from any cursor skips nothing.
 #[tokio::test]
 async fn a_commit_that_was_overtaken_is_not_skipped() {
     for cursors in MODES {
@@ -95,7 +95,7 @@ async fn a_commit_that_was_overtaken_is_not_skipped() {
         fast.publish(WIRE, "fast 2").await;
         let mut cursor = None;
         if cursors == Cursors::Counter {
-            // Nothing is held up, and what comes last has the last number.
+            // Nothing is delayed, and the last commit gets the last number.
             assert_eq!(text(&feed.frame().await), "fast 1");
             let (frame, place) = feed.with_cursor().await;
             assert_eq!(text(&frame), "fast 2");
@@ -127,8 +127,8 @@ async fn a_commit_that_was_overtaken_is_not_skipped() {
     }
 }
 
-/// B18: many writers, whose transactions end in any order, and a reader that comes back from every
-/// cursor it gets: each message once.
+/// B18: many writers end their transactions in any order. A reader that resumes from every cursor it receives gets each
+/// message once.
 #[tokio::test]
 async fn no_message_of_many_writers_is_skipped_by_a_reader_that_resumes() {
     const WRITERS: usize = 8;
@@ -178,8 +178,8 @@ async fn no_message_of_many_writers_is_skipped_by_a_reader_that_resumes() {
     }
 }
 
-/// B19, U9, U12, U16: a long transaction elsewhere holds up the watermark, visibly, and never makes it
-/// skip; the counter is not held up.
+/// B19, U9, U12, U16: an unrelated long transaction visibly stalls the watermark, but never makes it skip. The counter
+/// does not stall.
 #[tokio::test]
 async fn a_long_transaction_elsewhere_stalls_the_watermark_and_not_the_counter() {
     for cursors in MODES {
@@ -216,11 +216,11 @@ async fn a_long_transaction_elsewhere_stalls_the_watermark_and_not_the_counter()
     }
 }
 
-/// U16: when rows have waited for long, the log names who keeps them from being delivered: a session, or a
-/// transaction that was prepared and forgotten.
+/// U16: when rows have waited for long, the log names what blocks their delivery: a session, or a forgotten prepared
+/// transaction.
 #[tokio::test]
 async fn a_stall_is_told_with_the_transaction_that_is_to_blame() {
-    // Of its own: on another's server others have transactions, too.
+    // Uses a private server, because other tests have transactions on the shared one.
     let settings = [("max_prepared_transactions", "2")];
     let Some(server) = Postgres::start(&settings).await.unwrap() else {
         return;
@@ -263,8 +263,8 @@ async fn a_stall_is_told_with_the_transaction_that_is_to_blame() {
     }
 }
 
-/// U10, B17: a subscription begins where it was made: what was committed before is not for it, though
-/// an older transaction is still open, and what is committed after it is.
+/// U10, B17: a subscription gets the messages that are committed after it is made, and none from before, even while an
+/// older transaction is still open.
 #[tokio::test]
 async fn a_subscription_begins_at_its_snapshot() {
     let Some(kit) = Kit::durable(Cursors::Watermark) else {
@@ -289,11 +289,11 @@ async fn a_subscription_begins_at_its_snapshot() {
     pool.close().await;
 }
 
-/// B12, U14: a reader that keeps up within the retention misses nothing that the janitor deletes; one that
-/// fell behind is told of the range.
+/// B12, U14: a reader that stays within the retention misses nothing that the janitor deletes. One that falls behind
+/// gets a gap with the range.
 #[tokio::test]
 async fn whoever_falls_behind_the_retention_gets_a_gap_with_the_range() {
-    // Of its own: a long transaction of another test would hold rows back until they are too old.
+    // Uses a private server, because another test's long transaction would hold rows back until they are too old.
     let Some(server) = Postgres::start(&[]).await.unwrap() else {
         return;
     };
@@ -332,8 +332,8 @@ async fn whoever_falls_behind_the_retention_gets_a_gap_with_the_range() {
     }
 }
 
-/// U14: of a fleet that was durable once, the log goes as it would have gone: by its retention, not by that of
-/// those who came after.
+/// U14: after a fleet stops being durable, its log is deleted by its original retention, not by that of later
+/// processes.
 #[tokio::test]
 async fn the_log_of_a_fleet_that_left_it_goes_by_its_retention() {
     for (cursors, spill) in MODES.into_iter().zip([Spill::Overflow, Spill::Never]) {
@@ -359,7 +359,7 @@ async fn the_log_of_a_fleet_that_left_it_goes_by_its_retention() {
     }
 }
 
-/// U14: a process that keeps messages for another time than the others says so when it starts.
+/// U14: a process whose retention differs from the others' warns at start-up.
 #[tokio::test]
 async fn another_retention_is_told_at_the_start() {
     let mut warnings = Warnings::listen();
@@ -387,8 +387,8 @@ async fn until(client: &Client, rows: &str, wanted: i64) {
     }
 }
 
-/// U15: a log that took another's place is told, and its last minute comes again, but for what this
-/// subscription had.
+/// U15: a replaced log is reported, and its last minute is replayed, except for messages that this subscription has
+/// already received.
 #[tokio::test]
 async fn another_log_is_told_and_read_from_a_minute_back() {
     for cursors in MODES {
@@ -422,7 +422,7 @@ async fn another_log_is_told_and_read_from_a_minute_back() {
     }
 }
 
-/// U15: a log out of a dump is refused with the command that mends it, and is whole afterwards.
+/// U15: a log restored from a dump is refused with the command that repairs it, and is complete afterwards.
 #[tokio::test]
 async fn a_restored_log_is_refused_until_it_is_repaired() {
     let Some(kit) = Kit::durable(Cursors::Watermark) else {

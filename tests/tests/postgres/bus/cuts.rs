@@ -14,7 +14,7 @@ use super::kit::{Kit, MODES, Publisher, SOON, subscribe, text};
 
 const MESSAGES: u64 = 600;
 
-/// B8: durable loses none, and brings none twice, though the listener is ended again and again.
+/// B8: a durable subscriber gets every message exactly once, although its listener is terminated repeatedly.
 #[tokio::test]
 async fn a_durable_subscriber_misses_nothing_when_its_listener_is_ended_in_mid_stream() {
     for cursors in MODES {
@@ -43,14 +43,14 @@ async fn a_durable_subscriber_misses_nothing_when_its_listener_is_ended_in_mid_s
             }
         };
         tokio::join!(publish, read);
-        // The feed also polls, so it may have read everything before it tells of the last reconnect.
+        // The feed also polls, so it may have read everything before it reports the last reconnect.
         let more = timeout(Duration::from_millis(1_200), feed.with_cursor()).await;
         assert!(more.is_err(), "nothing, not {more:?}");
     }
 }
 
-/// B8: of best effort, what is missing is what the sequences say: nothing comes twice or out of order,
-/// and each cut is told.
+/// B8: with best-effort delivery, the sequence numbers show exactly what is missing. Nothing is duplicated or
+/// reordered, and each disconnect is reported.
 #[tokio::test]
 async fn a_best_effort_subscriber_is_told_of_the_cut_and_counts_what_it_missed() {
     let Some(kit) = Kit::new(|config| config) else {
@@ -67,7 +67,7 @@ async fn a_best_effort_subscriber_is_told_of_the_cut_and_counts_what_it_missed()
                 kit.end_listeners(&client).await;
             }
         }
-        // The listener comes back by itself; whatever is sent then arrives.
+        // The listener reconnects by itself, and messages sent after that arrive.
         is_back.notified().await;
         ann.publish("news", "last").await.sequence
     };
@@ -98,7 +98,7 @@ async fn a_best_effort_subscriber_is_told_of_the_cut_and_counts_what_it_missed()
 /// B13: a hundred reconnects leave no session behind, and no message comes twice.
 #[tokio::test]
 async fn a_hundred_reconnects_leak_nothing() {
-    // The janitor's session comes when it comes: here it is not to be counted.
+    // The janitor opens its session at an unpredictable time, and must not affect the count.
     let Some(kit) = Kit::new(|config| config.clean_every(Duration::from_hours(30 * 24))) else {
         return;
     };
@@ -129,7 +129,7 @@ async fn a_hundred_reconnects_leak_nothing() {
     assert_eq!(sessions().await, before);
 }
 
-/// U5: a listener that nobody ends and that hears nothing is found out by its probe, and replaced.
+/// U5: the probe detects a half-open listener, which is then replaced.
 #[tokio::test]
 async fn a_half_open_listener_is_found_out() {
     let Some(kit) = Kit::new(|config| config) else {
@@ -147,7 +147,7 @@ async fn a_half_open_listener_is_found_out() {
     assert_eq!(feed.frame().await, sent);
 }
 
-/// E16: what was given up while it waited for its turn is not sent when the line is free again.
+/// E16: a publish that was cancelled while queued is not sent when the publisher is free again.
 #[tokio::test]
 async fn a_publish_that_was_given_up_is_not_sent_later() {
     let Some(kit) = Kit::new(|config| config) else {
@@ -162,7 +162,7 @@ async fn a_publish_that_was_given_up_is_not_sent_later() {
     let (first, waits) = (ann.frame("news", "in flight"), ann.frame("news", "waits"));
     let bus = ann.bus.clone();
     let flying = tokio::spawn(async move { bus.publish(&[first]).await });
-    // It has the line, and then the other waits behind it.
+    // The first publish occupies the publisher, so that the second is queued behind it.
     tokio::time::sleep(Duration::from_millis(100)).await;
     let batch = [waits];
     let given_up = timeout(Duration::from_millis(100), ann.bus.publish(&batch)).await;

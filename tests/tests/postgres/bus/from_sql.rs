@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::kit::{Kit, Publisher, Reader, subscribe, text};
 
-/// As a node of group `g` calls the topic `news`.
+/// The wire name of the topic `news`, for a node of group `g`.
 const WIRE: &str = "g/topic/news";
 
 const MODES: [fn(PostgresConfig) -> PostgresConfig; 4] = [
@@ -26,19 +26,19 @@ async fn publish(kit: &Kit, client: &Client, message: &str) {
     published.expect("published");
 }
 
-/// When all subscribers began to listen, and all messages arrive.
+/// The fixed time at which all subscribers start listening and all messages arrive.
 fn now() -> Moment {
     Moment::ZERO + Duration::from_hours(1)
 }
 
-/// The next messages, none of which a node would take for one that follows a loss.
+/// Asserts that these messages come next, and that a node would detect no gap before any of them.
 async fn without_gap(reader: &mut Reader, receiver: &mut Receiver, expected: &[&str]) {
     for expected in expected {
         let FeedEvent::Frame { frame, cursor } = reader.event().await else {
             panic!("{expected}");
         };
         assert_eq!(text(&frame), *expected);
-        // What has a cursor is not counted.
+        // Frames with a cursor are not checked by sequence number.
         if cursor.is_none() {
             assert_eq!(receiver.accept(now(), &frame), Receipt::Deliver);
         }
@@ -63,7 +63,7 @@ async fn sql_publishes_whatever_the_size_in_every_mode() {
     }
 }
 
-/// B15, U11, U21: nothing is told of what was rolled back, and no gap where it was.
+/// B15, U11, U21: a message that was rolled back is not delivered, and leaves no gap.
 #[tokio::test]
 async fn sql_publishes_at_the_commit_and_leaves_no_gap_after_a_rollback() {
     for change in MODES {
@@ -81,7 +81,7 @@ async fn sql_publishes_at_the_commit_and_leaves_no_gap_after_a_rollback() {
             client.batch_execute(statement).await.expect(statement);
             publish(&kit, &client, message).await;
         }
-        // It is sent later than they were published, and arrives first.
+        // This message is sent after the others were published, but arrives first.
         let mut ann = Publisher::new(bus.clone());
         if kit.config.spill != Spill::Always {
             ann.publish(WIRE, "meanwhile").await;
@@ -89,7 +89,7 @@ async fn sql_publishes_at_the_commit_and_leaves_no_gap_after_a_rollback() {
         }
         client.batch_execute("commit").await.expect("a commit");
         without_gap(&mut feed, &mut receiver, &["one", "two"]).await;
-        // Whoever subscribes now has missed nothing, though the session's numbers go on.
+        // A new subscriber sees no gap, although the session's sequence numbers continue.
         let mut late = subscribe(&bus, WIRE, Start::Now).await;
         publish(&kit, &client, "three").await;
         without_gap(&mut feed, &mut receiver, &["three"]).await;
@@ -147,7 +147,7 @@ async fn sql_finds_the_id_of_a_topic_whatever_the_length_of_its_name() {
     }
 }
 
-/// B13: what Rust would refuse is refused here, and says what to do.
+/// B13: SQL refuses the same messages as Rust, and the error says what to do.
 #[tokio::test]
 async fn sql_is_told_what_is_wrong_with_a_message() {
     let Some(kit) = Kit::new(|config| config) else {

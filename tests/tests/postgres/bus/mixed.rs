@@ -37,7 +37,8 @@ async fn best_effort_and_durable_processes_hear_each_other() {
     }
 }
 
-/// A notification is a hint: a job may store a message and end before it notifies, and a full queue of the server takes none.
+/// A notification is only a hint: a job may store a message and exit before it notifies, and a full server queue
+/// accepts none.
 #[tokio::test]
 async fn what_is_stored_reaches_a_best_effort_subscriber_without_a_notification() {
     let Some(kit) = Kit::new(|config| config) else {

@@ -7,8 +7,8 @@ use coordinator_tests::servers::{Direction, Mode, Proxy};
 
 use super::kit::{Kit, Publisher, subscribe, text};
 
-/// B5: in bytes, also where a letter takes several; around the limit of one NOTIFY, of fragments, and
-/// far above. B7: they keep their order, whichever way they travel.
+/// B5: limits count bytes, also for multi-byte characters. The sizes are around the limits of one NOTIFY and of
+/// fragments, and far above. B7: messages keep their order, however they are sent.
 #[tokio::test]
 async fn payloads_around_every_limit_arrive_whole_and_in_order() {
     let Some(kit) = Kit::new(|config| config) else {
@@ -52,7 +52,7 @@ async fn a_batch_of_all_sizes_keeps_its_order() {
     }
 }
 
-/// A limit that is stated can be used: what is large has as long as a network needs for it.
+/// The advertised payload limit is usable: a large message gets as much time as the network needs.
 #[tokio::test]
 async fn a_large_message_has_the_time_that_it_takes() {
     for spill in [Spill::Overflow, Spill::Always] {
@@ -74,7 +74,7 @@ async fn a_large_message_has_the_time_that_it_takes() {
     }
 }
 
-/// B13: what is refused is refused at once, says both sizes, and nothing of its batch is sent.
+/// B13: an oversized payload is refused at once, the error gives both sizes, and nothing of its batch is sent.
 #[tokio::test]
 async fn a_payload_that_does_not_fit_is_refused_with_both_sizes_and_poisons_nothing() {
     let Some(kit) = Kit::new(|config| config.spill(Spill::Never)) else {
@@ -83,7 +83,7 @@ async fn a_payload_that_does_not_fit_is_refused_with_both_sizes_and_poisons_noth
     let mut ann = Publisher::new(kit.bus().await);
     let mut feed = subscribe(&ann.bus.clone(), "news", Start::Now).await;
     let refused = [
-        // Over the limit; and within it, but base64 takes a third more.
+        // The first is over the limit. The second is within it, but base64 adds a third.
         ("x".repeat(8_000), "has 8000 bytes, allowed are 7800"),
         ("\0".repeat(7_000), "has 7000 bytes, and one NOTIFY holds 5"),
     ];
@@ -102,7 +102,8 @@ async fn a_payload_that_does_not_fit_is_refused_with_both_sizes_and_poisons_noth
     assert_eq!(text(&feed.frame().await), "after");
 }
 
-/// B13: a full queue of notifications, which the server says with the rows, stores nothing and says what to do.
+/// B13: if the notification queue is full, the server fails the statement that writes the rows. Nothing is stored, and
+/// the error says what to do.
 #[tokio::test]
 async fn a_full_queue_of_notifications_says_what_to_do() {
     let Some(kit) = Kit::new(|config| config.spill(Spill::Always)) else {
@@ -111,7 +112,7 @@ async fn a_full_queue_of_notifications_says_what_to_do() {
     let mut ann = Publisher::new(kit.bus().await);
     let mut feed = subscribe(&ann.bus.clone(), "news", Start::Now).await;
     let client = kit.client().await;
-    // What fills it for a durable message is a trigger, with the code and words that the server has for it.
+    // For a durable message, a trigger simulates the full queue with the server's own error code and text.
     let full = kit.sql(
         "create function {schema}.full() returns trigger language plpgsql as $$ begin \
              raise exception 'too many notifications in the NOTIFY queue' using errcode = '54000'; end $$; \

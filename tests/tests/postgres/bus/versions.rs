@@ -4,7 +4,7 @@ use coordinator_core::{FeedEvent, Start};
 
 use super::kit::{Kit, Publisher, subscribe};
 
-/// U6: what a newer build says in a way of its own is told as such to every subscriber, one for one, and costs nothing else.
+/// U6: each packet in a newer build's format is reported as such to every subscriber, and has no other effect.
 #[tokio::test]
 async fn packets_of_a_newer_version_are_told_and_cost_nothing_else() {
     let Some(kit) = Kit::new(|config| config) else {

@@ -66,8 +66,8 @@ async fn next(news: &mut Subscription<String>) -> Tested<(String, coordinator_no
     }
 }
 
-/// B15, B18: transactions of many writers publish and end in any order, some by rollback. A reader that
-/// follows, and one that resumes from each of its cursors, get what was committed, once, and nothing else.
+/// B15, B18: many writers publish in transactions that end in any order, some by rollback. A live reader, and one that
+/// resumes from each of its cursors, get exactly the committed messages, each once.
 #[tokio::test]
 async fn b18_whoever_resumes_from_any_cursor_misses_no_commit_that_was_overtaken() -> Tested {
     for cursors in CURSORS {
@@ -134,8 +134,8 @@ async fn b18_whoever_resumes_from_any_cursor_misses_no_commit_that_was_overtaken
     Ok(())
 }
 
-/// B19: a long transaction elsewhere. Replay by watermark waits for it and skips nothing, by counter it
-/// does not even wait.
+/// B19: with an unrelated long transaction, replay by watermark waits and skips nothing. Replay by counter does not
+/// wait.
 #[tokio::test]
 async fn b19_a_long_transaction_elsewhere_delays_at_worst_and_skips_nothing() -> Tested {
     for cursors in CURSORS {

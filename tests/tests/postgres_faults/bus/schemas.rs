@@ -29,7 +29,7 @@ async fn b14_many_that_create_the_schema_at_once_all_find_it_made() -> Tested {
     Ok(())
 }
 
-/// B13: a publish that is refused is refused at once, and what comes before and after it arrives.
+/// B13: a refused publish fails at once, and the messages before and after it arrive.
 #[tokio::test]
 async fn b13_a_publish_that_is_refused_fails_fast_and_poisons_nothing() -> Tested {
     const T: Topic<Bytes> = Topic::new("t");

@@ -7,14 +7,15 @@ use coordinator_tests::servers::process::now;
 use crate::common::elections::cut_off::Pair;
 use crate::kit::{Place, Sessions, Tested, longest_overlap, one_at_a_time, reigns};
 
-/// The leader's. Its successor must follow while it trusts, also if the session that watches it is only being dialled.
+/// The leader's ttl. The successor must start while the leader still trusts, even if the session that watches the
+/// leader is still connecting.
 const TTL: Duration = Duration::from_secs(3);
 
-/// What is left of that ttl for the holder, at most.
+/// The holder's longest trust window with that ttl.
 const TRUST: Duration = Duration::from_millis(2_700);
 
-/// P7, and what becomes of ONE-LEADER without A-CLOSE: a path is declared direct that is not, so the end of all sessions is taken for a death,
-/// and the leader hears nothing of it. The overlap is what was left of its window; under `WaitOut` there is none.
+/// P7, and ONE-LEADER without A-CLOSE: a proxied path is declared direct, so the end of all sessions counts as a death,
+/// and the leader does not notice. The overlap is the rest of its trust window. With `WaitOut` there is none.
 #[tokio::test]
 async fn p7_the_residual_of_evidence_is_the_rest_of_a_window_and_of_waiting_out_nothing() -> Tested
 {
@@ -38,7 +39,7 @@ async fn p7_the_residual_of_evidence_is_the_rest_of_a_window_and_of_waiting_out_
         if policy == "wait-out" {
             one_at_a_time(&reigns, 2);
         } else {
-            // Else the fault did not happen, and the figure says nothing.
+            // Without overlap the fault did not happen, and the measurement would be meaningless.
             assert!(overlap > Duration::ZERO);
         }
     }

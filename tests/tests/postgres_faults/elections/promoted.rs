@@ -6,8 +6,8 @@ use coordinator_tests::servers::{Direction, Mode, Postgres, Proxy};
 use super::{KEPT_TTL, TTL, candidate};
 use crate::kit::{Member, Place, Tested, connect, first_of, ms, one_at_a_time, reigns};
 
-/// E20, I2, I6: the standby does not know of the last term when it is promoted: nobody leads until the
-/// longest ttl has passed, and the tokens rise.
+/// E20, I2, I6: the standby does not know of the last term when it is promoted. Nobody leads until the maximum ttl has
+/// passed, and the tokens rise.
 #[tokio::test]
 async fn e20_a_standby_that_knows_too_little_grants_nothing_until_all_trust_has_ended() -> Tested {
     for leases in ["advisory", "row"] {
@@ -32,7 +32,7 @@ async fn e20_a_standby_that_knows_too_little_grants_nothing_until_all_trust_has_
         members.push(start("b")?);
         members[1].until("ready").await?;
         caught_up(&primary, &standby).await?;
-        // From here on the standby hears nothing: of the next term it will not know.
+        // From here on the standby receives nothing, so it will not know of the next term.
         stream.set(Direction::Both, Mode::Hold);
         members[0].kill()?;
         members[1].until("elected x").await?;
@@ -44,7 +44,7 @@ async fn e20_a_standby_that_knows_too_little_grants_nothing_until_all_trust_has_
         standby.promote().await?;
         primary.crash().await?;
         let elected = if leases == "row" {
-            // It trusts still, and the store knows of nobody later: it leads on (I6).
+            // It still trusts its lease, and the store knows no later holder, so it stays the leader (I6).
             members[1].listen(ms(5_000)).await;
             assert_eq!(members[1].count("lost x").await, 0);
             let since = members[1].kill()?;
@@ -82,8 +82,8 @@ async fn e20_a_standby_that_knows_too_little_grants_nothing_until_all_trust_has_
     Ok(())
 }
 
-/// I8: a primary that waits for a standby, and is cut off from it, renews nothing: its leader is gone before the
-/// standby, promoted, makes another.
+/// I8: a primary that is cut off from its synchronous standby renews nothing, so its leader stops before the promoted
+/// standby elects another.
 #[tokio::test]
 async fn i8_a_primary_that_is_cut_off_from_its_standby_renews_nothing() -> Tested {
     for leases in ["advisory", "row"] {
@@ -113,7 +113,7 @@ async fn i8_a_primary_that_is_cut_off_from_its_standby_renews_nothing() -> Teste
         );
         assert!(lost.at.saturating_sub(cut) < KEPT_TTL + ms(1_000));
         standby.promote().await?;
-        // A static name is let in after it.
+        // A static name is admitted only after the quarantine.
         let client = connect(&standby.url()).await?;
         let quarantine = place.sql("select {schema}.quarantine()");
         while client.query_one(&quarantine, &[]).await?.get::<_, i64>(0) > 0 {
@@ -132,7 +132,7 @@ async fn i8_a_primary_that_is_cut_off_from_its_standby_renews_nothing() -> Teste
     Ok(())
 }
 
-/// The password of one URL in another.
+/// Copies the password from one URL into another.
 fn with_password(from: &str, to: &str) -> String {
     let credentials = from
         .strip_prefix("postgres://")

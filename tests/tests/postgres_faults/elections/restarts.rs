@@ -12,10 +12,10 @@ use crate::kit::{
     LONG, Member, Place, Reign, Sessions, Store as _, Tested, first_of, ms, one_at_a_time, reigns,
 };
 
-/// Longer than any of these servers is away.
+/// Longer than any server outage in these tests.
 const LONG_TTL: Duration = Duration::from_secs(10);
 
-/// Three that campaign on a server of their own.
+/// Starts three members that campaign on a private server.
 async fn three(place: &Place, ttl: Duration) -> Tested<Vec<Member>> {
     let order = format!("lead x ttl={}", ttl.as_millis());
     let mut members = Vec::new();
@@ -29,7 +29,7 @@ async fn three(place: &Place, ttl: Duration) -> Tested<Vec<Member>> {
     Ok(members)
 }
 
-/// Waits until somebody acts as the leader, whatever was said so far; gives its place, and when that was.
+/// Waits until a member acts as the leader, ignoring earlier events. Returns its index and the time.
 pub(super) async fn until_one_leads(members: &mut [Member]) -> Tested<(usize, Duration)> {
     for member in members.iter_mut() {
         member.skip().await;
@@ -38,7 +38,8 @@ pub(super) async fn until_one_leads(members: &mut [Member]) -> Tested<(usize, Du
     Ok((leader, acts.at))
 }
 
-/// E7: the server restarts, in an orderly way, at once, and after a crash, and is away for longer than a ttl. Nobody ends, and one leads.
+/// E7: the server restarts after an orderly stop, an immediate stop and a crash, and is down for longer than a ttl. No
+/// member exits, and one leads.
 #[tokio::test]
 async fn e7_after_each_restart_of_the_server_one_leads_and_nobody_has_ended() -> Tested {
     let Some(server) = Postgres::start(&[]).await? else {
@@ -75,7 +76,8 @@ async fn e7_after_each_restart_of_the_server_one_leads_and_nobody_has_ended() ->
     Ok(())
 }
 
-/// E7, P17: a store that is away for three seconds costs its leader a pause, and not its term; so do a crash and an immediate stop.
+/// E7, P17: a three-second outage pauses the leader, but does not end its term. The same holds for a crash and an
+/// immediate stop.
 #[tokio::test]
 async fn e7_a_restart_within_the_ttl_costs_a_pause_and_not_the_term() -> Tested {
     let Some(server) = Postgres::start(&[]).await? else {
@@ -84,7 +86,7 @@ async fn e7_a_restart_within_the_ttl_costs_a_pause_and_not_the_term() -> Tested 
     let place = Place::on(&server);
     let mut members = three(&place, LONG_TTL).await?;
     for how in ["fast", "immediate", "crash"] {
-        // From here on its death would be seen, and its life must be.
+        // From here on its death would be detected, so its survival must be recognized too.
         Sessions::of(&place).await?.proof("a").await?;
         // The server ends sessions one after the other. A leader that is awake may withdraw its proof
         // over the second, and then need not pause (P14).
@@ -95,7 +97,7 @@ async fn e7_a_restart_within_the_ttl_costs_a_pause_and_not_the_term() -> Tested 
             _ => server.crash().await?,
         }
         members[0].resume()?;
-        // The scenario's own span.
+        // This duration is part of the scenario.
         members[0].listen(ms(3_000)).await;
         server.start_again().await?;
         let up = now();
@@ -108,8 +110,8 @@ async fn e7_a_restart_within_the_ttl_costs_a_pause_and_not_the_term() -> Tested 
     leads_on_after_pauses(&mut members, 3).await
 }
 
-/// I1, I3: one process of the server is killed, and the server ends all sessions and begins anew
-/// with its start time unchanged. That is no evidence against anybody: its leader leads on.
+/// I1, I3: one server process is killed, so the server ends all sessions and restarts with its start time unchanged.
+/// That is no evidence of any death, and the leader keeps its term.
 #[tokio::test]
 async fn i1_a_server_that_begins_anew_under_its_old_start_time_has_one_leader() -> Tested {
     let Some(server) = Postgres::start(&[]).await? else {
@@ -151,7 +153,7 @@ async fn until_ended(pids: &[i32]) {
     }
 }
 
-/// Asserts that the first of them has led all the time, but for so many pauses; ends them all.
+/// Asserts that the first member has led throughout, except for `pauses` pauses. Shuts all members down.
 async fn leads_on_after_pauses(members: &mut [Member], pauses: usize) -> Tested {
     for member in members.iter_mut() {
         member.listen(ms(100)).await;

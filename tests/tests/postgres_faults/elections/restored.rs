@@ -7,7 +7,8 @@ use super::TTL;
 use super::restarts::until_one_leads;
 use crate::kit::{Member, Place, Sessions, Tested, connect, ms, one_at_a_time, reigns};
 
-/// I2: the copy does not know of the last leader. Those who have seen the newer data know that it is a copy, and nobody leads beside that leader.
+/// I2: the copy does not know of the last leader. Members that have seen the newer data recognize it as a copy, so no
+/// term overlaps with that leader's.
 #[tokio::test]
 async fn i2_an_older_copy_of_the_data_grants_nothing_until_all_trust_has_ended() -> Tested {
     for leases in ["advisory", "row"] {
@@ -25,7 +26,7 @@ async fn i2_an_older_copy_of_the_data_grants_nothing_until_all_trust_has_ended()
         server.stop(Stop::Fast).await?;
         server.copy().await?;
         server.start_again().await?;
-        // The log grows, and all hear of it with their next session.
+        // The write-ahead log advances, and each member sees that with its next session.
         let client = connect(&server.url()).await?;
         client.batch_execute("select pg_switch_wal()").await?;
         server.restart(Stop::Fast).await?;

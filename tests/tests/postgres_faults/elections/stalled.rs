@@ -3,7 +3,7 @@
 use super::{TTL, campaigning};
 use crate::kit::{Member, Place, Store as _, Tested, ms, one_at_a_time, reigns};
 
-/// E12, P2: waiters that stand still are called in turn, and cost a moment each and not a ttl.
+/// E12, P2: suspended waiters are woken in turn, and each delays the take-over briefly, not by a ttl.
 #[tokio::test]
 async fn p2_waiters_that_stand_still_cost_a_moment_each() -> Tested {
     let Some(place) = Place::shared() else {

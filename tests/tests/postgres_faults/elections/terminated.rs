@@ -10,22 +10,22 @@ use crate::kit::{
     Member, Place, Reign, Sessions, Store as _, Tested, longest_overlap, ms, one_at_a_time, reigns,
 };
 
-/// A ttl that no test waits for: whoever leads before it is over has followed by evidence.
+/// A ttl that no test waits out. A successor that starts before it has passed was elected on evidence.
 const LONG_TTL: Duration = Duration::from_secs(10);
 
-/// How long two may trust at once when all sessions of a leader are ended, as a rule: until it has heard of it.
+/// The usual bound on overlap when all sessions of a leader are terminated: the time until the leader notices.
 const HEARS_WITHIN: Duration = Duration::from_millis(50);
-/// The same at worst: on a busy machine its process may have to wait for a processor first.
+/// The worst-case bound: on a busy machine, the leader's process may have to wait for a processor first.
 const HEARS_AT_WORST: Duration = Duration::from_millis(1_500);
 
-/// A member that campaigns for `x`, and says what it does every millisecond.
+/// Starts a member that campaigns for `x`, and reports its activity every millisecond.
 fn start(name: &str, url: &str, ttl: Duration) -> Tested<Member> {
     let order = format!("lead x every=1 ttl={}", ttl.as_millis());
     Ok(Member::start(name, url, ttl, &[order.as_str()])?)
 }
 
-/// E6, P12, P14: an administrator ends one session of the leader, and then the other, again and again. It leads on without a pause, and
-/// when it dies after all that, its successor learns of it at once.
+/// E6, P12, P14: an administrator terminates the leader's two sessions alternately, many times. It keeps leading
+/// without a pause, and when it finally dies, its successor notices at once.
 #[tokio::test]
 async fn e6_a_leader_that_loses_one_session_at_a_time_leads_on_and_its_death_is_seen() -> Tested {
     let Some(place) = Place::shared() else {
@@ -55,14 +55,14 @@ async fn e6_a_leader_that_loses_one_session_at_a_time_leads_on_and_its_death_is_
     Ok(())
 }
 
-/// E6, P17: all sessions of the leader are ended, and it cannot connect anew, so that another must follow: one loss, and a new contest. Two
-/// trust at once for no longer than it takes the old leader to hear of it.
+/// E6, P17: all sessions of the leader are terminated and it cannot reconnect, which causes one loss and a new
+/// election. The overlap lasts only until the old leader notices.
 #[tokio::test]
 async fn e6_a_leader_that_is_taken_for_dead_loses_once_and_another_is_elected() -> Tested {
     let Some(place) = Place::shared() else {
         return Ok(());
     };
-    // Nothing but the test closes connections there.
+    // Only the test closes connections on this path.
     let place = place.with("direct", "true");
     let (mut members, mut proxies) = (Vec::new(), Vec::new());
     for name in ["a", "b"] {
@@ -100,7 +100,7 @@ async fn e6_a_leader_that_is_taken_for_dead_loses_once_and_another_is_elected() 
         "E6 all sessions ended to next: p50 {:?}, worst of ten {:?}",
         took[5], took[9]
     );
-    // Seven seconds and more of each lease were left.
+    // At least seven seconds of each lease were left.
     assert!(
         took[5] < AT_ONCE * 3 && took[9] < LONG_TTL + AT_ONCE,
         "{took:?}"
@@ -110,8 +110,8 @@ async fn e6_a_leader_that_is_taken_for_dead_loses_once_and_another_is_elected() 
     Ok(())
 }
 
-/// E6, P17, with every session of the leader ended at one moment while it is awake and may connect anew. Under `WaitOut` it renews in time, and
-/// leads on. Under the default policy it pauses at once, until it is told who leads.
+/// E6, P17: all sessions of the leader are terminated together while it is running and can reconnect. With `WaitOut` it
+/// renews in time and keeps leading. With the default policy it pauses at once, until it learns who leads.
 #[tokio::test]
 async fn e6_all_sessions_of_an_awake_leader_are_ended_at_once() -> Tested {
     for policy in ["wait-out", "evidence"] {
@@ -157,7 +157,8 @@ async fn e6_all_sessions_of_an_awake_leader_are_ended_at_once() -> Tested {
             pauses.len(),
             pauses.iter().max()
         );
-        // Not each time: a leader that hears of the first end in time says over the other session that it has no proof of life any more (P14).
+        // This does not happen every time: a leader that notices the first termination in time withdraws its proof of
+        // life over the other session (P14).
         assert!(!pauses.is_empty() || all.len() > 1);
         if policy == "wait-out" {
             assert_eq!(all.len(), 1, "it renews in time");
@@ -167,7 +168,8 @@ async fn e6_all_sessions_of_an_awake_leader_are_ended_at_once() -> Tested {
     Ok(())
 }
 
-/// Asserts that each leader trusts beside the next for about as long as it takes to hear of the end of its sessions, and that tokens rise.
+/// Asserts that consecutive leaders overlap only for about as long as the old one takes to notice that its sessions
+/// ended, and that tokens rise.
 fn hardly_overlap(reigns: &[Reign], how: &str) {
     let pairs = reigns.windows(2);
     let mut all: Vec<_> = pairs.map(|pair| pair[0].overlap(&pair[1])).collect();

@@ -7,11 +7,11 @@ use tokio::net::TcpStream;
 
 pub(super) use crate::kit::Fake;
 
-/// The first message of a client that would encrypt.
+/// The first message of a client that requests TLS.
 const ASKS_FOR_TLS: [u8; 4] = 80_877_103_u32.to_be_bytes();
 
 impl Fake {
-    /// Lets everybody in, and answers each statement with what ours asks of a server first.
+    /// Accepts every login, and answers each statement with the row that our handshake query expects.
     pub(super) async fn of_version(number: i32, shown: &str) -> io::Result<Self> {
         let row = facts(number, shown);
         Self::serve(move |mut client| {
@@ -35,7 +35,7 @@ impl Fake {
         .await
     }
 
-    /// Lets everybody in and answers nothing, as a pooler does whose server has vanished.
+    /// Accepts every login and then never answers, like a pooler whose server has vanished.
     pub(super) async fn that_only_welcomes() -> io::Result<Self> {
         Self::serve(|mut client| async move {
             first_word(&mut client).await?;
@@ -45,7 +45,7 @@ impl Fake {
         .await
     }
 
-    /// Says this to everybody who says something, and closes.
+    /// Answers any input with these bytes, and closes the connection.
     pub(super) async fn that_says(words: Vec<u8>) -> io::Result<Self> {
         Self::serve(move |mut client| {
             let words = words.clone();
@@ -57,7 +57,7 @@ impl Fake {
         .await
     }
 
-    /// Stands before a real server, and refuses whoever names this in the first message.
+    /// Proxies a real server, and refuses clients whose start-up message contains this text.
     pub(super) async fn before(
         server: String,
         unwanted: &'static str,
@@ -87,7 +87,7 @@ impl Fake {
         .await
     }
 
-    /// Lets nobody in, with this code and these words.
+    /// Refuses every login with this code and message.
     pub(super) async fn that_refuses(code: &str, words: &str) -> io::Result<Self> {
         Self::that_says(refusal(code, words)).await
     }
@@ -110,7 +110,7 @@ fn refusal(code: &str, words: &str) -> Vec<u8> {
     message(b'E', fields.as_bytes())
 }
 
-/// Welcome without a password; process 7; ready.
+/// The reply to a login: no password needed, process id 7, ready for queries.
 fn welcome() -> Vec<u8> {
     let key = [7_u32.to_be_bytes(), 0_u32.to_be_bytes()].concat();
     [

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use crate::kit::{LONG, Place, Tested, chain, connect};
 
-/// A full disk changes nothing, is told with what to do, and is over when there is space again.
+/// A full disk changes no data, the error says what to do, and work resumes when there is space again.
 #[tokio::test]
 async fn a_full_disk_is_told_and_the_work_goes_on_when_there_is_space() -> Tested {
     let Some(place) = Place::shared() else {
@@ -30,7 +30,7 @@ async fn a_full_disk_is_told_and_the_work_goes_on_when_there_is_space() -> Teste
                  for each row execute function {schema}.full()",
         ))
         .await?;
-    // Tried again for as long as the shard is trusted: it is not, for long, while nobody renews.
+    // The save is retried while the shard is trusted, which is not for long without renewals.
     let saved = tokio::spawn(shard.save(2_u64));
     tokio::time::sleep(std::time::Duration::from_millis(300)).await;
     assert!(!saved.is_finished(), "nothing says that it was saved");
@@ -44,7 +44,7 @@ async fn a_full_disk_is_told_and_the_work_goes_on_when_there_is_space() -> Teste
     Ok(())
 }
 
-/// A table that was dropped in mid-work: refused with what to do, at once.
+/// If a table is dropped during operation, requests fail at once, and the error says what to do.
 #[tokio::test]
 async fn a_table_that_is_gone_is_refused_at_once() -> Tested {
     let Some(place) = Place::shared() else {
@@ -70,7 +70,7 @@ async fn a_table_that_is_gone_is_refused_at_once() -> Tested {
     Ok(())
 }
 
-/// Whoever prints what describes a connection gives no password away.
+/// Printing a value that describes a connection does not reveal the password.
 #[tokio::test]
 async fn no_password_is_shown_by_what_describes_a_backend() -> Tested {
     let Some(server) = Postgres::start(&[]).await? else {

@@ -15,7 +15,7 @@ use crate::kit::{
 
 /// Servers before this version have a queue of 8 GB, and no setting for it.
 const SETTABLE: i32 = 17_00_00;
-/// Set, the queue of such servers is filled as well: 8 GB on the disk, in about a minute.
+/// If this variable is set, the queue of such servers is filled too. That takes 8 GB of disk and about a minute.
 const ASKED: &str = "COORDINATOR_TEST_FULL_QUEUE";
 /// Pages of the smallest queue that can be set.
 const PAGES: &str = "64";
@@ -51,7 +51,8 @@ impl Full {
         Ok(Some(Self { server, hog, step }))
     }
 
-    /// In small steps: listeners are not told of what a commit that fails leaves in the queue, and would keep it full.
+    /// Fills the queue in small steps. Listeners are not notified of the entries that a failed commit leaves, and would
+    /// keep the queue full.
     async fn fill(&self) -> Tested {
         // Only a commit makes it a listener.
         self.hog.batch_execute("listen hog").await?;
@@ -75,7 +76,8 @@ impl Full {
         Ok(())
     }
 
-    /// Whoever notifies reads in its log who holds the queue up, and the query of the error finds it.
+    /// Asserts that a notifying process logs which session blocks the queue, and that the query in the error finds that
+    /// session.
     async fn is_blamed(&self, place: &Place, refused: &str) -> Tested {
         let row = self.hog.query_one("select pg_backend_pid()", &[]).await?;
         let hog: i32 = row.get(0);
@@ -113,8 +115,8 @@ impl Full {
     }
 }
 
-/// Leases, members and shards go on, by looking instead of by bells; so do durable messages; others are refused with
-/// what to do, and work again when the queue does.
+/// Leases, members, shards and durable messages keep working, by polling instead of notifications. Other messages fail
+/// with an error that says what to do, and work again once the queue does.
 #[tokio::test]
 async fn a_full_notification_queue_stops_nothing_but_messages_and_says_what_to_do() -> Tested {
     for (spill, leases) in [("overflow", "advisory"), ("always", "row")] {
@@ -149,7 +151,7 @@ async fn a_full_notification_queue_stops_nothing_but_messages_and_says_what_to_d
             members[1].until("published t all, 1 failed").await?;
             full.is_blamed(&place, &refused.text).await?;
         }
-        // One comes, and one leaves who leads and owns.
+        // One member joins, and one that leads and owns shards leaves.
         members.push(start("c")?);
         members[2].until("ready").await?;
         members[0].tell("resign x")?;

@@ -27,7 +27,7 @@ async fn a_wrong_password_and_an_unknown_database_say_where_to_look() -> Tested 
     assert!(text.contains("check user, password"), "{text}");
     let (error, text) = start_refusal(&wrong).await;
     assert!(matches!(error, StartError::Connect(_)), "{error:?}");
-    // Also for who prints no causes.
+    // The top-level message has the reason too, for users who do not print causes.
     assert!(
         error.to_string().contains("authentication failed"),
         "{error}"
@@ -37,7 +37,7 @@ async fn a_wrong_password_and_an_unknown_database_say_where_to_look() -> Tested 
         "{text}"
     );
 
-    // Also where another host of the list is silent: waiting for that one would not help.
+    // This also holds if another host in the list is silent, because waiting for that host would not help.
     let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let port = silent.local_addr()?.port();
     drop(silent);
@@ -91,7 +91,7 @@ async fn a_host_where_nothing_listens_and_one_that_says_nothing_are_told_soon() 
     Ok(())
 }
 
-/// A server that runs, and lets nobody in for the moment, is not called out of reach; and what it says is said once.
+/// A running server that temporarily refuses logins is not reported as unreachable, and its message appears only once.
 #[tokio::test]
 async fn a_server_that_is_full_or_starting_up_says_so_once() -> Tested {
     let settings = [
@@ -168,8 +168,8 @@ async fn a_text_that_is_no_url_and_a_value_that_is_none_are_told() {
     assert!(text.contains("`advisory`, `row`"), "{text}");
 }
 
-/// L6, P7: behind a pooler in transaction mode nobody can listen. So the node says what is missing and what would mend it, and refuses
-/// messages alone.
+/// L6, P7: LISTEN does not work behind a pooler in transaction mode. The node reports what is missing and how to fix
+/// it, and refuses only messages.
 #[tokio::test]
 async fn l6_behind_a_pooler_in_transaction_mode_messages_are_refused_with_the_way_out() -> Tested {
     let Some(place) = Place::shared() else {
@@ -199,7 +199,7 @@ async fn l6_behind_a_pooler_in_transaction_mode_messages_are_refused_with_the_wa
     Ok(())
 }
 
-/// A node may be started before its store; what waiting cannot mend is told at once.
+/// A node may be started before its store. Errors that waiting cannot fix are reported at once.
 #[tokio::test]
 async fn a_node_waits_for_a_store_that_is_not_up_yet() -> Tested {
     let Some(server) = Postgres::start(&[]).await? else {

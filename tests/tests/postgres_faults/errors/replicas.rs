@@ -23,7 +23,7 @@ async fn a_read_replica_is_refused_and_says_so() -> Tested {
         "{text}"
     );
 
-    // Named beside its primary, in whichever order, it is passed over.
+    // If it is listed together with its primary, in either order, it is skipped.
     let credentials = primary.url();
     let credentials = credentials
         .rsplit_once('@')
@@ -39,14 +39,16 @@ async fn a_read_replica_is_refused_and_says_so() -> Tested {
     Ok(())
 }
 
-/// From now on this server answers as one that was demoted: sessions keep the plans that they have, so `memory` is replaced as well.
+/// Makes this server answer as if it had been demoted. Sessions keep their cached plans, so `memory` is replaced as
+/// well.
 const ONLY_READS: &str = "\
     set allow_system_table_mods = on; \
     create or replace function pg_catalog.pg_is_in_recovery() returns boolean language sql as 'select true'; \
     create or replace function {schema}.memory() returns text language plpgsql as $$ begin \
         raise exception using errcode = '25006', message = 'cannot execute UPDATE in a read-only transaction'; end $$";
 
-/// What managed services and proxies do in a fail-over: there is another server behind the name, and the old one leaves all sockets open.
+/// Emulates a fail-over of a managed service or proxy: the name leads to another server, and the old one leaves all
+/// sockets open.
 #[tokio::test]
 async fn a_demoted_primary_that_leaves_its_sockets_open_is_left() -> Tested {
     let Some(primary) = Postgres::start(&[]).await? else {
@@ -72,7 +74,7 @@ async fn a_demoted_primary_that_leaves_its_sockets_open_is_left() -> Tested {
         .await?
         .batch_execute(&place.sql(ONLY_READS))
         .await?;
-    // Both sessions, of which one never writes.
+    // Both sessions must move, although one of them never writes.
     Sessions::of(&there).await?.proof("a").await?;
     let back = now();
     while member.until("acts x").await?.at < back {}

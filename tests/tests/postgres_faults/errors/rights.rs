@@ -66,7 +66,7 @@ async fn who_may_not_create_is_told_what_is_missing() -> Tested {
     Ok(())
 }
 
-/// A role that cannot upgrade what another owns is told who can: no grant would help.
+/// A role that cannot upgrade another role's schema is told which role can, because no grant would help.
 #[tokio::test]
 async fn who_may_not_upgrade_is_told_who_may() -> Tested {
     let Some(guest) = Guest::new().await? else {
@@ -92,8 +92,8 @@ async fn who_may_not_upgrade_is_told_who_may() -> Tested {
     Ok(())
 }
 
-/// The least-privilege role: the owner applies the printed statements, and the role runs everything
-/// with `migrate(false)`, but can make nothing.
+/// The least-privilege role: the owner applies the printed statements, and the role runs everything with
+/// `migrate(false)`, but can create nothing.
 #[tokio::test]
 async fn the_role_that_the_printed_statements_make_can_do_all_that_a_node_does() -> Tested {
     let Some(guest) = Guest::new().await? else {

@@ -9,7 +9,8 @@ use super::fake::Fake;
 use super::refused::address;
 use crate::kit::{LONG, Place, Tested, connect};
 
-/// A server on Windows does not look after its clients by itself, and Amazon's proxy takes no options: neither says that a password is wrong.
+/// A server on Windows cannot check its client connections, and Amazon's proxy accepts no options. Neither refusal
+/// means that the password is wrong.
 #[tokio::test]
 async fn a_server_that_refuses_an_option_is_used_without_it() -> Tested {
     let Some(place) = Place::shared() else {
@@ -56,9 +57,9 @@ async fn a_server_that_is_durable_without_flushing_is_told_by_its_settings() -> 
     Ok(())
 }
 
-/// Amazon Aurora, unless logical replication is turned on there.
+/// Emulates Amazon Aurora without logical replication.
 ///
-/// Only what the planner puts in its place takes the place of a function of the server's own, and that is done with SQL alone.
+/// A built-in function can only be replaced by one that the query planner inlines, and it only inlines SQL functions.
 const TELLS_NO_POSITION: &str = "\
     create function public.refuses() returns pg_lsn language plpgsql as $$ begin \
         raise exception using errcode = '55000', message = 'wal_level must be set to logical'; end $$; \
@@ -98,7 +99,7 @@ async fn a_backend_heeds_the_parameters_of_its_url() -> Tested {
     Ok(())
 }
 
-/// For other programs than ours. None of these limits would let a session of ours do its work.
+/// Role defaults that are meant for other programs. Each of them would keep our sessions from working.
 const DEFAULTS: &str = "\
     alter role postgres set default_transaction_read_only = on; \
     alter role postgres set default_transaction_isolation = serializable; \

@@ -7,7 +7,7 @@ use tokio_postgres::Client;
 use crate::common::shards::workers::{Worker, disturb};
 use crate::kit::{LONG, Place, Tested, connect, ms};
 
-/// Events of 30 keys on 6 shards; what has been made of them; and the step that applies the next few,
+/// Creates the events of 30 keys on 6 shards, a table of their effects, and the step that applies the next few events
 /// to either table. A digest shows which events a key saw, how often, and in which order.
 const SETUP: &str = "\
     create table {schema}.t_events (shard int, n bigint, key text, primary key (shard, n)); \
@@ -43,18 +43,18 @@ const REST: &str = "select split_part(key, '.', 1)::int, sum(count)::bigint from
 const WRONG: &str = "select count(*) from {schema}.t_expected e full join {schema}.t_effects f using (key) \
     where e.digest is distinct from f.digest or e.count is distinct from f.count";
 
-/// H15: members join, are killed, suspended and cut off at random; each event of each key has its
-/// effect once and in order, as in a run of one process.
+/// H15: members join, and are killed, suspended and cut off at random. Each event of each key takes effect once and in
+/// order, as it would in a single process.
 #[tokio::test]
 async fn h15_each_event_has_its_effect_once_and_in_order_whatever_happens() -> Tested {
     let Some(place) = Place::shared() else {
         return Ok(());
     };
-    // The application reaches its database directly: so what it writes too late does reach it.
+    // The application connects to its database directly, so its late writes do arrive there.
     let (step, pool) = (place.sql("{schema}.t_step"), place.server());
     let order = |_: &str| format!("project k 6 by={step} pool={pool} drain=1000");
     let start = async |number| Worker::start(&place, number, order).await;
-    // It makes the schema.
+    // The first worker creates the schema.
     let mut workers = vec![start(0).await?];
     workers[0].member.until("ready").await?;
     let owner = connect(place.server()).await?;

@@ -6,7 +6,7 @@ use tokio::time::sleep;
 use crate::common::bus::{COUNT, TTL, break_off, pair};
 use crate::kit::{Member, Place, Store as _, Tested, gaps, got, ms, rise};
 
-/// B8: the same when it is the publisher that is cut off: what it has published is published once.
+/// B8: if the publisher is cut off, each of its messages is still published exactly once.
 #[tokio::test]
 async fn b8_a_durable_publisher_that_is_cut_off_loses_and_doubles_nothing() -> Tested {
     for place in Place::each_durable() {
@@ -35,8 +35,8 @@ async fn b8_a_durable_publisher_that_is_cut_off_loses_and_doubles_nothing() -> T
     Ok(())
 }
 
-/// B8, U5: the server's half of a listening connection is closed, and the subscriber hears nothing of
-/// it: it finds out by its own questions, and says what it missed.
+/// B8, U5: the server's side of a listening connection is closed without the subscriber noticing. Its probes detect
+/// that, and it reports what it missed.
 #[tokio::test]
 async fn b8_a_listener_that_only_seems_to_be_connected_is_found_out() -> Tested {
     for place in Place::each() {
@@ -68,9 +68,9 @@ async fn b9_a_subscription_that_is_not_confirmed_holds_up_no_message() -> Tested
         let [mut publisher, mut subscriber] = pair(&place, &proxy, &["subscribe t"]).await?;
         proxy.set(Direction::ToServer, Mode::Hold);
         subscriber.tell("subscribe u")?;
-        // The wish is on its way for sure when the first of these arrive, or soon after.
+        // The subscribe command is in flight by the time the first of these messages arrive, or soon after.
         publisher.tell("publish t 10 every=50")?;
-        // Sooner than the wish is given up.
+        // This timeout is shorter than that of the subscribe command.
         subscriber.until_within("got t p 9 ", ms(2_000)).await?;
         assert_eq!(subscriber.count("subscribed u").await, 0);
         proxy.set(Direction::ToServer, Mode::Pass);

@@ -5,7 +5,7 @@ use coordinator_tests::servers::{Direction, Mode, Proxy};
 
 use crate::kit::{Place, RESTART_TTL, Tested, wanted_clients};
 
-/// What is large has a connection of its own: no renewal waits behind it.
+/// Large messages use a separate connection, so that no renewal waits behind them.
 #[tokio::test]
 async fn b7_a_large_message_on_a_slow_network_costs_no_lease() -> Tested {
     for client in wanted_clients() {
@@ -21,7 +21,7 @@ async fn b7_a_large_message_on_a_slow_network_costs_no_lease() -> Tested {
             proxy.set(Direction::ToServer, Mode::Throttle(1_000_000));
             let topic = Topic::<Bytes>::named("t".to_owned());
             let large = Bytes::from(vec![7; 4_000_000]);
-            // It takes four seconds, or is given up: that is no matter here.
+            // The publish takes four seconds or is abandoned. Either is fine here.
             let (bus, mut slow) = (node.bus(), false);
             tokio::select! {
                 sent = bus.publish(&topic, &large) => {

@@ -26,7 +26,7 @@ async fn b14_many_that_begin_a_namespace_at_once_all_find_the_same_store() -> Te
     Ok(())
 }
 
-/// B13: a publish that is refused is refused at once, and what comes before and after it arrives.
+/// B13: a refused publish fails at once, and the messages before and after it arrive.
 #[tokio::test]
 async fn b13_a_publish_that_is_refused_fails_fast_and_poisons_nothing() -> Tested {
     const T: Topic<Bytes> = Topic::new("t");
@@ -43,7 +43,7 @@ async fn b13_a_publish_that_is_refused_fails_fast_and_poisons_nothing() -> Teste
             assert!(began.elapsed() < ms(2_000), "{:?}", began.elapsed());
             assert!(text.contains(&too_big.len().to_string()), "{text}");
             before.await?;
-            // The one that was refused had a number: that it is missing is told, and nothing else is.
+            // The refused message used a sequence number, so exactly that one is reported as missing.
             let mut missing = 0;
             let message = loop {
                 match timeout(LONG, messages.next()).await? {
@@ -79,11 +79,11 @@ async fn b13_a_hundred_reconnects_leave_no_connection_and_double_nothing() -> Te
             publisher.tell(&format!("publish t 1 from={round}"))?;
             publisher.until("published t all").await?;
         }
-        // Live again, and all that was left behind is gone.
+        // Checks that the subscription is live again, and that all old connections are gone.
         let mut last = 100;
         loop {
             publisher.tell(&format!("publish t 1 from={last}"))?;
-            // Two orders that are read together run in any order.
+            // Two commands that are read together run in any order.
             publisher.until("published t all").await?;
             let got = format!("got t p {last} ");
             if subscriber.until_within(&got, ms(500)).await.is_ok() {

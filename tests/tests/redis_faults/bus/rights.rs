@@ -21,7 +21,7 @@ async fn bus(url: &str) -> Tested<Arc<dyn ClusterBus>> {
     Ok(backend.bus.expect("it has a bus"))
 }
 
-/// Lets the guest hear these topics, and no others.
+/// Lets the guest subscribe to these topics, and to no others.
 async fn admit(server: &Redis, place: &Place, topics: &[&Topic]) -> Tested {
     let ours = place.name();
     let mut rule = vec!["ACL".to_owned(), "SETUSER".to_owned(), "guest".to_owned()];
@@ -68,8 +68,8 @@ async fn until_connected(feed: &mut Box<dyn Feed>) -> Tested<Vec<FeedEvent>> {
     Ok(told)
 }
 
-/// One who asks for a channel that it may not hear is told which, and what to do; nobody else notices. When a
-/// right is taken away, the other channels come back, and that one with the right.
+/// A subscriber to a forbidden channel gets an error that names the channel and says what to do. Others are unaffected.
+/// If a right is revoked, the other channels recover, and the revoked one recovers when the right is restored.
 #[tokio::test]
 async fn a_channel_that_is_refused_is_refused_alone() -> Tested {
     for (client, hosts) in wanted_clients()
@@ -82,7 +82,7 @@ async fn a_channel_that_is_refused_is_refused_alone() -> Tested {
         let place = Place::on(client, &server);
         admit(&server, &place, &[&HEARD, &TAKEN]).await?;
         let ours = bus(&place.url()).await?;
-        // Of several, the one that is a primary is listened to by way of those that follow it.
+        // With several hosts in the URL, the listener uses the code that tracks the primary.
         let at = format!("127.0.0.1:{}", server.port());
         let guest = format!("redis://guest:open-sesame@{}", vec![at; hosts].join(","));
         let bus = bus(&place.at(&guest)).await?;
@@ -116,7 +116,7 @@ async fn a_channel_that_is_refused_is_refused_alone() -> Tested {
     Ok(())
 }
 
-/// A right that was taken away, and given back, while nobody wanted the channel is no matter to those who come later.
+/// A right that was revoked and restored while the channel was unused does not affect later subscribers.
 #[tokio::test]
 async fn a_channel_that_was_refused_in_between_is_heard_like_any_other() -> Tested {
     for (server, place) in Place::each_on(&[]).await? {
@@ -151,7 +151,7 @@ async fn a_channel_that_was_refused_in_between_is_heard_like_any_other() -> Test
     Ok(())
 }
 
-/// Who subscribes while nothing is heard is told why.
+/// A subscriber is told the reason if the listener is down.
 #[tokio::test]
 async fn a_subscription_without_a_listener_is_told_why_there_is_none() -> Tested {
     for place in Place::each() {

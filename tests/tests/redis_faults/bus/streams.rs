@@ -22,8 +22,8 @@ async fn next(news: &mut Subscription<String>) -> Tested<(String, Cursor)> {
     }
 }
 
-/// B18: many publish at once. A reader that follows, and one that resumes from each of its cursors,
-/// get all that was accepted, once, in one order.
+/// B18: many publish at once. A live reader, and one that resumes from each of its cursors, get every accepted message
+/// once, in the same order.
 #[tokio::test]
 async fn b18_whoever_resumes_from_any_cursor_misses_nothing_that_others_published() -> Tested {
     const WRITERS: usize = 6;
@@ -71,8 +71,8 @@ async fn b18_whoever_resumes_from_any_cursor_misses_nothing_that_others_publishe
     Ok(())
 }
 
-/// B8, U15: the server restarts with its memory while messages are published: those that were accepted
-/// are all delivered, in order.
+/// B8, U15: the server restarts with its data while messages are published. All accepted messages are delivered, in
+/// order.
 #[tokio::test]
 async fn b8_a_restart_of_a_server_that_remembers_loses_nothing_that_was_accepted() -> Tested {
     for (server, place) in Place::each_on(MEMORY).await? {
@@ -108,14 +108,14 @@ async fn b8_a_restart_of_a_server_that_remembers_loses_nothing_that_was_accepted
             delivered.len()
         );
         assert!(lost.is_empty(), "accepted, and not delivered: {lost:?}");
-        // Another memory is another log: the last ones may be told again (U15).
+        // A new memory identity counts as a new log, so the last messages may be delivered again (U15).
         assert!(numbers.len() >= delivered.len());
     }
     Ok(())
 }
 
-/// B8, U15: who resumes from a cursor behind a restart is told that something may be missing; what it has
-/// read is still there, so nothing comes twice.
+/// B8, U15: a reader that resumes from a cursor after a restart is told that messages may be missing. Those it has read
+/// are still there, so none is duplicated.
 #[tokio::test]
 async fn b8_a_cursor_is_good_after_a_restart_of_a_server_that_remembers() -> Tested {
     for (server, place) in Place::each_on(MEMORY).await? {

@@ -10,8 +10,8 @@ use crate::common::bus::until_it_succeeds;
 use crate::common::elections::candidate;
 use crate::kit::{LONG, MEMORY, Place, RESTART_TTL, Store as _, Tested, ms, one_at_a_time, reigns};
 
-/// E6: an administrator ends the leader's connections, or the network resets them. A lease is no
-/// connection: the leader is connected again before its trust has ended, and leads on.
+/// E6: an administrator closes the leader's connections, or the network resets them. A lease does not depend on a
+/// connection: the leader reconnects before its trust ends, and keeps leading.
 #[tokio::test]
 async fn e6_a_leader_whose_connections_are_ended_leads_on() -> Tested {
     for (server, place) in Place::each_on(MEMORY).await? {
@@ -38,7 +38,7 @@ async fn e6_a_leader_whose_connections_are_ended_leads_on() -> Tested {
         for member in &mut members {
             assert_eq!(member.count("lost x").await, 0, "{}", member.name);
         }
-        // And who waits still hears of the end.
+        // The waiter is still notified when the leader resigns.
         let resigned = now();
         members[0].tell("resign x")?;
         let elected = members[1].until("elected x").await?;

@@ -4,7 +4,7 @@ use super::AT_ONCE;
 use crate::common::elections::{campaigning_with, candidate};
 use crate::kit::{Place, RESTART_TTL, Store as _, Tested, one_at_a_time, reigns};
 
-/// L3, D2: those who wait lead in the order in which they came, each pushed by the one before.
+/// L3, D2: waiters lead in order of arrival, each woken by its predecessor's release.
 #[tokio::test]
 async fn l3_those_who_wait_lead_in_the_order_in_which_they_came() -> Tested {
     for place in Place::each() {
@@ -25,7 +25,7 @@ async fn l3_those_who_wait_lead_in_the_order_in_which_they_came() -> Tested {
         one_at_a_time(&all, 4);
         let order: Vec<_> = all.iter().map(|reign| reign.member.as_str()).collect();
         assert_eq!(order, ["a", "b", "c", "d"]);
-        // And a death is noticed by the next one's own timer.
+        // The next waiter detects a death by its own timer.
         members.push(candidate("e", &place.url(), RESTART_TTL)?);
         place.until_waiting(1).await?;
         let killed = members[3].kill()?;

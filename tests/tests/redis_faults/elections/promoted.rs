@@ -9,9 +9,8 @@ use crate::kit::{
     Member, Place, RESTART_TTL, Store as _, Tested, ms, one_at_a_time, reigns, wanted_clients,
 };
 
-/// E20, I2, I6, I7, K1: the replica does not know of the last term when it is promoted, and takes the old
-/// primary's place. Whoever still trusts leads on; nobody else does until the longest ttl has passed,
-/// and the tokens rise.
+/// E20, I2, I6, I7, K1: the replica that replaces the primary does not know of the last term. A leader that still
+/// trusts its lease keeps leading. Nobody else leads until the maximum ttl has passed, and the tokens rise.
 #[tokio::test]
 async fn e20_a_replica_that_knows_too_little_grants_nothing_until_all_trust_has_ended() -> Tested {
     for client in wanted_clients() {
@@ -21,7 +20,7 @@ async fn e20_a_replica_that_knows_too_little_grants_nothing_until_all_trust_has_
             };
             let stream = Proxy::to(primary.address())?;
             let replica = Redis::replica_of(&primary, stream.port(), &[]).await?;
-            // What members reach: first the one, then the other.
+            // Members connect to this proxy, which leads to the primary first and to the replica later.
             let front = Proxy::to(primary.address())?;
             let place = Place::on(client, &primary).max_ttl(RESTART_TTL);
             let url = place.through(&front);
@@ -32,7 +31,7 @@ async fn e20_a_replica_that_knows_too_little_grants_nothing_until_all_trust_has_
             members[1].until("ready").await?;
             place.until_waiting(1).await?;
             replica.until_caught_up(&primary).await?;
-            // From here on the replica hears nothing: of the next term it will not know.
+            // From here on the replica receives nothing, so it will not know of the next term.
             stream.set(Direction::Both, Mode::Hold);
             members[0].kill()?;
             members[1].until("elected x").await?;
@@ -45,7 +44,7 @@ async fn e20_a_replica_that_knows_too_little_grants_nothing_until_all_trust_has_
             front.lead_to(replica.address());
             let mut since = down;
             if survivor {
-                // It trusts still, and the store knows of nobody later: it leads on (I6).
+                // It still trusts its lease, and the store knows no later holder, so it stays the leader (I6).
                 members[1].listen(RESTART_TTL + ms(1_000)).await;
                 assert_eq!(members[1].count("lost x").await, 0);
                 since = members[1].kill()?;
@@ -67,8 +66,8 @@ async fn e20_a_replica_that_knows_too_little_grants_nothing_until_all_trust_has_
     Ok(())
 }
 
-/// I8, D3: a primary that must have a replica is cut off from it, and goes on serving its clients: it
-/// renews nothing, so its leader steps down before the replica, promoted meanwhile, lets another lead.
+/// I8, D3: a primary that requires a replica is cut off from it, and keeps serving its clients. It renews nothing, so
+/// its leader steps down before the promoted replica elects another.
 #[tokio::test]
 async fn i8_a_primary_that_is_cut_off_from_the_replica_it_must_have_renews_nothing() -> Tested {
     for client in wanted_clients() {
@@ -86,7 +85,7 @@ async fn i8_a_primary_that_is_cut_off_from_the_replica_it_must_have_renews_nothi
         };
         let stream = Proxy::to(primary.address())?;
         let replica = Redis::replica_of(&primary, stream.port(), &must).await?;
-        // The new primary must have one, too.
+        // The new primary also requires a replica.
         let _its_own = Redis::replica_of(&replica, replica.port(), &[]).await?;
         let place = Place::on(client, &primary)
             .with("trust_empty_store", "true")

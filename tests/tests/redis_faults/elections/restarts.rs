@@ -12,8 +12,8 @@ use crate::kit::{
 /// The namespace's longest ttl, and so its quarantine.
 const LONGEST: &str = "2";
 
-/// E7, I1, I2, I6: the server restarts, in an orderly way and after a crash, with all it knew. Nobody
-/// ends; the leader that still trusts leads on.
+/// E7, I1, I2, I6: the server restarts with all its data, after an orderly stop and after a crash. No member exits, and
+/// a leader that still trusts its lease keeps leading.
 #[tokio::test]
 async fn e7_after_each_restart_of_a_server_that_remembers_one_leads_and_nobody_has_ended() -> Tested
 {
@@ -89,7 +89,7 @@ async fn e20_a_server_that_comes_back_empty_costs_no_term_and_grants_nothing_in_
     Ok(())
 }
 
-/// E20, I2: somebody flushes all. It is as if the server had come back empty.
+/// E20, I2: `FLUSHALL` has the same effect as a restart without data.
 #[tokio::test]
 async fn e20_a_flush_costs_no_term_and_grants_nothing_in_quarantine() -> Tested {
     for (server, place) in Place::each_on(&[]).await? {
@@ -112,7 +112,7 @@ async fn e20_a_flush_costs_no_term_and_grants_nothing_in_quarantine() -> Tested 
     Ok(())
 }
 
-/// I5: who accepts the risk is granted at once on a server that is empty.
+/// I5: a user who accepts the risk gets grants at once on an empty server.
 #[tokio::test]
 async fn i5_an_empty_server_is_waited_for_unless_it_is_to_be_trusted() -> Tested {
     for client in wanted_clients() {
@@ -137,7 +137,7 @@ async fn i5_an_empty_server_is_waited_for_unless_it_is_to_be_trusted() -> Tested
     Ok(())
 }
 
-/// I6: a server that restarts empty again and again grants nothing, and nobody ends for it.
+/// I6: a server that keeps restarting without data grants nothing, and no member exits because of it.
 #[tokio::test]
 async fn i6_a_server_that_restarts_faster_than_its_quarantine_grants_nothing() -> Tested {
     for (server, place) in Place::each_on(&[]).await? {

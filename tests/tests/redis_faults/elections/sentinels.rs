@@ -10,8 +10,8 @@ use crate::kit::{
     wanted_clients,
 };
 
-/// E20, E7: Sentinels promote the replica of a primary that is gone, and members that know the
-/// Sentinels alone follow; the old primary comes back as a replica, and nobody takes it for the primary.
+/// E20, E7: Sentinels promote the replica of a failed primary, and members that know only the Sentinels follow. The old
+/// primary returns as a replica, and nobody mistakes it for the primary.
 #[tokio::test]
 async fn e20_members_follow_sentinels_to_the_promoted_replica() -> Tested {
     for client in wanted_clients() {
@@ -30,7 +30,7 @@ async fn e20_members_follow_sentinels_to_the_promoted_replica() -> Tested {
         members.push(start("b")?);
         members[1].until("ready").await?;
         place.until_waiting(1).await?;
-        // Else an empty replica is trusted to be new.
+        // Otherwise an empty replica would be trusted to be new.
         replica.until_caught_up(&primary).await?;
 
         let down = now();
@@ -46,7 +46,7 @@ async fn e20_members_follow_sentinels_to_the_promoted_replica() -> Tested {
             promoted.saturating_sub(down),
             elected.at.saturating_sub(down)
         );
-        // From the first look at the new primary nothing is granted for the longest ttl.
+        // Nothing is granted for the maximum ttl after the first request to the new primary.
         let took = elected.at.saturating_sub(promoted);
         assert!(took < ms(2_000 + 2_500), "{took:?}");
         let waited = elected.at.saturating_sub(was_replica);
@@ -64,8 +64,8 @@ async fn e20_members_follow_sentinels_to_the_promoted_replica() -> Tested {
     Ok(())
 }
 
-/// E20, I2, I6, I7, K1: the replica that Sentinels promote does not know of the last term. Whoever
-/// was granted it has no one beside him until his trust has ended, and the tokens rise.
+/// E20, I2, I6, I7, K1: the replica that Sentinels promote does not know of the last term. Nobody else leads until the
+/// trust of that term's leader has ended, and the tokens rise.
 #[tokio::test]
 async fn e20_sentinels_promote_a_replica_that_lacks_the_last_writes() -> Tested {
     for client in wanted_clients() {
@@ -87,7 +87,7 @@ async fn e20_sentinels_promote_a_replica_that_lacks_the_last_writes() -> Tested 
             members[1].until("ready").await?;
             place.until_waiting(1).await?;
             replica.until_caught_up(&primary).await?;
-            // From here on the replica hears nothing: of the next term it will not know.
+            // From here on the replica receives nothing, so it will not know of the next term.
             stream.set(Direction::Both, Mode::Hold);
             members[0].kill()?;
             members[1].until("elected x").await?;
@@ -141,11 +141,12 @@ async fn i8_members_leave_a_primary_that_sentinels_have_replaced_while_it_runs()
         members[1].until("ready").await?;
         place.until_waiting(1).await?;
         replica.until_caught_up(&primary).await?;
-        // Sentinels replace it, as an operator asks: it is not gone.
+        // An operator asks the Sentinels to replace the primary, which is still running.
         let command = ["SENTINEL", "FAILOVER", SENTINEL_NAME];
         sentinels.all()[0].ask(&command).await?;
         sentinels.until_primary(replica.port()).await?;
-        // It renews on the new one, which lets it go on (I6), or its term ends; in either case one leads.
+        // Either the leader renews on the new primary and continues (I6), or its term ends. In both cases one member
+        // leads.
         for member in &mut members {
             member.listen(ms(4_000)).await;
             assert_eq!(member.count("error").await, 0);

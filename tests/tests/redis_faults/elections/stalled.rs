@@ -5,8 +5,8 @@ use coordinator_tests::servers::process::now;
 use super::{CUT_OFF, TTL, campaigning};
 use crate::kit::{Place, Store as _, Tested, ms, one_at_a_time, reigns};
 
-/// E12, D2: the first in line stands still when the leader dies: the next in line leads within a poll,
-/// and the first usurps nothing when it goes on.
+/// E12, D2: the first waiter is suspended when the leader dies. The next waiter leads within one poll, and the first
+/// does not seize leadership when it resumes.
 #[tokio::test]
 async fn d2_a_waiter_that_stands_still_holds_nobody_up_for_long() -> Tested {
     for place in Place::each() {
@@ -25,8 +25,8 @@ async fn d2_a_waiter_that_stands_still_holds_nobody_up_for_long() -> Tested {
     Ok(())
 }
 
-/// E5, E8: the server stands still for shorter and for longer than a ttl: connections stay, nothing
-/// answers, and its clock goes on. Nobody leads beside another, and one leads afterwards.
+/// E5, E8: the server is suspended for less and for more than a ttl. Connections stay open, nothing answers, and its
+/// clock keeps running. No two terms overlap, and one member leads afterwards.
 #[tokio::test]
 async fn e8_a_server_that_stands_still_never_makes_two_leaders() -> Tested {
     for (server, place) in Place::each_alone().await? {

@@ -4,7 +4,7 @@ use super::TTL;
 use crate::common::elections::cuts::of_each;
 use crate::kit::{Member, Place, Store as _, Tested, first_of, ms, one_at_a_time, reigns};
 
-/// E4, by vote of those who are seen, with a lease: no later than by lease alone.
+/// E4, by vote among the visible members, with a lease: the take-over is no slower than by lease alone.
 #[tokio::test]
 async fn e4_by_vote_with_a_lease_a_killed_leader_has_a_successor() -> Tested {
     for place in Place::each() {
@@ -39,7 +39,7 @@ async fn e8_by_vote_cuts_never_make_two_leaders_and_leave_one() -> Tested {
     of_each("lead x ttl=1000 voters=a,b,c").await
 }
 
-/// E8: by a vote of those who are seen, with a lease.
+/// E8: by a vote among the visible members, with a lease.
 #[tokio::test]
 async fn e8_by_vote_of_the_living_cuts_never_make_two_leaders_and_leave_one() -> Tested {
     of_each("lead x ttl=1000 voters=live").await

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::{SECRET, refusal};
 use crate::kit::{LONG, Place, Tested, wanted_clients};
 
-/// A cluster in which slots have no node: told, and not for ever; it works when they have one again.
+/// A cluster with slots that have no node reports an error, and works again once they have one.
 #[tokio::test]
 async fn a_cluster_that_is_down_says_so_and_what_to_do() -> Tested {
     let Some(cluster) = Cluster::start(3, &[]).await? else {
@@ -48,7 +48,8 @@ async fn a_cluster_that_is_down_says_so_and_what_to_do() -> Tested {
     Ok(())
 }
 
-/// A single server where a cluster is expected, a node of a cluster where a single server is, and what is no Sentinel.
+/// Tests a single server where a cluster is expected, a cluster node where a single server is expected, and a server
+/// that is not a Sentinel.
 #[tokio::test]
 async fn what_is_of_another_kind_than_the_url_says_is_told() -> Tested {
     let (Some(server), Some(cluster)) = (Redis::start(&[]).await?, Cluster::start(3, &[]).await?)
@@ -77,7 +78,7 @@ async fn what_is_of_another_kind_than_the_url_says_is_told() -> Tested {
     Ok(())
 }
 
-/// The application's own client: it is used for all, and what it says of the server counts, not the URL.
+/// The application's own client is used for everything, and its view of the server takes precedence over the URL.
 #[tokio::test]
 async fn an_application_hands_in_its_own_client() -> Tested {
     let Some(server) = Redis::start(&[]).await? else {
@@ -91,7 +92,7 @@ async fn an_application_hands_in_its_own_client() -> Tested {
     assert!(guard.token().is_ok());
     drop(guard);
     timeout(LONG, node.shutdown()).await??;
-    // A password that is wrong is told as by a URL.
+    // A wrong password gives the same error as with a URL.
     let wrong = server.url().replace(&server.password(), SECRET);
     let client = Client::open(wrong)?;
     let refused = RedisBackend::connect_with(client, config).await;

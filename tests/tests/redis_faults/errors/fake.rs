@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 pub(super) use crate::kit::Fake;
 
 impl Fake {
-    /// Lets everybody in, and says that it is of this version whatever it is asked for that needs one.
+    /// Accepts every client, and reports this version in every answer that needs one.
     pub(super) async fn of_version(version: &'static str) -> io::Result<Self> {
         Self::serve(move |client| async move {
             let mut client = BufReader::new(client);
@@ -21,7 +21,7 @@ impl Fake {
         .await
     }
 
-    /// Says this to each request, and stays.
+    /// Answers each request with this text, and keeps the connection open.
     pub(super) async fn that_answers(words: &'static str) -> io::Result<Self> {
         Self::serve(move |client| async move {
             let mut client = BufReader::new(client);
@@ -33,12 +33,12 @@ impl Fake {
         .await
     }
 
-    /// Says this to everybody who connects, and closes, as a server does that admits nobody.
+    /// Sends this text to each new client and closes the connection, like a server that admits nobody.
     pub(super) async fn that_turns_away(words: &'static str) -> io::Result<Self> {
         Self::serve(move |mut client| async move {
             client.write_all(words.as_bytes()).await?;
             client.shutdown().await?;
-            // Requests that nobody reads would reset the connection, and perhaps lose the words.
+            // Unread requests would reset the connection, and the reply might be lost.
             tokio::io::copy(&mut client, &mut tokio::io::sink())
                 .await
                 .map(drop)
@@ -46,7 +46,7 @@ impl Fake {
         .await
     }
 
-    /// Says this to everybody who says something, and closes.
+    /// Answers any input with these bytes, and closes the connection.
     pub(super) async fn that_says(words: Vec<u8>) -> io::Result<Self> {
         Self::serve(move |mut client| {
             let words = words.clone();

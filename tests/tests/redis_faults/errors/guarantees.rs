@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::refusal;
 use crate::kit::{LONG, Place, Store as _, Tested, chain, ms, wanted_clients};
 
-/// A cut: what a server says of itself is asked for again behind it.
+/// Closes the connections, so that the backend reads the server's settings again.
 async fn cut(server: &Redis) -> Tested {
     server.ask(&["CLIENT", "KILL", "TYPE", "pubsub"]).await?;
     Ok(())
@@ -26,8 +26,8 @@ async fn acquire(locks: &Arc<dyn LockBackend>, key: &str) -> Result<Acquisition,
     locks.acquire(&claim).await
 }
 
-/// A guarantee that is demanded and not given refuses the start, with what was found and what to do; given, and lost
-/// later, it stops new grants and is shown.
+/// If a required guarantee is missing, the start fails with the finding and what to do. If it is lost later, new grants
+/// stop and the loss is reported.
 #[tokio::test]
 async fn a_demanded_guarantee_is_refused_where_it_is_missing_and_missed_when_it_goes() -> Tested {
     for client in wanted_clients() {
@@ -75,7 +75,8 @@ async fn a_demanded_guarantee_is_refused_where_it_is_missing_and_missed_when_it_
     Ok(())
 }
 
-/// D3: a server that begins to evict under a running process grants nothing more, and says why; what is held is renewed.
+/// D3: if a server starts evicting while a process runs, no more leases are granted, and the reason is reported. Held
+/// leases are still renewed.
 #[tokio::test]
 async fn d3_a_server_that_begins_to_evict_grants_nothing_until_it_stops() -> Tested {
     for (server, place) in Place::each_on(&[]).await? {
@@ -112,7 +113,7 @@ async fn d3_a_server_that_begins_to_evict_grants_nothing_until_it_stops() -> Tes
     Ok(())
 }
 
-/// I4: a process that names another longest TTL is refused when it connects, with both.
+/// I4: a process with a different maximum TTL is refused when it connects, and the error gives both values.
 #[tokio::test]
 async fn i4_another_longest_ttl_is_refused_with_both() -> Tested {
     for place in Place::each() {

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use crate::common::elections::candidate;
 use crate::kit::{LONG, Place, RESTART_TTL, Store as _, Tested, chain, ms};
 
-/// Scripts that the server has forgotten are given to it again.
+/// Scripts that the server has flushed are loaded again.
 #[tokio::test]
 async fn scripts_that_are_flushed_are_loaded_again_and_nobody_notices() -> Tested {
     for (server, place) in Place::each_on(&[]).await? {
@@ -25,7 +25,7 @@ async fn scripts_that_are_flushed_are_loaded_again_and_nobody_notices() -> Teste
     Ok(())
 }
 
-/// A server that has no memory left takes no writes: told with what to do, and over when it has some
+/// A server that is out of memory rejects writes. The error says what to do, and work resumes when there is memory
 /// again.
 #[tokio::test]
 async fn a_server_without_memory_is_told_and_the_work_goes_on_when_it_has_some() -> Tested {
@@ -38,7 +38,7 @@ async fn a_server_without_memory_is_told_and_the_work_goes_on_when_it_has_some()
             .expect("it is alone, and owns all");
         shard.save(1_u64).await?;
         server.ask(&["CONFIG", "SET", "maxmemory", "1mb"]).await?;
-        // Tried again for as long as the shard is trusted: it is not, for long, while nobody renews.
+        // The save is retried while the shard is trusted, which is not for long without renewals.
         let saved = tokio::spawn(shard.save(2_u64));
         tokio::time::sleep(ms(300)).await;
         assert!(!saved.is_finished(), "nothing says that it was saved");
@@ -51,7 +51,7 @@ async fn a_server_without_memory_is_told_and_the_work_goes_on_when_it_has_some()
     Ok(())
 }
 
-/// Somebody has put a value of another type under a key of ours: refused at once, and the key is named.
+/// If one of our keys holds a value of another type, the request fails at once, and the error names the key.
 #[tokio::test]
 async fn a_key_that_holds_something_else_is_refused_and_named() -> Tested {
     for place in Place::each() {

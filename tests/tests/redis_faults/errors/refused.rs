@@ -97,8 +97,7 @@ async fn a_server_of_version_6_0_is_too_old() -> Tested {
     Ok(())
 }
 
-/// A server that reads its file says so to everybody until it has: whoever connects is told to come
-/// again.
+/// A server that is loading its data tells every client so, and the error says to try again.
 #[tokio::test]
 async fn a_server_that_is_loading_is_transient_and_says_so() -> Tested {
     for client in wanted_clients() {
@@ -113,7 +112,7 @@ async fn a_server_that_is_loading_is_transient_and_says_so() -> Tested {
     Ok(())
 }
 
-/// It does not pass by itself, so nobody is to wait for it.
+/// This error is permanent, so the node must not wait for it to pass.
 #[tokio::test]
 async fn a_database_that_the_server_lacks_is_told_and_not_waited_for() -> Tested {
     let Some(server) = Redis::start(&[]).await? else {
@@ -132,7 +131,7 @@ async fn a_database_that_the_server_lacks_is_told_and_not_waited_for() -> Tested
     Ok(())
 }
 
-/// These are the texts of Redis 7.0.15. A server that is full has room again later, and one in protected mode has not.
+/// These are the texts of Redis 7.0.15. A full server is a transient error, and protected mode is a permanent one.
 #[tokio::test]
 async fn a_server_that_admits_nobody_says_why() -> Tested {
     let denied = "-DENIED Redis is running in protected mode because protected mode is enabled and no password is \
@@ -157,7 +156,7 @@ async fn a_server_that_admits_nobody_says_why() -> Tested {
     Ok(())
 }
 
-/// Redis 5 repeats what it does not know, and with it the password; later versions and proxies quote it in another way.
+/// Redis 5 echoes an unknown command, including the password. Later versions and proxies quote it differently.
 #[tokio::test]
 async fn a_server_without_hello_is_too_old_and_shows_no_password() -> Tested {
     for client in wanted_clients() {
@@ -207,7 +206,7 @@ async fn a_text_that_is_no_url_and_a_value_that_is_none_are_told() {
         let (_, text) = start_refusal(&url).await;
         println!("{text}");
     }
-    // As Azure shows it. Nobody is asked for a host of that name.
+    // This is the format that Azure shows. It must not be looked up as a host name.
     let azure = format!("redis://127.0.0.1:1,password={SECRET},ssl=False");
     let (error, text) = refusal(azure.as_str()).await;
     assert!(matches!(error, ConnectError::BadUrl { .. }), "{error:?}");
@@ -217,7 +216,7 @@ async fn a_text_that_is_no_url_and_a_value_that_is_none_are_told() {
     assert!(text.contains("max_ttl"), "{text}");
 }
 
-/// What is there knows no scripts: it is not the user's fault, and waiting does not help.
+/// The server does not support scripts. That is not a permission error, and waiting does not help.
 #[tokio::test]
 async fn a_server_that_lacks_a_command_is_no_refusal_of_the_user() -> Tested {
     let Some(server) = Redis::start(&[("rename-command", "EVALSHA \"\"")]).await? else {

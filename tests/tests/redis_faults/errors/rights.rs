@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use super::{SECRET, refusal, start_refusal};
 use crate::kit::{LONG, Place, Tested, wanted_clients};
 
-/// A user who may do only this, and a URL for it.
+/// Creates a user with only these rights, and returns its URL.
 async fn user(server: &Redis, rights: &[&str]) -> Tested<String> {
     let password = format!(">{SECRET}");
     let set = ["ACL", "SETUSER", "guest", "reset", "on", &password];
@@ -44,8 +44,7 @@ async fn a_user_without_rights_is_told_what_is_missing() -> Tested {
     Ok(())
 }
 
-/// A right that anything needs is missed when the node connects, and not in the middle of its work; and what the error
-/// says to do is enough.
+/// Any missing right is reported when the node connects, not during its work, and the fix in the error is sufficient.
 #[tokio::test]
 async fn each_missing_right_is_told_at_once_with_the_command_that_gives_it() -> Tested {
     let Some(server) = Redis::start(&[]).await? else {
@@ -82,7 +81,7 @@ async fn each_missing_right_is_told_at_once_with_the_command_that_gives_it() -> 
     Ok(())
 }
 
-/// The least rights that the documents name do for everything.
+/// The minimal rights in the documentation are enough for everything.
 #[tokio::test]
 async fn a_user_with_the_rights_on_its_own_keys_and_channels_can_do_all_that_a_node_does() -> Tested
 {
@@ -189,7 +188,7 @@ async fn a_user_without_a_password_comes_as_that_user() -> Tested {
         let _backend = timeout(LONG, connected).await??;
         let clients = server.ask(&["CLIENT", "LIST"]).await?.text();
         assert!(clients.contains("user=open"), "{clients}");
-        // As `redis-cli` writes a password.
+        // This is how `redis-cli` writes a password in a URL.
         let url = place.at(&format!("redis://{SECRET}@127.0.0.1:{port}"));
         let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
         assert!(matches!(error, ConnectError::Refused { .. }), "{error:?}");

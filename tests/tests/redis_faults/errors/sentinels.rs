@@ -14,12 +14,12 @@ use crate::kit::{LONG, Place, Tested, ms, wanted_clients};
 /// Longer than this test: nobody is promoted.
 const SILENT: u64 = 60_000;
 
-/// A primary, its replica, and a Sentinel to which nobody may talk but one user.
+/// A primary, its replica, and a Sentinel that admits only one user.
 struct Guarded {
     primary: Redis,
     _replica: Redis,
     sentinels: Sentinels,
-    /// That of the Sentinel.
+    /// The Sentinel's port.
     port: u16,
 }
 

@@ -26,7 +26,8 @@ async fn a_read_only_replica_is_refused_and_says_so() -> Tested {
     Ok(())
 }
 
-/// D3: leases do not expire, so what evicts only keys that do spares them. It is the default of several managed services.
+/// D3: lease keys have no expiry, so a policy that evicts only expiring keys spares them. Several managed services use
+/// one by default.
 #[tokio::test]
 async fn d3_a_server_that_evicts_what_expires_is_used() -> Tested {
     let settings = [("maxmemory", "100mb"), ("maxmemory-policy", "volatile-lru")];
@@ -50,7 +51,7 @@ async fn d3_a_server_that_evicts_what_expires_is_used() -> Tested {
     Ok(())
 }
 
-/// D3: a server that evicts what it likes loses leases: it is refused unless that is accepted by name.
+/// D3: a server that evicts arbitrary keys loses leases, so it is refused unless its policy is accepted by name.
 #[tokio::test]
 async fn d3_a_server_that_evicts_is_refused_unless_accepted() -> Tested {
     for policy in ["allkeys-lru", "allkeys-random"] {
@@ -67,7 +68,7 @@ async fn d3_a_server_that_evicts_is_refused_unless_accepted() -> Tested {
                 text.contains(policy) && text.contains("noeviction"),
                 "{text}"
             );
-            // Another one by name is not this one.
+            // Accepting another policy does not accept this one.
             refusal(config.clone().accept_eviction("allkeys-lfu")).await;
             let accepted = format!("{}&accept_eviction={policy}", place.url());
             for accepted in [

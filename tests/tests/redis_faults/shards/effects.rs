@@ -25,7 +25,7 @@ fn effects(place: &Place) -> Tested<BTreeMap<String, Effect>> {
     read.collect()
 }
 
-/// What one process would have made of them.
+/// The effects that a single process would have produced.
 fn expected() -> BTreeMap<String, Effect> {
     let mut effects = BTreeMap::<_, Effect>::new();
     for shard in 0..u16::try_from(SHARDS).unwrap() {
@@ -37,12 +37,12 @@ fn expected() -> BTreeMap<String, Effect> {
     effects
 }
 
-/// H15, L5: members join, are killed, suspended and cut off at random; each event of each key has its
-/// effect once and in order, as in a run of one process.
+/// H15, L5: members join, and are killed, suspended and cut off at random. Each event of each key takes effect once and
+/// in order, as it would in a single process.
 #[tokio::test]
 async fn h15_each_event_has_its_effect_once_and_in_order_whatever_happens() -> Tested {
     for place in Place::each() {
-        // The application is behind the proxy as well: what it has written before a cut arrives after it, too late.
+        // The application is also behind the proxy, so writes that it sent before a cut arrive late, after the cut.
         let hash = hash(&place);
         let order = |store: &str| format!("effects k {SHARDS} to={hash} store={store} drain=1000");
         let start = async |number| Worker::start(&place, number, order).await;

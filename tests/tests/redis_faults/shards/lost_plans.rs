@@ -7,8 +7,8 @@ use crate::kit::{
     Member, Place, SHARDS, Tested, all_served, ms, one_owner_each, owned, reigns, wanted_clients,
 };
 
-/// S12, I2: a replica without the last plans is promoted. Who owns a shard by a plan that is lost stops
-/// it before it renews, and joins anew; no shard ever has two owners.
+/// S12, I2: a replica without the last plans is promoted. A member that owns a shard under a lost plan stops it before
+/// it renews, and rejoins. No shard ever has two owners.
 #[tokio::test]
 async fn s12_owners_by_plans_that_a_promoted_replica_lacks_stop_and_join_anew() -> Tested {
     for client in wanted_clients() {
@@ -24,7 +24,7 @@ async fn s12_owners_by_plans_that_a_promoted_replica_lacks_stop_and_join_anew() 
         let mut members = vec![start("a")?];
         all_served(&mut members).await?;
         replica.until_caught_up(&primary).await?;
-        // Of what is planned from here on the replica hears nothing.
+        // The replica receives no plan from here on.
         stream.set(Direction::Both, Mode::Hold);
         members.push(start("b")?);
         while owned(&mut members[1]).await < SHARDS / 2 {
@@ -33,7 +33,7 @@ async fn s12_owners_by_plans_that_a_promoted_replica_lacks_stop_and_join_anew() 
         primary.crash().await?;
         replica.promote().await?;
         front.lead_to(replica.address());
-        // What `b` owned, nobody who is asked knows of.
+        // The new primary does not know of the shards that `b` owned.
         members[1].until("stopped k/").await?;
         while owned(&mut members[1]).await > 0 {
             members[1].until("stopped k/").await?;

@@ -44,7 +44,7 @@ async fn sentinels_promote_the_replica_of_a_primary_that_is_gone() -> Tested {
     sentinels.until_primary(replica.port()).await?;
     replica.until_info("replication", "role", "master").await?;
     assert_eq!(replica.ask(&["GET", "a"]).await?.text(), "1");
-    // Who comes back follows.
+    // The old primary returns as a replica.
     primary.start_again().await?;
     primary.until_info("replication", "role", "slave").await?;
     Ok(())

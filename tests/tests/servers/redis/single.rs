@@ -54,7 +54,7 @@ async fn a_suspended_server_is_silent_and_goes_on_where_it_was() -> Tested {
     assert!(silent.is_err());
     server.thaw().await?;
     assert_eq!(timeout(LONG, answer).await???, before);
-    // One that is suspended can be stopped as well.
+    // A suspended server can be stopped too.
     server.freeze().await?;
     Ok(server.stop().await?)
 }
