@@ -14,6 +14,8 @@ mod store_adapter;
 mod store_error;
 mod subscriber_queue;
 mod subscribers;
+#[cfg(feature = "tls")]
+mod tls;
 mod waiters;
 
 pub use broker_feed::ConnectionState;
@@ -34,4 +36,6 @@ pub use store_adapter::{
 pub use store_error::StoreError;
 pub use subscriber_queue::SubscriberQueue;
 pub use subscribers::{PendingPayload, SharedSubscribers, StreamId, Subscribers, payload_timeout};
+#[cfg(feature = "tls")]
+pub use tls::{TlsFile, TlsFileError, root_certificates, with_client_certificate};
 pub use waiters::{NotificationWaiter, Waiters};

@@ -1,23 +1,20 @@
 //! TLS with rustls. As in libpq, `prefer` and `require` encrypt; `verify-ca` and `verify-full` also
 //! authenticate the server.
 
-use std::fs;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use coordinator_backend_kit::{root_certificates, with_client_certificate};
+use coordinator_core::BoxError;
+use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{WantsClientCert, WebPkiServerVerifier};
 use rustls::crypto::{
-    WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature,
+    CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature,
 };
-use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::{
-    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, RootCertStore,
-    SignatureScheme,
-};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use tokio_postgres::config::{Config, SslMode, SslNegotiation};
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -35,26 +32,20 @@ pub(super) struct Tls {
 
 impl Tls {
     pub(super) fn new(config: &Config, options: &TlsOptions) -> Result<Self, ConnectError> {
-        let problem = |reason: String| ConnectError::Tls {
+        Self::build(config, options).map_err(|error| ConnectError::Tls {
             host: "the server".to_owned(),
-            reason,
-        };
+            reason: error.to_string(),
+        })
+    }
+
+    fn build(config: &Config, options: &TlsOptions) -> Result<Self, BoxError> {
         // The provider is passed explicitly, not installed: the application's own choice stays
         // untouched.
         let provider = Arc::new(ring::default_provider());
-        let chain_verifier =
-            if options.verifies_certificate && config.get_ssl_mode() != SslMode::Disable {
-                let roots = Arc::new(roots(options.root_certificates.as_deref()).map_err(problem)?);
-                let chain_verifier =
-                    WebPkiServerVerifier::builder_with_provider(roots, provider.clone());
-                Some(
-                    chain_verifier
-                        .build()
-                        .map_err(|error| problem(error.to_string()))?,
-                )
-            } else {
-                None
-            };
+        let verifies = options.verifies_certificate && config.get_ssl_mode() != SslMode::Disable;
+        let chain_verifier = verifies
+            .then(|| verifier(options, provider.clone()))
+            .transpose()?;
         let signatures = provider.signature_verification_algorithms;
         let verifier: Arc<dyn ServerCertVerifier> = match chain_verifier {
             Some(chain_verifier) if options.verifies_host_name => chain_verifier,
@@ -64,17 +55,10 @@ impl Tls {
             }),
         };
         let builder = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| problem(error.to_string()))?;
-        let builder = builder
+            .with_safe_default_protocol_versions()?
             .dangerous()
             .with_custom_certificate_verifier(verifier);
-        let mut client = match &options.client_certificate {
-            Some((certificate, key)) => {
-                with_client_certificate(builder, certificate, key).map_err(problem)?
-            }
-            None => builder.with_no_client_auth(),
-        };
+        let mut client = with_client_certificate(builder, options.client_certificate.as_ref())?;
         if config.get_ssl_negotiation() == SslNegotiation::Direct {
             // With direct negotiation the server requires this ALPN protocol.
             client.alpn_protocols = vec![b"postgresql".to_vec()];
@@ -95,37 +79,16 @@ impl Tls {
     }
 }
 
-/// Adds a client certificate.
-fn with_client_certificate(
-    builder: ConfigBuilder<ClientConfig, WantsClientCert>,
-    certificate: &str,
-    key: &str,
-) -> Result<ClientConfig, String> {
-    let unread = |file: &str, error: pem::Error| format!("cannot read `{file}`: {error}");
-    let chain = CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect);
-    let chain = chain.map_err(|error| unread(certificate, error))?;
-    let secret = PrivateKeyDer::from_pem_file(key).map_err(|error| unread(key, error))?;
-    let made = builder.with_client_auth_cert(chain, secret);
-    made.map_err(|error| format!("`{certificate}` and `{key}`: {error}"))
-}
-
-/// Loads the trusted root certificates from a file, or from the system.
-fn roots(file: Option<&str>) -> Result<RootCertStore, String> {
-    let mut store = RootCertStore::empty();
-    if let Some(file) = file {
-        let bytes = fs::read(file).map_err(|error| format!("cannot read `{file}`: {error}"))?;
-        for certificate in CertificateDer::pem_slice_iter(&bytes) {
-            let certificate = certificate.map_err(|error| format!("`{file}`: {error:?}"))?;
-            let added = store.add(certificate);
-            added.map_err(|error| format!("`{file}`: {error}"))?;
-        }
-    } else {
-        store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+/// Verifies a certificate against the trusted roots, and against the host's name.
+fn verifier(
+    options: &TlsOptions,
+    provider: Arc<CryptoProvider>,
+) -> Result<Arc<WebPkiServerVerifier>, BoxError> {
+    let roots = root_certificates(options.root_certificates.as_deref())?;
+    if roots.is_empty() {
+        return Err("no root certificate was found: name a file by `sslrootcert`".into());
     }
-    if store.is_empty() {
-        return Err("no root certificate was found: name a file by `sslrootcert`".to_owned());
-    }
-    Ok(store)
+    Ok(WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build()?)
 }
 
 /// Encrypts one connection, and reads the backend's PID inside it.

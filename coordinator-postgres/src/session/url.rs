@@ -73,9 +73,9 @@ pub(crate) struct TlsOptions {
     /// Whether the certificate must be for the host's name.
     pub(crate) verifies_host_name: bool,
     /// The trusted root certificates. `None`: those of the system.
-    pub(crate) root_certificates: Option<String>,
+    pub(crate) root_certificates: Option<PathBuf>,
     /// Our own certificate, and its key.
-    pub(crate) client_certificate: Option<(String, String)>,
+    pub(crate) client_certificate: Option<(PathBuf, PathBuf)>,
 }
 
 impl ConnectionParams {
@@ -116,8 +116,8 @@ struct ParamsReader {
     ports: Vec<String>,
     tls_options: TlsOptions,
     trusts_system_roots: bool,
-    certificate: Option<String>,
-    key: Option<String>,
+    certificate: Option<PathBuf>,
+    key: Option<PathBuf>,
     passwords: Option<PathBuf>,
 }
 
@@ -157,10 +157,10 @@ impl ParamsReader {
                 self.trusts_system_roots = true;
             }
             "sslrootcert" | "ssl-root-cert" | "ssl-ca" => {
-                self.tls_options.root_certificates = Some(value.to_owned());
+                self.tls_options.root_certificates = Some(value.into());
             }
-            "sslcert" | "ssl-cert" => self.certificate = Some(value.to_owned()),
-            "sslkey" | "ssl-key" => self.key = Some(value.to_owned()),
+            "sslcert" | "ssl-cert" => self.certificate = Some(value.into()),
+            "sslkey" | "ssl-key" => self.key = Some(value.into()),
             "sslnegotiation" => {
                 let all = [
                     ("postgres", SslNegotiation::Postgres),
@@ -548,8 +548,8 @@ mod tests {
         let wanted = TlsOptions {
             verifies_certificate: true,
             verifies_host_name: false,
-            root_certificates: Some("/a b".to_owned()),
-            client_certificate: Some(("c".to_owned(), "k".to_owned())),
+            root_certificates: Some("/a b".into()),
+            client_certificate: Some(("c".into(), "k".into())),
         };
         assert_eq!((mode, found), (SslMode::Require, wanted));
         let (_, system) = tls_options("sslrootcert=system")?;

@@ -3,70 +3,37 @@
 //! The crypto provider is passed explicitly, not installed: the application's own choice stays
 //! untouched, and it need not make one. Files are read once, when the backend connects.
 
-use std::fmt::Display;
-use std::fs;
-use std::path::Path;
 use std::sync::Arc;
 
+use coordinator_backend_kit::{TlsFile, TlsFileError, root_certificates, with_client_certificate};
+use rustls::ClientConfig;
 use rustls::crypto::ring;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
 
 use crate::endpoint::TlsFiles;
 use crate::error::ConnectError;
 
 /// The TLS configuration of an endpoint.
 pub(super) fn config(files: &TlsFiles) -> Result<Arc<ClientConfig>, ConnectError> {
-    let roots = roots(files.ca.as_deref())?;
+    let roots = root_certificates(files.ca.as_deref()).map_err(bad_file)?;
+    if roots.is_empty() {
+        let reason = "this system has no root certificates, so name a file that has them";
+        return Err(ConnectError::bad_setting("ca", "left out", reason));
+    }
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(|error| ConnectError::bad_setting("rediss", "TLS", error))?
         .with_root_certificates(roots);
-    let config = match &files.client_certificate {
-        None => builder.with_no_client_auth(),
-        Some((certificate, key)) => {
-            let chain = certificates("cert", certificate)?;
-            let wrong =
-                |error: &dyn Display| ConnectError::bad_setting("key", key.display(), error);
-            let secret = PrivateKeyDer::from_pem_file(key).map_err(|error| wrong(&error))?;
-            let config = builder.with_client_auth_cert(chain, secret);
-            config.map_err(|error| wrong(&error))?
-        }
+    let config = with_client_certificate(builder, files.client_certificate.as_ref());
+    config.map(Arc::new).map_err(bad_file)
+}
+
+fn bad_file(error: TlsFileError) -> ConnectError {
+    let setting = match error.file {
+        TlsFile::Roots => "ca",
+        TlsFile::Certificate => "cert",
+        TlsFile::Key => "key",
     };
-    Ok(Arc::new(config))
-}
-
-/// The trusted certificates: those in the file, or those that the system trusts.
-fn roots(file: Option<&Path>) -> Result<RootCertStore, ConnectError> {
-    let mut store = RootCertStore::empty();
-    if let Some(file) = file {
-        for certificate in certificates("ca", file)? {
-            let added = store.add(certificate);
-            added.map_err(|error| ConnectError::bad_setting("ca", file.display(), error))?;
-        }
-        return Ok(store);
-    }
-    store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    if store.is_empty() {
-        let reason = "this system trusts nobody, so a file must say whom to trust";
-        return Err(ConnectError::bad_setting("ca", "left out", reason));
-    }
-    Ok(store)
-}
-
-fn certificates(
-    setting: &'static str,
-    file: &Path,
-) -> Result<Vec<CertificateDer<'static>>, ConnectError> {
-    let wrong = |reason: &dyn Display| ConnectError::bad_setting(setting, file.display(), reason);
-    let bytes = fs::read(file).map_err(|error| wrong(&error))?;
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
-    let found = found.map_err(|error| wrong(&error))?;
-    if found.is_empty() {
-        return Err(wrong(&"there is no certificate in it"));
-    }
-    Ok(found)
+    ConnectError::bad_setting(setting, error.path.display(), error.reason)
 }
 
 /// Fragments of TLS errors, and what to do about them. The libraries report these errors only as

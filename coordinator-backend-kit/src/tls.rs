@@ -1,0 +1,82 @@
+//! Reads the PEM files of a TLS configuration for rustls.
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+
+use rustls::client::WantsClientCert;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
+
+/// The role of a file in a TLS configuration, so that a backend can name its own setting for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TlsFile {
+    /// The trusted root certificates.
+    Roots,
+    /// The client's certificate chain.
+    Certificate,
+    /// The client's private key.
+    Key,
+}
+
+/// A file cannot be read, or does not contain what it should.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot use `{}`: {reason}", path.display())]
+#[non_exhaustive]
+pub struct TlsFileError {
+    /// The role of the file.
+    pub file: TlsFile,
+    /// Where it was looked for.
+    pub path: PathBuf,
+    /// The problem.
+    pub reason: String,
+}
+
+impl TlsFile {
+    fn error(self, path: &Path, reason: impl Display) -> TlsFileError {
+        TlsFileError {
+            file: self,
+            path: path.to_owned(),
+            reason: reason.to_string(),
+        }
+    }
+}
+
+/// The trusted root certificates: those in the file, or else those of the system. The result is
+/// empty only if the system has none.
+pub fn root_certificates(path: Option<&Path>) -> Result<RootCertStore, TlsFileError> {
+    let mut store = RootCertStore::empty();
+    let Some(path) = path else {
+        store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        return Ok(store);
+    };
+    for certificate in certificates(TlsFile::Roots, path)? {
+        let added = store.add(certificate);
+        added.map_err(|error| TlsFile::Roots.error(path, error))?;
+    }
+    Ok(store)
+}
+
+/// Completes a configuration, with the files of a client certificate and its key if there are any.
+pub fn with_client_certificate(
+    builder: ConfigBuilder<ClientConfig, WantsClientCert>,
+    files: Option<&(PathBuf, PathBuf)>,
+) -> Result<ClientConfig, TlsFileError> {
+    let Some((certificate, key)) = files else {
+        return Ok(builder.with_no_client_auth());
+    };
+    let chain = certificates(TlsFile::Certificate, certificate)?;
+    let secret = PrivateKeyDer::from_pem_file(key);
+    let secret = secret.map_err(|error| TlsFile::Key.error(key, error))?;
+    let config = builder.with_client_auth_cert(chain, secret);
+    config.map_err(|error| TlsFile::Key.error(key, error))
+}
+
+fn certificates(file: TlsFile, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
+    let found = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
+    let found: Vec<_> = found.map_err(|error| file.error(path, error))?;
+    if found.is_empty() {
+        return Err(file.error(path, "there is no certificate in it"));
+    }
+    Ok(found)
+}
