@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::{
-    Acquisition, Backend, Claim, ClaimId, Instance, Key, LockBackend, MemberId, Release,
+    Acquisition, Backend, Claim, ClaimId, Group, Instance, Join, Key, LockBackend, MemberId,
+    Release,
 };
-use coordinator_postgres::PostgresConfig;
+use coordinator_postgres::{Leases, PostgresConfig};
 use coordinator_tests::servers::{Schema, fresh_schema};
 use tokio::time::{Instant, timeout};
 use tokio_postgres::Client;
@@ -16,6 +17,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 use crate::fixture::{client, connect};
 
 const TTL: Duration = Duration::from_secs(5);
+const OLD_INSTANCE: &str = "'00000000-0000-0000-0000-000000000007'";
 const SOON: Duration = Duration::from_secs(2);
 
 /// An old program that campaigns for `k`: the lock of its session is the lease.
@@ -38,6 +40,14 @@ impl OldProgram {
         let asked = format!("select ({}.{call})::text", self.schema);
         let row = self.session.query_one(&asked, &[]).await;
         row.expect("an answer").get(0)
+    }
+
+    /// One column of the rows that a function returns, as text.
+    async fn column(&self, column: &str, call: &str) -> Vec<String> {
+        let call = call.replace("$1", &lease_id());
+        let asked = format!("select ({column})::text from {}.{call}", self.schema);
+        let rows = self.session.query(&asked, &[]).await.expect("an answer");
+        rows.iter().map(|row| row.get(0)).collect()
     }
 
     /// Whether the server grants it the session lock, and the rows let it begin with this token.
@@ -70,7 +80,11 @@ impl OldProgram {
 
 /// The id of the lease with the key `k`, as all versions compute it.
 fn lease_id() -> String {
-    format!("'{:032x}'::uuid", xxh3_128(b"lock\0k"))
+    id_of("lock\0k")
+}
+
+fn id_of(name: &str) -> String {
+    format!("'{:032x}'::uuid", xxh3_128(name.as_bytes()))
 }
 
 /// The session lock that stands for it.
@@ -167,4 +181,79 @@ async fn the_lease_of_an_old_program_outlasts_a_crash() {
         panic!("it may trust still");
     };
     assert_eq!(holder.owner, MemberId::from("old"));
+}
+
+/// P21, in a schema that was created with `leases=row`, where old programs hold leases by rows too.
+#[tokio::test]
+async fn old_programs_with_leases_by_row_and_new_ones_exclude_each_other() {
+    let Some(schema) = fresh_schema() else { return };
+    let config = PostgresConfig::new(schema.url()).leases(Leases::Row);
+    let backend = connect(&schema, config.trust_empty_store(true)).await;
+    let locks: Arc<dyn LockBackend> = Backend::from(backend).locks.expect("locks");
+    let old = OldProgram::start(&schema).await;
+    let acquire = format!("row_acquire($1, 'k', 'old', {OLD_INSTANCE}, 1, 30000000, null)");
+
+    let first = claim(1);
+    let Ok(Acquisition::Granted(token)) = locks.acquire(&first).await else {
+        panic!("it is free");
+    };
+    assert_eq!(old.column("verdict", &acquire).await, ["held"]);
+    let released = locks.release(&first, token, None).await;
+    assert_eq!(released.expect("an answer"), Release::Released);
+
+    let granted = old.column("verdict || ' ' || token", &acquire).await;
+    let own = granted[0].strip_prefix("granted ").expect("it is free");
+    let own: i64 = own.parse().expect("a token");
+    assert!(own > i64::from(token));
+    let grant = format!("($1, 'k', 'old', {OLD_INSTANCE}, 1, {own}, 30000000)");
+    let raised = old.ask(&format!("row_raise{grant}")).await;
+    assert_eq!(raised.as_deref(), Some("raised"));
+    let renewed = old.column("renewed", &format!("row_renew{grant}")).await;
+    assert_eq!(renewed, ["true"]);
+    let held = locks.acquire(&claim(2)).await.expect("an answer");
+    assert!(
+        matches!(&held, Acquisition::HeldBy(holder) if holder.owner.as_str() == "old"),
+        "{held:?}"
+    );
+
+    let release = format!("row_release($1, {OLD_INSTANCE}, {own}, null)");
+    assert_eq!(old.ask(&release).await.as_deref(), Some("true"));
+    let Ok(Acquisition::Granted(later)) = locks.acquire(&claim(2)).await else {
+        panic!("it is free");
+    };
+    assert!(i64::from(later) > own, "tokens rise over both");
+}
+
+/// G3: new programs ask only for the changes of a group, so those that old programs make must be recorded too.
+#[tokio::test]
+async fn old_members_and_new_ones_see_each_other_come_and_go() {
+    let Some(schema) = fresh_schema() else { return };
+    let backend = connect(&schema, PostgresConfig::new(schema.url())).await;
+    let members = Backend::from(backend).members.expect("members");
+    let (group, ttl) = (Group::from("g"), Duration::from_secs(30));
+    let join = Join::new(group.clone(), "new".into(), Instance::from_random(1), ttl);
+    members.join(&join).await.expect("an answer");
+    let live = async || {
+        let snapshot = members.snapshot(&group).await.expect("an answer");
+        let names = snapshot.live().map(|member| member.id.to_string());
+        names.collect::<Vec<_>>()
+    };
+    assert_eq!(live().await, ["new"]);
+
+    let old = OldProgram::start(&schema).await;
+    let (group_id, member_id) = (id_of("group\0g"), id_of("member\0old"));
+    let join = format!(
+        "join_group({group_id}, 'g', {member_id}, 'old', {OLD_INSTANCE}, false, 30000000, null, '{{}}', null, 1, '{{}}', 1, null)"
+    );
+    let begun = old.column("begun", &join).await;
+    let mut seen = old
+        .column("name", &format!("snapshot({group_id}, 'g')"))
+        .await;
+    seen.sort();
+    assert_eq!(seen, ["new", "old"]);
+    assert_eq!(live().await, ["new", "old"]);
+
+    let leave = format!("leave_group({group_id}, {member_id}, {})", begun[0]);
+    assert_eq!(old.ask(&leave).await.as_deref(), Some("true"));
+    assert_eq!(live().await, ["new"]);
 }

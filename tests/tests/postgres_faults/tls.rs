@@ -9,6 +9,7 @@ use coordinator_node::Node;
 use coordinator_postgres::{ConnectError, PostgresBackend, PostgresConfig, Spill};
 use coordinator_tests::servers::{Postgres, Stop};
 use tokio::time::timeout;
+use tokio_postgres::NoTls;
 
 use crate::errors::refusal;
 use crate::kit::{Authority, LONG, Tested};
@@ -53,6 +54,27 @@ async fn works(url: &str) -> Tested {
         "{heard:?}"
     );
     node.shutdown().await?;
+    Ok(())
+}
+
+/// The other tests log in with MD5, which is faster. Most servers demand SCRAM.
+#[tokio::test]
+async fn scram_works_without_tls_and_with_channel_binding() -> Tested {
+    let authority = Authority::new("ours")?;
+    let Some(server) = server(authority.certify("server", &["localhost"])?).await? else {
+        return Ok(());
+    };
+    let (client, connection) = tokio_postgres::connect(&server.url(), NoTls).await?;
+    tokio::spawn(connection);
+    let role = "set password_encryption = 'scram-sha-256'; create role app login superuser password 'secret'";
+    client.batch_execute(role).await?;
+    for parameters in ["sslmode=disable", "sslmode=require&channel_binding=require"] {
+        let port = server.port();
+        works(&format!(
+            "postgres://app:secret@localhost:{port}/postgres?{parameters}"
+        ))
+        .await?;
+    }
     Ok(())
 }
 
