@@ -17,7 +17,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
         process::run(&mut cargo(["run", "--release", "--example", "demo"]))
     });
     steps.step("each package by itself", packages::verify);
-    steps.step("other platforms", || targets::run(&[]));
+    steps.step("other platforms", targets::run_for_release);
     steps.step("simulation", || sim::run(&["--minutes", "60"]));
     steps.step("mutants", || mutants::run(&[]));
     steps.step("soak on Postgres", || soak::run(&["--backend", "postgres"]));

@@ -25,6 +25,19 @@ const INSTALL: &str = "--install";
 /// How long the download of one standard library may take.
 const INSTALL_LIMIT: Duration = Duration::from_mins(2);
 
+/// Checks every platform. A missing standard library is a failure here, and not a skip.
+pub(crate) fn run_for_release() -> Result<(), Error> {
+    run(&[])?;
+    for target in TARGETS {
+        if !has_std(target)? {
+            return Err(Error::Unexpected(format!(
+                "`{target}` was not checked: run `cargo xtask check-targets {INSTALL}`"
+            )));
+        }
+    }
+    Ok(())
+}
+
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     let asked = arguments.iter().map(String::as_str);
     let asked: Vec<&str> = asked.filter(|argument| *argument != INSTALL).collect();

@@ -4,12 +4,13 @@
 //! the next program starts beside those last tests. Programs in virtual time cannot miss a deadline,
 //! so they run in a lane of their own, with the lowest priority.
 
+use std::env;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{self, Sender};
 use std::thread::{self, Scope};
 
 use super::tally::Tally;
-use super::{ALL, SHOW_OUTPUT, cores, prepare};
+use super::{ALL, SHOW_OUTPUT, THREADS_NAME, cores, prepare};
 use crate::artifacts::Artifact;
 use crate::background;
 use crate::error::Error;
@@ -28,14 +29,15 @@ const IN_VIRTUAL_TIME: [&str; 7] = [
 ];
 /// A test of those programs has this in its name if it needs the real clock.
 const IN_REAL_TIME: &str = "in_real_time";
-/// No program starts beside this one: a process that waits for the processor while it holds the file
-/// stalls its whole fleet.
+/// This program runs last and alone in its lane: a process that waits for the processor while it holds
+/// the file stalls its whole fleet.
 const LAST: &str = "sqlite_faults";
 
 /// The next program of a lane starts when no more than so many of its tests are left.
 const TAIL: usize = 4;
-/// What the harness says of a test that may hang. It is shown at once.
-const SLOW: &str = "has been running for over";
+/// The harness's words for a test that may hang, or has failed. They are shown at once, because the
+/// program may never end.
+const URGENT: [&str; 2] = ["has been running for over", "... FAILED"];
 
 struct Job {
     name: String,
@@ -101,8 +103,11 @@ fn lanes(programs: &[Artifact]) -> [Vec<Job>; 2] {
         let plain = Command::new(&program.executable);
         if IN_VIRTUAL_TIME.contains(&program.name.as_str()) {
             let mut idle = background::idle(&program.executable);
-            // They never wait, so more threads than cores would only make each test slower.
-            idle.arg(format!("--test-threads={}", cores()));
+            // They never wait, so more threads would only make each test slower. With a single
+            // thread the harness would not report a hang.
+            if env::var_os(THREADS_NAME).is_none() {
+                idle.arg(format!("--test-threads={}", cores().max(2)));
+            }
             virtual_.push(job(program, idle, &["--skip", IN_REAL_TIME]));
             real.push(job(program, plain, &[IN_REAL_TIME]));
         } else if program.name == LAST {
@@ -132,7 +137,8 @@ fn run_lane<'scope>(scope: &'scope Scope<'scope, '_>, jobs: Vec<Job>, reports: &
     let mut left: Vec<Option<usize>> = Vec::new();
     let (progress, changes) = mpsc::channel();
     for (index, job) in jobs.into_iter().enumerate() {
-        while !has_room(&left) {
+        let tail = if job.name.ends_with(LAST) { 0 } else { TAIL };
+        while !has_room(&left, tail) {
             let Ok((index, count)) = changes.recv() else {
                 return;
             };
@@ -149,9 +155,9 @@ fn run_lane<'scope>(scope: &'scope Scope<'scope, '_>, jobs: Vec<Job>, reports: &
     }
 }
 
-fn has_room(left: &[Option<usize>]) -> bool {
+fn has_room(left: &[Option<usize>], tail: usize) -> bool {
     let all: Option<usize> = left.iter().copied().sum();
-    all.is_some_and(|all| all <= TAIL)
+    all.is_some_and(|all| all <= tail)
 }
 
 fn run_job(Job { name, mut command }: Job, reports: &Sender<Report>, tell_left: impl Fn(usize)) {
@@ -161,8 +167,8 @@ fn run_job(Job { name, mut command }: Job, reports: &Sender<Report>, tell_left: 
     let is_counted = !command.get_args().any(|argument| argument == "--doc");
     let (mut lines, mut left) = (Vec::new(), None);
     let status = process::read_lines(&mut command, |line| {
-        if line.contains(SLOW) {
-            return report(Report::Line(format!("{name}: {line}")));
+        if URGENT.iter().any(|words| line.contains(words)) {
+            report(Report::Line(format!("{name}: {line}")));
         }
         left = tests_left(left, line);
         if let Some(left) = left.filter(|_| is_counted) {
@@ -218,10 +224,10 @@ mod tests {
 
     #[test]
     fn the_next_program_waits_for_the_tail_of_all_others() {
-        assert!(has_room(&[]));
-        assert!(has_room(&[Some(0), Some(1), Some(TAIL - 1)]));
-        assert!(!has_room(&[Some(1), Some(TAIL)]));
-        assert!(!has_room(&[Some(0), None]));
+        assert!(has_room(&[], TAIL));
+        assert!(has_room(&[Some(0), Some(1), Some(TAIL - 1)], TAIL));
+        assert!(!has_room(&[Some(1), Some(TAIL)], TAIL));
+        assert!(!has_room(&[Some(0), None], TAIL));
     }
 
     #[test]
