@@ -1,4 +1,4 @@
-//! Those who listen on channels.
+//! A registry of listeners by channel.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};

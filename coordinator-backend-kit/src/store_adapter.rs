@@ -20,7 +20,7 @@ use crate::request_error::RequestError;
 pub trait StoreInfo: Send + Sync + 'static {
     /// Identifies the store and the namespace.
     fn id(&self) -> StoreId;
-    /// What the store guarantees, as far as it is known.
+    /// The store's guarantees, as far as they are known.
     fn guarantees(&self) -> Guarantees;
     /// The longest TTL that the namespace allows.
     fn max_ttl(&self) -> Duration;

@@ -225,11 +225,14 @@ impl Document {
         require(self.planner.get() < NUMBER_LIMIT, "planner's token")?;
         require(self.epoch.get() < NUMBER_LIMIT, "epoch")?;
         require(self.members.len() <= MAX_MEMBERS, "number of members")?;
-        require(all_differ(self.members.iter()), "a life is listed twice")?;
+        require(
+            all_differ(self.members.iter()),
+            "an incarnation is listed twice",
+        )?;
         let sound = |life: &MemberLife| life.0.check().is_ok() && life.1.get() < NUMBER_LIMIT;
         require(
             self.members.iter().all(sound),
-            "a life has an impossible name or incarnation",
+            "a member has an impossible name or incarnation",
         )?;
         let known = |index: MemberIndex| usize::from(index) < self.members.len();
         for slot in &self.slots {

@@ -131,7 +131,7 @@ pub struct LockCapabilities {
     /// Waiters get the lease in the order in which they began to wait.
     pub fair: bool,
     /// An [`LockBackend::alarm`] means that the store may have taken this live process for dead,
-    /// and may have granted the lease to another. The holder then stops to act until a renewal
+    /// and may have granted the lease to another. The holder then stops acting until a renewal
     /// succeeds that was sent later. Without this flag, an alarm only brings the next renewal
     /// forward.
     pub pauses: bool,

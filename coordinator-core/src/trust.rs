@@ -1,7 +1,7 @@
 //! When a holder must stop: `ttl − margin` after it sent its request. That span is its trust window.
 //!
 //! A lease ends on two clocks. On the store's clock it ends a ttl after the grant. The holder stops
-//! to trust it earlier by a margin, and counts from before it sent the request. So trust ends
+//! trusting it earlier by a margin, and counts from before it sent the request. So trust ends
 //! first, however long the request and the reply took. The machines compute the end of the window
 //! here, and every guard compares it with the clock at each use.
 
@@ -49,7 +49,7 @@ pub enum BadTtl {
     },
 }
 
-/// The TTL of a lease, and the margin by which its holder stops to trust it earlier.
+/// The TTL of a lease, and the margin by which its holder stops trusting it earlier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct LeaseTiming {
     ttl: Duration,
@@ -68,7 +68,7 @@ impl LeaseTiming {
 
     /// Trust in leases of `ttl` that ends `margin` before them.
     ///
-    /// The margin covers three things: two clocks that differ in rate by 2ρ, forward steps of the
+    /// The margin covers three things: two clocks that each drift by up to ρ = 0.001, forward steps of the
     /// store's clock, and the delay with which a process acts on its own deadline. The part that is
     /// left for the last two, `s = margin − 2ρ·ttl`, must be at least 10 ms.
     pub fn with_margin(ttl: Duration, margin: Duration) -> Result<Self, BadTtl> {

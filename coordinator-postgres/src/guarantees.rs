@@ -36,7 +36,7 @@ pub(crate) async fn probe(session: &Session) -> Result<Settings, ConnectError> {
     })
 }
 
-/// What a server with these settings guarantees.
+/// The guarantees of a server with these settings.
 pub(crate) fn of(settings: &Settings) -> Guarantees {
     let found = "Postgres keeps rows until they are deleted";
     let guarantees = Guarantees::unknown().given(Guarantee::NeverEvicts, found);

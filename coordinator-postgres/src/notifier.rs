@@ -152,6 +152,8 @@ impl Notifier {
         self.set_connected(true, ListenerEvent::Connected);
     }
 
+    /// The session has ended. The bus reports that to its feeds, and subscribers get a gap when it
+    /// is back. Waiters sleep on until [`connected`](Self::connected).
     pub(crate) fn disconnected(&self) {
         self.set_connected(false, ListenerEvent::Disconnected);
     }

@@ -1,4 +1,4 @@
-//! What a backend says of its store.
+//! The guarantees and the identity that the backend reports.
 
 use std::time::Duration;
 

@@ -289,7 +289,7 @@ pub(crate) fn check_signs(url: &str) -> Result<(), ConnectError> {
     }
     let (_, hosts) = place.rsplit_once('@').unwrap_or(("", place));
     let (hosts, _) = hosts.split_once('/').unwrap_or((hosts, ""));
-    // What cannot be decoded is rejected later.
+    // Text that cannot be decoded is rejected later.
     let hosts = percent_decoded(hosts).unwrap_or_default();
     if is_connection_string || !hosts.chars().all(is_allowed_in_hosts) {
         return Err(bad(

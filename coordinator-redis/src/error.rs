@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use coordinator_core::BoxError;
+use coordinator_core::{BoxError, with_causes};
 
 /// Why no connection to the store could be made. Messages contain no password.
 #[derive(Debug, thiserror::Error)]
@@ -268,4 +268,17 @@ impl ConnectError {
             | Self::Evicts { .. } => false,
         }
     }
+}
+
+/// The error to report for several failed attempts: the first one if none of them is transient,
+/// otherwise all of them.
+pub(crate) fn combined_error(
+    mut errors: Vec<ConnectError>,
+    all: impl FnOnce(String) -> ConnectError,
+) -> ConnectError {
+    if !errors.iter().any(ConnectError::is_transient) && !errors.is_empty() {
+        return errors.swap_remove(0);
+    }
+    let texts: Vec<String> = errors.iter().map(|error| with_causes(error)).collect();
+    all(texts.join("; "))
 }

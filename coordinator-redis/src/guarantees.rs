@@ -266,7 +266,7 @@ pub(crate) fn refusal(
     })
 }
 
-/// What a server with these settings guarantees.
+/// The guarantees of a server with these settings.
 pub(crate) fn of(settings: &Settings) -> Guarantees {
     let found = report(Guarantees::unknown(), Guarantee::NeverEvicts, settings);
     let found = report(found, Guarantee::SurvivesCrash, settings);

@@ -29,7 +29,7 @@ pub(super) trait Kind: Codec + Default + Clone + PartialEq + Send + 'static {
     fn inherit(&mut self, _identity: Identity) {}
 }
 
-/// What a request is judged by, besides its record.
+/// The inputs for a request, besides its record.
 #[derive(Clone, Copy)]
 pub(super) struct Attempt {
     pub(super) context: RequestContext,

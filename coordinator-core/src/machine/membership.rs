@@ -289,7 +289,7 @@ impl Membership {
     /// Checks the invariants. For tests, after each step.
     pub fn check(&self, now: Moment) -> Result<(), &'static str> {
         match &self.phase {
-            Phase::In(inside) if now >= inside.until => Err("a life outlives its trust"),
+            Phase::In(inside) if now >= inside.until => Err("an incarnation outlives its trust"),
             Phase::In(inside) if inside.until.since(now) > self.trust.window() => {
                 Err("trust is longer than its window")
             }

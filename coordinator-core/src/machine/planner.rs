@@ -10,6 +10,8 @@
 
 mod dense;
 mod fixed;
+mod next_deadline;
+mod proposal;
 mod term;
 mod view;
 

@@ -276,7 +276,7 @@ impl ShardRunner {
         }
         for (&(shard, token), run) in &self.runs {
             if *run == RunState::Running && !self.assigned.grants(shard, token) {
-                return Err("a shard runs that is not this life's");
+                return Err("a shard runs that is not this incarnation's");
             }
             let acked = self.reported.seen == self.seen && !self.reported.draining.contains(&shard);
             if self.life.is_some() && self.assigned.revokes(shard, token) && acked {

@@ -259,7 +259,10 @@ impl<R: Rng> Vote<R> {
         state.check(&self.config.trust)?;
         let own = self.own_id(state.term);
         if state.term != self.term {
-            return Err(format!("reigns in {}, and is in {}", state.term, self.term));
+            return Err(format!(
+                "leads in term {}, and is in {}",
+                state.term, self.term
+            ));
         }
         // The leader's own ack is as binding as any other.
         match (state.trusted_until, self.promise) {

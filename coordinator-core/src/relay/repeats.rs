@@ -7,7 +7,7 @@ use crate::bus::{Frame, FrameKind};
 use crate::numbers::Instance;
 use crate::topic::Topic;
 
-/// So many streams are remembered, and as many of those that were heard before them.
+/// The number of recent streams that are remembered. The same number of older ones is kept, too.
 const STREAMS: usize = 4_096;
 
 type Stream = (Instance, u64, Topic);

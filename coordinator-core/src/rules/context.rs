@@ -1,4 +1,4 @@
-//! What a store judges a request by, and why it may refuse one.
+//! The inputs of a store's rules, and its reasons for a refusal.
 
 use std::time::Duration;
 

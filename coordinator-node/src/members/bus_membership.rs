@@ -209,9 +209,9 @@ impl BusMembership {
 
     fn dispatch(&mut self, event: Event) {
         let now = self.shared.context.now();
-        trace!(member = %self.shared.context.member_id, ?event, "hearing event");
+        trace!(member = %self.shared.context.member_id, ?event, "failure detector event");
         for action in self.machine.step(now, event) {
-            trace!(member = %self.shared.context.member_id, ?action, "hearing action");
+            trace!(member = %self.shared.context.member_id, ?action, "failure detector action");
             self.perform(action);
         }
     }

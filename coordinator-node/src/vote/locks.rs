@@ -85,7 +85,7 @@ impl Votes {
         let mut current = self.current.lock();
         // When a term is over, another claim may take the next one.
         let over = |(_, token): &mut (_, FencingToken)| {
-            view.standing != (VoterStatus::Reigning { term: token.get() })
+            view.status != (VoterStatus::Reigning { term: token.get() })
         };
         current.active.take_if(over);
         current.active
@@ -146,7 +146,7 @@ impl LockBackend for Votes {
     async fn acquire(&self, claim: &Claim) -> Result<Acquisition, LockError> {
         self.check(claim)?;
         let view = self.voter.view().borrow().clone();
-        match (&view.standing, self.current_claim(&view)) {
+        match (&view.status, self.current_claim(&view)) {
             (VoterStatus::Observing, _) => {
                 let error = format!("`{}` is none of its voters", self.context.member_id);
                 Err(LockError::rejected("acquire", &claim.key, error))
@@ -217,7 +217,7 @@ impl LockBackend for Votes {
 
     async fn wait_turn(&self, claim: &Claim) -> Result<(), LockError> {
         let won = |view: &ElectionView| {
-            matches!(view.standing, VoterStatus::Reigning { .. })
+            matches!(view.status, VoterStatus::Reigning { .. })
                 && self.current_claim(view).is_none()
         };
         let mut view = self.voter.view();

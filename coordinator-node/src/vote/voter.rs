@@ -30,7 +30,7 @@ const REQUESTS: usize = 64;
 /// The state of the election, as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ElectionView {
-    pub(super) standing: VoterStatus,
+    pub(super) status: VoterStatus,
     pub(super) leader: Option<Leader>,
 }
 
@@ -215,7 +215,7 @@ impl Driver {
         let at = read_clocks(context);
         let machine = Vote::new(config, at, context.fork_random());
         let view = ElectionView {
-            standing: machine.status(at),
+            status: machine.status(at),
             leader: None,
         };
         let (group, name) = (&context.group, &vote.name);
@@ -372,7 +372,7 @@ impl Driver {
             self.perform(action);
         }
         self.view.send_if_different(ElectionView {
-            standing: self.machine.status(at),
+            status: self.machine.status(at),
             leader: self.machine.leader(at.now).cloned(),
         });
     }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use coordinator_backend_kit::NotificationWaiter;
 use coordinator_core::{Feed, FeedEvent, Topic, async_trait};
 use tokio::task::JoinHandle;
-use uuid::Uuid;
 
 use super::log::{self, Log, LogFeed, ReadState};
 use super::{LiveFeed, PostgresBus};
@@ -33,7 +32,7 @@ struct BestEffortFeed {
 pub(super) async fn open(bus: &PostgresBus, topics: &[Topic]) -> Result<Box<dyn Feed>, StoreError> {
     // Subscribe before checking for a log, so that no message is missed between.
     let mut notifications = LogFeed::subscribe(&bus.connections, topics);
-    let first_use = first_use_subject();
+    let first_use = log::first_use_subject();
     notifications.push(bus.connections.listen(NotificationKind::Log, first_use));
     let (live, state, is_used) = bus.open_live_feed(topics).await?;
     if is_used {
@@ -47,11 +46,6 @@ pub(super) async fn open(bus: &PostgresBus, topics: &[Topic]) -> Result<Box<dyn 
         log: bus.log.clone(),
         with_log: None,
     }))
-}
-
-/// The subject of the notification that the first process stores messages.
-pub(super) fn first_use_subject() -> String {
-    Uuid::nil().simple().to_string()
 }
 
 #[async_trait]

@@ -4,6 +4,7 @@ mod batch;
 mod cursor;
 mod feed;
 mod position;
+mod read_state;
 mod reads;
 mod statements;
 
@@ -13,6 +14,7 @@ use std::time::Duration;
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{Start, Topic};
 use tokio_postgres::Row;
+use uuid::Uuid;
 
 use crate::config::Cursors;
 use crate::connections::Connections;
@@ -21,9 +23,15 @@ use crate::notifier::NotificationKind;
 use crate::pool::Pool;
 use crate::store_error::{StoreError, milliseconds, unsigned};
 use cursor::LogIdentity;
-pub(super) use feed::{LogFeed, ReadState};
+pub(super) use feed::LogFeed;
 use position::{LogPosition, LogTopics};
+pub(super) use read_state::ReadState;
 use reads::ReadCache;
+
+/// The subject of the notification that the first process stores messages.
+pub(super) fn first_use_subject() -> String {
+    Uuid::nil().simple().to_string()
+}
 
 /// Whether anybody stores messages. Programs of an older version record this only some time after
 /// their first message.
@@ -116,7 +124,7 @@ pub(super) async fn record_use(connections: &Connections) -> Result<(), ConnectE
             insert into {{schema}}.log_kept (retention, counted) values ($1, $2) on conflict do nothing returning 1
         ) select null::bigint, pg_catalog.pg_notify({{schema}}.channel(), '{}')::text from noted
         union all select k.retention, null from {{schema}}.log_kept as k where k.retention <> $1",
-        NotificationKind::Log.payload(&super::best_effort::first_use_subject())
+        NotificationKind::Log.payload(&first_use_subject())
     );
     let noted = connections.call(&note, &[&retention, &uses_counter]).await;
     let rows = noted.map_err(|error| ConnectError::Failed {

@@ -89,7 +89,7 @@ async fn watch_next(
         }
     };
     let Some(next) = next else {
-        // Whoever marked the last other process dead may have failed before it ended its members.
+        // The process that marked the last other one dead may have failed before it ended its members.
         let all_ended = connections.call_row(END_DEAD_MEMBERS, &[]).await?;
         let all_ended: bool = all_ended.try_get(0)?;
         let pause = if all_ended {

@@ -221,7 +221,7 @@ impl Target {
     }
 }
 
-/// What several hosts have said is told in one error. One that refuses us outweighs one that is silent: waiting does not help.
+/// Combines the errors of several hosts. A refusal outranks a timeout, because a retry does not help.
 fn worse_of(before: ConnectError, error: ConnectError) -> ConnectError {
     match (before, error) {
         (

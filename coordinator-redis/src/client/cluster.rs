@@ -20,14 +20,13 @@ use futures_util::future::{join_all, try_join_all};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::primary::combined_error;
 use super::refresher::Refresher;
 use super::subscription_router::{self, ChannelRoutes};
 use super::{
     Answers, Client, ClientFactory, Listener, PubSubMode, PubSubModeReceiver, ServerReply,
 };
 use crate::endpoint::{Endpoint, Host};
-use crate::error::ConnectError;
+use crate::error::{ConnectError, combined_error};
 use crate::reply::Value;
 use crate::script::Script;
 use crate::store_error::{Redirect, StoreError};

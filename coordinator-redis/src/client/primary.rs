@@ -8,7 +8,6 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use coordinator_backend_kit::Mutex;
-use coordinator_core::with_causes;
 use tokio::sync::watch;
 
 use super::refresher::Refresher;
@@ -19,7 +18,7 @@ use super::{
     is_replica,
 };
 use crate::endpoint::{Endpoint, Host, Topology};
-use crate::error::ConnectError;
+use crate::error::{ConnectError, combined_error};
 use crate::reply::Value;
 use crate::script::Script;
 use crate::store_error::StoreError;
@@ -206,19 +205,6 @@ async fn role(client: &dyn Client) -> Role {
         Ok(Ok(_)) => Role::Primary,
         Ok(Err(_)) | Err(_) => Role::Unknown,
     }
-}
-
-/// The error to report for several failed attempts: the first one if none of them is transient,
-/// otherwise all of them.
-pub(super) fn combined_error(
-    mut errors: Vec<ConnectError>,
-    all: impl FnOnce(String) -> ConnectError,
-) -> ConnectError {
-    if !errors.iter().any(ConnectError::is_transient) && !errors.is_empty() {
-        return errors.swap_remove(0);
-    }
-    let texts: Vec<String> = errors.iter().map(|error| with_causes(error)).collect();
-    all(texts.join("; "))
 }
 
 #[async_trait]

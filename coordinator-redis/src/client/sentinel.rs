@@ -7,10 +7,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use super::primary::combined_error;
 use super::{Client, ClientFactory, ServerKind};
 use crate::endpoint::Host;
-use crate::error::ConnectError;
+use crate::error::{ConnectError, combined_error};
 use crate::reply::{Value, part};
 use crate::store_error::StoreError;
 

@@ -3,8 +3,7 @@
 //! Messages arrive within the unit in which they were sent, in rounds: all messages of a round
 //! arrive before the responses to them, and each member receives its own in any order. The fault
 //! budget covers lost, duplicated and late messages, cut links, crashes, sleeping through
-//! deadlines, clocks that jump ahead, and resignations. Members draw different random values and,
-//! as often as the budget allows, an equal one.
+//! deadlines, clocks that jump ahead, and resignations. Members draw different random values.
 //!
 //! Always: no two members trust at once (ONE-LEADER), and each leader's term is higher than those of
 //! all before (TOKENS-RISE). Eventually: somebody leads.

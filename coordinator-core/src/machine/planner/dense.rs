@@ -1,6 +1,7 @@
 //! Plans for the dense layout: one part per member, divided anew as a whole (S11).
 
-use super::term::{NextDeadline, PlannedMembers, Proposal};
+use super::next_deadline::NextDeadline;
+use super::proposal::{PlannedMembers, Proposal};
 use super::view::{Availability, OwnerStatus, Participant, PlanningView};
 use super::{Handoff, Summary};
 use crate::document::{Document, Layout, MEMBER_FORMAT, MemberIndex, MemberLife, Slot};

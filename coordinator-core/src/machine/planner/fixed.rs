@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Summary;
-use super::term::Proposal;
+use super::proposal::Proposal;
 use super::view::{Availability, OwnerStatus, Participant, PlanningView};
 use crate::document::{Document, Layout, MemberIndex, MemberLife, Slot};
 use crate::numbers::{Epoch, FencingToken, ShardId};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::term::NextDeadline;
+use super::next_deadline::NextDeadline;
 use super::{MIN_REFRESH_INTERVAL, PlannerConfig};
 use crate::document::{DOCUMENT_FORMAT, Document, MemberIndex, MemberLife, Slot};
 use crate::member::{EndReason, KeyspaceReport, Member, MemberState, Snapshot};

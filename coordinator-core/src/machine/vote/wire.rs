@@ -208,7 +208,7 @@ fn number(reader: &mut Reader<'_>, field: &'static str) -> Result<u64, WireError
 
 fn leader_id(reader: &mut Reader<'_>) -> Result<LeaderId, WireError> {
     Ok(LeaderId {
-        instance: reader.instance("released reign")?,
+        instance: reader.instance("released leader")?,
         term: number(reader, "released term")?,
     })
 }

@@ -9,14 +9,15 @@ use std::time::Duration;
 
 use coordinator_backend_kit::NotificationWaiter;
 use coordinator_core::relay::Repeats;
-use coordinator_core::{Cursor, Feed, FeedEvent, Gap, GapCause, Topic, async_trait};
+use coordinator_core::{Feed, FeedEvent, Gap, GapCause, Topic, async_trait};
 use futures_util::future::select_all;
 use tokio::time::sleep_until;
 
 use super::Log;
 use super::batch::{Floor, LogBatch, LogRow};
-use super::cursor::{self, LogIdentity};
-use super::position::{LogPosition, LogTopics, Snapshot};
+use super::cursor::LogIdentity;
+use super::position::LogPosition;
+use super::read_state::ReadState;
 use super::reads::PendingRead;
 use super::statements::{MAX_BYTES, MAX_ROWS};
 use crate::bus::LiveFeed;
@@ -31,52 +32,6 @@ const REWIND_MS: i64 = 60_000;
 
 /// How often the log is polled even without notifications (U13).
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The state of a reader: its topics and its position.
-#[derive(Debug, Clone)]
-pub(in crate::bus) struct ReadState {
-    pub(super) log_topics: Arc<LogTopics>,
-    pub(super) position: LogPosition,
-    /// The log of the position. `None`: any.
-    pub(super) identity: Option<LogIdentity>,
-    /// When the row at the position was stored, in milliseconds of the server's clock.
-    pub(super) at: i64,
-    /// The transactions that were committed before the subscription. Their messages are skipped.
-    pub(super) already_committed: Option<Snapshot>,
-}
-
-impl ReadState {
-    /// Starts after everything that the snapshot shows. `at`: the server's time of the snapshot.
-    pub(super) fn after_snapshot(
-        topics: &[Topic],
-        snapshot: &str,
-        at: i64,
-        identity: LogIdentity,
-    ) -> Self {
-        let already_committed = Snapshot::parse(snapshot);
-        Self {
-            log_topics: LogTopics::new(topics),
-            position: LogPosition::Watermark {
-                xid: already_committed.xmin().saturating_sub(1),
-                id: i64::MAX,
-            },
-            identity: Some(identity),
-            at,
-            already_committed: Some(already_committed),
-        }
-    }
-
-    /// Whether this transaction was committed before the subscription.
-    fn skips(&self, xid: u64) -> bool {
-        let snapshot = self.already_committed.as_ref();
-        snapshot.is_some_and(|snapshot| snapshot.shows(xid))
-    }
-
-    fn cursor(&self, position: &LogPosition) -> Cursor {
-        let identity = self.identity.unwrap_or(LogIdentity(0));
-        cursor::write(identity, self.at, position, &self.log_topics)
-    }
-}
 
 /// A subscription to the log.
 pub(in crate::bus) struct LogFeed {

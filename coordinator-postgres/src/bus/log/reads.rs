@@ -8,8 +8,8 @@ use tokio::sync::watch;
 use super::Log;
 use super::batch::LogBatch;
 use super::cursor::LogIdentity;
-use super::feed::ReadState;
 use super::position::{LogPosition, LogTopics};
+use super::read_state::ReadState;
 use crate::store_error::StoreError;
 
 /// The number and the size of the batches that are cached for slower subscribers.

@@ -1,0 +1,17 @@
+//! The time at which a plan must be looked at again.
+
+use crate::time::Moment;
+
+/// The earliest of several moments.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct NextDeadline(pub(super) Option<Moment>);
+
+impl NextDeadline {
+    pub(super) fn at(&mut self, moment: Moment) {
+        self.0 = Some(self.0.map_or(moment, |earlier| earlier.min(moment)));
+    }
+
+    pub(super) fn at_any(&mut self, moment: Option<Moment>) {
+        self.0 = self.0.into_iter().chain(moment).min();
+    }
+}
