@@ -66,11 +66,10 @@ pub(crate) async fn measure(
 pub(crate) async fn fill(
     effort: Effort,
     url: String,
-    ttl: Duration,
     connect: impl AsyncFn(String) -> anyhow::Result<Backend>,
 ) -> anyhow::Result<Vec<Figure>> {
     let most = if effort.is_quick { 200 } else { MAX_MEMBERS };
-    let mut crowd = Crowd::gather(&url, connect, ttl).await?;
+    let mut crowd = Crowd::gather(&url, connect, DEFAULT_TTL * 3).await?;
     let began = Instant::now();
     crowd.grow(most - 1).await?;
     let settled = began.elapsed();

@@ -13,8 +13,6 @@ mod raw_lock;
 mod shards;
 mod throughput;
 
-use std::time::Duration;
-
 use anyhow::Context;
 use coordinator_node::{Backend, Node};
 use coordinator_postgres::{PostgresBackend, PostgresConfig, Spill};
@@ -30,9 +28,6 @@ const SETTINGS: &[(&str, &str)] = &[
     ("max_connections", "600"),
     ("shared_preload_libraries", "pg_stat_statements"),
 ];
-
-/// With a shorter one, the heartbeats of the largest group need more than two cores.
-const FULL_TTL: Duration = Duration::from_secs(90);
 
 /// What all measurements need.
 pub(crate) struct Bench {
@@ -109,13 +104,6 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
     }),
     ("members", |bench| {
         Box::pin(crowd::measure(bench.effort, bench.url(), backend_at))
-    }),
-    ("members/full", |bench| {
-        let connect = async |url| {
-            let config = PostgresConfig::new(url).schema("full").max_ttl(FULL_TTL);
-            Ok(Backend::from(PostgresBackend::connect(config).await?))
-        };
-        Box::pin(crowd::fill(bench.effort, bench.url(), FULL_TTL, connect))
     }),
     ("idle", |bench| Box::pin(idle::measure(bench))),
 ];

@@ -81,8 +81,7 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
         Box::pin(crowd::measure(bench.effort, bench.url(), backend_at))
     }),
     ("members/full", |bench| {
-        let ttl = std::time::Duration::from_secs(30);
-        Box::pin(crowd::fill(bench.effort, bench.url(), ttl, backend_at))
+        Box::pin(crowd::fill(bench.effort, bench.url(), backend_at))
     }),
     ("idle/vote", |bench| Box::pin(idle::by_vote(bench))),
     ("idle/lease", |bench| Box::pin(idle::by_lease(bench))),

@@ -12,7 +12,7 @@ use crate::figure::{Figure, table};
 use crate::{postgres, redis, sqlite};
 
 /// No group of figures takes longer: one that hangs is a failure, not a wait.
-const LIMIT: Duration = Duration::from_mins(15);
+const LIMIT: Duration = Duration::from_mins(4);
 
 /// Measures a backend beside what can be written by hand.
 #[derive(Debug, Parser)]

@@ -25,9 +25,11 @@ const TTLS: [Duration; 3] = [
 ];
 const LATE: f64 = 0.050;
 
-/// Who waits for the leader's place. Each process is to be watched by another as well, by waiting for its lock.
+/// Counts the candidates in the queue. On a direct path each process must also be watched by another, which waits for its lock.
+/// Behind a proxy there are no such locks.
 const WAITING: &str = "SELECT least((SELECT count(*) FROM {schema}.lease_waiter WHERE called_at IS NULL AND until > clock_timestamp()), \
-    (SELECT count(*) - 1 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted))";
+    (SELECT count(*) - 1 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted \
+        HAVING EXISTS (SELECT FROM {schema}.process WHERE lock IS NOT NULL)))";
 
 /// The queue of a schema's leases.
 struct Waiters {
