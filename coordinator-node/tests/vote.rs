@@ -284,7 +284,7 @@ async fn a_node_that_votes_shuts_down_in_bounded_time() {
     ended.expect("a shutdown is no error");
 }
 
-/// One lease machine drives both campaigns, and the one that asked first leads.
+/// Both campaigns share the node's one voter, and the one that asked first leads.
 #[tokio::test(start_paused = true)]
 async fn two_campaigns_of_one_node_take_turns() {
     let store = MemoryStore::new();
