@@ -1,7 +1,7 @@
 //! `cargo xtask ci`: all that must pass before a change lands.
 //!
 //! Many tests wait, for leases that end. What only computes runs beside them, with the lowest priority.
-//! Only the simulation and the models are optimised: all else uses the build of the tests.
+//! Only the simulation and the models have a release build: all else uses the build of the tests.
 
 use std::env;
 use std::process::{Command, Stdio};

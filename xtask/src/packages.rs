@@ -167,8 +167,8 @@ fn unpack(name: &str, outside: &Path) -> Result<String, Error> {
     ))
 }
 
-/// Builds a crate with the workspace's versions and profile, so that most dependencies are built
-/// already.
+/// Builds a crate with the workspace's versions and target directory, so that dependencies with the
+/// same features and settings are built already.
 fn build(project: &Path, arguments: &[String]) -> Result<Vec<Artifact>, Error> {
     let copied = fs::copy(
         process::root().join("Cargo.lock"),

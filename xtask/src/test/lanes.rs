@@ -1,4 +1,4 @@
-//! Runs all test programs so that the processor is never idle, and never overloaded.
+//! Overlaps the test programs. `cargo-nextest` could do that, but a Rust toolchain must be enough.
 //!
 //! Cargo runs one program at a time, and most programs end with a few tests that only wait. Here
 //! the next program starts beside those last tests. Programs in virtual time cannot miss a deadline,
