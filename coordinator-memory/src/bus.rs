@@ -6,20 +6,20 @@ use std::sync::{Arc, Weak};
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{Frame, MemberId, Topic};
-use tokio::time::Instant;
 
-use crate::feed_queue::{Arrival, FeedId, FeedQueue, FrameSlice, Limits, payload_bytes};
+use crate::feed_queue::{FeedQueue, Limits};
 use crate::link_state::LinkState;
 use crate::process::PauseSwitch;
+
+/// Identifies one subscription.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct FeedId(u64);
 
 /// The subscriptions of all members.
 #[derive(Debug)]
 pub(crate) struct Bus {
     limits: Limits,
     routes: Mutex<Routes>,
-    /// Whether a test has ever set a fault of the bus. Until then frames are delivered on a faster
-    /// path.
-    has_faults: AtomicBool,
     /// Whether the server is stopped.
     stopped: AtomicBool,
 }
@@ -27,13 +27,14 @@ pub(crate) struct Bus {
 #[derive(Debug, Default)]
 struct Routes {
     feeds: BTreeMap<FeedId, Subscriber>,
-    topics: BTreeMap<Topic, Vec<(FeedId, Arc<FeedQueue>)>>,
+    topics: BTreeMap<Topic, BTreeSet<FeedId>>,
     subscriptions: u64,
     partitions: Vec<(BTreeSet<MemberId>, BTreeSet<MemberId>)>,
 }
 
 #[derive(Debug)]
 struct Subscriber {
+    topics: BTreeSet<Topic>,
     queue: Arc<FeedQueue>,
     link: Arc<LinkState>,
     process: Weak<PauseSwitch>,
@@ -44,14 +45,8 @@ impl Bus {
         Self {
             limits,
             routes: Mutex::default(),
-            has_faults: AtomicBool::new(false),
             stopped: AtomicBool::new(false),
         }
-    }
-
-    /// From now on the faults of both links are checked for every frame.
-    pub(crate) fn enable_faults(&self) {
-        self.has_faults.store(true, Ordering::Release);
     }
 
     pub(crate) fn is_stopped(&self) -> bool {
@@ -71,14 +66,13 @@ impl Bus {
             if process.is_none_or(|process| process.is_crashed()) {
                 subscriber.queue.close();
             } else {
-                let connected = running && subscriber.link.passes_bus();
+                let connected = running && !subscriber.link.faults().cut_bus;
                 subscriber.queue.set_connected(connected);
             }
         }
     }
 
     pub(crate) fn partition(&self, one: BTreeSet<MemberId>, other: BTreeSet<MemberId>) {
-        self.enable_faults();
         self.routes.lock().partitions.push((one, other));
     }
 
@@ -92,15 +86,15 @@ impl Bus {
         link: Arc<LinkState>,
         process: &Arc<PauseSwitch>,
     ) -> (FeedId, Arc<FeedQueue>) {
-        let queue = Arc::new(FeedQueue::new(topics, self.limits));
+        let queue = Arc::new(FeedQueue::new(self.limits));
         let mut routes = self.routes.lock();
         routes.subscriptions += 1;
         let id = FeedId(routes.subscriptions);
-        for topic in &queue.topics {
-            let route = routes.topics.entry(topic.clone()).or_default();
-            route.push((id, queue.clone()));
+        for topic in &topics {
+            routes.topics.entry(topic.clone()).or_default().insert(id);
         }
         let subscriber = Subscriber {
+            topics,
             queue: queue.clone(),
             link,
             process: Arc::downgrade(process),
@@ -117,9 +111,9 @@ impl Bus {
         let Some(subscriber) = routes.feeds.remove(&id) else {
             return;
         };
-        for topic in &subscriber.queue.topics {
+        for topic in &subscriber.topics {
             if let Some(route) = routes.topics.get_mut(topic) {
-                route.retain(|(feed, _)| *feed != id);
+                route.remove(&id);
                 if route.is_empty() {
                     routes.topics.remove(topic);
                 }
@@ -129,63 +123,21 @@ impl Bus {
 
     pub(crate) fn publish(&self, batch: &[Frame], from: &LinkState) {
         let routes = self.routes.lock();
-        if self.has_faults.load(Ordering::Acquire) {
-            routes.publish_with_faults(batch, from);
-        } else {
-            routes.publish_without_faults(batch);
+        for subscriber in routes.subscribers_of(batch) {
+            if !routes.is_partitioned(&from.name, &subscriber.link.name) {
+                subscriber.send(batch, from);
+            }
         }
     }
 }
 
 impl Routes {
-    /// Delivers one slice of the batch to each subscriber.
-    fn publish_without_faults(&self, batch: &[Frame]) {
-        let Some(first) = batch.first() else {
-            return;
-        };
-        if batch.iter().all(|frame| frame.topic == first.topic) {
-            if let Some(route) = self.topics.get(&first.topic) {
-                let frames: Arc<[Frame]> = batch.into();
-                let bytes = batch.iter().map(payload_bytes).sum();
-                for (_, queue) in route {
-                    queue.push(FrameSlice::all(frames.clone(), bytes));
-                }
-            }
-            return;
-        }
-        let frames: Arc<[Frame]> = batch.into();
-        for queue in self.subscribers_of(batch).values() {
-            queue.push(FrameSlice::matching(frames.clone(), &queue.topics));
-        }
-    }
-
-    /// The subscribers of any topic in the batch, each of them once.
-    fn subscribers_of(&self, batch: &[Frame]) -> BTreeMap<FeedId, &Arc<FeedQueue>> {
-        let topics: BTreeSet<&Topic> = batch.iter().map(|frame| &frame.topic).collect();
-        topics
-            .into_iter()
-            .filter_map(|topic| self.topics.get(topic))
-            .flatten()
-            .map(|(id, queue)| (*id, queue))
-            .collect()
-    }
-
-    /// Delivers frame by frame, because faults are drawn for each frame and subscriber.
-    fn publish_with_faults(&self, batch: &[Frame], from: &LinkState) {
-        let frames: Arc<[Frame]> = batch.into();
-        for id in self.subscribers_of(batch).into_keys() {
-            let Some(subscriber) = self.feeds.get(&id) else {
-                continue;
-            };
-            if self.is_partitioned(&from.name, &subscriber.link.name) {
-                continue;
-            }
-            for (index, frame) in batch.iter().enumerate() {
-                if subscriber.queue.topics.contains(&frame.topic) {
-                    subscriber.send(&FrameSlice::single(frames.clone(), index), from);
-                }
-            }
-        }
+    /// The subscribers of any topic in the batch, each of them once, oldest first.
+    fn subscribers_of(&self, batch: &[Frame]) -> impl Iterator<Item = &Subscriber> {
+        let runs = batch.chunk_by(|one, next| one.topic == next.topic);
+        let routes = runs.filter_map(|run| self.topics.get(&run.first()?.topic));
+        let ids: BTreeSet<&FeedId> = routes.flatten().collect();
+        ids.into_iter().filter_map(|id| self.feeds.get(id))
     }
 
     fn is_partitioned(&self, one: &MemberId, other: &MemberId) -> bool {
@@ -197,18 +149,21 @@ impl Routes {
 }
 
 impl Subscriber {
-    fn send(&self, slice: &FrameSlice, from: &LinkState) {
-        let faults = self.link.faults();
-        if self.link.chance(faults.bus_loss) {
-            return;
+    /// Queues the frames of the subscribed topics. Faults are drawn for each frame.
+    fn send(&self, batch: &[Frame], from: &LinkState) {
+        let (faults, random) = (self.link.faults(), &self.link.random);
+        let publisher_delay = from.faults().delay;
+        let mut delayed = Vec::with_capacity(batch.len());
+        for frame in batch {
+            if !self.topics.contains(&frame.topic) || random.chance(faults.bus_loss) {
+                continue;
+            }
+            let copies = 1 + usize::from(random.chance(faults.duplicate));
+            for _ in 0..copies {
+                let delay = from.random.delay(publisher_delay) + random.delay(faults.delay);
+                delayed.push((frame, delay));
+            }
         }
-        let copies = 1 + usize::from(self.link.chance(faults.duplicate));
-        for _ in 0..copies {
-            let arrival = Arrival {
-                at: Instant::now() + from.delay() + self.link.delay(),
-                may_overtake: faults.reorder,
-            };
-            self.queue.push_delayed(slice.clone(), arrival);
-        }
+        self.queue.push(&delayed, faults.reorder);
     }
 }

@@ -10,9 +10,11 @@ use tokio::time::sleep;
 
 use crate::faults::{Delivery, Failure};
 use crate::link_state::LinkState;
+use crate::notifier::Subject;
 use crate::process::SimProcess;
 use crate::server::Server;
 use crate::state::State;
+use crate::store_data::StoreData;
 
 /// The connection of one process of a member. It implements all five traits of a backend.
 #[derive(Debug, Clone)]
@@ -40,12 +42,12 @@ impl Connection {
         let (server, link) = (self.server.clone(), self.link.clone());
         drop(tokio::spawn(async move {
             sleep_if_needed(delivery.request_delay).await;
-            if delivery.request_lost || !link.passes_requests() || server.is_stopped() {
+            if delivery.request_lost || link.faults().cut_requests || server.is_stopped() {
                 return;
             }
             let answer = operation(&mut server.state.lock());
             sleep_if_needed(delivery.reply_delay).await;
-            if delivery.reply_lost || !link.passes_replies() || server.is_stopped() {
+            if delivery.reply_lost || link.faults().blocks_replies() || server.is_stopped() {
                 return;
             }
             // Nobody receives the reply if the request was cancelled or has timed out.
@@ -63,7 +65,11 @@ impl Connection {
     /// Checks that a request can be sent, and draws how it will be delivered.
     async fn prepare_request(&self) -> Result<Delivery, Failure> {
         self.check_running().await?;
-        self.link.draw_request()
+        let faults = self.link.faults();
+        if faults.cut_requests {
+            return Err(Failure::Cut);
+        }
+        Ok(faults.draw_request(&self.link.random))
     }
 
     /// Waits while the process is paused. Fails if the process has crashed, or the store is
@@ -92,6 +98,23 @@ impl Connection {
         Failure::NoReply(timeout)
     }
 
+    /// Waits for a notification about `subject`, unless that has changed already. Cancel safe.
+    pub(crate) async fn wait_for_change(
+        &self,
+        subject: Subject,
+        has_changed: impl FnOnce(&StoreData) -> bool + Send,
+    ) -> Result<(), Failure> {
+        let notify = self.server.state.lock().notifier.get(subject);
+        let change = async {
+            // Created before the check, so that no change in between is missed.
+            let notified = notify.notified();
+            if !has_changed(&self.server.state.lock().data) {
+                notified.await;
+            }
+        };
+        self.wait_for_hint(change).await
+    }
+
     /// Waits for `hint`, and then for its delivery to the member.
     ///
     /// Ends early when the connection breaks, because the store then forgets who waits. Cancel
@@ -104,11 +127,12 @@ impl Connection {
         self.prepare_request().await?;
         let arrived = async {
             hint.await;
-            if !self.link.passes_replies() {
+            let faults = self.link.faults();
+            if faults.blocks_replies() {
                 // The notification was lost.
                 std::future::pending::<()>().await;
             }
-            sleep_if_needed(self.link.delay()).await;
+            sleep_if_needed(self.link.random.delay(faults.delay)).await;
         };
         tokio::select! {
             biased;
@@ -121,8 +145,11 @@ impl Connection {
     /// something may have changed during the break.
     fn check_connected(&self) -> Result<(), Failure> {
         self.check_both_ends()?;
-        let passes = self.link.passes_requests() && self.link.passes_replies();
-        if passes { Ok(()) } else { Err(Failure::Cut) }
+        let faults = self.link.faults();
+        if faults.cut_requests || faults.blocks_replies() {
+            return Err(Failure::Cut);
+        }
+        Ok(())
     }
 }
 

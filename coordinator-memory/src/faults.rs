@@ -3,7 +3,7 @@
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
-use coordinator_backend_kit::{Refusal, RequestError};
+use coordinator_backend_kit::{Mutex, Refusal, RequestError};
 use coordinator_core::{BoxError, ErrorKind};
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -23,13 +23,6 @@ impl Delay {
         least: Duration::ZERO,
         most: Duration::ZERO,
     };
-
-    pub(crate) fn draw(self, random: &mut StdRng) -> Duration {
-        if self.most <= self.least {
-            return self.least;
-        }
-        random.random_range(self.least..=self.most)
-    }
 }
 
 impl From<Duration> for Delay {
@@ -60,7 +53,7 @@ impl From<RangeInclusive<Duration>> for Delay {
 }
 
 /// The faults that are set on one link.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Copy)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "each is a switch of its own, and any set of them may be on"
@@ -100,8 +93,8 @@ impl Faults {
     }
 
     /// Draws how a request that is sent now will be delivered.
-    pub(crate) fn draw_request(&self, random: &mut StdRng) -> Delivery {
-        let (request_delay, reply_delay) = (self.delay.draw(random), self.delay.draw(random));
+    pub(crate) fn draw_request(&self, random: &Random) -> Delivery {
+        let (request_delay, reply_delay) = (random.delay(self.delay), random.delay(self.delay));
         let losses = self.draw_publish(random);
         Delivery {
             request_delay,
@@ -113,20 +106,38 @@ impl Faults {
 
     /// Draws whether a publish that is sent now, or its reply, is lost. The delays of frames are
     /// drawn for each subscriber instead.
-    pub(crate) fn draw_publish(&self, random: &mut StdRng) -> Delivery {
+    pub(crate) fn draw_publish(&self, random: &Random) -> Delivery {
         Delivery {
             request_delay: Duration::ZERO,
             reply_delay: Duration::ZERO,
-            request_lost: self.lose_requests || chance(random, self.request_loss),
-            reply_lost: self.lose_replies || chance(random, self.request_loss),
+            request_lost: self.lose_requests || random.chance(self.request_loss),
+            reply_lost: self.lose_replies || random.chance(self.request_loss),
         }
     }
 }
 
-/// Draws whether an event of this probability happens.
-pub(crate) fn chance(random: &mut StdRng, probability: f64) -> bool {
-    // Draws no random number for a fault that is not set, so that unused faults change no run.
-    probability > 0.0 && random.random_bool(probability.min(1.0))
+/// The random choices of one link. No number is drawn for a fault that is not set, so that unused
+/// faults change no run.
+#[derive(Debug)]
+pub(crate) struct Random(Mutex<StdRng>);
+
+impl Random {
+    pub(crate) fn new(generator: StdRng) -> Self {
+        Self(Mutex::new(generator))
+    }
+
+    /// Draws whether an event of this probability happens.
+    pub(crate) fn chance(&self, probability: f64) -> bool {
+        probability > 0.0 && self.0.lock().random_bool(probability.min(1.0))
+    }
+
+    /// Draws the delay of one message.
+    pub(crate) fn delay(&self, Delay { least, most }: Delay) -> Duration {
+        if most <= least {
+            return least;
+        }
+        self.0.lock().random_range(least..=most)
+    }
 }
 
 /// How a request and its reply are delivered.
@@ -185,11 +196,9 @@ mod tests {
     fn delays_stay_within_their_range_and_repeat_with_the_seed() {
         let range = Duration::from_millis(5)..Duration::from_millis(50);
         let draw = |seed| {
-            let mut random = StdRng::seed_from_u64(seed);
+            let random = Random::new(StdRng::seed_from_u64(seed));
             let delay = Delay::from(range.clone());
-            (0..100)
-                .map(|_| delay.draw(&mut random))
-                .collect::<Vec<_>>()
+            (0..100).map(|_| random.delay(delay)).collect::<Vec<_>>()
         };
         assert!(
             draw(1)
@@ -202,7 +211,7 @@ mod tests {
 
     #[test]
     fn a_link_without_faults_plans_nothing() {
-        let mut random = StdRng::seed_from_u64(1);
-        assert!(Faults::none().draw_request(&mut random).is_undisturbed());
+        let random = Random::new(StdRng::seed_from_u64(1));
+        assert!(Faults::none().draw_request(&random).is_undisturbed());
     }
 }

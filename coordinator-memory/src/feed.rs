@@ -1,71 +1,93 @@
-//! The feed of one subscription, from which the member reads.
+//! The bus as one member uses it: its publishes, and the feeds from which it reads.
 
 use std::sync::Arc;
 
-use coordinator_core::{Feed, FeedEvent, async_trait};
-use tokio::time::sleep_until;
+use coordinator_backend_kit::{RequestError as _, check_batch, check_topic};
+use coordinator_core::{
+    BusError, Capabilities, ClusterBus, Feed, FeedEvent, Frame, Start, Topic, async_trait,
+};
 
+use crate::bus::FeedId;
 use crate::connection::Connection;
-use crate::feed_queue::{FeedId, FeedQueue, FrameSlice, NextItem};
+use crate::faults::{Failure, Faults};
+use crate::feed_queue::FeedQueue;
 use crate::process::PauseSwitch;
 use crate::server::Server;
 
+#[async_trait]
+impl ClusterBus for Connection {
+    async fn publish(&self, batch: &[Frame]) -> Result<(), BusError> {
+        let Some(first) = batch.first() else {
+            return Ok(());
+        };
+        let limit = self.server.settings.payload_limit;
+        check_batch(batch, limit.unwrap_or(usize::MAX))?;
+        let failed = |failure: Failure| failure.into_bus_error("publish", &first.topic);
+        let faults = self.reach_bus().await.map_err(failed)?;
+        let delivery = faults.draw_publish(&self.link.random);
+        if !delivery.request_lost {
+            self.server.bus.publish(batch, &self.link);
+        }
+        if delivery.request_lost || delivery.reply_lost {
+            return Err(failed(self.reply_timeout().await));
+        }
+        Ok(())
+    }
+
+    async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
+        start.must_be_now()?;
+        let any = topics.first().cloned().unwrap_or(Topic::new("*"));
+        for topic in topics {
+            check_topic("subscribe to", topic)?;
+        }
+        let failed = |failure: Failure| failure.into_bus_error("subscribe to", &any);
+        self.reach_bus().await.map_err(failed)?;
+        let topics = topics.iter().cloned().collect();
+        let (link, process) = (self.link.clone(), self.process.pause_switch.clone());
+        let (id, queue) = self.server.bus.subscribe(topics, link, &process);
+        Ok(Box::new(MemoryFeed {
+            id,
+            queue,
+            server: self.server.clone(),
+            process,
+        }))
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        match self.server.settings.payload_limit {
+            Some(limit) => Capabilities::new().payload_limit(limit),
+            None => Capabilities::new(),
+        }
+    }
+}
+
+impl Connection {
+    /// Checks that the bus can be reached, and returns the faults of the link.
+    async fn reach_bus(&self) -> Result<Faults, Failure> {
+        self.check_running().await?;
+        let faults = self.link.faults();
+        if faults.cut_bus {
+            return Err(Failure::Cut);
+        }
+        Ok(faults)
+    }
+}
+
 /// Reads the queue of one subscription.
 #[derive(Debug)]
-pub(crate) struct MemoryFeed {
+struct MemoryFeed {
     id: FeedId,
     queue: Arc<FeedQueue>,
-    /// The frames being read. Taking a whole slice locks the queue once per slice, not once per
-    /// frame.
-    current: Option<FrameSlice>,
     // The feed does not hold the connection, which would keep the member's other traits alive.
     server: Arc<Server>,
     process: Arc<PauseSwitch>,
-}
-
-impl MemoryFeed {
-    pub(crate) fn new(id: FeedId, queue: Arc<FeedQueue>, connection: &Connection) -> Self {
-        Self {
-            id,
-            queue,
-            current: None,
-            server: connection.server.clone(),
-            process: connection.process.pause_switch.clone(),
-        }
-    }
-
-    fn next_frame(&mut self) -> Option<FeedEvent> {
-        let frame = self.current.as_mut()?.next(&self.queue.topics);
-        if frame.is_none() {
-            self.current = None;
-        }
-        frame.map(|frame| FeedEvent::Frame {
-            frame,
-            cursor: None,
-        })
-    }
 }
 
 #[async_trait]
 impl Feed for MemoryFeed {
     async fn next(&mut self) -> Option<FeedEvent> {
         self.process.until_running().await;
-        loop {
-            if let Some(event) = self.next_frame() {
-                return Some(event);
-            }
-            match self.queue.next() {
-                NextItem::Frames(slice) => self.current = Some(slice),
-                NextItem::Event(event) => return Some(event),
-                NextItem::Closed => return None,
-                NextItem::Wait(None) => self.queue.changed.notified().await,
-                NextItem::Wait(Some(at)) => tokio::select! {
-                    biased;
-                    () = self.queue.changed.notified() => {}
-                    () = sleep_until(at) => {}
-                },
-            }
-        }
+        self.queue.next().await
     }
 }
 

@@ -138,23 +138,6 @@ pub enum Event {
     },
 }
 
-impl Event {
-    /// Whether the history records the event. Observers see all events.
-    pub(crate) fn is_kept(&self) -> bool {
-        match self {
-            Self::Granted { .. }
-            | Self::Renewed { .. }
-            | Self::Released { .. }
-            | Self::Joined { .. }
-            | Self::Ended { .. }
-            | Self::Evicted { .. }
-            | Self::Swapped { .. }
-            | Self::MemoryLost { .. } => true,
-            Self::Beat { .. } | Self::Loaded { .. } | Self::Saved { .. } => false,
-        }
-    }
-}
-
 /// The latest events, up to a limit.
 #[derive(Debug)]
 pub(crate) struct History {

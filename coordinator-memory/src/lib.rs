@@ -154,15 +154,18 @@
 
 // Comments cite rules by their ids, as T1. docs/protocols.md defines them.
 
-mod backend;
+mod assignments;
 mod bus;
+mod checkpoints;
 mod connection;
 mod faults;
 mod feed;
 mod feed_queue;
 mod history;
+mod leases;
 mod link;
 mod link_state;
+mod members;
 mod notifier;
 mod observe;
 mod process;

@@ -166,7 +166,6 @@ impl Link {
 
     fn change(&self, change: impl FnOnce(&mut Faults)) {
         self.state.change_faults(change);
-        self.server.bus.enable_faults();
         self.server.bus.update_connections();
     }
 }

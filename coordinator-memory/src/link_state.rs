@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::Instant;
 
-use crate::faults::{Delivery, Failure, Faults, chance};
+use crate::faults::{Faults, Random};
 use crate::process::SimProcess;
 use crate::time::MemberClock;
 
@@ -20,8 +20,8 @@ use crate::time::MemberClock;
 pub(crate) struct LinkState {
     pub(crate) name: MemberId,
     pub(crate) clock: Arc<MemberClock>,
+    pub(crate) random: Random,
     faults: Mutex<Faults>,
-    random: Mutex<StdRng>,
     processes: Mutex<Processes>,
     /// Notified when the connection breaks. Waits for hints end then.
     breaks: Notify,
@@ -46,8 +46,8 @@ impl LinkState {
         Self {
             name,
             clock: Arc::new(MemberClock::new(Moment::since_origin(up), wall_clock_start)),
+            random: Random::new(random),
             faults: Mutex::new(Faults::none()),
-            random: Mutex::new(random),
             processes: Mutex::new(Processes {
                 current: Arc::new(SimProcess::new(false)),
                 connected: false,
@@ -74,53 +74,12 @@ impl LinkState {
         self.processes.lock().current.clone()
     }
 
-    /// Draws how a request is delivered. Fails if the link is cut.
-    pub(crate) fn draw_request(&self) -> Result<Delivery, Failure> {
-        let faults = self.faults.lock();
-        if faults.cut_requests {
-            return Err(Failure::Cut);
-        }
-        Ok(faults.draw_request(&mut self.random.lock()))
-    }
-
     pub(crate) fn change_faults(&self, change: impl FnOnce(&mut Faults)) {
         change(&mut self.faults.lock());
     }
 
     pub(crate) fn faults(&self) -> Faults {
-        self.faults.lock().clone()
-    }
-
-    /// Draws how a publish is delivered. Fails if the bus is cut.
-    pub(crate) fn draw_publish(&self) -> Result<Delivery, Failure> {
-        let faults = self.faults.lock();
-        if faults.cut_bus {
-            return Err(Failure::Cut);
-        }
-        Ok(faults.draw_publish(&mut self.random.lock()))
-    }
-
-    /// Whether requests reach the store now.
-    pub(crate) fn passes_requests(&self) -> bool {
-        !self.faults.lock().cut_requests
-    }
-
-    /// Whether replies and hints reach the member now.
-    pub(crate) fn passes_replies(&self) -> bool {
-        !self.faults.lock().blocks_replies()
-    }
-
-    pub(crate) fn passes_bus(&self) -> bool {
-        !self.faults.lock().cut_bus
-    }
-
-    pub(crate) fn delay(&self) -> Duration {
-        self.faults.lock().delay.draw(&mut self.random.lock())
-    }
-
-    /// Draws whether an event of this probability happens on this link.
-    pub(crate) fn chance(&self, probability: f64) -> bool {
-        chance(&mut self.random.lock(), probability)
+        *self.faults.lock()
     }
 
     /// Completes at the next break of the connection after this call.

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use coordinator_backend_kit::Mutex;
-use coordinator_core::MemberId;
+use coordinator_backend_kit::{Mutex, StoreInfo};
+use coordinator_core::{Guarantee, Guarantees, MemberId, StoreId};
 
 use crate::bus::Bus;
 use crate::link_state::LinkState;
@@ -52,6 +53,38 @@ impl Server {
         for link in self.links.lock().values() {
             link.cancel_waits();
         }
+    }
+}
+
+impl StoreInfo for Server {
+    fn id(&self) -> StoreId {
+        self.settings.name.clone()
+    }
+
+    /// The guarantees of a store that lives in the memory of one process.
+    fn guarantees(&self) -> Guarantees {
+        let elsewhere = "use a store that runs outside of this process";
+        Guarantees::unknown()
+            .missing(
+                Guarantee::SurvivesCrash,
+                "everything is kept in the memory of this process",
+                elsewhere,
+            )
+            .missing(
+                Guarantee::SurvivesFailover,
+                "there is one copy, in the memory of this process",
+                elsewhere,
+            )
+            .missing(
+                Guarantee::SeesDeadHolders,
+                "a crashed member is not told from a silent one",
+                elsewhere,
+            )
+            .given(Guarantee::NeverEvicts, "no lease is removed to make room")
+    }
+
+    fn max_ttl(&self) -> Duration {
+        self.settings.max_ttl
     }
 }
 

@@ -6,7 +6,7 @@ use coordinator_core::{Claim, Key};
 use tokio::time::sleep;
 
 use crate::server::Server;
-use crate::wait_queues::{Enqueued, NextPoll, Ticket};
+use crate::wait_queues::Ticket;
 
 /// Waits in the queue of the key until it is this claim's turn.
 pub(crate) async fn wait_for_turn(server: Arc<Server>, claim: Claim) {
@@ -15,22 +15,16 @@ pub(crate) async fn wait_for_turn(server: Arc<Server>, claim: Claim) {
         let (now, held_until) = (state.now(), state.held_until(&claim.key));
         state.wait_queues.enqueue(&claim, held_until, now)
     };
-    let Enqueued::Wait {
-        ticket,
-        woken,
-        mut start_task,
-        task_lost,
-    } = enqueued
-    else {
+    let Some(enqueued) = enqueued else {
         return;
     };
     let mut guard = QueueGuard {
         server: server.clone(),
         key: claim.key.clone(),
-        ticket: Some(ticket),
+        ticket: Some(enqueued.ticket),
     };
     loop {
-        if start_task {
+        if server.state.lock().wait_queues.claim_task(&claim.key) {
             drop(tokio::spawn(run_queue_task(QueueTask {
                 server: server.clone(),
                 key: claim.key.clone(),
@@ -42,10 +36,8 @@ pub(crate) async fn wait_for_turn(server: Arc<Server>, claim: Claim) {
         }
         tokio::select! {
             biased;
-            () = woken.notified() => break,
-            () = task_lost.notified() => {
-                start_task = server.state.lock().wait_queues.claim_task(&claim.key);
-            }
+            () = enqueued.woken.notified() => break,
+            () = enqueued.task_lost.notified() => {}
         }
     }
     // The caller has the turn now: it claims the lease, or the turn expires.
@@ -78,7 +70,7 @@ async fn run_queue_task(mut task: QueueTask) {
             let (now, held_until) = (state.now(), state.held_until(key));
             (state.wait_queues.poll(key, held_until, now), now)
         };
-        let NextPoll::At { at, recheck } = next else {
+        let Some((at, recheck)) = next else {
             task.finished = true;
             return;
         };

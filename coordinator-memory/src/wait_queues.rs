@@ -16,7 +16,7 @@ const MAX_TURN: Duration = Duration::from_secs(1);
 /// The reservation of a free lease for one waiter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Turn {
-    pub(crate) owner: MemberId,
+    owner: MemberId,
     /// The claim that waited. Other claims of the same process may be further back in the queue.
     /// `None` after a hand-over, which is for any claim of the member.
     claim: Option<(Instance, ClaimId)>,
@@ -28,7 +28,7 @@ pub(crate) struct Turn {
     /// The last ticket in the queue when the turn began. Only a later waiter can be the
     /// replacement.
     last_ticket: Ticket,
-    pub(crate) until: Moment,
+    until: Moment,
     /// The waiter that was woken for this turn. If it gives up before it notices, the turn ends.
     ticket: Option<Ticket>,
 }
@@ -58,7 +58,7 @@ impl Turn {
     }
 
     /// The process for which the lease is reserved, unless any process of the member may claim it.
-    pub(crate) fn instance(&self) -> Option<Instance> {
+    fn instance(&self) -> Option<Instance> {
         self.claim.map(|(instance, _)| instance)
     }
 }
@@ -96,29 +96,14 @@ struct Waiter {
     woken: Arc<Notify>,
 }
 
-/// The result of [`WaitQueues::enqueue`].
+/// The notifications for which an enqueued claim waits.
 #[derive(Debug)]
-pub(crate) enum Enqueued {
-    /// The lease is free and not reserved for another: claim it now.
-    Now,
-    /// Wait until `woken` is notified. If `start_task` is set, the queue has no task yet, and the
-    /// caller must start it.
-    Wait {
-        ticket: Ticket,
-        woken: Arc<Notify>,
-        start_task: bool,
-        /// Notified when the queue task ended too early: see [`WaitQueues::claim_task`].
-        task_lost: Arc<Notify>,
-    },
-}
-
-/// When the queue task has to poll again.
-#[derive(Debug)]
-pub(crate) enum NextPoll {
-    /// At this time, or when `recheck` is notified.
-    At { at: Moment, recheck: Arc<Notify> },
-    /// The queue is empty, and the task ends.
-    Never,
+pub(crate) struct Enqueued {
+    pub(crate) ticket: Ticket,
+    /// Notified when it is this claim's turn.
+    pub(crate) woken: Arc<Notify>,
+    /// Notified when the queue task ended too early: see [`WaitQueues::claim_task`].
+    pub(crate) task_lost: Arc<Notify>,
 }
 
 impl WaitQueues {
@@ -128,21 +113,20 @@ impl WaitQueues {
         (turn.until > now).then_some(turn)
     }
 
-    /// Adds a claim to the queue of its key, unless it can have the lease now. `held_until` is the
-    /// expiry of the current lease, if there is one.
+    /// Adds a claim to the queue of its key, or returns `None` if it can have the lease now.
+    /// `held_until` is the expiry of the current lease, if there is one.
     pub(crate) fn enqueue(
         &mut self,
         claim: &Claim,
         held_until: Option<Moment>,
         now: Moment,
-    ) -> Enqueued {
+    ) -> Option<Enqueued> {
         let queue = self.by_key.entry(claim.key.clone()).or_default();
         queue.expire_turn(now);
         let admitted = queue.turn.as_ref().map(|turn| turn.admits(claim, now));
-        let free = held_until.is_none() && queue.waiting.is_empty();
-        if admitted.unwrap_or(free) && held_until.is_none() {
+        if held_until.is_none() && admitted.unwrap_or(queue.waiting.is_empty()) {
             self.remove_if_idle(&claim.key);
-            return Enqueued::Now;
+            return None;
         }
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
@@ -154,13 +138,11 @@ impl WaitQueues {
             turn_length: (claim.ttl / 4).clamp(MIN_TURN, MAX_TURN),
             woken: woken.clone(),
         });
-        let start_task = !std::mem::replace(&mut queue.has_task, true);
-        Enqueued::Wait {
+        Some(Enqueued {
             ticket,
             woken,
-            start_task,
             task_lost: queue.task_lost.clone(),
-        }
+        })
     }
 
     /// Notes that the queue task ended, although there may be waiters.
@@ -215,11 +197,15 @@ impl WaitQueues {
         }
     }
 
-    /// Wakes the waiter whose turn it is. Returns when to poll again.
-    pub(crate) fn poll(&mut self, key: &Key, held_until: Option<Moment>, now: Moment) -> NextPoll {
-        let Some(queue) = self.by_key.get_mut(key) else {
-            return NextPoll::Never;
-        };
+    /// Wakes the waiter whose turn it is. The queue task polls again at the returned time, or when
+    /// the returned `Notify` is notified. `None`: the queue is empty, and the task ends.
+    pub(crate) fn poll(
+        &mut self,
+        key: &Key,
+        held_until: Option<Moment>,
+        now: Moment,
+    ) -> Option<(Moment, Arc<Notify>)> {
+        let queue = self.by_key.get_mut(key)?;
         queue.expire_turn(now);
         if held_until.is_none() {
             queue.start_next_turn(now);
@@ -228,14 +214,11 @@ impl WaitQueues {
         if queue.waiting.is_empty() {
             queue.has_task = false;
             self.remove_if_idle(key);
-            return NextPoll::Never;
+            return None;
         }
         let turn = queue.turn.as_ref().map(Turn::next_change);
-        NextPoll::At {
-            // If the lease is free, it is reserved for somebody, because there are waiters.
-            at: held_until.or(turn).unwrap_or(now),
-            recheck: queue.recheck.clone(),
-        }
+        // If the lease is free, it is reserved for somebody, because there are waiters.
+        Some((held_until.or(turn).unwrap_or(now), queue.recheck.clone()))
     }
 
     /// Makes all queue tasks poll again, because the clock or the leases have changed.
@@ -251,20 +234,21 @@ impl WaitQueues {
             queue.turn = None;
             queue.recheck.notify_one();
         }
-        self.by_key.retain(|_, queue| queue.has_task);
+        self.by_key.retain(|_, queue| !queue.is_idle());
     }
 
-    /// Removes the queue of a key if it has no waiter, no turn and no task.
     fn remove_if_idle(&mut self, key: &Key) {
-        let idle =
-            |queue: &WaitQueue| !queue.has_task && queue.waiting.is_empty() && queue.turn.is_none();
-        if self.by_key.get(key).is_some_and(idle) {
+        if self.by_key.get(key).is_some_and(WaitQueue::is_idle) {
             self.by_key.remove(key);
         }
     }
 }
 
 impl WaitQueue {
+    fn is_idle(&self) -> bool {
+        !self.has_task && self.waiting.is_empty() && self.turn.is_none()
+    }
+
     /// Ends a turn that was not taken in time.
     fn expire_turn(&mut self, now: Moment) {
         self.turn.take_if(|turn| turn.until <= now);
@@ -295,12 +279,7 @@ impl WaitQueue {
             return;
         }
         let (instance, last) = (turn.instance(), turn.last_ticket);
-        let is_replacement =
-            |waiter: &Waiter| Some(waiter.claim.0) == instance && waiter.ticket > last;
-        let position = self.waiting.iter().position(is_replacement);
-        if let Some(waiter) = position.and_then(|index| self.waiting.remove(index)) {
-            waiter.woken.notify_one();
-        }
+        self.wake_first(|waiter| Some(waiter.claim.0) == instance && waiter.ticket > last);
     }
 
     /// Reserves the lease for one member, whether it waits or not.
@@ -314,11 +293,16 @@ impl WaitQueue {
             until: now + HAND_OVER,
             ticket: None,
         });
-        let position = self.waiting.iter().position(|waiter| waiter.owner == *next);
+        self.wake_first(|waiter| waiter.owner == *next);
+        self.recheck.notify_one();
+    }
+
+    /// Takes the first waiter that matches out of the queue, and wakes it.
+    fn wake_first(&mut self, matches: impl Fn(&Waiter) -> bool) {
+        let position = self.waiting.iter().position(matches);
         if let Some(waiter) = position.and_then(|index| self.waiting.remove(index)) {
             waiter.woken.notify_one();
         }
-        self.recheck.notify_one();
     }
 }
 
@@ -353,10 +337,8 @@ mod tests {
     }
 
     fn wait(queues: &mut WaitQueues, owner: u8) -> Ticket {
-        match queues.enqueue(&claim(owner), Some(at(1000)), at(0)) {
-            Enqueued::Wait { ticket, .. } => ticket,
-            Enqueued::Now => panic!("the lease is held"),
-        }
+        let enqueued = queues.enqueue(&claim(owner), Some(at(1000)), at(0));
+        enqueued.expect("the lease is held").ticket
     }
 
     fn whose(queues: &WaitQueues, now: Moment) -> Option<String> {
@@ -381,10 +363,7 @@ mod tests {
         assert_eq!(whose(&queues, at(20)).unwrap(), "m2");
         queues.granted(&key);
         poll(&mut queues, at(30));
-        assert!(
-            queues.by_key.is_empty(),
-            "a line that says nothing is dropped"
-        );
+        assert!(queues.by_key.is_empty(), "an idle queue is removed");
     }
 
     /// L4, P2: if the woken waiter does not claim the lease, its turn passes on.
@@ -464,7 +443,7 @@ mod tests {
     fn a_free_lease_that_is_kept_for_nobody_is_asked_for_at_once() {
         let mut queues = WaitQueues::default();
         let enqueued = queues.enqueue(&claim(1), None, at(0));
-        assert!(matches!(enqueued, Enqueued::Now));
+        assert!(enqueued.is_none());
         assert!(queues.by_key.is_empty());
     }
 }

@@ -40,7 +40,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         caught_by: &["ONE-OWNER", "ACK-BEFORE-GRANT"],
         edits: &[statement(
             STATE,
-            "self.memory = memory_id(self.memory_count);",
+            "self.identity = identity(self.identities);",
             "",
         )],
     },

@@ -1,0 +1,91 @@
+//! The requests on assignments.
+
+use std::collections::BTreeSet;
+
+use coordinator_backend_kit::AssignmentRequests;
+use coordinator_core::{
+    Epoch, FencingToken, Group, Keyspace, PlannerFence, StoredDocument, Swap, Swapped,
+};
+
+use crate::connection::Connection;
+use crate::faults::Failure;
+use crate::history::Event;
+use crate::notifier::Subject;
+
+impl AssignmentRequests for Connection {
+    type Error = Failure;
+
+    async fn load(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+    ) -> Result<Option<StoredDocument>, Failure> {
+        let (group, keyspace) = (group.clone(), keyspace.clone());
+        self.request(move |state| Ok(state.data.document(&group, &keyspace)))
+            .await
+    }
+
+    async fn lead(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        token: FencingToken,
+    ) -> Result<PlannerFence, Failure> {
+        let key = (group.clone(), keyspace.clone());
+        self.request(move |state| {
+            let record = state.data.assignments.entry(key).or_default();
+            Ok(record.lead(token))
+        })
+        .await
+    }
+
+    async fn swap(&self, swap: &Swap) -> Result<Swapped, Failure> {
+        let swap = swap.clone();
+        self.request(move |state| {
+            let context = state.context();
+            let (group, keyspace) = (swap.group.clone(), swap.keyspace.clone());
+            let record = state
+                .data
+                .assignments
+                .entry((group.clone(), keyspace.clone()));
+            let members = state.data.groups.entry(group.clone()).or_default();
+            let swapped = record.or_default().swap(&swap, members, context)?;
+            if let Swapped::Stored(epoch) = swapped {
+                state.record(Event::Swapped {
+                    group: swap.group,
+                    keyspace: swap.keyspace,
+                    epoch,
+                    ended: swap.ended,
+                });
+                state
+                    .notifier
+                    .notify(&Subject::Keyspace(group.clone(), keyspace));
+                state.notifier.notify(&Subject::Group(group));
+            }
+            Ok(swapped)
+        })
+        .await
+    }
+
+    async fn changed(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        known: Option<Epoch>,
+    ) -> Result<(), Failure> {
+        let subject = Subject::Keyspace(group.clone(), keyspace.clone());
+        self.wait_for_change(subject, |data| {
+            data.document(group, keyspace).map(|stored| stored.epoch) != known
+        })
+        .await
+    }
+
+    async fn keyspaces(&self, group: &Group) -> Result<Option<BTreeSet<Keyspace>>, Failure> {
+        let group = group.clone();
+        self.request(move |state| {
+            let keys = state.data.assignments.keys().filter(|key| key.0 == group);
+            Ok(Some(keys.map(|key| key.1.clone()).collect()))
+        })
+        .await
+    }
+}

@@ -1,0 +1,90 @@
+//! The requests on checkpoints.
+
+use std::collections::BTreeMap;
+
+use coordinator_backend_kit::CheckpointRequests;
+use coordinator_core::{
+    Checkpoint, FencingToken, Group, Keyspace, Load, Save, ShardId, StoredCheckpoint,
+};
+
+use crate::connection::Connection;
+use crate::faults::Failure;
+use crate::history::Event;
+
+impl CheckpointRequests for Connection {
+    type Error = Failure;
+
+    async fn load(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        token: FencingToken,
+    ) -> Result<Load, Failure> {
+        let (group, keyspace) = (group.clone(), keyspace.clone());
+        self.request(move |state| {
+            let key = (group.clone(), keyspace.clone(), shard);
+            let load = state.data.checkpoints.entry(key).or_default().load(token);
+            if let Load::Loaded(position) = &load {
+                state.observe(|| Event::Loaded {
+                    group,
+                    keyspace,
+                    shard,
+                    token,
+                    position: position.clone(),
+                });
+            }
+            Ok(load)
+        })
+        .await
+    }
+
+    async fn save(&self, checkpoint: &Checkpoint) -> Result<Save, Failure> {
+        let new = checkpoint.clone();
+        self.request(move |state| {
+            let key = (new.group.clone(), new.keyspace.clone(), new.shard);
+            let save = state.data.checkpoints.entry(key).or_default().save(&new);
+            if save == Save::Saved {
+                state.observe(|| Event::Saved {
+                    group: new.group,
+                    keyspace: new.keyspace,
+                    shard: new.shard,
+                    token: new.token,
+                    position: new.position,
+                });
+            }
+            Ok(save)
+        })
+        .await
+    }
+
+    async fn list(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+    ) -> Result<Option<BTreeMap<ShardId, StoredCheckpoint>>, Failure> {
+        let key = |shard| (group.clone(), keyspace.clone(), ShardId::new(shard));
+        let keys = key(0)..=key(u16::MAX);
+        self.request(move |state| {
+            let records = state.data.checkpoints.range(keys);
+            let stored = records.filter_map(|(key, record)| Some((key.2, record.stored()?)));
+            Ok(Some(stored.collect()))
+        })
+        .await
+    }
+
+    async fn replace(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        new: &StoredCheckpoint,
+    ) -> Result<Option<bool>, Failure> {
+        let (key, new) = ((group.clone(), keyspace.clone(), shard), new.clone());
+        self.request(move |state| {
+            let record = state.data.checkpoints.entry(key).or_default();
+            Ok(Some(record.replace(&new)))
+        })
+        .await
+    }
+}

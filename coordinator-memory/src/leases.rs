@@ -1,0 +1,220 @@
+//! The requests on leases.
+
+use std::collections::BTreeMap;
+
+use coordinator_backend_kit::LeaseRequests;
+use coordinator_core::{
+    Acquisition, Claim, FencingToken, Holder, Key, LockCapabilities, MemberId, Release, Renewal,
+};
+use tokio::time::sleep;
+
+use crate::connection::Connection;
+use crate::faults::Failure;
+use crate::history::Event;
+use crate::notifier::Subject;
+use crate::state::State;
+use crate::wait_for_turn::wait_for_turn;
+
+impl LeaseRequests for Connection {
+    type Error = Failure;
+
+    async fn acquire(&self, claim: &Claim) -> Result<Acquisition, Failure> {
+        let claim = claim.clone();
+        self.request(move |state| {
+            let answer = state.acquire(&claim);
+            if let Ok(Acquisition::Granted(_)) = answer {
+                state.notifier.notify(&Subject::Key(claim.key));
+            }
+            answer
+        })
+        .await
+    }
+
+    async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, Failure> {
+        let claim = claim.clone();
+        self.request(move |state| {
+            let context = state.context();
+            let record = state.data.lease(&claim.key, context.now);
+            let renewal = record.renew(&claim, token, context)?;
+            if renewal == Renewal::Renewed {
+                state.record(Event::Renewed {
+                    key: claim.key,
+                    owner: claim.owner,
+                    token,
+                    ttl: claim.ttl,
+                });
+            }
+            Ok(renewal)
+        })
+        .await
+    }
+
+    async fn release(
+        &self,
+        claim: &Claim,
+        token: FencingToken,
+        next: Option<&MemberId>,
+    ) -> Result<Release, Failure> {
+        let (claim, next) = (claim.clone(), next.cloned());
+        self.request(move |state| {
+            let now = state.now();
+            let record = state.data.lease(&claim.key, now);
+            // The queue reserves the lease, for `next` as for any waiter.
+            let release = record.release(&claim, token, None, now);
+            if release == Release::Released {
+                state.wait_queues.released(&claim.key, next.as_ref(), now);
+                state.record(Event::Released {
+                    key: claim.key.clone(),
+                    owner: claim.owner,
+                    token,
+                });
+            }
+            state.notifier.notify(&Subject::Key(claim.key));
+            Ok(release)
+        })
+        .await
+    }
+
+    async fn holder(&self, key: &Key) -> Result<Option<Holder>, Failure> {
+        let key = key.clone();
+        self.request(move |state| Ok(state.data.holder(&key, state.now())))
+            .await
+    }
+
+    async fn wait_turn(&self, claim: &Claim) -> Result<(), Failure> {
+        self.wait_for_hint(wait_for_turn(self.server.clone(), claim.clone()))
+            .await
+    }
+
+    async fn changed(&self, key: &Key) -> Result<(), Failure> {
+        let subject = Subject::Key(key.clone());
+        let notify = self.server.state.lock().notifier.get(subject);
+        let change = async {
+            let notified = notify.notified();
+            let held_until = {
+                let state = self.server.state.lock();
+                state.held_until(key).map(|until| until.since(state.now()))
+            };
+            // An expiry sends no notification, so this side sleeps until the end of the lease.
+            match held_until {
+                Some(left) => tokio::select! {
+                    biased;
+                    () = notified => {}
+                    () = sleep(left) => {}
+                },
+                None => notified.await,
+            }
+        };
+        self.wait_for_hint(change).await
+    }
+
+    fn capabilities(&self) -> LockCapabilities {
+        LockCapabilities::new().wakes().fair()
+    }
+
+    async fn holders(&self, prefix: &Key) -> Result<Option<BTreeMap<Key, Holder>>, Failure> {
+        let prefix = prefix.clone();
+        self.request(move |state| Ok(Some(state.data.holders(&prefix, state.now()))))
+            .await
+    }
+}
+
+impl State {
+    /// Grants the lease if it is free, and not reserved for another waiter.
+    fn acquire(&mut self, claim: &Claim) -> Result<Acquisition, Failure> {
+        let context = self.context();
+        let before = self.data.holder(&claim.key, context.now);
+        if before.is_none() && context.quarantine.is_none() {
+            // The lease may have expired just now, before the queue task has polled. The first
+            // waiter still goes before this claim.
+            self.wait_queues.start_next_turn(&claim.key, context.now);
+        }
+        let turn = self.wait_queues.turn(&claim.key, context.now);
+        let record = self.data.lease(&claim.key, context.now);
+        let mut changed = record.clone();
+        let answer = changed.acquire(claim, context)?;
+        // A repeated claim is one grant, and one event.
+        if let (Acquisition::Granted(token), None) = (&answer, before) {
+            if let Some(turn) = turn.filter(|turn| !turn.admits(claim, context.now)) {
+                let waiter = turn.as_holder(record.token(), context.now);
+                return Ok(Acquisition::HeldBy(waiter));
+            }
+            *record = changed;
+            let token = *token;
+            self.wait_queues.granted(&claim.key);
+            self.record(Event::Granted {
+                key: claim.key.clone(),
+                owner: claim.owner.clone(),
+                instance: claim.instance,
+                token,
+                ttl: claim.ttl,
+            });
+        }
+        Ok(answer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use coordinator_core::{ClaimId, Instance};
+
+    use super::*;
+
+    fn claim(owner: u8) -> Claim {
+        let instance = Instance::from_bytes([owner; 16]);
+        let name = MemberId::new(format!("m{owner}"));
+        let ttl = Duration::from_secs(10);
+        Claim::new(Key::from("k"), name, instance, ClaimId::new(1), ttl)
+    }
+
+    /// L3: this holds even if the lease has just expired, and the waiter has not been woken yet.
+    #[tokio::test(start_paused = true)]
+    async fn nobody_slips_in_between_an_expiry_and_the_waiter_who_is_next() {
+        let mut state = State::new(Duration::from_secs(30), 16, None);
+        let key = Key::from("k");
+        assert!(matches!(
+            state.acquire(&claim(1)),
+            Ok(Acquisition::Granted(_))
+        ));
+        let (now, held_until) = (state.now(), state.held_until(&key));
+        let enqueued = state.wait_queues.enqueue(&claim(2), held_until, now);
+        assert!(enqueued.is_some(), "it has to wait");
+        tokio::time::advance(Duration::from_secs(10)).await;
+        let passing_by = state.acquire(&claim(3)).unwrap();
+        assert!(
+            matches!(&passing_by, Acquisition::HeldBy(by) if by.owner.as_str() == "m2"),
+            "{passing_by:?}"
+        );
+        assert_eq!(state.data.holder(&key, state.now()), None, "it is free");
+        assert!(matches!(
+            state.acquire(&claim(2)),
+            Ok(Acquisition::Granted(_))
+        ));
+    }
+
+    /// A repeated claim adds no entry to the history.
+    #[tokio::test(start_paused = true)]
+    async fn the_history_is_bounded_and_tells_each_grant_once() {
+        let mut state = State::new(Duration::from_secs(30), 2, None);
+        for _ in 0..3 {
+            assert!(matches!(
+                state.acquire(&claim(1)),
+                Ok(Acquisition::Granted(_))
+            ));
+        }
+        assert_eq!(state.history.entries().len(), 1);
+        tokio::time::advance(Duration::from_secs(10)).await;
+        state.acquire(&claim(2)).unwrap();
+        tokio::time::advance(Duration::from_secs(10)).await;
+        state.acquire(&claim(3)).unwrap();
+        let at: Vec<u64> = state
+            .history
+            .entries()
+            .iter()
+            .map(|entry| entry.at.as_secs())
+            .collect();
+        assert_eq!(at, [10, 20], "the oldest entry went");
+    }
+}

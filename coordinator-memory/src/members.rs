@@ -1,0 +1,131 @@
+//! The requests on the members of groups.
+
+use coordinator_backend_kit::MemberRequests;
+use coordinator_core::{
+    EndReason, Eviction, Group, Heartbeat, HeartbeatOutcome, Incarnation, Join, Joined, Leave,
+    MemberId, Snapshot, Versions,
+};
+
+use crate::connection::Connection;
+use crate::faults::Failure;
+use crate::history::Event;
+use crate::notifier::Subject;
+use crate::state::State;
+
+impl MemberRequests for Connection {
+    type Error = Failure;
+
+    async fn join(&self, join: &Join) -> Result<Joined, Failure> {
+        let join = join.clone();
+        self.request(move |state| {
+            let context = state.context();
+            let members = state.data.group(&join.group);
+            let before = members.last_incarnation(&join.id);
+            let joined = members.join(&join, &state.identity, context);
+            if let Ok(Joined::Member { incarnation, .. }) = joined {
+                // A repeated join is one incarnation, and one event.
+                if before == Some(incarnation) {
+                    state.observe_heartbeat(&join.group, &join.id, incarnation);
+                } else {
+                    state.record(Event::Joined {
+                        group: join.group.clone(),
+                        id: join.id,
+                        incarnation,
+                    });
+                }
+            }
+            state.notifier.notify(&Subject::Group(join.group));
+            Ok(joined?)
+        })
+        .await
+    }
+
+    async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, Failure> {
+        let beat = heartbeat.clone();
+        self.request(move |state| {
+            let (now, before) = (state.now(), state.data.versions(&beat.group));
+            let members = state.data.group(&beat.group);
+            let outcome = members.heartbeat(&beat, &state.identity, now);
+            if let HeartbeatOutcome::Alive { .. } = outcome {
+                state.observe_heartbeat(&beat.group, &beat.id, beat.incarnation);
+            }
+            if state.data.versions(&beat.group) != before {
+                state.notifier.notify(&Subject::Group(beat.group));
+            }
+            Ok(outcome)
+        })
+        .await
+    }
+
+    async fn leave(
+        &self,
+        group: &Group,
+        id: &MemberId,
+        incarnation: Incarnation,
+    ) -> Result<Leave, Failure> {
+        let (group, id) = (group.clone(), id.clone());
+        self.request(move |state| {
+            let now = state.now();
+            let leave = state.data.group(&group).leave(&id, incarnation, now);
+            if leave == Leave::Left {
+                state.record(Event::Ended {
+                    group: group.clone(),
+                    id,
+                    incarnation,
+                    reason: EndReason::Left,
+                });
+            }
+            state.notifier.notify(&Subject::Group(group));
+            Ok(leave)
+        })
+        .await
+    }
+
+    async fn evict(
+        &self,
+        group: &Group,
+        id: &MemberId,
+        incarnation: Incarnation,
+    ) -> Result<Eviction, Failure> {
+        let (group, id) = (group.clone(), id.clone());
+        self.request(move |state| {
+            let context = state.context();
+            let eviction = state.data.group(&group).evict(&id, incarnation, context);
+            if eviction != Eviction::Ended {
+                state.record(Event::Evicted {
+                    group: group.clone(),
+                    id,
+                    incarnation,
+                });
+            }
+            state.notifier.notify(&Subject::Group(group));
+            Ok(eviction)
+        })
+        .await
+    }
+
+    async fn snapshot(&self, group: &Group) -> Result<Snapshot, Failure> {
+        let group = group.clone();
+        self.request(move |state| Ok(state.data.snapshot(&group, state.now())))
+            .await
+    }
+
+    async fn changed(&self, group: &Group, known: Versions) -> Result<(), Failure> {
+        let subject = Subject::Group(group.clone());
+        self.wait_for_change(subject, |data| data.versions(group) != known)
+            .await
+    }
+}
+
+impl State {
+    fn observe_heartbeat(&mut self, group: &Group, id: &MemberId, incarnation: Incarnation) {
+        let now = self.now();
+        let left = self.data.group(group).ends_in(id, incarnation, now);
+        self.observe(|| Event::Beat {
+            group: group.clone(),
+            id: id.clone(),
+            incarnation,
+            ttl: left.unwrap_or_default(),
+        });
+    }
+}
