@@ -150,7 +150,9 @@ impl FeedEvent {
     }
 }
 
-/// Reads fields one after the other.
+/// Reads the fields of frames and packets. Unlike [`crate::wire::Reader`], it returns payloads
+/// without copying them, accepts numbers that are not in their shortest form, and has more exact
+/// errors.
 #[derive(Debug)]
 pub(crate) struct Reader {
     pub(crate) rest: Bytes,

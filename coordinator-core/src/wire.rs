@@ -134,18 +134,12 @@ pub(crate) struct Reader<'a> {
     rest: &'a [u8],
     /// Whether the message has a later version, so that further fields may follow.
     newer: bool,
-    /// The most bits that a number may take.
-    bits: u32,
 }
 
 impl<'a> Reader<'a> {
-    /// Reads bytes without a header, in which numbers take at most so many bits.
-    pub(crate) fn new(rest: &'a [u8], bits: u32) -> Self {
-        Self {
-            rest,
-            newer: false,
-            bits,
-        }
+    /// Reads bytes without a header.
+    pub(crate) fn new(rest: &'a [u8]) -> Self {
+        Self { rest, newer: false }
     }
 
     /// The number of bytes that are not read yet.
@@ -155,7 +149,7 @@ impl<'a> Reader<'a> {
 
     /// Reads the header. Refuses messages that readers of version `known` do not understand.
     pub(crate) fn open(bytes: &'a [u8], known: u8) -> Result<Self, WireError> {
-        let mut reader = Self::new(bytes, u64::BITS);
+        let mut reader = Self::new(bytes);
         let version = reader.byte("version")?;
         let oldest = reader.byte("oldest version")?;
         if oldest == 0 || oldest > version {
@@ -192,7 +186,7 @@ impl<'a> Reader<'a> {
     /// A number of at most `most`, in its shortest form.
     pub(crate) fn number(&mut self, field: &'static str, most: u64) -> Result<u64, WireError> {
         let mut number = 0_u64;
-        for shift in (0..self.bits).step_by(7) {
+        for shift in (0..u64::BITS).step_by(7) {
             let byte = self.byte(field)?;
             let bits = u64::from(byte & 0x7f);
             if bits << shift >> shift != bits {

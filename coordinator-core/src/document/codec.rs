@@ -31,9 +31,6 @@ pub const DOCUMENT_FORMAT: u16 = 1;
 /// token (rule S5), which older builds do not.
 pub const MEMBER_FORMAT: u16 = 2;
 
-/// A number takes at most nine bytes.
-const NUMBER_BITS: u32 = 63;
-
 /// Stands for "no member" among 2-byte indexes. No table of members is that long.
 const NOBODY: MemberIndex = MemberIndex::MAX;
 
@@ -115,7 +112,7 @@ impl Document {
         if bytes.len() > MAX_DOCUMENT_BYTES {
             return Err(BadDocument::TooLarge { bytes: bytes.len() });
         }
-        let mut input = Reader::new(bytes, NUMBER_BITS);
+        let mut input = Reader::new(bytes);
         let bad = |error| unreadable(&error);
         let version = u16::from(input.byte("version").map_err(bad)?);
         if version != DOCUMENT_FORMAT {
