@@ -99,14 +99,14 @@ pub enum Swapped {
 ///    tombstone *at that moment*. It makes tombstones of the due ones. Otherwise it changes
 ///    nothing.
 /// 2. A member without a record has not ended (G7): `NotEnded`.
-/// 3. The epochs of a keyspace strictly increase, through restart and loss of memory (K1). They
+/// 3. The epochs of a keyspace strictly increase, through restart and data loss (K1). They
 ///    are at least the store's clock in milliseconds.
 /// 4. `lead` raises the planner token and reads the document, in one atomic step. The epoch does
 ///    not change.
 /// 5. `load` returns the document as it was swapped in, byte for byte. It never returns an older
-///    document than before, unless the store lost its memory.
+///    document than before, unless the store lost its data.
 /// 6. Keyspaces and groups are independent of each other.
-/// 7. A store that lost its memory refuses `swap` until its quarantine has passed (I2).
+/// 7. A store that lost its data refuses `swap` until its quarantine has passed (I2).
 /// 8. A document over [`MAX_DOCUMENT_BYTES`] is `Rejected`.
 /// 9. `changed` is a hint. It may return at any time, for no reason.
 ///

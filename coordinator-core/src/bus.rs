@@ -219,7 +219,7 @@ pub enum GapCause {
     Slow,
     /// They were older than the retention of the bus.
     Retention,
-    /// The store lost its memory, and the log begins anew.
+    /// The store lost its data, and the log begins anew.
     LogReset,
 }
 

@@ -72,7 +72,7 @@ macro_rules! backend_errors {
                 /// The error of the client library.
                 source: BoxError,
             },
-            /// The store has lost its memory, and grants nothing until everything that it may have
+            /// The store has lost its data, and grants nothing until everything that it may have
             /// granted before has ended (rule I2).
             #[error("store is quarantined, cannot {operation} {} `{}` for {ends_within:?}", $what, .$field)]
             Quarantined {

@@ -46,7 +46,7 @@ pub enum LostCause {
     Overran,
     /// The holder released it.
     Released,
-    /// The store lost its memory, and with it the grant.
+    /// The store lost its data, and with it the grant.
     StoreReset,
     /// Perhaps the lease is still held, but the store may have granted it to another. So the holder
     /// does not act until a renewal has succeeded. Then it is held as before.

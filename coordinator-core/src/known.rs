@@ -24,7 +24,7 @@ const MAX_GROUPS: usize = 32;
 /// An answer of the store about a group. Times are in microseconds of the store's clock.
 #[derive(Debug, Clone)]
 pub struct GroupNews {
-    /// The memory identity of the store.
+    /// The store identity.
     pub memory: MemoryId,
     /// The versions of the group.
     pub versions: Versions,
@@ -50,7 +50,7 @@ impl GroupNews {
     }
 }
 
-/// The state that a backend knows of a group: the memory identity of the store, and the versions.
+/// The state that a backend knows of a group: the store identity, and the versions.
 pub type KnownSince = (MemoryId, Versions);
 
 /// The members of groups, as the store has reported them.
@@ -62,7 +62,7 @@ impl KnownMembers {
     pub fn since(&self, group: &Group) -> Option<KnownSince> {
         let groups = self.groups();
         let known = groups.iter().find(|(other, _)| other == group);
-        known.and_then(|(_, known)| known.of.clone())
+        known.and_then(|(_, known)| known.state.clone())
     }
 
     /// Applies an answer to a request for the changes `since` that state, and returns the whole
@@ -77,7 +77,7 @@ impl KnownMembers {
         let at = groups.iter().position(|(other, _)| other == group);
         let known = at.and_then(|at| groups.remove(at));
         let mut known = known.map_or_else(KnownGroup::default, |(_, known)| known);
-        let snapshot = known.learn(since, news);
+        let snapshot = known.merge(since, news);
         groups.push_back((group.clone(), known));
         if groups.len() > MAX_GROUPS {
             groups.pop_front();
@@ -98,78 +98,83 @@ impl KnownMembers {
 /// The records of a group, each with the time at which the member would expire, or has ended.
 #[derive(Debug, Default)]
 struct KnownGroup {
-    of: Option<KnownSince>,
+    state: Option<KnownSince>,
     /// The times of the last answer, and of the last complete answer.
-    told_at: u64,
+    updated_at: u64,
     whole_at: u64,
     lives: BTreeMap<(MemberId, Incarnation), (Member, u64)>,
 }
 
 impl KnownGroup {
-    fn learn(&mut self, since: Option<&KnownSince>, news: GroupNews) -> Option<Snapshot> {
+    /// Applies an update unless it is outdated, and returns the whole group.
+    fn merge(&mut self, since: Option<&KnownSince>, update: GroupNews) -> Option<Snapshot> {
         let known = self
-            .of
+            .state
             .as_ref()
-            .filter(|(memory, _)| *memory == news.memory);
+            .filter(|(identity, _)| *identity == update.memory);
         let known = known.map(|(_, versions)| *versions);
         let has = |versions| known.is_some_and(|known| covers(known, versions));
-        if !news.is_whole && !since.is_some_and(|(_, versions)| has(*versions)) {
+        if !update.is_whole && !since.is_some_and(|(_, versions)| has(*versions)) {
             return None;
         }
         // An answer that was overtaken by a later one changes nothing. There are two exceptions:
         // without versions, the store has forgotten the group; and if it reports less than the
         // caller knew before, it has lost data.
-        let is_later = known == Some(news.versions) && news.now >= self.told_at;
-        let has_lost = |(memory, versions): &KnownSince| {
-            news.is_whole && *memory == news.memory && !covers(news.versions, *versions)
+        let is_later = known == Some(update.versions) && update.now >= self.updated_at;
+        let has_lost = |(identity, versions): &KnownSince| {
+            update.is_whole && *identity == update.memory && !covers(update.versions, *versions)
         };
-        let is_newest = !has(news.versions) || is_later;
-        if is_newest || news.versions == Versions::default() || since.is_some_and(has_lost) {
-            if !self.apply(&news) {
+        let is_newest = !has(update.versions) || is_later;
+        if is_newest || update.versions == Versions::default() || since.is_some_and(has_lost) {
+            if !self.apply(&update) {
                 *self = Self::default();
                 return None;
             }
-            (self.of, self.told_at) = (Some((news.memory, news.versions)), news.now);
+            (self.state, self.updated_at) = (Some((update.memory, update.versions)), update.now);
         }
         let lives = self.lives.values();
         let snapshot = Snapshot {
             versions: self
-                .of
+                .state
                 .as_ref()
                 .map_or_else(Versions::default, |(_, versions)| *versions),
             members: lives
-                .map(|(member, at)| as_of_now(member, *at, news.now, news.first_expiry))
+                .map(|(member, at)| as_of_now(member, *at, update.now, update.first_expiry))
                 .collect(),
         };
-        if !news.is_whole && self.is_stale(news.now) {
+        if !update.is_whole && self.is_stale(update.now) {
             *self = Self::default();
         }
         Some(snapshot)
     }
 
     /// Applies an answer. Returns whether the records now agree with the store.
-    fn apply(&mut self, news: &GroupNews) -> bool {
-        if news.is_whole {
+    fn apply(&mut self, update: &GroupNews) -> bool {
+        if update.is_whole {
             self.lives.clear();
-            self.whole_at = news.now;
+            self.whole_at = update.now;
         }
         let life = |member: &Member| (member.id.clone(), member.incarnation);
-        let told: BTreeSet<_> = news.lives.iter().map(|(member, _)| life(member)).collect();
+        let reported: BTreeSet<_> = update
+            .lives
+            .iter()
+            .map(|(member, _)| life(member))
+            .collect();
         // Every answer has all members that are due. If one is missing, it is alive after all,
         // because the store's clock was set back.
         let is_back = |(life, (member, _)): (&_, &(Member, u64))| {
-            member.state == MemberState::Due && !told.contains(life)
+            member.state == MemberState::Due && !reported.contains(life)
         };
         if self.lives.iter().any(is_back) {
             return false;
         }
-        let lives = news.lives.iter().cloned();
+        let lives = update.lives.iter().cloned();
         self.lives
             .extend(lives.map(|(member, at)| (life(&member), (member, at))));
         let ended =
             |(member, _): &&(Member, u64)| matches!(member.state, MemberState::Ended { .. });
         let unended = self.lives.len() - self.lives.values().filter(ended).count();
-        news.is_whole || unended == news.unended
+        update.is_whole || unended == update.unended
     }
 
     /// Whether most records are tombstones that the store may have deleted since its last complete
@@ -239,7 +244,7 @@ mod tests {
 
     /// An answer at so many seconds. Each record has the second at which the member expires or has
     /// ended.
-    fn news(
+    fn update(
         of: Versions,
         is_whole: bool,
         now: u64,
@@ -285,23 +290,26 @@ mod tests {
     #[test]
     fn changes_are_added_to_what_is_known() {
         let mut known = KnownGroup::default();
-        assert_eq!(known.of.clone(), None);
+        assert_eq!(known.state.clone(), None);
         let all = vec![(member("a"), 19), (member("b"), 15)];
-        let first = known.learn(None, news(versions(7, 3), true, 10, all, 2));
+        let first = known.merge(None, update(versions(7, 3), true, 10, all, 2));
         assert_eq!(seen(first), of(&[("a", 9), ("b", 5)]));
-        let since = known.of.clone();
+        let since = known.state.clone();
         assert_eq!(since, Some(("m".into(), versions(7, 3))));
         // `a` has not changed, so it lasts at least until the first expiry.
         let changed = vec![(ended("b"), 18), (member("c"), 30)];
-        let next = known.learn(since.as_ref(), news(versions(9, 3), false, 20, changed, 2));
+        let next = known.merge(
+            since.as_ref(),
+            update(versions(9, 3), false, 20, changed, 2),
+        );
         assert_eq!(seen(next), of(&[("a", 4), ("b", -2), ("c", 10)]));
         // The TTL of `c` has passed, and there is no tombstone yet.
         let mut due = member("c");
         due.state = MemberState::Due;
-        let since = known.of.clone();
-        let next = known.learn(
+        let since = known.state.clone();
+        let next = known.merge(
             since.as_ref(),
-            news(versions(9, 3), false, 31, vec![(due, 30)], 2),
+            update(versions(9, 3), false, 31, vec![(due, 30)], 2),
         );
         assert_eq!(seen(next), of(&[("a", 4), ("b", -13), ("c", 0)]));
     }
@@ -309,18 +317,18 @@ mod tests {
     #[test]
     fn an_answer_that_was_overtaken_changes_nothing() {
         let mut known = KnownGroup::default();
-        known.learn(
+        known.merge(
             None,
-            news(versions(1, 1), true, 10, vec![(member("a"), 20)], 1),
+            update(versions(1, 1), true, 10, vec![(member("a"), 20)], 1),
         );
-        let since = known.of.clone();
-        known.learn(
+        let since = known.state.clone();
+        known.merge(
             since.as_ref(),
-            news(versions(3, 1), false, 12, vec![(ended("a"), 12)], 0),
+            update(versions(3, 1), false, 12, vec![(ended("a"), 12)], 0),
         );
-        let late = news(versions(2, 1), false, 11, vec![(member("a"), 21)], 1);
-        assert_eq!(seen(known.learn(since.as_ref(), late)), of(&[("a", 0)]));
-        assert_eq!(known.of.clone(), Some(("m".into(), versions(3, 1))));
+        let late = update(versions(2, 1), false, 11, vec![(member("a"), 21)], 1);
+        assert_eq!(seen(known.merge(since.as_ref(), late)), of(&[("a", 0)]));
+        assert_eq!(known.state.clone(), Some(("m".into(), versions(3, 1))));
     }
 
     /// G8.
@@ -328,15 +336,15 @@ mod tests {
     fn changes_of_what_is_not_known_are_no_answer() {
         let mut known = KnownGroup::default();
         let since = Some(("m".into(), versions(1, 1)));
-        let changes = || news(versions(2, 1), false, 10, Vec::new(), 0);
-        assert_eq!(known.learn(since.as_ref(), changes()), None);
-        known.learn(None, news(versions(1, 0), true, 10, Vec::new(), 0));
-        assert_eq!(known.learn(since.as_ref(), changes()), None);
-        // The store has another memory identity: what it has lost is lost here, too.
-        let mut lost = news(versions(1, 0), true, 10, vec![(member("b"), 20)], 1);
+        let changes = || update(versions(2, 1), false, 10, Vec::new(), 0);
+        assert_eq!(known.merge(since.as_ref(), changes()), None);
+        known.merge(None, update(versions(1, 0), true, 10, Vec::new(), 0));
+        assert_eq!(known.merge(since.as_ref(), changes()), None);
+        // The store identity has changed: what the store has lost is lost here, too.
+        let mut lost = update(versions(1, 0), true, 10, vec![(member("b"), 20)], 1);
         lost.memory = "another".into();
-        assert_eq!(seen(known.learn(None, lost)), of(&[("b", 10)]));
-        assert_eq!(known.learn(since.as_ref(), changes()), None);
+        assert_eq!(seen(known.merge(None, lost)), of(&[("b", 10)]));
+        assert_eq!(known.merge(since.as_ref(), changes()), None);
     }
 
     /// G7, G8: the record of a live member was deleted, by hand or an hour after its end.
@@ -344,18 +352,18 @@ mod tests {
     fn a_life_without_a_record_is_not_taken_to_live_on() {
         let mut known = KnownGroup::default();
         let all = vec![(member("a"), 19), (member("b"), 15)];
-        known.learn(None, news(versions(7, 3), true, 10, all, 2));
-        let since = known.of.clone();
-        let less = news(versions(8, 3), false, 11, Vec::new(), 1);
-        assert_eq!(known.learn(since.as_ref(), less), None);
-        assert_eq!(known.of, None, "all is asked for anew");
+        known.merge(None, update(versions(7, 3), true, 10, all, 2));
+        let since = known.state.clone();
+        let less = update(versions(8, 3), false, 11, Vec::new(), 1);
+        assert_eq!(known.merge(since.as_ref(), less), None);
+        assert_eq!(known.state, None, "all is asked for anew");
         // The same holds if the whole group was forgotten.
-        known.learn(
+        known.merge(
             None,
-            news(versions(8, 3), true, 12, vec![(member("a"), 19)], 1),
+            update(versions(8, 3), true, 12, vec![(member("a"), 19)], 1),
         );
-        let nobody = news(Versions::default(), true, 13, Vec::new(), 0);
-        assert_eq!(seen(known.learn(None, nobody)), of(&[]));
+        let nobody = update(Versions::default(), true, 13, Vec::new(), 0);
+        assert_eq!(seen(known.merge(None, nobody)), of(&[]));
     }
 
     /// The store does not report tombstones that it has deleted.
@@ -363,14 +371,14 @@ mod tests {
     fn forgotten_tombstones_do_not_pile_up() {
         let mut known = KnownGroup::default();
         let left = (0..300).map(|number| (ended(&format!("m{number}")), 10));
-        let many = known.learn(None, news(versions(1, 1), true, 11, left.collect(), 0));
+        let many = known.merge(None, update(versions(1, 1), true, 11, left.collect(), 0));
         assert_eq!(seen(many).len(), 300);
-        let since = known.of.clone();
-        known.learn(
+        let since = known.state.clone();
+        known.merge(
             since.as_ref(),
-            news(versions(1, 1), false, 9_000, Vec::new(), 0),
+            update(versions(1, 1), false, 9_000, Vec::new(), 0),
         );
-        assert_eq!(known.of.clone(), None, "all is asked for anew");
+        assert_eq!(known.state.clone(), None, "all is asked for anew");
     }
 
     /// Tombstones that a document names are kept for longer, and are in every complete answer.
@@ -378,12 +386,12 @@ mod tests {
     fn old_tombstones_that_the_store_keeps_are_no_reason_to_ask_for_all() {
         let mut known = KnownGroup::default();
         let kept = (0..300).map(|number| (ended(&format!("m{number}")), 10));
-        let all = news(versions(1, 1), true, 9_000, kept.collect(), 0);
-        assert_eq!(seen(known.learn(None, all)).len(), 300);
-        let since = known.of.clone();
-        let nothing = news(versions(1, 1), false, 9_001, Vec::new(), 0);
-        known.learn(since.as_ref(), nothing);
-        assert_eq!(known.of, since);
+        let all = update(versions(1, 1), true, 9_000, kept.collect(), 0);
+        assert_eq!(seen(known.merge(None, all)).len(), 300);
+        let since = known.state.clone();
+        let nothing = update(versions(1, 1), false, 9_001, Vec::new(), 0);
+        known.merge(since.as_ref(), nothing);
+        assert_eq!(known.state, since);
     }
 
     /// The store's clock was ahead for a moment.
@@ -391,39 +399,39 @@ mod tests {
     fn a_life_that_was_due_and_lives_after_all_is_asked_for() {
         let mut known = KnownGroup::default();
         let all = vec![(member("a"), 19)];
-        known.learn(None, news(versions(1, 1), true, 10, all, 1));
-        let since = known.of.clone();
+        known.merge(None, update(versions(1, 1), true, 10, all, 1));
+        let since = known.state.clone();
         let mut due = member("a");
         due.state = MemberState::Due;
-        let ahead = news(versions(1, 1), false, 50, vec![(due, 19)], 1);
-        assert_eq!(seen(known.learn(since.as_ref(), ahead)), of(&[("a", 0)]));
-        let mut back = news(versions(1, 1), false, 51, Vec::new(), 1);
-        assert_eq!(known.learn(since.as_ref(), back.clone()), None);
-        assert_eq!(known.of, None);
+        let ahead = update(versions(1, 1), false, 50, vec![(due, 19)], 1);
+        assert_eq!(seen(known.merge(since.as_ref(), ahead)), of(&[("a", 0)]));
+        let mut back = update(versions(1, 1), false, 51, Vec::new(), 1);
+        assert_eq!(known.merge(since.as_ref(), back.clone()), None);
+        assert_eq!(known.state, None);
         back.is_whole = true;
         back.lives = vec![(member("a"), 60 * SECOND)];
-        assert_eq!(seen(known.learn(None, back)), of(&[("a", 9)]));
+        assert_eq!(seen(known.merge(None, back)), of(&[("a", 9)]));
     }
 
-    /// A fail-over has lost the last changes, and the store still has the old memory identity.
+    /// A fail-over has lost the last changes, and the store still has its old identity.
     #[test]
     fn a_store_that_tells_less_than_before_is_believed() {
         let mut known = KnownGroup::default();
         let both = vec![(member("a"), 19), (member("b"), 19)];
-        known.learn(None, news(versions(7, 3), true, 10, both, 2));
-        let since = known.of.clone();
-        let less = news(versions(5, 3), true, 11, vec![(member("a"), 19)], 1);
-        let told = known.learn(since.as_ref(), less);
+        known.merge(None, update(versions(7, 3), true, 10, both, 2));
+        let since = known.state.clone();
+        let less = update(versions(5, 3), true, 11, vec![(member("a"), 19)], 1);
+        let told = known.merge(since.as_ref(), less);
         assert_eq!(seen(told), of(&[("a", 8)]));
-        assert_eq!(known.of, Some(("m".into(), versions(5, 3))));
+        assert_eq!(known.state, Some(("m".into(), versions(5, 3))));
     }
 
     #[test]
-    fn the_groups_of_which_something_was_learned_last_are_known() {
+    fn the_groups_that_were_updated_last_are_known() {
         let known = KnownMembers::default();
         let group = |number: usize| Group::from(format!("g{number}"));
         for number in 0..=MAX_GROUPS {
-            let told = news(versions(1, 0), true, 1, vec![(member("a"), 9)], 1);
+            let told = update(versions(1, 0), true, 1, vec![(member("a"), 9)], 1);
             assert!(known.learn(&group(number), None, told).is_some());
         }
         assert!(known.since(&group(0)).is_none());

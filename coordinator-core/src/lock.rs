@@ -30,7 +30,7 @@ pub struct Claim {
     /// higher (K1).
     pub floor: Option<FencingToken>,
     /// For a renewal: whether the caller still trusts the grant, by its own clock. Only then may
-    /// the renewal restore the grant in a store that lost its memory (I6). True by default.
+    /// the renewal restore the grant in a store that lost its data (I6). True by default.
     pub trusted: bool,
 }
 
@@ -179,7 +179,7 @@ impl LockCapabilities {
 /// 3. A key's tokens strictly increase over all grants ever made, through release, expiry and
 ///    restart. They exceed `claim.floor`, unless that is more than a day ahead of the store. A
 ///    new token is at least the store's clock in milliseconds, because a count would repeat after a
-///    loss of memory (K1).
+///    data loss (K1).
 /// 4. If a claim is sent twice, as identified by (instance, id), while its grant lasts, it is one
 ///    grant with one token, and the second request does not prolong it. A claim that was released
 ///    is `Rejected` for as long as the store remembers it, which is at least until the key's next
@@ -197,7 +197,7 @@ impl LockCapabilities {
 ///    returns from `alarm`, or fails it, whenever the store may have taken the live holder for
 ///    dead. If that happens during `acquire` or `renew`, the answer is not `Granted` or `Renewed`
 ///    but [`LockError::Indeterminate`].
-/// 10. A backend that lost its memory grants nothing until every lease that it may have lost has
+/// 10. A backend that lost its data grants nothing until every lease that it may have lost has
 ///     ended ([`LockError::Quarantined`], rule I2). Meanwhile a holder that trusts its lease may
 ///     restore it by `renew` with its old token, if the store knows of no higher one (I6). Without
 ///     trust ([`Claim::trusted`]) a renewal is refused like a grant: `Quarantined`, or `Lost`.

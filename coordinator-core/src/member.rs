@@ -110,7 +110,7 @@ pub enum Joined {
     Member {
         /// The incarnation of the member. It identifies the time from this join to its end.
         incarnation: Incarnation,
-        /// The memory identity of the store: see [`HeartbeatOutcome::Alive`].
+        /// The store identity: see [`HeartbeatOutcome::Alive`].
         memory: MemoryId,
         /// All members, including the new one.
         snapshot: Snapshot,
@@ -173,7 +173,7 @@ impl Heartbeat {
 pub enum HeartbeatOutcome {
     /// The member is live for another TTL.
     Alive {
-        /// The memory identity of the store. If it has changed, the store may have lost data (S12).
+        /// The store identity. If it has changed, the store may have lost data (S12).
         memory: MemoryId,
         /// All members, if there is a change that the member wants to know.
         news: Option<Snapshot>,
@@ -329,7 +329,7 @@ pub enum EndReason {
 ///    Work may outlive the async runtime on which the store was connected. So any evidence that a
 ///    member's process is alive must last until the last `Arc` of this object is dropped. Each
 ///    guard of a shard holds one. The last one may be dropped on any thread, without a runtime.
-/// 2. The incarnations of one id strictly increase, through restart and loss of memory (K1). A new
+/// 2. The incarnations of one id strictly increase, through restart and data loss (K1). A new
 ///    one is at least the store's clock in milliseconds.
 /// 3. If one (id, instance) calls `join` twice while it is live, the incarnation stays the same. If
 ///    another live instance has the name, `join` is `Taken`. If the name is free or its member is
@@ -350,7 +350,7 @@ pub enum EndReason {
 ///    they ended by its own clock. Of those that no document names, only the newest [`MAX_MEMBERS`]
 ///    need be kept. A tombstone may lose its report.
 /// 9. Groups are independent of each other.
-/// 10. A store that lost its memory has another memory identity. During its quarantine members can
+/// 10. A store that lost its data has another identity. During its quarantine members can
 ///     join and send heartbeats, but none is counted as ended (I2). A member that the store does
 ///     not know is `Expired`. A join under a static name without a floor is `Quarantined`, because
 ///     the store may have lost a higher incarnation of that name (K1).

@@ -120,8 +120,8 @@ text_names! {
     Keyspace = "keyspace";
     /// Identifies a store and its namespace, so that tokens of different stores are never compared.
     StoreId = "store";
-    /// Identifies the data of a store since it last began anew: what we call its memory. If this
-    /// changes, the store may have lost grants (rule I1), and their holders may still trust them.
+    /// The *store identity*. It changes whenever the store may have lost data (rule I1), such as
+    /// grants that their holders still trust. The [`StoreId`] stays the same through such a loss.
     MemoryId = "memory";
 }
 

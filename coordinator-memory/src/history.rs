@@ -34,7 +34,7 @@ pub enum Event {
         /// How long the lease lasts unless it is renewed.
         ttl: Duration,
     },
-    /// A lease was renewed, or a holder registered it again after a loss of memory (I6).
+    /// A lease was renewed, or a holder registered it again after a data loss (I6).
     Renewed {
         /// The key.
         key: Key,
@@ -133,7 +133,7 @@ pub enum Event {
     },
     /// The store lost all or some of its data.
     MemoryLost {
-        /// The new memory identity of the store.
+        /// The new store identity.
         memory: MemoryId,
     },
 }

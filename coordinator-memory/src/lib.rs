@@ -134,10 +134,9 @@
 //! [`Guarantees`](coordinator_core::Guarantees) say so. To move to another store later, change only
 //! the backend.
 //!
-//! After a loss of memory the store grants nothing for one
-//! [`max_ttl`](MemoryStoreBuilder::max_ttl), because members may still trust leases that it forgot.
-//! They can register these leases again in that time. A new store has forgotten nothing, and grants
-//! at once.
+//! After a data loss the store grants nothing for one [`max_ttl`](MemoryStoreBuilder::max_ttl),
+//! because members may still trust leases that it lost. They can register these leases again in
+//! that time. A new store has lost nothing, and grants at once.
 //!
 //! # Bounds
 //!

@@ -66,8 +66,8 @@ impl State {
         }
     }
 
-    /// Replaces the data after a loss of memory. The store grants nothing for one `max_ttl`, unless
-    /// `trusted` says that nobody holds a forgotten lease (I2, I5).
+    /// Replaces the data, as after a restart without it or a fail-over. The store grants nothing
+    /// for one `max_ttl`, unless `trusted` says that nobody holds a lease that was lost (I2, I5).
     pub(crate) fn replace_data(&mut self, data: StoreData, trusted: bool) {
         // Even if a test's time stands still, the wall clock moves on, so that numbers which start
         // at the clock rise.

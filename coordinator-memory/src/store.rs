@@ -113,7 +113,7 @@ impl MemoryStore {
 
     /// Restarts the server without its data: leases, members, assignments and checkpoints are lost.
     /// Holders may still trust the lost leases, so the store grants nothing for one `max_ttl` (rule
-    /// I2), unless [`MemoryStoreBuilder::trust_empty_store`] is set. Its memory identity changes.
+    /// I2), unless [`MemoryStoreBuilder::trust_empty_store`] is set. The store identity changes.
     pub fn forget_everything(&self) {
         self.restart_with(StoreData::default());
     }
@@ -124,8 +124,7 @@ impl MemoryStore {
     }
 
     /// Fails over to a replica. Everything written since the copy is lost, so the store has a new
-    /// memory identity, and grants nothing for one `max_ttl` (rule I2). Its tokens still rise (rule
-    /// K4).
+    /// identity, and grants nothing for one `max_ttl` (rule I2). Its tokens still rise (rule K4).
     pub fn fail_over(&self, replica: Replica) {
         self.restart_with(replica.0);
     }
@@ -190,7 +189,7 @@ impl MemoryStore {
         expired
     }
 
-    /// How long the store still grants nothing after a loss of memory.
+    /// How long the store still grants nothing after a data loss.
     pub fn quarantine(&self) -> Option<Duration> {
         self.server.state.lock().quarantine()
     }
@@ -221,16 +220,16 @@ impl MemoryStoreBuilder {
         self
     }
 
-    /// Sets the longest TTL that is granted. It is also the length of the quarantine after a loss
-    /// of memory, because every forgotten lease has expired by then (rule I4). Default: 30 s. A
-    /// shorter one makes tests of a memory loss easier to follow.
+    /// Sets the longest TTL that is granted. It is also the length of the quarantine after a data
+    /// loss, because every lost lease has expired by then (rule I4). Default: 30 s. A shorter one
+    /// makes tests of a data loss easier to follow.
     pub fn max_ttl(mut self, max_ttl: Duration) -> Self {
         self.settings.max_ttl = max_ttl;
         self
     }
 
-    /// Grants leases at once even after a loss of memory. This is unsafe on purpose: a lease may
-    /// have two holders then. Default: false.
+    /// Grants leases at once even after a data loss. This is unsafe on purpose: a lease may have
+    /// two holders then. Default: false.
     pub fn trust_empty_store(mut self, trust: bool) -> Self {
         self.settings.trust_empty_store = trust;
         self

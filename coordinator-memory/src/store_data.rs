@@ -18,7 +18,7 @@ pub(crate) struct StoreData {
     leases: BTreeMap<Key, LeaseRecord>,
     sweep_at: usize,
     pub(crate) groups: BTreeMap<Group, GroupRecord>,
-    /// Higher than every version that was reported before the last loss of memory.
+    /// Higher than every version that was reported before the last data loss.
     version_floor: Version,
     pub(crate) assignments: BTreeMap<(Group, Keyspace), AssignmentRecord>,
     pub(crate) checkpoints: BTreeMap<(Group, Keyspace, ShardId), CheckpointRecord>,
@@ -66,7 +66,7 @@ impl StoreData {
         self.assignments.get(&key)?.load()
     }
 
-    /// Takes the place of `former` after a loss of memory. The versions rise above all that were
+    /// Takes the place of `former` after a data loss. The versions rise above all that were
     /// reported, so a member that knows a lost version still notices the change.
     pub(crate) fn succeed(&mut self, former: &Self, now: Moment) {
         let reported = former.groups.values().map(GroupRecord::versions);

@@ -228,7 +228,7 @@ impl WaitQueues {
         }
     }
 
-    /// Ends all turns after a loss of memory.
+    /// Ends all turns after a data loss.
     pub(crate) fn clear_turns(&mut self) {
         for queue in self.by_key.values_mut() {
             queue.turn = None;

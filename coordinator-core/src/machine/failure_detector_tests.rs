@@ -333,8 +333,8 @@ fn an_announcement_is_told_at_once_but_not_without_end() {
     assert_eq!(words(&seen), ["changed"]);
     let mut profile = Profile::new();
     profile.zone = Some("eu".into());
-    let news = FailureDetectorEvent::Heard(message("b", 2, 2, 1, profile, false));
-    assert_eq!(words(&step(&mut detector, 2_600, news)), ["changed"]);
+    let update = FailureDetectorEvent::Heard(message("b", 2, 2, 1, profile, false));
+    assert_eq!(words(&step(&mut detector, 2_600, update)), ["changed"]);
     let late = beat("b", 2, 1, 0);
     assert_eq!(
         step(&mut detector, 2_700, late),

@@ -45,7 +45,7 @@ pub enum MembershipEvent {
     },
     /// There is something to report or to ask: send a heartbeat soon.
     Urge,
-    /// Every shard runner has read its document under this memory identity, and nothing is missing
+    /// Every shard runner has read its document under this store identity, and nothing is missing
     /// (S12).
     DocumentsRead(MemoryId),
     /// A shard runner has found that the store lost swaps that it acted on (S12).
@@ -65,7 +65,7 @@ pub enum JoinAnswer {
     Member {
         /// Its new incarnation.
         incarnation: Incarnation,
-        /// The memory identity of the store.
+        /// The store identity.
         memory: MemoryId,
         /// How long the member is live without a heartbeat, by the store's clock at the answer.
         expires_in: Duration,
@@ -88,7 +88,7 @@ pub enum JoinAnswer {
 pub enum BeatAnswer {
     /// The member is live for another TTL.
     Alive {
-        /// The memory identity of the store.
+        /// The store identity.
         memory: MemoryId,
     },
     /// This incarnation has ended.
@@ -131,7 +131,7 @@ pub enum MembershipAction {
         incarnation: Incarnation,
         /// The end of trust.
         until: Moment,
-        /// The memory identity of the store.
+        /// The store identity.
         memory: MemoryId,
     },
     /// The membership was renewed.
@@ -144,7 +144,7 @@ pub enum MembershipAction {
         /// The cause.
         cause: LostCause,
     },
-    /// Let every shard runner read its document under this memory identity, then answer by
+    /// Let every shard runner read its document under this store identity, then answer by
     /// [`MembershipEvent::DocumentsRead`]. Until then trust is not renewed.
     ReadDocuments(MemoryId),
     /// Another live process uses our static name (G2). We go on asking.
@@ -179,14 +179,15 @@ struct Outside {
 struct Inside {
     incarnation: Incarnation,
     until: Moment,
-    memory: MemoryId,
+    /// The store identity under which the membership is trusted.
+    identity: MemoryId,
     beat_at: Moment,
     sent_at: Moment,
     urged: Option<Moment>,
     /// The pending heartbeats, and when each was sent.
     asked: BTreeMap<u64, Moment>,
-    /// A new memory identity of the store, and the end of trust that takes effect when the
-    /// documents were read under it.
+    /// A new store identity, and the end of trust that takes effect when the documents were read
+    /// under it.
     unverified: Option<(MemoryId, Moment)>,
 }
 
@@ -384,13 +385,13 @@ impl Membership {
         }
     }
 
-    fn enter(&mut self, now: Moment, incarnation: Incarnation, memory: MemoryId, until: Moment) {
+    fn enter(&mut self, now: Moment, incarnation: Incarnation, identity: MemoryId, until: Moment) {
         self.last = Some(incarnation);
         self.failures = 0;
         self.phase = Phase::In(Inside {
             incarnation,
             until,
-            memory: memory.clone(),
+            identity: identity.clone(),
             // If trust ends early, the first heartbeat is sent halfway to that end.
             beat_at: now + self.trust.renew_every().min(until.since(now) / 2),
             sent_at: now,
@@ -401,7 +402,7 @@ impl Membership {
         self.actions.push(MembershipAction::Entered {
             incarnation,
             until,
-            memory,
+            memory: identity,
         });
     }
 
@@ -448,12 +449,12 @@ impl Membership {
         }
     }
 
-    fn verified(&mut self, memory: &MemoryId) {
+    fn verified(&mut self, identity: &MemoryId) {
         let Phase::In(inside) = &mut self.phase else {
             return;
         };
-        if let Some((memory, until)) = inside.unverified.take_if(|(it, _)| it == memory) {
-            inside.memory = memory;
+        if let Some((identity, until)) = inside.unverified.take_if(|(it, _)| it == identity) {
+            inside.identity = identity;
             extend(inside, until, &mut self.actions);
         }
     }
@@ -573,16 +574,16 @@ fn backoff(trust: LeaseTiming, failures: u32, kind: ErrorKind, random: &mut StdR
     random.random_range(wait / 2..=wait)
 }
 
-/// Handles an answered heartbeat. Under a new memory identity, trust is renewed only when the
+/// Handles an answered heartbeat. Under a new store identity, trust is renewed only when the
 /// documents were read under it (S12).
-fn renew(inside: &mut Inside, memory: MemoryId, until: Moment, out: &mut Vec<MembershipAction>) {
+fn renew(inside: &mut Inside, identity: MemoryId, until: Moment, out: &mut Vec<MembershipAction>) {
     match &mut inside.unverified {
-        Some((unverified, waiting)) if *unverified == memory => *waiting = (*waiting).max(until),
-        Some(_) | None if inside.memory != memory => {
-            out.push(MembershipAction::ReadDocuments(memory.clone()));
-            inside.unverified = Some((memory, until));
+        Some((unverified, waiting)) if *unverified == identity => *waiting = (*waiting).max(until),
+        Some(_) | None if inside.identity != identity => {
+            out.push(MembershipAction::ReadDocuments(identity.clone()));
+            inside.unverified = Some((identity, until));
         }
-        // A delayed answer from before the change of memory proves nothing any more.
+        // A delayed answer from before the change of identity proves nothing any more.
         Some(_) => {}
         None => extend(inside, until, out),
     }

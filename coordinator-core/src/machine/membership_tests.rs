@@ -222,7 +222,7 @@ fn trust_in_a_join_asked_twice_ends_with_the_first_lease() {
 
 /// Acks are sent before the next regular heartbeat.
 #[test]
-fn news_go_out_within_milliseconds_and_become_one_heartbeat() {
+fn changes_go_out_within_milliseconds_and_become_one_heartbeat() {
     let mut membership = insider();
     assert_eq!(membership.step(at(1_000), MembershipEvent::Urge), []);
     assert_eq!(membership.step(at(1_001), MembershipEvent::Urge), []);
@@ -250,7 +250,7 @@ fn an_error_is_retried_with_backoff_before_trust_ends() {
 
 /// S12.
 #[test]
-fn a_new_memory_renews_trust_only_after_the_documents_were_read_under_it() {
+fn a_new_store_identity_renews_trust_only_after_the_documents_were_read_under_it() {
     let mut membership = insider();
     let _sent = membership.step(at(4_000), MembershipEvent::Tick);
     let changed = membership.step(at(4_010), alive(2, "b"));

@@ -97,7 +97,7 @@ pub enum PlannerEvent {
     Lost,
     /// A heartbeat of this process, or its join, was answered, so the store can be reached.
     Beat {
-        /// The memory identity of the store (G4).
+        /// The store identity (G4).
         memory: MemoryId,
     },
     /// A hint: the members or their reports may have changed.
@@ -265,8 +265,9 @@ pub struct Planner {
     floor: Option<Epoch>,
     /// The last document that this planner knew. It is the start of the next plan if the store lost
     /// its own (G4).
-    remembered: Option<Document>,
-    memory: Option<MemoryId>,
+    last_document: Option<Document>,
+    /// The store identity at the last heartbeat.
+    identity: Option<MemoryId>,
     last_beat: Option<Moment>,
     /// Before this time no member is counted as ended (G4).
     recovery_ends_at: Moment,
@@ -281,8 +282,8 @@ impl Planner {
             strategy,
             requests: 0,
             floor: None,
-            remembered: None,
-            memory: None,
+            last_document: None,
+            identity: None,
             last_beat: None,
             recovery_ends_at: Moment::ZERO,
             term: None,
@@ -325,7 +326,7 @@ impl Planner {
 
     /// The last document that this planner knew. While it leads, that is the stored one.
     pub fn document(&self) -> Option<&Document> {
-        self.remembered.as_ref()
+        self.last_document.as_ref()
     }
 
     /// Applies an event. Here and in the functions below, an error ends the term.
@@ -372,24 +373,27 @@ impl Planner {
         Ok(())
     }
 
-    fn beat(&mut self, now: Moment, term: Option<&mut PlannerTerm>, memory: MemoryId) {
+    fn beat(&mut self, now: Moment, term: Option<&mut PlannerTerm>, identity: MemoryId) {
         let outage = self
             .last_beat
             .is_some_and(|last| now.since(last) >= self.config.ttl);
-        let flushed = self.memory.as_ref().is_some_and(|known| *known != memory);
-        if outage || flushed {
+        let data_lost = self
+            .identity
+            .as_ref()
+            .is_some_and(|known| *known != identity);
+        if outage || data_lost {
             // The other members could not reach the store either, and need time to return (G4).
             self.recovery_ends_at = now + LeaseTiming::with_drift(self.config.ttl);
             if let Some(term) = term {
                 term.replan();
-                if flushed {
+                if data_lost {
                     // The store may have lost our last swap, before any member had read it (S12).
                     term.reload_all(now);
                 }
             }
         }
         self.last_beat = Some(now);
-        self.memory = Some(memory);
+        self.identity = Some(identity);
     }
 
     /// The end of the recovery period, in which no member is counted as ended. While an outage
@@ -417,7 +421,7 @@ impl Planner {
             let document = Document::decode(epoch, &document).map_err(ResignCause::Document)?;
             let agreement = document.agrees(self.config.layout, self.config.routing);
             agreement.map_err(ResignCause::Mismatch)?;
-            self.remembered = Some(document);
+            self.last_document = Some(document);
         }
         Ok(())
     }
@@ -440,7 +444,7 @@ impl Planner {
                     term.discard_members(now);
                 }
                 self.floor = self.floor.max(Some(*epoch));
-                self.remembered = Some(proposed.document.stamped(*epoch));
+                self.last_document = Some(proposed.document.stamped(*epoch));
             }
             Ok(Swapped::Conflict { found }) => {
                 self.floor = self.floor.max(*found);

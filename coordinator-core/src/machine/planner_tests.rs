@@ -704,9 +704,9 @@ fn during_an_outage_of_its_own_nobody_is_counted_as_ended() {
     assert_eq!(bench.serve(actions), []);
 }
 
-/// G4: the same holds after the store lost its memory.
+/// G4: the same holds after the store lost its data.
 #[test]
-fn a_new_memory_identity_spares_everybody_for_one_ttl_and_the_old_plan_is_the_start() {
+fn a_new_store_identity_spares_everybody_for_one_ttl_and_the_old_plan_is_the_start() {
     let (mut bench, first) = settled(config(4), vec![member("a", 1), member("b", 1)]);
     bench.now += 1_000;
     bench.stored = None;
@@ -725,7 +725,7 @@ fn a_new_memory_identity_spares_everybody_for_one_ttl_and_the_old_plan_is_the_st
     assert_eq!(picture(&document), ".b.b");
 }
 
-/// S12: the store loses a swap that only its planner knew of, together with its memory.
+/// S12: the store loses a swap that only its planner knew of, together with its other data.
 #[test]
 fn a_planner_whose_last_swap_is_lost_plans_anew() {
     let (mut bench, first) = settled(config(4), vec![member("a", 1), member("b", 1)]);

@@ -45,15 +45,14 @@ pub enum ShardRunnerEvent {
     Trusted(Moment),
     /// The membership has ended.
     MembershipLost(LostCause),
-    /// The store has another memory identity, so it may have lost data. Until the document was read
-    /// under that identity, the driver must not let the heartbeats that reported it renew trust
-    /// (S12).
+    /// The store identity has changed, so data may be lost. Until the document was read under that
+    /// identity, the driver must not let the heartbeats that reported it renew trust (S12).
     MemoryChanged(MemoryId),
-    /// The document was read. The memory identity was known before the read began.
+    /// The document was read. The store identity was known before the read began.
     Read {
         /// The document, stamped with its epoch. `None` if there is none.
         document: Option<Box<Document>>,
-        /// The memory identity of the store.
+        /// The store identity.
         under: MemoryId,
     },
     /// The work on a shard has really ended, and its guard is dropped.
@@ -108,7 +107,7 @@ pub enum ShardRunnerAction {
     },
     /// Send this report with every heartbeat from now on.
     Report(KeyspaceReport),
-    /// The document was read under this memory identity, and nothing that we rely on was lost.
+    /// The document was read under this store identity, and nothing that we rely on was lost.
     Verified(MemoryId),
     /// The store has lost swaps that we acted on: leave, and join again (S12).
     LeaveAndRejoin,
@@ -169,7 +168,7 @@ pub struct ShardRunner {
     acted: bool,
     /// The shards that the newest document assigns to this incarnation.
     assigned: AssignedShards,
-    /// The memory identity under which the document must still be read.
+    /// The store identity under which the document must still be read.
     unread: Option<MemoryId>,
     runs: BTreeMap<(ShardId, Epoch), RunState>,
     reported: KeyspaceReport,
@@ -333,8 +332,8 @@ impl ShardRunner {
             self.unread = None;
             self.actions.push(ShardRunnerAction::Verified(under));
         }
-        let is_news = |it: Epoch| it > self.seen || (it == self.seen && !self.acted);
-        if let Some(document) = document.filter(|document| is_news(document.epoch)) {
+        let is_new = |it: Epoch| it > self.seen || (it == self.seen && !self.acted);
+        if let Some(document) = document.filter(|document| is_new(document.epoch)) {
             self.act_on(now, &document);
         }
     }

@@ -344,9 +344,9 @@ fn a_store_that_forgot_an_epoch_we_have_seen_ends_the_life() {
     );
 }
 
-/// S12: a document that was read before the change of memory was known proves nothing.
+/// S12: a document that was read before the change of identity was known proves nothing.
 #[test]
-fn a_new_memory_is_verified_by_a_read_under_it_that_is_not_older() {
+fn a_new_store_identity_is_verified_by_a_read_under_it_that_is_not_older() {
     let mut runner = member();
     drop(runner.step(at(1), fixed(20, vec![owned(0, 0)])));
     let other = MemoryId::from("second");

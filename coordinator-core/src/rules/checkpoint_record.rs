@@ -34,8 +34,8 @@ impl CheckpointRecord {
 
     /// Stores a position, unless a higher token has claimed the shard.
     pub fn save(&mut self, checkpoint: &Checkpoint) -> Save {
-        // Without a fence the store may have lost its memory, and the request may come from a
-        // former owner.
+        // Without a fence the store may have lost its data, and the request may come from a former
+        // owner.
         if self.fence.is_none_or(|fence| checkpoint.token < fence) {
             return Save::Fenced { by: self.fence };
         }

@@ -18,7 +18,7 @@ pub struct RequestContext {
     pub now: Moment,
     /// The longest TTL that the namespace allows (I4).
     pub max_ttl: Duration,
-    /// How long the store still grants nothing after a loss of memory (I2).
+    /// How long the store still grants nothing after a data loss (I2).
     pub quarantine: Option<Duration>,
 }
 
@@ -55,7 +55,7 @@ pub(super) fn millis(now: Moment) -> u64 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// Leases that the store forgot may still be trusted for this long (I2).
+    /// Leases that the store has lost may still be trusted for this long (I2).
     #[error("quarantined for {0:?}")]
     Quarantined(Duration),
     /// The lease of this claim was released before.

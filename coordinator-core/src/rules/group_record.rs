@@ -176,7 +176,7 @@ impl GroupRecord {
         }
     }
 
-    /// Raises the versions after a loss of memory, so that none is reported twice.
+    /// Raises the versions after a data loss, so that none is reported twice.
     pub fn raise_versions(&mut self, floor: Version) {
         self.members_version = self.members_version.max(floor);
         self.reports_version = self.reports_version.max(floor);
@@ -239,8 +239,8 @@ impl GroupRecord {
     }
 
     fn begin(&mut self, join: &Join, context: RequestContext) -> Result<Incarnation, Refusal> {
-        // The store may have forgotten an incarnation of a static name, with a number above its
-        // clock (K1). A random name has no earlier one, and a floor names the last one.
+        // The store may have lost an incarnation of a static name, with a number above its clock
+        // (K1). A random name has no earlier one, and a floor names the last one.
         if join.fixed && join.floor.is_none() {
             context.refuse_in_quarantine()?;
         }

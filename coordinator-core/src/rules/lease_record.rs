@@ -69,7 +69,7 @@ impl LeaseRecord {
         if let Some(holder) = self.holder(now).or_else(|| self.reservation(claim, now)) {
             return Ok(Acquisition::HeldBy(holder));
         }
-        // Holders may still trust leases that the store forgot (I2).
+        // Holders may still trust leases that the store lost (I2).
         context.refuse_in_quarantine()?;
         let token = FencingToken::new(context.next_number(Some(self.token), claim.floor)?);
         self.grant(claim, token, now);
@@ -77,7 +77,7 @@ impl LeaseRecord {
     }
 
     /// Renews a grant that has not expired (R2). During a quarantine, a holder that still trusts
-    /// its lease may also register it again if the store forgot it (I6).
+    /// its lease may also register it again if the store lost it (I6).
     pub fn renew(
         &mut self,
         claim: &Claim,
@@ -85,7 +85,7 @@ impl LeaseRecord {
         context: RequestContext,
     ) -> Result<Renewal, Refusal> {
         // If the holder does not trust its grant yet, the renewal would begin its trust, like a new
-        // grant. The store may have forgotten a later grant that another member trusts.
+        // grant. The store may have lost a later grant that another member trusts.
         if !claim.trusted {
             context.refuse_in_quarantine()?;
         }
@@ -134,12 +134,12 @@ impl LeaseRecord {
         self.token
     }
 
-    /// Notes that the record has outlasted a loss of memory, so later renewals may be missing (I6).
+    /// Notes that the record has outlasted a data loss, so later renewals may be missing (I6).
     pub fn mark_inherited(&mut self) {
         self.inherited = self.grant.is_some();
     }
 
-    /// Whether the grant is from before a loss of memory, and was not renewed since.
+    /// Whether the grant is from before a data loss, and was not renewed since.
     pub fn is_inherited(&self) -> bool {
         self.inherited
     }
@@ -315,7 +315,7 @@ mod tests {
         assert_eq!(third.get(), seen.get() + 1);
     }
 
-    /// I2, I6: after a loss of memory a holder can register its token again, unless a higher one is
+    /// I2, I6: after a data loss a holder can register its token again, unless a higher one is
     /// known.
     #[test]
     fn in_quarantine_a_holder_re_registers_unless_a_higher_token_is_known() {
@@ -368,7 +368,7 @@ mod tests {
         assert_eq!(renew(&mut record, 31), Renewal::Lost, "it has expired");
     }
 
-    /// I6: a forgotten grant can be registered again only during the quarantine.
+    /// I6: a grant that the store lost can be registered again only during the quarantine.
     #[test]
     fn outside_of_quarantine_an_unknown_token_is_lost() {
         let mut record = LeaseRecord::default();

@@ -9,8 +9,8 @@
 
 mod bus;
 mod common;
+mod data_loss;
 mod locks;
-mod memory_loss;
 mod observer;
 mod process;
 mod replay;

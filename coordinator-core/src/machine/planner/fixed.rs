@@ -14,13 +14,13 @@ const THIS_SWAP: Epoch = Epoch::new(0);
 
 /// Proposes the next document. `None` if there is neither a document nor a member.
 ///
-/// `remembered` is the start of the plan if the store has lost its document (G4).
+/// `last_document` is the start of the plan if the store has lost its document (G4).
 pub(super) fn propose(
     view: &PlanningView<'_>,
     participants: &[Participant],
     strategy: &dyn Strategy,
     shards: u16,
-    remembered: Option<&Document>,
+    last_document: Option<&Document>,
 ) -> Option<Proposal> {
     let fresh;
     let current = match view.input.document {
@@ -32,7 +32,7 @@ pub(super) fn propose(
             &fresh
         }
     };
-    let start = view.input.document.or(remembered).unwrap_or(current);
+    let start = view.input.document.or(last_document).unwrap_or(current);
     let target = target(start, participants, strategy);
     let mut builder = AssignmentBuilder::new(view, current, participants);
     for ((shard, slot), target) in current.numbered().zip(target) {

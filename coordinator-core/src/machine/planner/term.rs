@@ -44,7 +44,7 @@ pub(super) struct PendingSwap {
 enum KnownDocument {
     /// It must be read.
     Unread,
-    /// The store had the remembered document of this epoch at that time, or none.
+    /// The store had this epoch at that time (the planner's last document), or no document.
     Stored { epoch: Option<Epoch>, at: Moment },
 }
 
@@ -361,7 +361,7 @@ impl Planner {
         else {
             return Ok(());
         };
-        let stored = self.remembered.as_ref().filter(|_| epoch.is_some());
+        let stored = self.last_document.as_ref().filter(|_| epoch.is_some());
         let mut next_deadline = NextDeadline(None);
         let recovery_until = self.recovery_until(now);
         let input = PlanningInput {
@@ -382,7 +382,7 @@ impl Planner {
                 &term.planned.update(&view, &mut next_deadline),
                 &*self.strategy,
                 shards,
-                self.remembered.as_ref(),
+                self.last_document.as_ref(),
             ),
             Layout::Dense => dense::propose(&view, &mut term.planned, &mut next_deadline),
         };
@@ -419,7 +419,7 @@ impl Planner {
         let document = proposal.document.encode_in(format)?;
         // In a dense cut a member may write with its incarnation as the token, if that is higher
         // than the cut's token. The next epoch must exceed it.
-        let former = self.remembered.iter().flat_map(|former| &former.members);
+        let former = self.last_document.iter().flat_map(|former| &former.members);
         let lives = proposal.document.members.iter().chain(former);
         let highest = lives.map(|(_, life)| Epoch::new(life.get())).max();
         let floor = self.floor.max(highest);

@@ -76,7 +76,7 @@ async fn the_quarantine_lasts_in_true_time() {
     assert!(matches!(refused, Err(LockError::Quarantined { .. })));
 }
 
-/// I5: the option for tests in which a loss of memory does not matter.
+/// I5: the option for tests in which a data loss does not matter.
 #[tokio::test(start_paused = true)]
 async fn a_trusted_empty_store_grants_at_once() {
     let store = MemoryStore::builder().trust_empty_store(true).build();
@@ -112,10 +112,10 @@ async fn a_fail_over_that_loses_writes_waits_and_then_grants_higher_tokens() {
     assert!(third > second, "{third} is not above {second}");
 }
 
-/// S12, clause 10: each answer to a heartbeat names the memory identity, and unknown members are
+/// S12, clause 10: each answer to a heartbeat names the store identity, and unknown members are
 /// told to join again.
 #[tokio::test(start_paused = true)]
-async fn members_learn_of_the_new_memory_and_join_anew_in_quarantine() {
+async fn members_see_the_new_store_identity_and_join_anew_in_quarantine() {
     let store = MemoryStore::new();
     let a = store.connect("a");
     let life = joined(&a, "a", 1).await;
@@ -142,7 +142,7 @@ async fn members_learn_of_the_new_memory_and_join_anew_in_quarantine() {
 
 /// After a fail-over, old versions must not look new, nor new ones old.
 #[tokio::test(start_paused = true)]
-async fn after_a_fail_over_every_member_hears_the_news() {
+async fn after_a_fail_over_every_member_gets_an_update() {
     let store = MemoryStore::new();
     let a = store.connect("a");
     let life = joined(&a, "a", 1).await;
