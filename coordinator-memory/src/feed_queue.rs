@@ -77,6 +77,10 @@ impl FeedQueue {
             state.add((*frame).clone(), arrival, now);
         }
         state.missed += batch.len().saturating_sub(room) as u64;
+        if room == 0 && !state.in_transit.is_empty() {
+            // The next arrival wakes the reader. If it woke now, it would read the gap first.
+            return;
+        }
         drop(state);
         self.changed.notify_one();
     }

@@ -181,6 +181,19 @@ async fn a_gap_is_told_before_what_follows_it() {
     assert_eq!(received(&mut feed).await, ["2", "gap of 1", "4"]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_gap_does_not_overtake_the_delayed_frame_that_filled_the_queue() {
+    let store = MemoryStore::builder().feed_limit(1, 1 << 20).build();
+    let a = bus(&store, "a");
+    let mut feed = feed(&a).await;
+    store.link("a").delay(millis(10));
+    let reader = tokio::spawn(async move { received(&mut feed).await });
+    send(&a, 1..=1).await;
+    sleep(millis(1)).await;
+    send(&a, 2..=2).await;
+    assert_eq!(reader.await.unwrap(), ["1", "gap of 1"]);
+}
+
 /// BOUNDED: the queue of a paused member does not grow.
 #[tokio::test(start_paused = true)]
 async fn a_paused_member_misses_what_does_not_fit_its_queue() {
