@@ -20,7 +20,7 @@ pub use self::config::ElectionConfig;
 pub use self::leadership::{Leadership, WorkResult};
 pub use self::observer::{Observer, Term};
 use crate::errors::{AcquireError, RunError};
-use crate::lease::{CampaignConfig, Ended, LeaseHandle, campaign, start_work};
+use crate::lease::{CampaignConfig, LeaseHandle, campaign};
 use crate::node_inner::NodeInner;
 use crate::vote::{LiveLocks, Quorum, VoteConfig, Votes};
 
@@ -131,17 +131,13 @@ impl Election {
         Fut: Future<Output = WorkResult>,
     {
         loop {
-            let leadership = match self.campaign().await {
+            let Leadership { held, node } = match self.campaign().await {
                 Ok(leadership) => leadership,
                 Err(AcquireError::ShuttingDown { .. }) => return Ok(()),
                 Err(error) => return Err(error.into()),
             };
-            let (lease, handle) = (leadership.state().clone(), leadership.held().handle());
-            let (work, kept) = start_work(leadership, Leadership::held, &mut work);
-            let ended = lease
-                .run_until_lost(&self.node.context.stopping, work)
-                .await;
-            drop(kept);
+            let (lease, handle) = (held.state.clone(), held.handle.clone());
+            let ended = held.run(|held| work(Leadership { held, node })).await;
             // `tick` returns `false` for a drain and for a loss, and the work may see a loss before
             // this code does.
             let lost = lease
@@ -151,17 +147,17 @@ impl Election {
             self.finish_term(handle, lost).await;
             let shutting_down = self.node.context.draining.is_cancelled();
             match ended {
-                Ended::Work(Err(source)) => {
+                Ok(Err(source)) => {
                     return Err(RunError::Work {
                         name: self.name(),
                         source,
                     });
                 }
-                Ended::Work(Ok(())) if !asked_to_finish => return Ok(()),
-                Ended::Lost(lost) if shutting_down && lost.cause == LostCause::Overran => {
+                Ok(Ok(())) if !asked_to_finish => return Ok(()),
+                Err(lost) if shutting_down && lost.cause == LostCause::Overran => {
                     return Err(lost.into());
                 }
-                Ended::Work(Ok(())) | Ended::Lost(_) => {}
+                Ok(Ok(())) | Err(_) => {}
             }
             if shutting_down {
                 return Ok(());
@@ -207,11 +203,12 @@ impl Election {
         // A campaign that waits never ends without a lease.
         let held = elected.ok_or_else(|| AcquireError::ShuttingDown { name: self.name() })?;
         let (handovers, priority) = (&self.node.handovers, self.inner.config.priority);
-        let token = held.state().lease_info().token;
-        handovers.register(&self.inner.key, token, held.handle(), priority);
+        let token = held.state.lease_info().token;
+        handovers.register(&self.inner.key, token, held.handle.clone(), priority);
         let mut history = self.inner.history.lock();
         history.floor = history.floor.max(Some(token));
-        Ok(Leadership::new(self.node.clone(), held))
+        let node = self.node.clone();
+        Ok(Leadership { held, node })
     }
 
     /// Observes who leads, without taking part. Keep the observer: a new one knows no leader until it

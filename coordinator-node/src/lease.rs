@@ -3,15 +3,10 @@
 
 mod driver;
 mod guard;
-mod held;
-mod options;
-mod requests;
 mod state;
 mod term_record;
 
-pub(crate) use driver::{CampaignConfig, CampaignResult, campaign};
+pub(crate) use driver::{CampaignConfig, CampaignResult, campaign, check_settings};
 pub use guard::LeaseView;
 pub(crate) use guard::{impl_lease_guard, impl_lease_view};
-pub(crate) use held::{HeldLease, LeaseHandle, start_work};
-pub(crate) use options::{check_spans, lease_timing};
-pub(crate) use state::{Ended, LeaseState};
+pub(crate) use state::{HeldLease, LeaseHandle, LeaseState};

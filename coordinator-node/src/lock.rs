@@ -7,12 +7,10 @@ use std::time::Duration;
 use coordinator_core::machine::lease::Patience;
 use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{BoxError, Key};
-use tokio::sync::Notify;
 
 use crate::errors::{AcquireError, ReleaseError, RunError};
 use crate::lease::{
-    CampaignConfig, Ended, HeldLease, LeaseState, campaign, check_spans, impl_lease_guard,
-    lease_timing, start_work,
+    CampaignConfig, HeldLease, LeaseState, campaign, check_settings, impl_lease_guard,
 };
 use crate::node_inner::NodeInner;
 
@@ -182,27 +180,16 @@ impl Lock {
         F: FnOnce(LockGuard) -> Fut,
         Fut: Future<Output = Result<T, BoxError>>,
     {
-        let guard = self.acquire().await?;
-        let (lease, mut handle) = (guard.state().clone(), guard.held.handle());
-        let (work, kept) = start_work(guard, |guard| &guard.held, work);
-        let ended = lease
-            .run_until_lost(&self.node.context.stopping, work)
-            .await;
-        drop(kept);
-        if let Ended::Work(_) = ended {
-            // The next holder may begin when this returns. If the work has passed the guard on, its
-            // new owner is asked to finish; it keeps the lock for at most its drain timeout.
-            handle.drain(None);
-            let max_wait = self.drain_timeout().saturating_add(self.ttl());
-            drop(tokio::time::timeout(max_wait, handle.finished()).await);
-        }
-        match ended {
-            Ended::Work(result) => result.map_err(|source| RunError::Work {
-                name: self.name(),
-                source,
-            }),
-            Ended::Lost(lost) => Err(lost.into()),
-        }
+        let LockGuard { held, node } = self.acquire().await?;
+        let mut handle = held.handle.clone();
+        let result = held.run(|held| work(LockGuard { held, node })).await?;
+        // The next holder may begin when this returns. If the work has passed the guard on, its new
+        // owner is asked to finish; it keeps the lock for at most its drain timeout.
+        handle.drain(None);
+        let max_wait = self.drain_timeout().saturating_add(self.ttl());
+        drop(tokio::time::timeout(max_wait, handle.finished()).await);
+        let name = self.name();
+        result.map_err(|source| RunError::Work { name, source })
     }
 
     async fn campaign(&self, patience: Patience) -> Result<Option<LockGuard>, AcquireError> {
@@ -222,7 +209,7 @@ impl Lock {
             stall_limit: self.config.stall_limit,
             drain_timeout: self.drain_timeout(),
             floor: None,
-            changed: Arc::new(Notify::new()),
+            changed: Arc::default(),
         };
         let held = campaign(context, locks, config).await?;
         Ok(held.map(|held| LockGuard {
@@ -234,8 +221,12 @@ impl Lock {
     fn check(&self) -> Result<LeaseTiming, BoxError> {
         let config = &self.config;
         coordinator_core::check_name("lock", &config.name)?;
-        check_spans(config.drain_timeout, config.stall_limit)?;
-        lease_timing(self.ttl(), config.margin)
+        check_settings(
+            self.ttl(),
+            config.margin,
+            config.drain_timeout,
+            config.stall_limit,
+        )
     }
 
     fn ttl(&self) -> Duration {
@@ -280,6 +271,7 @@ impl fmt::Debug for Lock {
 #[must_use = "dropping the guard releases the lock"]
 pub struct LockGuard {
     held: HeldLease,
+    /// A guard keeps its node running.
     node: Arc<NodeInner>,
 }
 
@@ -287,7 +279,7 @@ impl_lease_guard!(LockGuard);
 
 impl LockGuard {
     fn state(&self) -> &Arc<LeaseState> {
-        self.held.state()
+        &self.held.state
     }
 
     /// Releases the lock, and waits until the store has confirmed it. If dropped, the release goes
@@ -297,7 +289,7 @@ impl LockGuard {
     /// The lock was lost before, or the store did not confirm the release: then the lock expires by
     /// itself.
     pub async fn release(self) -> Result<(), ReleaseError> {
-        self.held.release(&self.node.context).await
+        self.held.release().await
     }
 }
 

@@ -3,7 +3,7 @@ use std::time::Duration;
 use coordinator_core::BoxError;
 use coordinator_core::trust::LeaseTiming;
 
-use crate::lease::{check_spans, lease_timing};
+use crate::lease::check_settings;
 use crate::vote::{Quorum, VOTE_WINDOW};
 
 /// The configuration of an election. A bare name is a configuration: `node.election("scheduler")`.
@@ -110,11 +110,11 @@ impl ElectionConfig {
     /// Checks all values, and returns the trust window that follows from them.
     pub(crate) fn check(&self, default_ttl: Duration) -> Result<LeaseTiming, BoxError> {
         coordinator_core::check_name("election", &self.name)?;
-        check_spans(self.drain_timeout, self.stall_limit)?;
         if let Some(quorum) = &self.by_vote {
             quorum.check()?;
         }
-        lease_timing(self.ttl_or(default_ttl), self.margin)
+        let ttl = self.ttl_or(default_ttl);
+        check_settings(ttl, self.margin, self.drain_timeout, self.stall_limit)
     }
 
     /// The ttl of the election, on a node whose leases have `lease_ttl`.

@@ -30,23 +30,16 @@ pub type WorkResult = Result<(), BoxError>;
 /// ```
 #[must_use = "dropping the leadership resigns"]
 pub struct Leadership {
-    held: HeldLease,
-    node: Arc<NodeInner>,
+    pub(super) held: HeldLease,
+    /// A guard keeps its node running.
+    pub(super) node: Arc<NodeInner>,
 }
 
 impl_lease_guard!(Leadership);
 
 impl Leadership {
-    pub(crate) fn new(node: Arc<NodeInner>, held: HeldLease) -> Self {
-        Self { held, node }
-    }
-
     pub(crate) fn state(&self) -> &Arc<LeaseState> {
-        self.held.state()
-    }
-
-    pub(crate) fn held(&self) -> &HeldLease {
-        &self.held
+        &self.held.state
     }
 
     /// The term as all members see it: the leader and its token. Also available after the loss.
@@ -65,7 +58,7 @@ impl Leadership {
     /// The leadership was lost before, or the store did not confirm the release: then the lease
     /// expires by itself.
     pub async fn resign(self) -> Result<(), ReleaseError> {
-        self.held.release(&self.node.context).await
+        self.held.release().await
     }
 }
 

@@ -9,26 +9,27 @@ use coordinator_core::machine::lease::{
 };
 use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{
-    BoxError, Claim, ErrorKind, FencingToken, Key, Lease, LockBackend, LockError, LostCause,
-    MemberId, Moment,
+    Acquisition, BoxError, Claim, ErrorKind, FencingToken, Key, Lease, LockBackend, LockError,
+    LostCause, MemberId, Moment, Renewal,
 };
-use futures_util::StreamExt;
-use tokio::sync::{Notify, mpsc, oneshot};
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use tokio::sync::{Notify, RwLock, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, trace, warn};
 
-use super::LeaseState;
-use super::held::{HeldLease, LeaseHandle};
-use super::requests::{Reply, Requests};
+use super::state::{HeldLease, LeaseHandle, LeaseState};
 use super::term_record::TermRecord;
 use crate::active_work::WorkTicket;
+use crate::backend_call::unless_it_panics;
+use crate::call_slot::CallSlot;
 use crate::context::Context;
 use crate::errors::AcquireError;
 use crate::telemetry;
 use crate::watch;
 
 /// The configuration of one campaign.
-#[derive(Clone)]
 pub(crate) struct CampaignConfig {
     pub(crate) key: Key,
     /// The name for users, logs and metrics: `election/scheduler`.
@@ -42,6 +43,28 @@ pub(crate) struct CampaignConfig {
     pub(crate) floor: Option<FencingToken>,
     /// Notified when a term begins or ends here, so that observers look at once.
     pub(crate) changed: Arc<Notify>,
+}
+
+/// Checks the settings that elections and locks share, and returns the timing that follows from
+/// them.
+pub(crate) fn check_settings(
+    ttl: Duration,
+    margin: Option<Duration>,
+    drain_timeout: Option<Duration>,
+    stall_limit: Option<Duration>,
+) -> Result<LeaseTiming, BoxError> {
+    // A span of zero would end work that has just begun.
+    let zero = |what| format!("a {what} of 0s is not allowed: choose more, or leave it out");
+    if drain_timeout == Some(Duration::ZERO) {
+        return Err(zero("drain_timeout").into());
+    }
+    if stall_limit == Some(Duration::ZERO) {
+        return Err(zero("stall_limit").into());
+    }
+    Ok(match margin {
+        Some(margin) => LeaseTiming::with_margin(ttl, margin)?,
+        None => LeaseTiming::new(ttl)?,
+    })
 }
 
 /// The outcome of a campaign. `None`: the single attempt found the lease held by another.
@@ -68,28 +91,46 @@ pub(crate) fn campaign(
     }
 }
 
+/// The id of a request, and its answer. `None`: the deadline came first.
+type Reply = (u64, Option<Result<Event, LockError>>);
+
 struct Driver {
     context: Arc<Context>,
     config: CampaignConfig,
     machine: Machine,
-    requests: Requests,
+    started_at: Moment,
+
+    // The store.
+    locks: Arc<dyn LockBackend>,
+    claim: Claim,
+    in_flight: FuturesUnordered<BoxFuture<'static, Reply>>,
+    /// Waits for the hint that the lease may be free for this claim. Cancelling it gives up the
+    /// place in the queue.
+    turn: CallSlot<Result<(), LockError>>,
+    /// Waits for the hint that the grant may have ended.
+    alarm: CallSlot<Result<(), LockError>>,
+    pauses_on_alarm: bool,
+    /// Renewals hold this lock for reading, and a release holds it for writing, so that no release
+    /// is sent while a renewal is unanswered (W6). Renewals do not wait for each other: after an
+    /// alarm, the answer to an older one may never come.
+    renewing: Arc<RwLock<()>>,
+    /// The request id of the last renewal that was sent.
+    last_renewal: Option<u64>,
+
+    // The caller, and later the guard.
     elected: Option<oneshot::Sender<CampaignResult>>,
     withdraw: CancellationToken,
     work_stopped: CancellationToken,
     drain: mpsc::Receiver<Option<MemberId>>,
     drain_sender: mpsc::Sender<Option<MemberId>>,
     finished: watch::Sender<Option<Outcome>>,
+
+    // The term, once it has begun.
     state: Option<Arc<LeaseState>>,
     record: Option<Box<TermRecord>>,
     work: Option<WorkTicket>,
     pending_release: Option<WorkTicket>,
-    error: Option<LockError>,
-    started_at: Moment,
-    pauses_on_alarm: bool,
-    /// The request id of the last renewal that was sent.
-    last_renewal: Option<u64>,
     lost: bool,
-    done: bool,
 }
 
 impl Driver {
@@ -121,13 +162,20 @@ impl Driver {
         );
         let interval = config.trust.clock_check_interval();
         context.clock.check_at_least_every(interval);
-        let requests = Requests::new(context, locks, claim, config.label.clone());
         let (drain_sender, drain) = mpsc::channel(4);
         Self {
             context: context.clone(),
             config,
             machine,
-            requests,
+            started_at: context.now(),
+            locks: locks.clone(),
+            claim,
+            in_flight: FuturesUnordered::new(),
+            turn: CallSlot::new(),
+            alarm: CallSlot::new(),
+            pauses_on_alarm: locks.capabilities().pauses,
+            renewing: Arc::default(),
+            last_renewal: None,
             elected: Some(elected),
             withdraw,
             work_stopped: CancellationToken::new(),
@@ -138,12 +186,7 @@ impl Driver {
             record: None,
             work: None,
             pending_release: None,
-            error: None,
-            started_at: context.now(),
-            pauses_on_alarm: locks.capabilities().pauses,
-            last_renewal: None,
             lost: false,
-            done: false,
         }
     }
 
@@ -153,19 +196,19 @@ impl Driver {
     async fn run(mut self) {
         let (mut withdrawn, mut stopped, mut draining) = (false, false, false);
         self.dispatch(Event::Tick);
-        while !self.done {
+        while self.finished.borrow().is_none() {
             let deadline = self.machine.deadline();
             tokio::select! {
                 biased;
                 () = self.context.stopping.cancelled() => self.abandon(),
-                Some(reply) = self.requests.in_flight.next() => self.handle_reply(reply),
-                hint = self.requests.turn.answer() => {
+                Some(reply) = self.in_flight.next() => self.handle_reply(reply),
+                hint = self.turn.answer() => {
                     // Without a hint, the machine retries by its own timer.
                     if hint.is_ok() {
                         self.dispatch(Event::Turn);
                     }
                 }
-                alarm = self.requests.alarm.answer() => self.handle_alarm(&alarm),
+                alarm = self.alarm.answer() => self.handle_alarm(&alarm),
                 () = self.context.clock.sleep_until(deadline) => self.tick(),
                 () = self.work_stopped.cancelled(), if !stopped => {
                     stopped = true;
@@ -174,7 +217,7 @@ impl Driver {
                 }
                 () = self.withdraw.cancelled(), if !withdrawn && self.state.is_none() => {
                     withdrawn = true;
-                    self.requests.turn.cancel();
+                    self.turn.cancel();
                     self.dispatch(Event::Withdraw);
                 }
                 () = self.context.draining.cancelled(), if !draining => {
@@ -189,18 +232,41 @@ impl Driver {
         }
     }
 
-    fn handle_reply(&mut self, reply: Reply) {
-        self.log_reply(&reply);
-        self.error = reply.error.or(self.error.take());
-        // The caller is told if the store refused for good, or if the campaign makes only one
-        // attempt. The machine goes on, and releases what may have been granted.
-        if let Event::Failed { kind, .. } = reply.event
-            && self.state.is_none()
-            && (kind == ErrorKind::Rejected || self.config.patience == Patience::Once)
-        {
-            self.report_failure(kind);
+    fn handle_reply(&mut self, (request, answer): Reply) {
+        let event = match answer {
+            Some(Ok(event)) => event,
+            Some(Err(error)) => self.failed(request, Some(error)),
+            None => self.failed(request, None),
+        };
+        let outcome = match event {
+            Event::Renewed { .. } => "renewed",
+            Event::Gone { .. } => "lost",
+            Event::Failed { .. } => "failed",
+            _ => "",
+        };
+        if self.state.is_some() && !outcome.is_empty() {
+            let labels = [("key", self.config.label.as_str()), ("outcome", outcome)];
+            telemetry::count(telemetry::RENEWALS, 1, &labels);
         }
-        self.dispatch(reply.event);
+        self.dispatch(event);
+    }
+
+    /// Returns the event for a failed request. Without an answer by the deadline, its outcome is
+    /// unknown.
+    fn failed(&mut self, request: u64, error: Option<LockError>) -> Event {
+        let kind = error
+            .as_ref()
+            .map_or(ErrorKind::Indeterminate, LockError::kind);
+        debug!(key = %self.config.key, ?kind, error = error.as_ref().map(ToString::to_string), "no answer");
+        if let ErrorKind::Quarantined { ends_within } = kind {
+            self.context.note_quarantine(ends_within);
+        }
+        // A caller that still waits is told if the store refused for good, or if the campaign makes
+        // only one attempt. The machine goes on, and releases what may have been granted.
+        if kind == ErrorKind::Rejected || self.config.patience == Patience::Once {
+            self.report_failure(kind, error);
+        }
+        Event::Failed { request, kind }
     }
 
     /// Handles the store's hint that the grant may have ended: a renewal finds out.
@@ -282,23 +348,19 @@ impl Driver {
                 request,
                 floor,
                 deadline,
-            } => self.requests.acquire(request, floor, deadline),
-            Action::WaitTurn => self.requests.wait_turn(),
+            } => self.acquire(request, floor, deadline),
+            Action::WaitTurn => self.wait_turn(),
             Action::Renew {
                 request,
                 token,
                 deadline,
-            } => {
-                self.last_renewal = Some(request);
-                let trusted = self.state.as_ref().is_some_and(|state| !state.is_paused());
-                self.requests.renew(request, token, deadline, trusted);
-            }
+            } => self.renew(request, token, deadline),
             Action::Release {
                 request,
                 token,
                 next,
                 deadline,
-            } => self.requests.release(request, token, next, deadline),
+            } => self.release(request, token, next, deadline),
             Action::Elected { token, until } => self.lead(token, until),
             Action::Trust { until } => self.extend_trust(until),
             Action::Drain { deadline } => {
@@ -310,6 +372,102 @@ impl Driver {
             Action::Lose { cause } => self.lose(cause),
             Action::Finish(outcome) => self.finish(outcome),
         }
+    }
+
+    fn acquire(&mut self, request: u64, floor: Option<FencingToken>, deadline: Moment) {
+        self.claim.floor = floor;
+        let missing = self.context.missing_guarantee();
+        let acquire = self.call(move |locks, claim| async move {
+            if let Some(guarantee) = missing {
+                // The guarantee was found at the start: no new grant until the store gives it
+                // again.
+                let error = format!("the store no longer gives `{guarantee}`, which was demanded");
+                return Err(LockError::unavailable("acquire", &claim.key, error));
+            }
+            Ok(match locks.acquire(&claim).await? {
+                Acquisition::Granted(token) => Event::Granted { request, token },
+                Acquisition::HeldBy(holder) => Event::Held { request, holder },
+            })
+        });
+        self.send(request, deadline, acquire);
+    }
+
+    fn renew(&mut self, request: u64, token: FencingToken, deadline: Moment) {
+        self.last_renewal = Some(request);
+        // A grant whose window is over, or which may have passed to another, is trusted only from
+        // the answer on (T3, P17).
+        let trusted = self.state.as_ref().is_some_and(|state| !state.is_paused());
+        let (context, label) = (self.context.clone(), self.config.label.clone());
+        let renewing = self.renewing.clone();
+        let renew = self.call(move |locks, mut claim| async move {
+            claim.trusted = trusted;
+            let _renewing = renewing.read().await;
+            let sent_at = context.now();
+            let answer = locks.renew(&claim, token).await;
+            let seconds = context.now().since(sent_at).as_secs_f64();
+            telemetry::observe(telemetry::RENEW_SECONDS, seconds, &[("key", &label)]);
+            Ok(match answer? {
+                Renewal::Renewed => Event::Renewed { request },
+                Renewal::Lost => Event::Gone { request },
+            })
+        });
+        self.send(request, deadline, renew);
+    }
+
+    fn release(&self, request: u64, token: FencingToken, next: Option<MemberId>, deadline: Moment) {
+        let renewing = self.renewing.clone();
+        let release = self.call(move |locks, claim| async move {
+            let _no_renewal = renewing.write().await;
+            // Released, or not held any more: either way, this claim holds nothing.
+            let answer = locks.release(&claim, token, next.as_ref()).await;
+            answer.map(|_| Event::Released { request })
+        });
+        self.send(request, deadline, release);
+    }
+
+    /// Waits for a hint that the lease may be free. A wait under way continues, because it has a
+    /// place in the queue.
+    fn wait_turn(&mut self) {
+        if self.turn.is_idle() {
+            let turn = self.call(|locks, claim| async move { locks.wait_turn(&claim).await });
+            self.turn.start(turn);
+        }
+    }
+
+    /// Listens for the alarm of this grant, unless that is under way already.
+    fn listen(&mut self, token: FencingToken) {
+        if self.alarm.is_idle() {
+            let alarm =
+                self.call(move |locks, claim| async move { locks.alarm(&claim, token).await });
+            self.alarm.start(alarm);
+        }
+    }
+
+    /// Makes a call of the store for this claim. A panic of the backend becomes an unknown outcome,
+    /// so that it does not end the driver.
+    fn call<T, F, Fut>(
+        &self,
+        call: F,
+    ) -> impl Future<Output = Result<T, LockError>> + use<T, F, Fut>
+    where
+        F: FnOnce(Arc<dyn LockBackend>, Claim) -> Fut,
+        Fut: Future<Output = Result<T, LockError>>,
+    {
+        let key = self.claim.key.clone();
+        unless_it_panics(call(self.locks.clone(), self.claim.clone())).map(move |answer| {
+            answer.unwrap_or_else(|why| Err(LockError::indeterminate("call for", &key, why)))
+        })
+    }
+
+    fn send(
+        &self,
+        request: u64,
+        deadline: Moment,
+        call: impl Future<Output = Result<Event, LockError>> + Send + 'static,
+    ) {
+        let clock = self.context.clock.clone();
+        let reply = async move { (request, clock.timeout_at(deadline, call).await) };
+        self.in_flight.push(Box::pin(reply));
     }
 
     fn extend_trust(&mut self, until: Moment) {
@@ -324,34 +482,14 @@ impl Driver {
         }
         // Listens again only after a renewal was answered, so that a false alarm costs at most one
         // renewal.
-        self.requests.listen(state.lease_info().token);
+        self.listen(state.lease_info().token);
     }
 
-    /// Logs and counts an answer.
-    fn log_reply(&mut self, reply: &Reply) {
-        let outcome = match &reply.event {
-            Event::Renewed { .. } => "renewed",
-            Event::Gone { .. } => "lost",
-            Event::Failed { .. } => "failed",
-            _ => "",
-        };
-        if self.state.is_some() && !outcome.is_empty() {
-            let labels = [("key", self.config.label.as_str()), ("outcome", outcome)];
-            telemetry::count(telemetry::RENEWALS, 1, &labels);
-        }
-        if let Event::Failed { kind, .. } = reply.event {
-            let error = reply.error.as_ref().map(ToString::to_string);
-            debug!(key = %self.config.key, ?kind, error, "no answer");
-        }
-    }
-
-    /// Reports the store's last error to a caller that still waits.
-    fn report_failure(&mut self, kind: ErrorKind) {
+    /// Reports a failure to a caller that still waits.
+    fn report_failure(&mut self, kind: ErrorKind, error: Option<LockError>) {
         let name = self.config.name.clone();
-        let source: BoxError = match self.error.take() {
-            Some(error) => Box::new(error),
-            None => "the store did not answer in time".into(),
-        };
+        let source =
+            error.map_or_else(|| "the store did not answer in time".into(), BoxError::from);
         self.answer(Err(if kind == ErrorKind::Rejected {
             AcquireError::Rejected { name, source }
         } else {
@@ -375,17 +513,17 @@ impl Driver {
         telemetry::count(telemetry::TERMS, 1, &labels);
         telemetry::gauge(telemetry::LEADING, 1.0, &labels);
         telemetry::observe(telemetry::ACQUIRE_SECONDS, waited.as_secs_f64(), &labels);
-        let (store, clock) = (self.requests.locks.store(), context.clock.clone());
+        let (store, clock) = (self.locks.store(), context.clock.clone());
         let lease = Lease::new(key.clone(), member.clone(), token, store);
         let state = LeaseState::new(lease, clock, config.stall_limit, until);
         let state = Arc::new(state.keeping(&context.backend));
-        self.requests.turn.cancel();
-        self.requests.listen(token);
         let ttl = config.trust.ttl();
         self.work = Some(context.work.begin(&config.name, config.drain_timeout));
         self.pending_release = Some(context.pending_releases.begin(&config.name, ttl));
         self.record = TermRecord::begin(context, state.lease_info());
         self.state = Some(state.clone());
+        self.turn.cancel();
+        self.listen(token);
         self.config.changed.notify_waiters();
         self.answer(Ok(Some(HeldLease {
             state,
@@ -395,7 +533,7 @@ impl Driver {
             },
             work_stopped: Arc::new(self.work_stopped.clone().drop_guard()),
             ttl,
-            _backend: self.requests.locks.clone(),
+            context: self.context.clone(),
         })));
         if self.context.draining.is_cancelled() {
             self.drain(None);
@@ -409,7 +547,7 @@ impl Driver {
         if std::mem::replace(&mut self.lost, true) {
             return;
         }
-        self.requests.alarm.cancel();
+        self.alarm.cancel();
         let cause = state.lose(cause);
         if let Some(record) = self.record.take() {
             record.end(&self.context, cause);
@@ -435,7 +573,7 @@ impl Driver {
         // A caller that still waits is told why the campaign ended.
         match outcome {
             Outcome::HeldBy(_) => self.answer(Ok(None)),
-            Outcome::NoAnswer(kind) => self.report_failure(kind),
+            Outcome::NoAnswer(kind) => self.report_failure(kind, None),
             Outcome::Withdrawn | Outcome::Released | Outcome::Unconfirmed { .. } => {
                 let name = self.config.name.clone();
                 self.answer(Err(AcquireError::ShuttingDown { name }));
@@ -445,6 +583,5 @@ impl Driver {
         self.pending_release = None;
         self.config.changed.notify_waiters();
         self.finished.send_replace(Some(outcome));
-        self.done = true;
     }
 }

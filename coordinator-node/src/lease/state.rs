@@ -1,4 +1,5 @@
-//! The state of one lease or shard, shared by its guard, its views and its driver.
+//! A lease that is held: the state that its guard, its views and its driver share, and the work that
+//! runs under it. Shards have the same state.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -8,12 +9,102 @@ use std::task::Poll;
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
-use coordinator_core::{Backend, BoxError, Clock, FencingToken, Lease, Lost, LostCause, Moment};
-use tokio::sync::Notify;
-use tokio_util::sync::CancellationToken;
+use coordinator_core::machine::lease::Outcome;
+use coordinator_core::trust::LeaseTiming;
+use coordinator_core::{
+    Backend, BoxError, Clock, FencingToken, Lease, Lost, LostCause, MemberId, Moment,
+};
+use tokio::sync::{Notify, mpsc};
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, warn};
 
 use crate::clock::WatchedClock;
+use crate::context::Context;
+use crate::errors::ReleaseError;
+use crate::watch;
+
+/// A lease that is held. Dropping it says that the work has stopped, and releases the lease.
+pub(crate) struct HeldLease {
+    pub(crate) state: Arc<LeaseState>,
+    pub(crate) handle: LeaseHandle,
+    /// Dropped with the guard, also in a panic, unless [`Self::run`] keeps it: this tells the driver
+    /// that the work has stopped (W5).
+    pub(super) work_stopped: Arc<DropGuard>,
+    pub(super) ttl: Duration,
+    /// Keeps the backend, and with it the connections that prove to the store that this process is
+    /// alive. Work that outlives the async runtime still trusts its lease, so the proof must last
+    /// as long.
+    pub(super) context: Arc<Context>,
+}
+
+impl HeldLease {
+    /// Passes this lease to `work`, and runs the work until it ends or the lease is lost, in which
+    /// case the work is dropped. The work is not polled while it is unknown whether the lease is
+    /// still held.
+    ///
+    /// # Errors
+    /// The lease was lost, or the node stopped after its release. The work was dropped, or its result
+    /// does not count.
+    pub(crate) async fn run<T, Fut>(
+        self,
+        work: impl FnOnce(Self) -> Fut,
+    ) -> Result<Result<T, BoxError>, Lost>
+    where
+        Fut: Future<Output = Result<T, BoxError>>,
+    {
+        let (state, context) = (self.state.clone(), self.context.clone());
+        let work_stopped = self.work_stopped.clone();
+        let work = work(self);
+        // A closure such as `|_| async { … }` drops the guard before its future has begun, and that
+        // must not release the lease (W5). Then this holds the lease until the future is gone.
+        let _in_place_of_guard = Arc::into_inner(work_stopped);
+        state.run_until_lost(&context.stopping, work).await
+    }
+
+    /// Releases the lease, and waits until the store has confirmed it.
+    pub(crate) async fn release(mut self) -> Result<(), ReleaseError> {
+        let trusted = self.state.trusted_until();
+        // Not by a drop: `run` may have a share of the signal.
+        self.work_stopped.token().cancel();
+        let outcome = self.handle.finished().await;
+        trusted?;
+        let ends_within = match outcome {
+            Some(Outcome::Unconfirmed { by }) => by.since(self.context.now()),
+            None => LeaseTiming::with_drift(self.ttl),
+            Some(_) => return Ok(()),
+        };
+        let key = self.state.lease.key.clone();
+        Err(ReleaseError::Unconfirmed { key, ends_within })
+    }
+}
+
+/// Ends a term from outside its guard.
+#[derive(Clone)]
+pub(crate) struct LeaseHandle {
+    /// Requests to drain, each with the successor, if there is one.
+    pub(super) drain: mpsc::Sender<Option<MemberId>>,
+    pub(super) finished: watch::Receiver<Option<Outcome>>,
+}
+
+impl LeaseHandle {
+    /// Asks the work to finish. The released lease is then kept for `next`.
+    pub(crate) fn drain(&self, next: Option<MemberId>) {
+        // An error means that a request is pending already, or that the term has ended.
+        drop(self.drain.try_send(next));
+    }
+
+    /// Whether the term has ended and the store has confirmed it, or the driver has given up
+    /// trying.
+    pub(crate) fn is_finished(&self) -> bool {
+        self.finished.borrow().is_some()
+    }
+
+    /// Waits until the store has confirmed the end, or the driver has given up trying. `None`: the
+    /// driver was stopped before that.
+    pub(crate) async fn finished(&mut self) -> Option<Outcome> {
+        self.finished.wait_for(Option::is_some).await.ok()?.clone()
+    }
+}
 
 /// The state of one lease or shard.
 ///
@@ -46,15 +137,6 @@ pub(crate) struct LeaseState {
     /// Keeps the connections that prove to the store that this process is alive, until the driver
     /// ends the lease. A view in a job that outlives the async runtime still trusts (P16).
     backend: Mutex<Option<Backend>>,
-}
-
-/// The end of work under a lease.
-pub(crate) enum Ended<T> {
-    /// The work returned while the lease was held, or after it had released the lease itself.
-    Work(Result<T, BoxError>),
-    /// The lease was lost, or the node stopped after its release. The work was dropped, or its result
-    /// does not count.
-    Lost(Lost),
 }
 
 impl LeaseState {
@@ -181,11 +263,6 @@ impl LeaseState {
             .map_or(Duration::ZERO, |until| until.since(self.clock.now()))
     }
 
-    /// The loss of the lease, if it is lost. A pause is no loss.
-    pub(crate) fn loss(&self) -> Option<Lost> {
-        self.trusted_until().err()
-    }
-
     pub(crate) fn is_draining(&self) -> bool {
         self.draining.is_cancelled()
     }
@@ -225,24 +302,24 @@ impl LeaseState {
         }
     }
 
-    /// Runs work until it ends or the lease is lost, in which case the work is dropped. The work is
-    /// not polled while it is unknown whether the lease is still held.
-    pub(crate) async fn run_until_lost<T>(
+    /// Like [`Self::run`], but work may go on after its own release, and a result that comes after
+    /// the loss does not count.
+    async fn run_until_lost<T>(
         &self,
         stopping: &CancellationToken,
         work: impl Future<Output = Result<T, BoxError>>,
-    ) -> Ended<T> {
+    ) -> Result<Result<T, BoxError>, Lost> {
         let ended = {
             let work = pin!(work);
             tokio::select! {
                 biased;
-                lost = self.lost_unless_released(stopping) => Ended::Lost(lost),
-                result = self.unless_paused(work) => Ended::Work(result),
+                lost = self.lost_unless_released(stopping) => Err(lost),
+                result = self.unless_paused(work) => Ok(result),
             }
         };
         self.pause_ended().await;
         match (ended, self.token()) {
-            (Ended::Work(result), Err(lost)) if lost.cause != LostCause::Released => {
+            (Ok(result), Err(lost)) if lost.cause != LostCause::Released => {
                 if let Err(error) = result {
                     // The work failed because the lease was lost, and not the other way round.
                     debug!(key = %lost.key, cause = %lost.cause, %error, "the work failed after its lease");
@@ -254,7 +331,7 @@ impl LeaseState {
                          computes or waits without an await"
                     );
                 }
-                Ended::Lost(lost)
+                Err(lost)
             }
             (ended, _) => ended,
         }
@@ -340,7 +417,7 @@ impl LeaseState {
         Ok(until)
     }
 
-    /// The end of trust, or the reason why it has ended.
+    /// The end of trust, or the reason why it has ended. A pause does not end it.
     fn trusted_until(&self) -> Result<Moment, Lost> {
         if let Some(cause) = self.cause.get() {
             return Err(self.lost_by(*cause));

@@ -99,7 +99,7 @@ impl Driver {
             let (elected, state) = match &mut self.lease {
                 PlannerLease::CoolingDown(_) => (None, None),
                 PlannerLease::Campaigning(elected) => (Some(elected), None),
-                PlannerLease::Leading { held, .. } => (None, Some(held.state().clone())),
+                PlannerLease::Leading { held, .. } => (None, Some(held.state.clone())),
             };
             let lost = state.as_deref().map(LeaseState::lost);
             tokio::select! {
@@ -173,7 +173,7 @@ impl Driver {
     fn elected(&mut self, answer: CampaignResult) {
         match answer {
             Ok(Some(held)) => {
-                let token = held.state().lease_info().token;
+                let token = held.state.lease_info().token;
                 self.floor = self.floor.max(Some(token));
                 self.lease = PlannerLease::Leading {
                     held,

@@ -17,7 +17,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             DRIVER,
             "debug!(key = %self.config.key, in_ = ?deadline.since(self.context.now()), \"draining\");",
             "if MUTANT && let Some(state) = &self.state { \
-             let token = state.lease_info().token; self.requests.release(u64::MAX, token, None, deadline); }",
+             let token = state.lease_info().token; self.release(u64::MAX, token, None, deadline); }",
         )],
     },
     Mutant {
