@@ -58,7 +58,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
             "self.voter.confirm().await.ok_or_else(unconfirmed)?",
             "if MUTANT { \
                  let _ = futures_util::FutureExt::now_or_never(self.voter.confirm()); \
-                 match self.voter.view().borrow().standing { \
+                 match self.voter.view().borrow().status { \
                      VoterStatus::Reigning { term } => Some(term), \
                      _ => None, \
                  } \
