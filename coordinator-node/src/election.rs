@@ -279,7 +279,7 @@ impl Election {
             quorum: quorum.clone(),
             trust: *trust,
         };
-        let votes = node.voters.votes(context, &node.membership, &vote);
+        let votes = node.voters.votes(context, &node.membership, vote);
         let votes = votes.map_err(|source| AcquireError::rejected(self.name(), source))?;
         let locks: Arc<dyn LockBackend> = match store {
             Some(store) => Arc::new(LiveLocks::new(context, votes.clone(), store)),

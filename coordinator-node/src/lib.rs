@@ -95,6 +95,7 @@ mod members;
 mod node;
 mod node_inner;
 mod operator;
+mod outbox;
 mod planner;
 mod resilient_subscription;
 #[cfg(feature = "schedule")]

@@ -21,6 +21,7 @@ pub use handle::{BadMetadata, MemberSource, Members};
 
 use crate::context::Context;
 use crate::errors::StartError;
+use crate::telemetry;
 use crate::watch;
 use bus_membership::BusMembership;
 use driver::Driver;
@@ -51,7 +52,6 @@ pub(crate) struct Membership {
     /// Notified when a request was added.
     requested: Notify,
     state: watch::Sender<MembershipState>,
-    snapshot: watch::Sender<Arc<Snapshot>>,
     roster: watch::Sender<roster::Roster>,
 }
 
@@ -113,7 +113,6 @@ impl Membership {
             pending: Mutex::new(pending),
             requested: Notify::new(),
             state: watch::Sender::default(),
-            snapshot: watch::Sender::default(),
             roster: watch::Sender::default(),
         });
         let Some(store) = context.backend.members.clone() else {
@@ -274,6 +273,16 @@ impl Membership {
             () = context.stopping.cancelled() => false,
             () = tokio::time::sleep(context.trust.ttl()) => false,
         }
+    }
+
+    /// Shows the live members to users, and returns their number.
+    fn publish_members(&self, snapshot: &Snapshot) -> u32 {
+        self.roster
+            .send_if_modified(|roster| roster.update(snapshot));
+        let live = u32::try_from(snapshot.live().count()).unwrap_or(u32::MAX);
+        telemetry::gauge(telemetry::MEMBERS, f64::from(live), &[]);
+        tracing::debug!(live, version = %snapshot.versions.members, "members");
+        live
     }
 
     fn change_profile(&self, change: impl FnOnce(&mut Profile)) {

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_core::{ClusterBus, Feed, FeedEvent, Start, Topic};
+use coordinator_core::{Backoff, ClusterBus, Feed, FeedEvent, Start, Topic};
 use futures_util::future::BoxFuture;
+use rand::rngs::StdRng;
 use tokio::time::sleep;
 
 use crate::backend_call::answer_within;
@@ -21,12 +22,11 @@ pub(crate) enum SubscriptionEvent {
     /// The feed delivered an event.
     Event(FeedEvent),
     /// The feed ended or did not open, or the bus panicked. Nothing is received until the feed is
-    /// reopened.
+    /// open again.
     Closed(String),
 }
 
 enum State {
-    Closed,
     Opening(BoxFuture<'static, Result<Box<dyn Feed>, String>>),
     Open(Box<dyn Feed>),
 }
@@ -36,36 +36,34 @@ pub(crate) struct ResilientSubscription {
     bus: Arc<dyn ClusterBus>,
     topics: Vec<Topic>,
     state: State,
+    /// The pauses before the feed is opened again.
+    backoff: Backoff,
+    random: StdRng,
 }
 
 impl ResilientSubscription {
-    pub(crate) fn new(bus: Arc<dyn ClusterBus>, topics: Vec<Topic>) -> Self {
-        let mut subscription = Self {
+    pub(crate) fn new(
+        bus: Arc<dyn ClusterBus>,
+        topics: Vec<Topic>,
+        backoff: Backoff,
+        random: StdRng,
+    ) -> Self {
+        Self {
+            state: open_after(Duration::ZERO, bus.clone(), topics.clone()),
             bus,
             topics,
-            state: State::Closed,
-        };
-        subscription.reopen(Duration::ZERO);
-        subscription
+            backoff,
+            random,
+        }
     }
 
-    /// Opens the feed after a pause.
-    pub(crate) fn reopen(&mut self, pause: Duration) {
-        let (bus, topics) = (self.bus.clone(), self.topics.clone());
-        self.state = State::Opening(Box::pin(async move {
-            sleep(pause).await;
-            let feed = answer_within(SUBSCRIBE_TIMEOUT, bus.subscribe(&topics, Start::Now)).await?;
-            feed.map_err(|error| error.to_string())
-        }));
-    }
-
-    /// Returns the next event. Never returns while the feed is closed. Cancel safe.
+    /// Returns the next event. Cancel safe.
     pub(crate) async fn next(&mut self) -> SubscriptionEvent {
         let error = match &mut self.state {
-            State::Closed => std::future::pending().await,
             State::Opening(opening) => match opening.await {
                 Ok(feed) => {
                     self.state = State::Open(feed);
+                    self.backoff.reset();
                     return SubscriptionEvent::Open;
                 }
                 Err(error) => error,
@@ -76,7 +74,16 @@ impl ResilientSubscription {
                 Err(panic) => format!("the bus panicked: {panic}"),
             },
         };
-        self.state = State::Closed;
+        let pause = self.backoff.next(&mut self.random);
+        self.state = open_after(pause, self.bus.clone(), self.topics.clone());
         SubscriptionEvent::Closed(error)
     }
+}
+
+fn open_after(pause: Duration, bus: Arc<dyn ClusterBus>, topics: Vec<Topic>) -> State {
+    State::Opening(Box::pin(async move {
+        sleep(pause).await;
+        let feed = answer_within(SUBSCRIBE_TIMEOUT, bus.subscribe(&topics, Start::Now)).await?;
+        feed.map_err(|error| error.to_string())
+    }))
 }

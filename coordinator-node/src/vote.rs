@@ -8,7 +8,6 @@
 
 mod live;
 mod locks;
-mod outbox;
 mod voter;
 
 use std::collections::BTreeMap;
@@ -22,7 +21,6 @@ use coordinator_core::{BoxError, Key, MemberId};
 
 pub(crate) use self::live::LiveLocks;
 pub(crate) use self::locks::Votes;
-use self::voter::Voter;
 use crate::context::Context;
 use crate::members::Membership;
 
@@ -107,13 +105,7 @@ impl Quorum {
 /// The voters of a node: one for each election by vote in which it takes part.
 #[derive(Default)]
 pub(crate) struct Voters {
-    voters: Mutex<BTreeMap<Key, RegisteredVoter>>,
-}
-
-struct RegisteredVoter {
-    quorum: Quorum,
-    trust: LeaseTiming,
-    votes: Arc<Votes>,
+    voters: Mutex<BTreeMap<Key, Arc<Votes>>>,
 }
 
 impl Voters {
@@ -126,34 +118,24 @@ impl Voters {
         &self,
         context: &Arc<Context>,
         membership: &Arc<Membership>,
-        config: &VoteConfig,
+        config: VoteConfig,
     ) -> Result<Arc<Votes>, BoxError> {
-        let VoteConfig {
-            key, quorum, trust, ..
-        } = config;
         let mut voters = self.voters.lock();
-        if let Some(registered) = voters.get(key) {
-            // The margin concerns only the leader.
-            if registered.quorum != *quorum || registered.trust.ttl() != trust.ttl() {
-                return Err(format!(
-                    "this node votes already by {:?} with a ttl of {:?}, and was asked to by {quorum:?} with {:?}",
-                    registered.quorum,
-                    registered.trust.ttl(),
-                    trust.ttl(),
-                )
-                .into());
-            }
-            return Ok(registered.votes.clone());
-        }
-        let voter = Voter::start(context, membership, config)?;
-        let votes = Arc::new(Votes::new(context, key, *trust, voter));
-        let registered = RegisteredVoter {
-            quorum: quorum.clone(),
-            trust: *trust,
-            votes: votes.clone(),
+        let Some(votes) = voters.get(&config.key) else {
+            let votes = Arc::new(Votes::start(context, membership, config)?);
+            voters.insert(votes.config.key.clone(), votes.clone());
+            return Ok(votes);
         };
-        voters.insert(key.clone(), registered);
-        Ok(votes)
+        // The margin concerns only the leader.
+        let (quorum, ttl) = (&votes.config.quorum, votes.config.trust.ttl());
+        let (new_quorum, new_ttl) = (&config.quorum, config.trust.ttl());
+        if (quorum, ttl) != (new_quorum, new_ttl) {
+            return Err(format!(
+                "this node votes already by {quorum:?} with a ttl of {ttl:?}, and was asked to by {new_quorum:?} with {new_ttl:?}"
+            )
+            .into());
+        }
+        Ok(votes.clone())
     }
 }
 

@@ -1,8 +1,6 @@
 //! Drives the failure detector over a bus, where no store knows the members. The views of two
 //! members may differ (G6).
 
-mod latest_publisher;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,40 +9,35 @@ use coordinator_core::machine::failure_detector::{
     FailureDetectorEvent as Event, HeartbeatMessage,
 };
 use coordinator_core::{
-    Backoff, Bytes, ClusterBus, FeedEvent, Frame, LostCause, Profile, Snapshot, Topic, Version,
-    Versions, WireError, scoped,
+    Backoff, Bytes, ClusterBus, FeedEvent, Frame, LostCause, Profile, Snapshot, Topic, WireError,
+    scoped,
 };
-use rand::rngs::StdRng;
 use tracing::{debug, info, trace, warn};
 
 use super::{Membership, MembershipRequest};
+use crate::outbox::Outbox;
 use crate::resilient_subscription::{ResilientSubscription, SubscriptionEvent};
 use crate::telemetry;
-use latest_publisher::LatestPublisher;
 
 /// The longest pause before a refused feed is opened again.
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
+/// The time limit of the last message, because a shutdown waits for it.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// How many events are read from a busy feed before other tasks may run.
 const MAX_EVENTS_IN_A_ROW: u32 = 64;
-
-/// The topic of the heartbeats. It is no numbered stream like the topics of users, because a lost
-/// heartbeat is no gap that needs a report.
-fn topic(shared: &Membership) -> Topic {
-    Topic::named(scoped(&shared.context.group, "members", "beats"))
-}
 
 pub(super) struct BusMembership {
     shared: Arc<Membership>,
     machine: FailureDetector,
     subscription: ResilientSubscription,
+    /// The topic of the heartbeats. It is no numbered stream like the topics of users, because a
+    /// lost heartbeat is no gap that needs a report.
     topic: Topic,
-    publisher: LatestPublisher,
-    backoff: Backoff,
-    random: StdRng,
+    outbox: Outbox,
     /// The version of the profile that the machine has.
     profile_version: u64,
-    version: u64,
     /// The number of events read from the feed.
     events_read: u32,
     leaving: bool,
@@ -81,15 +74,17 @@ impl BusMembership {
             (pending.profile.clone(), pending.profile_version)
         };
         let now = context.now();
-        let mut membership = Self {
-            machine: FailureDetector::new(config(&shared), profile, context.fork_random(), now),
-            subscription: ResilientSubscription::new(bus.clone(), vec![topic(&shared)]),
-            topic: topic(&shared),
-            publisher: LatestPublisher::new(bus, context.trust.renew_every()),
-            backoff: Backoff::new(context.trust.clock_check_interval(), LONGEST_PAUSE),
-            random: context.fork_random(),
+        let machine = FailureDetector::new(config(&shared), profile, context.fork_random(), now);
+        let topic = Topic::named(scoped(&context.group, "members", "beats"));
+        let backoff = Backoff::new(context.trust.clock_check_interval(), LONGEST_PAUSE);
+        let (topics, random) = (vec![topic.clone()], context.fork_random());
+        let membership = Self {
+            machine,
+            subscription: ResilientSubscription::new(bus.clone(), topics, backoff, random),
+            topic,
+            // Only the newest heartbeat waits: it contains all that older ones say.
+            outbox: Outbox::new(bus, 1, context.trust.renew_every()),
             profile_version,
-            version: 0,
             events_read: 0,
             leaving: false,
             shared,
@@ -110,7 +105,7 @@ impl BusMembership {
             tokio::select! {
                 biased;
                 () = context.stopping.cancelled() => break,
-                sent = self.publisher.sent() => self.sent(sent),
+                sent = self.outbox.sent() => self.sent(sent),
                 event = self.subscription.next() => self.received(event).await,
                 () = context.clock.sleep_until(deadline) => self.dispatch(Event::Tick),
                 () = self.shared.requested.notified() => self.handle_requests(),
@@ -124,7 +119,7 @@ impl BusMembership {
     }
 
     fn has_left(&self) -> bool {
-        self.leaving && self.publisher.is_idle()
+        self.leaving && self.outbox.is_idle()
     }
 
     fn sent(&mut self, sent: Result<(), String>) {
@@ -138,14 +133,9 @@ impl BusMembership {
 
     async fn received(&mut self, event: SubscriptionEvent) {
         match event {
-            SubscriptionEvent::Open => {
-                self.backoff.reset();
-                self.dispatch(Event::Connected);
-            }
+            SubscriptionEvent::Open => self.dispatch(Event::Connected),
             SubscriptionEvent::Closed(error) => {
                 debug!(group = %self.shared.context.group, error, "beats are not received");
-                let pause = self.backoff.next(&mut self.random);
-                self.subscription.reopen(pause);
                 self.dispatch(Event::Disconnected);
             }
             SubscriptionEvent::Event(event) => {
@@ -163,7 +153,7 @@ impl BusMembership {
         match event {
             FeedEvent::Frame { frame, .. } => {
                 match HeartbeatMessage::from_bytes(&frame.payload, &self.shared.context.group) {
-                    Ok(sign) => self.dispatch(Event::Heard(sign)),
+                    Ok(message) => self.dispatch(Event::Heard(message)),
                     Err(error) => self.count_dropped(&error),
                 }
             }
@@ -219,7 +209,7 @@ impl BusMembership {
     fn perform(&mut self, action: Action) {
         let context = &self.shared.context;
         match action {
-            Action::Publish(sign) => self.publish(sign.beat, sign.to_bytes()),
+            Action::Publish(message) => self.publish(message.beat, message.to_bytes()),
             Action::Changed => self.publish_view(),
             Action::Isolated => {
                 warn!(member = %context.member_id, group = %context.group, "hears nobody, not even itself");
@@ -246,9 +236,9 @@ impl BusMembership {
         let (origin, instance) = (context.member_id.clone(), context.instance);
         let frame = Frame::new(topic, origin, instance, payload).sequence(beat);
         if self.leaving {
-            self.publisher.send_last(frame);
+            self.outbox.send_last(frame, LEAVE_TIMEOUT);
         } else {
-            self.publisher.send(frame);
+            self.outbox.send(frame);
         }
     }
 
@@ -257,20 +247,10 @@ impl BusMembership {
         self.shared.state.send_modify(change);
     }
 
-    fn publish_view(&mut self) {
-        self.version += 1;
-        let versions = Versions {
-            members: Version::new(self.version),
-            ..Versions::default()
-        };
-        let members = self.machine.members(self.shared.context.now());
-        let live = u32::try_from(members.len()).unwrap_or(u32::MAX);
-        telemetry::gauge(telemetry::MEMBERS, f64::from(live), &[]);
-        debug!(live, version = self.version, "members, as heard");
-        let snapshot = Snapshot { versions, members };
-        self.shared
-            .roster
-            .send_if_modified(|roster| roster.update(&snapshot));
-        self.shared.snapshot.send_replace(Arc::new(snapshot));
+    fn publish_view(&self) {
+        self.shared.publish_members(&Snapshot {
+            members: self.machine.members(self.shared.context.now()),
+            ..Snapshot::default()
+        });
     }
 }

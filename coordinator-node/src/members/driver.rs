@@ -44,6 +44,8 @@ pub(super) struct Driver {
     /// comes back without its last writes may have an older version.
     stored_profile: Option<(MemoryId, u64)>,
     known: Versions,
+    /// The newest snapshot.
+    snapshot: Snapshot,
     /// The store's memory under which the keyspaces' documents must be read again.
     unread_memory: Option<MemoryId>,
     hint: CallSlot<bool>,
@@ -83,6 +85,7 @@ impl Driver {
             last_answered: now,
             stored_profile: None,
             known: Versions::default(),
+            snapshot: Snapshot::default(),
             unread_memory: None,
             hint: CallSlot::new(),
             listen_at: now,
@@ -318,7 +321,7 @@ impl Driver {
         answer: Result<HeartbeatOutcome, MembershipError>,
     ) {
         let current = self.incarnation() == Some(incarnation);
-        let (answer, news, outcome) = match answer {
+        let (answer, snapshot, outcome) = match answer {
             Ok(HeartbeatOutcome::Alive { memory, news }) => {
                 self.confirm();
                 self.note_memory(&memory);
@@ -339,7 +342,7 @@ impl Driver {
         self.dispatch(Event::BeatAnswered { request, answer });
         if alive
             && current
-            && let Some(snapshot) = news
+            && let Some(snapshot) = snapshot
         {
             self.apply_snapshot(snapshot);
         }
@@ -505,19 +508,14 @@ impl Driver {
         let soonest = now + self.shared.context.trust.clock_check_interval();
         self.expiry_check_at =
             next_expiry_check(&snapshot, now).map(|at| at.max(soonest) + self.hint_delay);
-        self.shared
-            .roster
-            .send_if_modified(|roster| roster.update(&snapshot));
-        let live = u32::try_from(snapshot.live().count()).unwrap_or(u32::MAX);
+        let live = self.shared.publish_members(&snapshot);
         let member_id = &self.shared.context.member_id;
         let before = snapshot
             .live()
             .filter(|member| member.id < *member_id)
             .count();
         let rank = u32::try_from(before).unwrap_or(u32::MAX);
-        telemetry::gauge(telemetry::MEMBERS, f64::from(live), &[]);
-        debug!(live, version = %snapshot.versions.members, "members");
-        self.shared.snapshot.send_replace(Arc::new(snapshot));
+        self.snapshot = snapshot;
         self.plan_expiry_check();
         if !is_new {
             return;
@@ -552,7 +550,7 @@ impl Driver {
             self.expiry_check_at = None;
         } else if self.expiry_check_at.is_none() {
             let answered = self.shared.context.now();
-            self.expiry_check_at = next_expiry_check(&self.shared.snapshot.borrow(), answered);
+            self.expiry_check_at = next_expiry_check(&self.snapshot, answered);
         }
     }
 

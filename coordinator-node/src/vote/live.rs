@@ -221,7 +221,7 @@ mod tests {
             trust,
         };
         let (context, membership) = (&node.inner.context, &node.inner.membership);
-        let votes = node.inner.voters.votes(context, membership, &config);
+        let votes = node.inner.voters.votes(context, membership, config);
         let votes = votes.expect("it has a bus");
         let _candidacy = votes.campaign(None);
         let live = LiveLocks::new(context, votes.clone(), locks.clone());

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use coordinator_backend_kit::Mutex;
 use coordinator_core::async_trait;
 use coordinator_core::machine::vote::VoterStatus;
-use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{
-    Acquisition, Claim, ClaimId, FencingToken, Holder, Key, LockBackend, LockCapabilities,
-    LockError, MemberId, Release, Renewal, StoreId,
+    Acquisition, BoxError, Claim, ClaimId, FencingToken, Holder, Key, LockBackend,
+    LockCapabilities, LockError, MemberId, Release, Renewal, StoreId,
 };
 
+use super::VoteConfig;
 use super::voter::{Candidacy, ElectionView, Voter};
 use crate::context::Context;
+use crate::members::Membership;
 
 /// The votes of one election as leases: the term is the token, and the window is the ttl. This
 /// backend grants only the key that it was made for, and only to this node.
@@ -21,11 +22,9 @@ use crate::context::Context;
 /// counted from before the request, as for any store.
 pub(crate) struct Votes {
     context: Arc<Context>,
-    key: Key,
-    trust: LeaseTiming,
+    pub(super) config: VoteConfig,
     voter: Voter,
     current: Mutex<CurrentClaim>,
-    store: StoreId,
 }
 
 /// The claim that has the present term. A node may make several claims at once.
@@ -53,15 +52,18 @@ impl CurrentClaim {
 }
 
 impl Votes {
-    pub(super) fn new(context: &Arc<Context>, key: &Key, trust: LeaseTiming, voter: Voter) -> Self {
-        Self {
+    /// Starts the voter: see [`Voter::start`].
+    pub(super) fn start(
+        context: &Arc<Context>,
+        membership: &Arc<Membership>,
+        config: VoteConfig,
+    ) -> Result<Self, BoxError> {
+        Ok(Self {
             context: context.clone(),
-            key: key.clone(),
-            trust,
-            voter,
+            voter: Voter::start(context, membership, &config)?,
+            config,
             current: Mutex::default(),
-            store: StoreId::new(format!("votes:{key}")),
-        }
+        })
     }
 
     /// Campaigns until the returned handle is dropped.
@@ -94,18 +96,13 @@ impl Votes {
     fn check(&self, claim: &Claim) -> Result<(), LockError> {
         let reject = |error: String| Err(LockError::rejected("acquire", &claim.key, error));
         let (member_id, instance) = (&self.context.member_id, &self.context.instance);
-        if (&claim.key, &claim.owner, &claim.instance) != (&self.key, member_id, instance) {
-            return reject(format!(
-                "these are the votes of `{member_id}` for `{}`",
-                self.key
-            ));
+        let (key, window) = (&self.config.key, self.config.trust.ttl());
+        if (&claim.key, &claim.owner, &claim.instance) != (key, member_id, instance) {
+            return reject(format!("these are the votes of `{member_id}` for `{key}`"));
         }
-        if claim.ttl != self.trust.ttl() {
-            let window = self.trust.ttl();
-            return reject(format!(
-                "a ttl of {:?} in an election of {window:?}",
-                claim.ttl
-            ));
+        let ttl = claim.ttl;
+        if ttl != window {
+            return reject(format!("a ttl of {ttl:?} in an election of {window:?}"));
         }
         Ok(())
     }
@@ -129,7 +126,7 @@ impl Votes {
 
     fn own_holder(&self, token: FencingToken) -> Holder {
         let member_id = self.context.member_id.clone();
-        Holder::new(member_id, self.context.instance, token).free_in(self.trust.ttl())
+        Holder::new(member_id, self.context.instance, token).free_in(self.config.trust.ttl())
     }
 
     fn leader(&self, view: &ElectionView) -> Option<Holder> {
@@ -238,6 +235,6 @@ impl LockBackend for Votes {
     }
 
     fn store(&self) -> StoreId {
-        self.store.clone()
+        StoreId::new(format!("votes:{}", self.config.key))
     }
 }

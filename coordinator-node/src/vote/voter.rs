@@ -8,24 +8,26 @@ use coordinator_core::machine::vote::{
     LeaderId, Message, Vote, VoterStatus,
 };
 use coordinator_core::{
-    Backoff, BoxError, Bytes, Clock, ClusterBus, FeedEvent, FencingToken, Instance, MemberId,
-    NUMBER_LIMIT, Topic, scoped,
+    Backoff, BoxError, Bytes, Clock, ClusterBus, FeedEvent, FencingToken, Frame, Instance,
+    MemberId, NUMBER_LIMIT, Topic, scoped,
 };
 use futures_util::future::OptionFuture;
-use rand::rngs::StdRng;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, info, trace, warn};
 
-use super::outbox::VoteOutbox;
 use super::{Quorum, ROUND_TRIP, VoteConfig};
 use crate::context::Context;
 use crate::members::{Members, Membership};
+use crate::outbox::Outbox;
 use crate::resilient_subscription::{ResilientSubscription, SubscriptionEvent};
 use crate::telemetry;
 use crate::watch;
 
 /// The capacity of the queue of requests to the voter's task.
 const REQUESTS: usize = 64;
+
+/// The largest number of messages that wait to be sent.
+const OUTBOX_CAPACITY: usize = 1_024;
 
 /// The state of the election, as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -147,9 +149,9 @@ fn check_payload_limit(
             release: Some(LeaderId { instance, term }),
         },
     };
-    let envelope =
+    let fingerprint =
         ElectionFingerprint::new(&config.key, &config.quorum.electorate(), &config.trust);
-    let needed = envelope.seal(&longest, None).len();
+    let needed = fingerprint.seal(&longest, None).len();
     if needed <= limit {
         return Ok(());
     }
@@ -175,15 +177,14 @@ struct Driver {
     context: Arc<Context>,
     machine: Vote,
     members: Option<Members>,
-    envelope: ElectionFingerprint,
+    fingerprint: ElectionFingerprint,
     label: String,
     broadcast_topic: Topic,
     /// A member's own topic is this, followed by its name.
     member_topic_prefix: String,
     subscription: ResilientSubscription,
-    backoff: Backoff,
-    random: StdRng,
-    outbox: VoteOutbox,
+    outbox: Outbox,
+    messages_sent: u64,
     request_receiver: mpsc::Receiver<VoterRequest>,
     local_campaigns: watch::Receiver<LocalCampaigns>,
     view: watch::Sender<ElectionView>,
@@ -203,7 +204,7 @@ impl Driver {
         local_campaigns: watch::Receiver<LocalCampaigns>,
     ) -> Self {
         let electorate = vote.quorum.electorate();
-        let envelope = ElectionFingerprint::new(&vote.key, &electorate, &vote.trust);
+        let fingerprint = ElectionFingerprint::new(&vote.key, &electorate, &vote.trust);
         let members = matches!(electorate, Electorate::Seen(_)).then(|| Members::new(membership));
         let config = Config {
             me: context.member_id.clone(),
@@ -224,13 +225,9 @@ impl Driver {
         let member_topic_prefix = scoped(group, "ballots", &format!("{}/{name}/", name.len()));
         let own_topic = Topic::named(format!("{member_topic_prefix}{}", context.member_id));
         let topics = vec![broadcast_topic.clone(), own_topic];
-        let subscription = ResilientSubscription::new(bus.clone(), topics);
-        let outbox = VoteOutbox::new(
-            bus,
-            context.member_id.clone(),
-            context.instance,
-            vote.trust.renew_every(),
-        );
+        let backoff = Backoff::new(vote.trust.ttl() / 20, vote.trust.ttl() / 2);
+        let subscription =
+            ResilientSubscription::new(bus.clone(), topics, backoff, context.fork_random());
         // The window of the election may be shorter than the node's.
         context
             .clock
@@ -238,14 +235,13 @@ impl Driver {
         Self {
             machine,
             members,
-            envelope,
+            fingerprint,
             label: format!("election/{name}"),
             broadcast_topic,
             member_topic_prefix,
             subscription,
-            backoff: Backoff::new(vote.trust.ttl() / 20, vote.trust.ttl() / 2),
-            random: context.fork_random(),
-            outbox,
+            outbox: Outbox::new(bus, OUTBOX_CAPACITY, vote.trust.renew_every()),
+            messages_sent: 0,
             request_receiver,
             local_campaigns,
             view: watch::Sender::new(view),
@@ -269,7 +265,12 @@ impl Driver {
                 biased;
                 () = context.stopping.cancelled() => return,
                 () = context.clock.sleep_until(deadline) => self.dispatch(Event::Tick),
-                () = self.outbox.sent() => {}
+                sent = self.outbox.sent() => {
+                    if let Err(error) = sent {
+                        // If an answer is still needed, the next request asks for it again.
+                        debug!(error, "votes were not sent");
+                    }
+                }
                 Ok(()) = self.local_campaigns.changed() => self.update_campaign(),
                 Some(request) = self.request_receiver.recv() => self.handle_request(request),
                 Some(true) = OptionFuture::from(members_changed) => self.update_voters(),
@@ -281,11 +282,9 @@ impl Driver {
     fn follow_subscription(&mut self, event: SubscriptionEvent) {
         match event {
             SubscriptionEvent::Event(event) => self.received(event),
-            SubscriptionEvent::Open => self.backoff.reset(),
+            SubscriptionEvent::Open => {}
             SubscriptionEvent::Closed(error) => {
                 debug!(election = self.label, error, "votes are not heard");
-                let pause = self.backoff.next(&mut self.random);
-                self.subscription.reopen(pause);
             }
         }
     }
@@ -302,7 +301,7 @@ impl Driver {
     }
 
     fn read(&mut self, bytes: &Bytes) {
-        match self.envelope.open(bytes) {
+        match self.fingerprint.open(bytes) {
             // The message is for an earlier process of this member.
             Ok((_, Some(to))) if to != self.context.instance => {}
             Ok((message, _)) => self.dispatch(Event::Received(message)),
@@ -401,8 +400,10 @@ impl Driver {
             Some(member) => Topic::named(format!("{}{member}", self.member_topic_prefix)),
             None => self.broadcast_topic.clone(),
         };
-        self.outbox
-            .send(&topic, self.envelope.seal(&message, instance));
+        let payload = self.fingerprint.seal(&message, instance);
+        self.messages_sent += 1;
+        let frame = Frame::new(topic, message.from, message.instance, payload);
+        self.outbox.send(frame.sequence(self.messages_sent));
         telemetry::count(telemetry::VOTES_SENT, 1, &[("key", &self.label)]);
     }
 
