@@ -34,6 +34,13 @@ pub(crate) async fn hint<E: Display>(wait: impl Future<Output = Result<(), E>>) 
     false
 }
 
+/// Like [`hint`], but never returns if the store gives none.
+pub(crate) async fn hint_or_never<E: Display>(wait: impl Future<Output = Result<(), E>>) {
+    if !hint(wait).await {
+        std::future::pending::<()>().await;
+    }
+}
+
 /// Turns a panic of the backend into a warning and an error.
 pub(crate) async fn unless_it_panics<F: Future>(call: F) -> Result<F::Output, String> {
     catch_panic(call).await.map_err(|panic| {

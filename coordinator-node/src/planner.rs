@@ -3,7 +3,6 @@
 
 mod driver;
 mod moves;
-mod requests;
 
 use std::sync::Arc;
 
@@ -14,7 +13,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::context::Context;
 use crate::members::Membership;
 use driver::Driver;
-use requests::Stores;
 
 /// Takes part in planning a keyspace until the guard is dropped or the node drains. Then the
 /// planner's lease is released if this node holds it, and another member that serves the keyspace
@@ -27,13 +25,8 @@ pub(crate) fn serve(
     config: PlannerConfig,
     strategy: Arc<dyn Strategy>,
 ) -> Option<DropGuard> {
-    let stores = Stores {
-        locks: context.backend.locks.clone()?,
-        members: context.backend.members.clone()?,
-        assignments: context.backend.assignments.clone()?,
-    };
     let end = CancellationToken::new();
-    let driver = Driver::new(context, membership, stores, config, strategy, end.clone());
+    let driver = Driver::new(context, membership, config, strategy, end.clone())?;
     // The task ends by itself: with the guard, with `draining`, or with `stopping`.
     drop(context.tasks.spawn(driver.run()));
     Some(end.drop_guard())

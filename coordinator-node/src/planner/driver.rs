@@ -1,6 +1,7 @@
 //! Drives one planner machine: campaigns, sends its requests to the stores, and reports its plans.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use coordinator_core::machine::lease::Patience;
 use coordinator_core::machine::planner::{
@@ -8,16 +9,19 @@ use coordinator_core::machine::planner::{
     PlannerEvent as Event, ResignCause, Summary,
 };
 use coordinator_core::{
-    Epoch, FencingToken, Key, Keyspace, MemberLife, MemoryId, Moment, Strategy, Swapped,
+    AssignmentError, AssignmentStore, Epoch, ErrorKind, FencingToken, Key, Keyspace, LockBackend,
+    MemberLife, MembershipError, MembershipStore, MemoryId, Moment, Strategy, Swap, Swapped,
+    Versions,
 };
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, OptionFuture};
-use tokio::sync::Notify;
+use futures_util::stream::FuturesUnordered;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, trace, warn};
 
 use super::moves::MoveTracker;
-use super::requests::{Requests, Stores};
+use crate::backend_call;
+use crate::call_slot::CallSlot;
 use crate::context::Context;
 use crate::lease::{CampaignConfig, CampaignResult, HeldLease, LeaseState, campaign};
 use crate::members::{Membership, MembershipState, WantsReports};
@@ -40,7 +44,16 @@ pub(super) struct Driver {
     membership: Arc<Membership>,
     keyspace: Keyspace,
     machine: Planner,
-    requests: Requests,
+    locks: Arc<dyn LockBackend>,
+    members: Arc<dyn MembershipStore>,
+    assignments: Arc<dyn AssignmentStore>,
+    in_flight: FuturesUnordered<BoxFuture<'static, Event>>,
+    /// Waits for the hint that the members may have changed. The hint leads to a new snapshot, after
+    /// which the driver listens again.
+    hint: CallSlot<()>,
+    /// The versions with which the last hint was requested. If it brought nothing new, the next
+    /// request for the same versions is delayed.
+    last_known: Option<Versions>,
     lease: PlannerLease,
     /// The highest known token of any planner. The next one must be higher (K1).
     floor: Option<FencingToken>,
@@ -57,20 +70,25 @@ pub(super) struct Driver {
 }
 
 impl Driver {
+    /// `None`: the backend lacks a part that planning needs.
     pub(super) fn new(
         context: &Arc<Context>,
         membership: &Arc<Membership>,
-        stores: Stores,
         config: PlannerConfig,
         strategy: Arc<dyn Strategy>,
         end: CancellationToken,
-    ) -> Self {
+    ) -> Option<Self> {
         let mut membership_state = membership.state();
         membership_state.mark_changed();
         let keyspace = config.keyspace.clone();
         let track = |recorder| Box::new(MoveTracker::new(recorder, keyspace.clone()));
-        Self {
-            requests: Requests::new(context, stores, keyspace.clone()),
+        Some(Self {
+            locks: context.backend.locks.clone()?,
+            members: context.backend.members.clone()?,
+            assignments: context.backend.assignments.clone()?,
+            in_flight: FuturesUnordered::new(),
+            hint: CallSlot::new(),
+            last_known: None,
             moves: context.history.clone().map(track),
             machine: Planner::new(config, strategy),
             lease: PlannerLease::CoolingDown(context.now()),
@@ -84,7 +102,7 @@ impl Driver {
             pending: None,
             end,
             ending: false,
-        }
+        })
     }
 
     /// Runs until planning should end and the last swap is answered. Then the lease is released.
@@ -92,7 +110,7 @@ impl Driver {
     /// Biased, in order of importance: the loss of the lease, answers, deadlines, then everything
     /// else.
     pub(super) async fn run(mut self) {
-        while !(self.ending && self.requests.in_flight.is_empty()) {
+        while !(self.ending && self.in_flight.is_empty()) {
             let context = &self.context;
             let deadlines = [self.machine.deadline(), self.campaign_at()];
             let deadline = deadlines.into_iter().flatten().min();
@@ -108,8 +126,8 @@ impl Driver {
                 Some(_) = OptionFuture::from(lost) => self.lose(),
                 () = self.end.cancelled(), if !self.ending => self.stop_planning(),
                 () = context.draining.cancelled(), if !self.ending => self.stop_planning(),
-                Some(event) = self.requests.in_flight.next() => self.answered(event),
-                () = self.requests.hint.answer() => self.answered(Event::Changed),
+                Some(event) = self.in_flight.next() => self.answered(event),
+                () = self.hint.answer() => self.answered(Event::Changed),
                 () = context.clock.sleep_until(deadline) => self.tick(),
                 Some(answer) = OptionFuture::from(elected) => self.elected(answer),
                 Ok(()) = self.membership_state.changed() => self.follow_membership(),
@@ -164,9 +182,9 @@ impl Driver {
             stall_limit: None,
             drain_timeout: self.context.drain_timeout,
             floor: self.floor,
-            changed: Arc::new(Notify::new()),
+            changed: Arc::default(),
         };
-        let elected = campaign(&self.context, &self.requests.stores.locks, config);
+        let elected = campaign(&self.context, &self.locks, config);
         self.lease = PlannerLease::Campaigning(Box::pin(elected));
     }
 
@@ -197,13 +215,13 @@ impl Driver {
     /// (S2).
     fn lose(&mut self) {
         self.dispatch(Event::Lost);
-        self.give_up_lease(std::time::Duration::ZERO);
+        self.give_up_lease(Duration::ZERO);
     }
 
     /// Releases the lease, or withdraws the campaign, and does not campaign for the cool-down.
-    fn give_up_lease(&mut self, cool_down: std::time::Duration) {
+    fn give_up_lease(&mut self, cool_down: Duration) {
         self.lease = PlannerLease::CoolingDown(self.context.now() + cool_down);
-        self.requests.stop_listening();
+        self.stop_listening();
         self.gauge(0.0);
     }
 
@@ -217,9 +235,9 @@ impl Driver {
     fn stop_planning(&mut self) {
         self.ending = true;
         self.dispatch(Event::Lost);
-        self.requests.stop_listening();
+        self.stop_listening();
         if let PlannerLease::Campaigning(_) = self.lease {
-            self.give_up_lease(std::time::Duration::ZERO);
+            self.give_up_lease(Duration::ZERO);
         }
         self.gauge(0.0);
     }
@@ -235,7 +253,7 @@ impl Driver {
             && matches!(self.lease, PlannerLease::Leading { .. })
             && !self.ending
         {
-            self.requests.listen(snapshot.versions);
+            self.listen(snapshot.versions);
         }
         if let Event::SwapAnswered { request, answer } = &event {
             self.log_swap(*request, answer.as_ref().ok());
@@ -254,9 +272,9 @@ impl Driver {
     /// Starts a request. Its answer arrives as an event of its own.
     fn perform(&mut self, action: Action) {
         match action {
-            Action::Lead { request, token } => self.requests.lead(request, token),
-            Action::Load { request } => self.requests.load(request),
-            Action::ReadSnapshot { request } => self.requests.read_snapshot(request),
+            Action::Lead { request, token } => self.lead(request, token),
+            Action::Load { request } => self.load(request),
+            Action::ReadSnapshot { request } => self.read_snapshot(request),
             Action::Swap(plan) => self.swap(plan),
             Action::Evict { life, cause } => self.evict(life, cause),
             Action::Resign { cool_down, cause } => {
@@ -267,6 +285,53 @@ impl Driver {
                 self.give_up_lease(cool_down);
             }
         }
+    }
+
+    /// Listens for changes of the members since `known`.
+    fn listen(&mut self, known: Versions) {
+        let nothing_new = self.last_known == Some(known);
+        if nothing_new && !self.hint.is_idle() {
+            return;
+        }
+        self.last_known = Some(known);
+        let (members, context) = (self.members.clone(), self.context.clone());
+        self.hint.start(async move {
+            if nothing_new {
+                let after = context.now() + context.trust.clock_check_interval();
+                context.clock.sleep_until(Some(after)).await;
+            }
+            // Without hints, the machine polls by its own timers.
+            backend_call::hint_or_never(members.changed(&context.group, known)).await;
+        });
+    }
+
+    /// Stops listening for changes of the members.
+    fn stop_listening(&mut self) {
+        self.hint.cancel();
+        self.last_known = None;
+    }
+
+    fn lead(&self, request: u64, token: FencingToken) {
+        let (store, context) = (self.assignments.clone(), self.context.clone());
+        let keyspace = self.keyspace.clone();
+        let call = async move { store.lead(&context.group, &keyspace, token).await };
+        let event = move |answer| Event::LeadAnswered { request, answer };
+        self.send(call, AssignmentError::kind, event);
+    }
+
+    fn load(&self, request: u64) {
+        let (store, context) = (self.assignments.clone(), self.context.clone());
+        let keyspace = self.keyspace.clone();
+        let call = async move { store.load(&context.group, &keyspace).await };
+        let event = move |answer| Event::LoadAnswered { request, answer };
+        self.send(call, AssignmentError::kind, event);
+    }
+
+    fn read_snapshot(&self, request: u64) {
+        let (store, context) = (self.members.clone(), self.context.clone());
+        let call = async move { store.snapshot(&context.group).await.map(Arc::new) };
+        let event = move |answer| Event::SnapshotAnswered { request, answer };
+        self.send(call, MembershipError::kind, event);
     }
 
     fn swap(&mut self, plan: PlannedSwap) {
@@ -280,7 +345,22 @@ impl Driver {
         if let Some(moves) = &mut self.moves {
             moves.planned(&plan);
         }
-        self.requests.swap(plan);
+        let (store, context) = (self.assignments.clone(), self.context.clone());
+        let (request, group) = (plan.request, context.group.clone());
+        let mut swap = Swap::new(group, self.keyspace.clone(), plan.token, plan.document);
+        swap.expected = plan.expected;
+        swap.floor = plan.floor;
+        swap.ended = plan.ended;
+        let call = async move {
+            let sent_at = context.now();
+            let answer = store.swap(&swap).await;
+            let seconds = context.now().since(sent_at).as_secs_f64();
+            let labels = [("keyspace", swap.keyspace.as_str())];
+            telemetry::observe(telemetry::SWAP_SECONDS, seconds, &labels);
+            answer
+        };
+        let event = move |answer| Event::SwapAnswered { request, answer };
+        self.send(call, AssignmentError::kind, event);
     }
 
     fn evict(&mut self, life: MemberLife, cause: EvictCause) {
@@ -292,7 +372,33 @@ impl Driver {
         warn!(keyspace = %self.keyspace, %member, %incarnation, cause = why, "evicting");
         let labels = [("keyspace", self.keyspace.as_str()), ("cause", label)];
         telemetry::count(telemetry::EVICTIONS, 1, &labels);
-        self.requests.evict(life);
+        let (store, context) = (self.members.clone(), self.context.clone());
+        let (id, incarnation) = life.clone();
+        let call = async move { store.evict(&context.group, &id, incarnation).await };
+        let event = move |answer| Event::EvictAnswered { life, answer };
+        self.send(call, MembershipError::kind, event);
+    }
+
+    /// Sends a request. Without an answer within a trust window, its outcome is unknown (T6). An
+    /// error is logged, and the machine acts on its kind.
+    fn send<T: Send, E: std::error::Error + Send + 'static>(
+        &self,
+        call: impl Future<Output = Result<T, E>> + Send + 'static,
+        kind_of: fn(&E) -> ErrorKind,
+        event: impl FnOnce(Result<T, ErrorKind>) -> Event + Send + 'static,
+    ) {
+        let (context, keyspace) = (self.context.clone(), self.keyspace.clone());
+        let sent_at = context.now();
+        self.in_flight.push(Box::pin(async move {
+            let Ok(answer) = context.answer(sent_at, call).await else {
+                return event(Err(ErrorKind::Indeterminate));
+            };
+            event(answer.map_err(|error| {
+                let kind = kind_of(&error);
+                debug!(%keyspace, error = %error, ?kind, "no answer");
+                kind
+            }))
+        }));
     }
 
     fn log_resignation(&self, cause: &ResignCause) {
