@@ -8,27 +8,20 @@ use std::time::Duration;
 
 use coordinator_core::trust::{DEFAULT_TTL, LeaseTiming};
 use coordinator_core::{
-    Backend, Backoff, BoxError, Executor, Group, Guarantee, Guarantees, MEMBER_FORMAT, MemberId,
-    Profile, without_passwords,
+    Backend, Backoff, BoxError, Group, Guarantee, Guarantees, MEMBER_FORMAT, MemberId, Profile,
+    without_passwords,
 };
-use rand::SeedableRng;
-use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use crate::clock::SystemClock;
 use crate::connect::{StoreHandle, connect_store};
-use crate::context::{Context, ContextParts, guarantees};
+use crate::context::{Context, DRAIN_TIMEOUT, guarantees};
 use crate::errors::{ConnectError, StartError};
 use crate::members::check_metadata;
 use crate::node::Node;
 use crate::node_inner::NodeInner;
 use crate::operator::Operator;
-use crate::tasks::{Tasks, TokioExecutor};
-
-/// The default drain timeout of work.
-pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Shutdown = Pin<Box<dyn Future<Output = ()> + Send + 'static>>;
 
@@ -297,29 +290,10 @@ impl NodeBuilder {
         backend: Backend,
         trust: LeaseTiming,
     ) -> Result<Arc<Context>, StartError> {
-        let random = match backend.seed {
-            Some(seed) => StdRng::seed_from_u64(seed),
-            None => StdRng::try_from_rng(&mut rand::rngs::SysRng)
-                .map_err(|error| self.rejected("randomness", error))?,
-        };
-        let executor: Arc<dyn Executor> = match &backend.executor {
-            Some(executor) => executor.clone(),
-            None => Arc::new(TokioExecutor::current()),
-        };
-        let mut context = Context::new(ContextParts {
-            group: self.group,
-            member_id: self.member,
-            clock: backend
-                .clock
-                .clone()
-                .unwrap_or_else(|| Arc::new(SystemClock::new())),
-            tasks: Tasks::new(executor),
-            backend,
-            trust,
-            drain_timeout: self.drain_timeout,
-            required: self.required,
-            random,
-        });
+        let context = Context::new(self.group.clone(), self.member.clone(), backend, trust);
+        let mut context = context.map_err(|error| self.rejected("randomness", error))?;
+        context.drain_timeout = self.drain_timeout;
+        context.required = self.required;
         context.history = self.keeps_history.then(Arc::default);
         context.drain_requested = self.drains_on_request.then(CancellationToken::new);
         Ok(Arc::new(context))
@@ -343,19 +317,14 @@ impl Node {
     /// Waits for the signal without keeping the node alive.
     fn shut_down_on(&self, signal: Shutdown) {
         let (context, inner) = (self.inner.context.clone(), Arc::downgrade(&self.inner));
-        drop(self.inner.context.tasks.spawn(async move {
-            tokio::select! {
-                biased;
-                () = context.stopping.cancelled() => {}
-                () = signal => {
-                    context.draining.cancel();
-                    if let Some(inner) = inner.upgrade() {
-                        // The outcome is logged, and returned to callers of `shutdown`.
-                        drop(inner.begin_shutdown());
-                    }
-                }
+        self.inner.context.spawn_until_stopped(async move {
+            signal.await;
+            context.draining.cancel();
+            if let Some(inner) = inner.upgrade() {
+                // The outcome is logged, and returned to callers of `shutdown`.
+                drop(inner.begin_shutdown());
             }
-        }));
+        });
     }
 }
 

@@ -9,18 +9,21 @@ use std::time::Duration;
 use coordinator_backend_kit::Mutex;
 use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{
-    AssignmentError, AssignmentStore, Backend, ClaimId, Clock, Group, Guarantee, Guarantees,
-    Instance, Keyspace, MemberId, Moment, StoredDocument,
+    AssignmentError, AssignmentStore, Backend, BoxError, ClaimId, Clock, Group, Guarantee,
+    Guarantees, Instance, Keyspace, MemberId, Moment, StoredDocument,
 };
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::active_work::ActiveWork;
 use crate::backend_call::unless_it_panics;
-use crate::clock::WatchedClock;
+use crate::clock::{SystemClock, WatchedClock};
 use crate::history::Recorder;
-use crate::tasks::Tasks;
+use crate::tasks::{Tasks, TokioExecutor};
+
+/// The default drain timeout of work.
+pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state that every part of a node needs.
 pub(crate) struct Context {
@@ -59,49 +62,39 @@ pub(crate) struct Context {
     random: Mutex<StdRng>,
 }
 
-/// The parts of a [`Context`] that the builder decides.
-pub(crate) struct ContextParts {
-    pub(crate) group: Group,
-    pub(crate) member_id: Option<MemberId>,
-    pub(crate) backend: Backend,
-    pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) tasks: Tasks,
-    pub(crate) trust: LeaseTiming,
-    pub(crate) drain_timeout: Duration,
-    pub(crate) required: Vec<Guarantee>,
-    pub(crate) random: StdRng,
-}
-
 impl Context {
-    pub(crate) fn new(mut parts: ContextParts) -> Self {
-        let instance = Instance::from_random(parts.random.random());
-        let has_static_name = parts.member_id.is_some();
-        let member_id = parts
-            .member_id
-            .unwrap_or_else(|| MemberId::new(format!("member-{instance}")));
-        let clock = Arc::new(WatchedClock::new(parts.clock));
-        clock.check_at_least_every(parts.trust.clock_check_interval());
-        let stopping = CancellationToken::new();
-        let (checked_clock, stopped) = (clock.clone(), stopping.clone());
-        let checks = async move {
-            stopped
-                .run_until_cancelled(checked_clock.check_for_jumps())
-                .await
+    /// Creates a context with the clock, the executor and the seed of the backend, and with defaults
+    /// for all other settings.
+    ///
+    /// # Errors
+    /// The system gives no random numbers.
+    pub(crate) fn new(
+        group: Group,
+        static_name: Option<MemberId>,
+        backend: Backend,
+        trust: LeaseTiming,
+    ) -> Result<Self, BoxError> {
+        let mut random = match backend.seed {
+            Some(seed) => StdRng::seed_from_u64(seed),
+            None => StdRng::try_from_rng(&mut rand::rngs::SysRng)?,
         };
-        drop(parts.tasks.spawn(checks));
-        Self {
-            group: parts.group,
-            member_id,
-            has_static_name,
+        let instance = Instance::from_random(random.random());
+        let (clock, executor) = (backend.clock.clone(), backend.executor.clone());
+        let clock = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
+        let executor = executor.unwrap_or_else(|| Arc::new(TokioExecutor::current()));
+        let context = Self {
+            group,
+            has_static_name: static_name.is_some(),
+            member_id: static_name.unwrap_or_else(|| format!("member-{instance}").into()),
             instance,
-            backend: parts.backend,
-            clock,
-            tasks: parts.tasks,
-            trust: parts.trust,
-            drain_timeout: parts.drain_timeout,
-            required: parts.required,
+            backend,
+            clock: Arc::new(WatchedClock::new(clock)),
+            tasks: Tasks::new(executor),
+            trust,
+            drain_timeout: DRAIN_TIMEOUT,
+            required: Vec::new(),
             draining: CancellationToken::new(),
-            stopping,
+            stopping: CancellationToken::new(),
             drain_requested: None,
             history: None,
             work: ActiveWork::default(),
@@ -109,8 +102,31 @@ impl Context {
             cut_short: Mutex::default(),
             quarantined_until: Mutex::default(),
             next_claim_id: AtomicU64::new(1),
-            random: Mutex::new(parts.random),
-        }
+            random: Mutex::new(random),
+        };
+        let clock = context.clock.clone();
+        clock.check_at_least_every(trust.clock_check_interval());
+        context.spawn_until_stopped(async move { clock.check_for_jumps().await });
+        Ok(context)
+    }
+
+    /// Spawns a task that is dropped when the node stops.
+    pub(crate) fn spawn_until_stopped(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let stopping = self.stopping.clone();
+        drop(self.tasks.spawn(stopping.run_until_cancelled_owned(task)));
+    }
+
+    /// Spawns a task that is dropped with the returned guard, or when the node stops.
+    pub(crate) fn spawn_until_dropped(
+        &self,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> DropGuard {
+        let end = self.stopping.child_token();
+        drop(
+            self.tasks
+                .spawn(end.clone().run_until_cancelled_owned(task)),
+        );
+        end.drop_guard()
     }
 
     pub(crate) fn now(&self) -> Moment {

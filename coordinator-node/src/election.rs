@@ -218,7 +218,8 @@ impl Election {
         // to lead.
         let source = self.check().and_then(|trust| self.source(&trust));
         let locks = source.ok().map(|source| source.locks);
-        Observer::start(&self.node, locks, &self.inner.key, &self.inner.changed)
+        let Inner { key, changed, .. } = &*self.inner;
+        Observer::start(&self.node.context, locks, key, changed)
     }
 
     /// Waits out the cool-down after a loss, or the pause after a request to resign.

@@ -172,8 +172,7 @@ impl Handovers {
 
     pub(crate) fn start_listening(self: &Arc<Self>) {
         if self.bus.exists() && !std::mem::replace(&mut self.state.lock().listening, true) {
-            // The task ends with `stopping`.
-            drop(self.context.tasks.spawn(self.clone().listen()));
+            self.context.spawn_until_stopped(self.clone().listen());
         }
     }
 
@@ -236,26 +235,19 @@ impl Handovers {
     }
 
     async fn listen(self: Arc<Self>) {
-        let stopping = &self.context.stopping;
-        stopping.run_until_cancelled(self.read_messages()).await;
-    }
-
-    async fn read_messages(&self) {
         let mut pause = Duration::from_millis(100);
         loop {
             if let Ok(mut messages) = self.bus.subscribe_raw(&self.topic).await {
                 while let Some(incoming) = messages.next().await {
-                    match incoming {
-                        Incoming::Message(message) => {
-                            match ElectionMessage::decode(&message.payload) {
-                                Some(message) => self.handle(message),
-                                None => {
-                                    debug!(origin = %message.origin, "an election message was ignored");
-                                }
-                            }
-                        }
-                        // The sender repeats its request until it is met, or gives up.
-                        Incoming::Gap(_) | Incoming::Malformed(_) => {}
+                    // A gap does no harm: the sender repeats its request until it is met, or gives
+                    // up.
+                    let Incoming::Message(message) = incoming else {
+                        continue;
+                    };
+                    if let Some(message) = ElectionMessage::decode(&message.payload) {
+                        self.handle(message);
+                    } else {
+                        debug!(origin = %message.origin, "an election message was ignored");
                     }
                 }
             }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use coordinator_core::Profile;
 use coordinator_core::trust::LeaseTiming;
-use tokio::sync::Mutex;
+use tokio::sync::OnceCell;
 use tracing::{info, warn};
 
 use crate::bus::Bus;
@@ -28,7 +28,8 @@ const HISTORY_TIMEOUT: Duration = Duration::from_secs(1);
 /// node shuts down in the background.
 pub(crate) struct NodeInner {
     services: NodeServices,
-    outcome: Arc<Mutex<Option<Result<(), ShutdownError>>>>,
+    /// The outcome of the shutdown.
+    outcome: Arc<OnceCell<Result<(), ShutdownError>>>,
 }
 
 /// The services that run for as long as the node does.
@@ -74,7 +75,7 @@ impl NodeInner {
         drop(stop_unless_started.disarm());
         Ok(Self {
             services,
-            outcome: Arc::new(Mutex::new(None)),
+            outcome: Arc::default(),
         })
     }
 
@@ -99,13 +100,8 @@ impl NodeInner {
         self.context.draining.cancel();
         let (services, outcome) = (self.services.clone(), self.outcome.clone());
         self.context.tasks.spawn(async move {
-            let mut stored_outcome = outcome.lock().await;
-            if let Some(outcome) = &*stored_outcome {
-                return outcome.clone();
-            }
-            let outcome = services.run_shutdown().await;
-            *stored_outcome = Some(outcome.clone());
-            outcome
+            let shut_down = outcome.get_or_init(|| services.run_shutdown());
+            shut_down.await.clone()
         })
     }
 }
@@ -116,10 +112,11 @@ impl NodeServices {
         if let Some(history) = context.history.clone()
             && let Some(store) = context.backend.checkpoints.clone()
         {
-            drop(self.context.tasks.spawn(async move {
-                let writing = history.run(&*store, &context.group, context.fork_random());
-                context.stopping.run_until_cancelled(writing).await
-            }));
+            self.context.spawn_until_stopped(async move {
+                history
+                    .run(&*store, &context.group, context.fork_random())
+                    .await;
+            });
         }
     }
 

@@ -16,8 +16,6 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use super::*;
-use crate::context::ContextParts;
-use crate::tasks::{Tasks, TokioExecutor};
 
 const NEWS: Topic<String> = Topic::new("news");
 
@@ -236,17 +234,19 @@ impl Member {
         let bits = name
             .bytes()
             .fold(7, |bits, byte| bits * 31 + u64::from(byte));
-        let context = Arc::new(Context::new(ContextParts {
-            group: Group::from(group),
-            member_id: Some(MemberId::from(name)),
-            backend: Backend::from_bus(broker.clone()),
-            clock: Arc::new(VirtualClock(Instant::now())),
-            tasks: Tasks::new(Arc::new(TokioExecutor::current())),
-            trust: LeaseTiming::new(Duration::from_secs(10)).unwrap(),
-            drain_timeout: Duration::from_secs(10),
-            required: Vec::new(),
-            random: StdRng::seed_from_u64(bits),
-        }));
+        let backend = Backend {
+            clock: Some(Arc::new(VirtualClock(Instant::now()))),
+            seed: Some(bits),
+            ..Backend::from_bus(broker.clone())
+        };
+        let trust = LeaseTiming::new(Duration::from_secs(10)).unwrap();
+        let context = Context::new(
+            Group::from(group),
+            Some(MemberId::from(name)),
+            backend,
+            trust,
+        );
+        let context = Arc::new(context.unwrap());
         let bus = Bus::start(&context);
         Self { context, bus }
     }

@@ -3,13 +3,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::{Backoff, FencingToken, Holder, Key, LockBackend, MemberId};
+use futures_util::FutureExt;
 use rand::rngs::StdRng;
 use tokio::sync::Notify;
+use tokio_util::sync::DropGuard;
 
 use crate::backend_call;
 use crate::context::Context;
-use crate::node_inner::NodeInner;
-use crate::tasks::Handle;
 use crate::watch;
 
 /// How long an observer waits for a hint before it reads the holder anyway.
@@ -43,33 +43,30 @@ pub struct Term {
 /// ```
 pub struct Observer {
     terms: watch::Receiver<Option<Term>>,
-    task: Option<Handle<()>>,
+    _task: Option<DropGuard>,
 }
 
 impl Observer {
     /// Observes the holder of the key. Without `locks`, it never shows any.
     pub(crate) fn start(
-        node: &Arc<NodeInner>,
+        context: &Arc<Context>,
         locks: Option<Arc<dyn LockBackend>>,
         key: &Key,
         changed: &Arc<Notify>,
     ) -> Self {
         let (send, terms) = watch::channel(None);
-        let context = node.context.clone();
-        let Some(locks) = locks else {
-            return Self { terms, task: None };
-        };
-        let watcher = TermWatcher {
-            random: context.fork_random(),
-            backoff: Backoff::new(Duration::from_millis(100), SLOW_POLL),
-            context,
-            locks,
-            key: key.clone(),
-            changed: changed.clone(),
-            terms: send,
-        };
-        let task = Some(node.context.tasks.spawn(watcher.run()));
-        Self { terms, task }
+        let task = locks.map(|locks| {
+            let watcher = TermWatcher {
+                random: context.fork_random(),
+                backoff: Backoff::new(Duration::from_millis(100), SLOW_POLL),
+                locks,
+                key: key.clone(),
+                changed: changed.clone(),
+                terms: send,
+            };
+            context.spawn_until_dropped(watcher.run())
+        });
+        Self { terms, _task: task }
     }
 
     /// The present term, as far as it is known. `None`: nobody leads, or it is not known yet.
@@ -89,14 +86,6 @@ impl Observer {
     }
 }
 
-impl Drop for Observer {
-    fn drop(&mut self) {
-        if let Some(task) = &self.task {
-            task.abort();
-        }
-    }
-}
-
 impl fmt::Debug for Observer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Observer")
@@ -107,7 +96,6 @@ impl fmt::Debug for Observer {
 
 /// Reads the holder whenever it may have changed.
 struct TermWatcher {
-    context: Arc<Context>,
     locks: Arc<dyn LockBackend>,
     key: Key,
     changed: Arc<Notify>,
@@ -118,22 +106,10 @@ struct TermWatcher {
 
 impl TermWatcher {
     async fn run(mut self) {
-        let stopping = self.context.stopping.clone();
-        stopping.run_until_cancelled(self.watch()).await;
-    }
-
-    async fn watch(&mut self) {
         loop {
             // Created before the holder is read, so that a change in between is not missed.
-            let (locks, key) = (self.locks.clone(), self.key.clone());
-            let hint = async move {
-                if !backend_call::hint(locks.changed(&key)).await {
-                    std::future::pending::<()>().await;
-                }
-            };
-            let changed = self.changed.clone();
-            let local_change = changed.notified();
-            let mut hint = Box::pin(hint);
+            let mut hint = backend_call::hint_or_never(self.locks.changed(&self.key)).boxed();
+            let local_change = self.changed.notified();
             // The first poll arms the hint.
             let armed = futures_util::poll!(&mut hint).is_ready();
             let holder = backend_call::answer_within(SLOW_POLL, self.locks.holder(&self.key));

@@ -139,22 +139,19 @@ impl Driver {
         self.served.context.now()
     }
 
-    fn step(&mut self, event: Event) {
+    fn dispatch(&mut self, event: Event) {
         let now = self.now();
         trace!(keyspace = %self.served.keyspace, ?event, "shard runner event");
         for action in self.machine.step(now, event) {
             trace!(keyspace = %self.served.keyspace, ?action, "shard runner action");
-            self.perform(now, action);
+            self.perform(action);
         }
     }
 
-    fn perform(&mut self, now: Moment, action: Action) {
+    fn perform(&mut self, action: Action) {
         let (membership, keyspace) = (&self.served.membership, &self.served.keyspace);
         match action {
-            Action::Read => {
-                self.read_again = !self.reading.is_idle();
-                self.read_at = now;
-            }
+            Action::Read => self.reload(),
             Action::Start {
                 shard,
                 token,
@@ -186,20 +183,20 @@ impl Driver {
         let state = self.membership.borrow_and_update().clone();
         match state.incarnation {
             Some((incarnation, until)) if self.incarnation == Some(incarnation) => {
-                self.step(Event::Trusted(until));
+                self.dispatch(Event::Trusted(until));
                 if self.extend_runs(until) {
-                    self.step(Event::MembershipLost(LostCause::Expired));
+                    self.dispatch(Event::MembershipLost(LostCause::Expired));
                 }
                 if !self.machine.is_member() && self.now() < until {
                     // The membership was renewed in time, but this driver was notified too late: it
                     // resumes its work.
-                    self.step(Event::Joined { incarnation, until });
+                    self.dispatch(Event::Joined { incarnation, until });
                 }
                 if state.memory != self.memory
                     && let Some(memory) = state.memory
                 {
                     self.memory = Some(memory.clone());
-                    self.step(Event::MemoryChanged(memory));
+                    self.dispatch(Event::MemoryChanged(memory));
                 }
             }
             Some((incarnation, until)) => {
@@ -212,12 +209,12 @@ impl Driver {
                         .membership
                         .verified(&self.served.keyspace, memory);
                 }
-                self.step(Event::Joined { incarnation, until });
+                self.dispatch(Event::Joined { incarnation, until });
             }
             None => {
                 self.incarnation = None;
                 let cause = state.cause.unwrap_or(LostCause::Expired);
-                self.step(Event::MembershipLost(cause));
+                self.dispatch(Event::MembershipLost(cause));
             }
         }
     }
@@ -257,8 +254,8 @@ impl Driver {
         if self.shutdown != Shutdown::NotBegun {
             return; // The node is shutting down: the service sees that by itself.
         }
-        let mut terms = ShardRunnerConfig::new(request.config.drain_timeout);
-        terms.overlap = request.handoff() == Handoff::Immediate;
+        let mut config = ShardRunnerConfig::new(request.config.drain_timeout);
+        config.overlap = request.handoff() == Handoff::Immediate;
         info!(keyspace = %self.served.keyspace, layout = %request.layout, "serving");
         self.planning = self.plan(&request);
         self.serving = Some(request);
@@ -269,7 +266,7 @@ impl Driver {
         self.announce();
         // The document may have been read while nothing was served: read it again for this service.
         self.reload();
-        self.step(Event::Serve(terms));
+        self.dispatch(Event::Serve(config));
     }
 
     fn plan(&self, request: &ServeRequest) -> Option<DropGuard> {
@@ -297,7 +294,7 @@ impl Driver {
             }
         }
         // The handler must still be registered here, to give back shards that wait to be taken.
-        self.step(Event::Drain { within });
+        self.dispatch(Event::Drain { within });
         self.serving = None;
         self.announce();
         self.served.state.send_modify(|state| state.serving = false);
@@ -318,7 +315,7 @@ impl Driver {
             Some(request) => request.config.drain_timeout,
             None => self.served.context.drain_timeout,
         };
-        self.step(Event::Drain { within });
+        self.dispatch(Event::Drain { within });
         self.served.state.send_modify(|state| state.serving = false);
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use coordinator_core::{
-    Epoch, FencingToken, Key, Lease, MembershipStore, Moment, Routing, ShardId,
+    Epoch, FencingToken, Incarnation, Key, Layout, Lease, Moment, Routing, ShardId,
 };
 
 use super::served::{KeepAlive, ServeRequest, ServedKeyspace};
@@ -23,51 +23,49 @@ pub(crate) struct ShardLease {
     pub(crate) token: Epoch,
     pub(crate) count: NonZeroU16,
     pub(crate) routing: Routing,
+    /// Also keeps the backend, and with it the connections that prove that this process is alive.
+    /// Work that outlives the async runtime still trusts its shard, so the proof must last as long.
     pub(crate) served: Arc<ServedKeyspace>,
     /// Whether the checkpoint store knows our token.
     pub(crate) claimed: AtomicBool,
-    /// Keeps the membership store, and with it the connections that prove that this process is
-    /// alive. Work that outlives the async runtime still trusts its shard, so the proof must last
-    /// as long.
-    _members: Option<Arc<dyn MembershipStore>>,
     /// Keeps the node alive as long as its guards.
     _node: KeepAlive,
     /// Shutdown waits for it.
     pub(crate) ticket: WorkTicket,
 }
 
-/// The parts of a [`ShardLease`].
-pub(crate) struct ShardGrant {
-    pub(crate) shard: ShardId,
-    pub(crate) token: Epoch,
-    pub(crate) count: NonZeroU16,
-    pub(crate) until: Moment,
-    /// The fencing token that the work sends with its writes.
-    pub(crate) fence: FencingToken,
-}
-
 impl ShardLease {
+    /// A shard that was granted to `incarnation`, and is trusted as long as that is.
     pub(crate) fn new(
         served: &Arc<ServedKeyspace>,
         request: &ServeRequest,
-        grant: &ShardGrant,
+        (shard, token): GrantId,
+        count: NonZeroU16,
+        (incarnation, until): (Incarnation, Moment),
     ) -> Arc<Self> {
+        // The fencing token that the work sends with its writes.
+        let fence = match request.layout {
+            Layout::Fixed { .. } => token.into(),
+            // A member that has returned shares the cut's token with its former incarnation. The
+            // number of the new incarnation, if it is higher, fences off late writes of the former.
+            // Any other cut is younger than the incarnations in it.
+            Layout::Dense => FencingToken::from(token).max(FencingToken::new(incarnation.get())),
+        };
         let context = &served.context;
-        let name = format!("{}/{}", served.keyspace, grant.shard);
+        let name = format!("{}/{shard}", served.keyspace);
         let key = Key::scoped(&context.group, "shard", &name);
         let owner = context.member_id.clone();
-        let lease = Lease::new(key, owner, grant.fence, served.store_id.clone());
-        let state = LeaseState::new(lease, context.clock.clone(), None, grant.until);
+        let lease = Lease::new(key, owner, fence, served.store_id.clone());
+        let state = LeaseState::new(lease, context.clock.clone(), None, until);
         let drain_timeout = request.config.drain_timeout;
         Arc::new(Self {
             state: Arc::new(state.keeping(&context.backend)),
-            shard: grant.shard,
-            token: grant.token,
-            count: grant.count,
+            shard,
+            token,
+            count,
             routing: request.config.routing,
             served: served.clone(),
             claimed: AtomicBool::new(false),
-            _members: context.backend.members.clone(),
             _node: request.node.clone(),
             ticket: context.work.begin(format!("shard {name}"), drain_timeout),
         })

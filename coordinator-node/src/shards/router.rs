@@ -1,10 +1,11 @@
 //! The owners of keys, by the newest assignment that this node has read.
 
 use std::num::NonZeroU16;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_core::{AssignmentStore, Backoff, Document, Epoch, Keyspace, MemberId, ShardId};
+use coordinator_core::{Backoff, Document, Epoch, Keyspace, MemberId, ShardId};
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::debug;
 
 use crate::backend_call;
@@ -33,38 +34,28 @@ use crate::watch;
 /// ```
 #[derive(Clone)]
 pub struct Router {
-    shared: Arc<Reader>,
-    document: watch::Receiver<Option<Arc<Document>>>,
-}
-
-/// The state that all clones of a router share. When the last clone is dropped, the reading ends.
-struct Reader {
-    context: Arc<Context>,
     keyspace: Keyspace,
-    document: watch::Sender<Option<Arc<Document>>>,
+    document: watch::Receiver<Option<Arc<Document>>>,
+    stopping: CancellationToken,
+    /// When the last clone is dropped, the reading ends.
+    _task: Arc<DropGuard>,
 }
 
 impl Router {
     pub(crate) fn new(context: &Arc<Context>, keyspace: Keyspace) -> Self {
-        let reader = Arc::new(Reader {
-            context: context.clone(),
-            keyspace,
-            document: watch::Sender::default(),
-        });
-        if let Some(store) = context.backend.assignments.clone() {
-            let follow = follow_assignment(Arc::downgrade(&reader), store);
-            // The task ends with the last clone, or with `stopping`.
-            drop(context.tasks.spawn(follow));
-        }
+        let (sender, document) = watch::channel(None);
+        let follow = follow_assignment(context.clone(), keyspace.clone(), sender);
         Self {
-            document: reader.document.subscribe(),
-            shared: reader,
+            keyspace,
+            document,
+            stopping: context.stopping.clone(),
+            _task: Arc::new(context.spawn_until_dropped(follow)),
         }
     }
 
     /// The keyspace.
     pub fn keyspace(&self) -> &Keyspace {
-        &self.shared.keyspace
+        &self.keyspace
     }
 
     /// The shard of a key. `None` until an assignment was read.
@@ -85,10 +76,9 @@ impl Router {
 
     /// Waits for an assignment that this clone has not seen. `false` after shutdown. Cancel safe.
     pub async fn changed(&mut self) -> bool {
-        let stopping = &self.shared.context.stopping;
         tokio::select! {
             biased;
-            () = stopping.cancelled() => false,
+            () = self.stopping.cancelled() => false,
             changed = self.document.changed() => changed.is_ok(),
         }
     }
@@ -98,7 +88,7 @@ impl std::fmt::Debug for Router {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let epoch = self.document.borrow().as_ref().map(|known| known.epoch);
         f.debug_struct("Router")
-            .field("keyspace", &self.shared.keyspace)
+            .field("keyspace", &self.keyspace)
             .field("epoch", &epoch)
             .finish_non_exhaustive()
     }
@@ -109,10 +99,15 @@ fn shard_of(document: &Document, key: &[u8]) -> Option<ShardId> {
     Some(document.routing.shard_of(key, NonZeroU16::new(count)?))
 }
 
-/// Reads the document whenever it may have changed, for as long as a router lives.
-async fn follow_assignment(reader: Weak<Reader>, store: Arc<dyn AssignmentStore>) {
-    let Some(context) = reader.upgrade().map(|reader| reader.context.clone()) else {
-        return;
+/// Reads the document whenever it may have changed.
+async fn follow_assignment(
+    context: Arc<Context>,
+    keyspace: Keyspace,
+    documents: watch::Sender<Option<Arc<Document>>>,
+) {
+    let Some(store) = &context.backend.assignments else {
+        // The sender is kept, so that `changed` waits for the shutdown.
+        return std::future::pending().await;
     };
     let pace = context.trust.renew_every();
     let mut backoff = Backoff::new(Duration::from_millis(100), pace);
@@ -120,26 +115,16 @@ async fn follow_assignment(reader: Weak<Reader>, store: Arc<dyn AssignmentStore>
     let mut known: Option<Epoch> = None;
     let mut first = true;
     loop {
-        let Some(reader) = reader.upgrade() else {
-            return;
-        };
-        let keyspace = reader.keyspace.clone();
-        let loaded = tokio::select! {
-            biased;
-            () = context.stopping.cancelled() => return,
-            loaded = context.load_document(&*store, &keyspace, context.now()) => loaded,
-        };
+        let loaded = context.load_document(&**store, &keyspace, context.now());
         let (mut pause, mut listening) = (pace, true);
-        match loaded {
+        match loaded.await {
             Ok(stored) => {
                 backoff.reset();
                 let epoch = stored.as_ref().map(|stored| stored.epoch);
                 listening = std::mem::take(&mut first) || epoch != known;
                 if let Some(stored) = stored.filter(|stored| Some(stored.epoch) != known) {
                     match Document::decode(stored.epoch, &stored.document) {
-                        Ok(document) => {
-                            reader.document.send_replace(Some(Arc::new(document)));
-                        }
+                        Ok(document) => drop(documents.send_replace(Some(Arc::new(document)))),
                         Err(error) => debug!(%keyspace, error = %error, "document not understood"),
                     }
                 }
@@ -150,7 +135,6 @@ async fn follow_assignment(reader: Weak<Reader>, store: Arc<dyn AssignmentStore>
                 pause = backoff.next(&mut random);
             }
         }
-        drop(reader);
         // After a hint without a change, the next one is not requested at once.
         let rest = if listening {
             Duration::ZERO
@@ -159,15 +143,8 @@ async fn follow_assignment(reader: Weak<Reader>, store: Arc<dyn AssignmentStore>
         };
         let hint = async {
             tokio::time::sleep(rest).await;
-            if !backend_call::hint(store.changed(&context.group, &keyspace, known)).await {
-                std::future::pending::<()>().await;
-            }
+            backend_call::hint_or_never(store.changed(&context.group, &keyspace, known)).await;
         };
-        tokio::select! {
-            biased;
-            () = context.stopping.cancelled() => return,
-            () = hint => {}
-            () = tokio::time::sleep(pause) => {}
-        }
+        drop(tokio::time::timeout(pause, hint).await);
     }
 }

@@ -85,7 +85,7 @@ where
         drop(tasks.spawn(async move { runner.run_with_restarts(lease).await }));
     }
 
-    /// The work learns of the revocation through its guard.
+    /// The guard tells the work of the revocation.
     fn withdraw(&self, _: GrantId) {}
 }
 

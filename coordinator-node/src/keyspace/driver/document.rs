@@ -22,7 +22,7 @@ impl Driver {
 
     pub(super) fn tick(&mut self) {
         let now = self.now();
-        self.step(Event::Tick);
+        self.dispatch(Event::Tick);
         if self.next_read().is_some_and(|at| now >= at) {
             self.begin_reading(now);
         }
@@ -30,7 +30,7 @@ impl Driver {
 
     /// Reads the document. The result counts under the store's memory that was known before the
     /// read (S12).
-    pub(super) fn begin_reading(&mut self, now: Moment) {
+    fn begin_reading(&mut self, now: Moment) {
         let Some(under) = self.memory.clone() else {
             return;
         };
@@ -72,7 +72,7 @@ impl Driver {
         }
     }
 
-    pub(super) fn act_on(&mut self, under: MemoryId, stored: Option<StoredDocument>) {
+    fn act_on(&mut self, under: MemoryId, stored: Option<StoredDocument>) {
         let document = stored.map(|stored| Document::decode(stored.epoch, &stored.document));
         let document = match document.transpose() {
             Ok(document) => document,
@@ -92,11 +92,11 @@ impl Driver {
             self.stop_serving(Stop::Drain);
         }
         let document = document.map(Box::new);
-        self.step(Event::Read { document, under });
+        self.dispatch(Event::Read { document, under });
     }
 
     /// Waits for the store's hint that the document may have changed.
-    pub(super) fn listen(&mut self) {
+    fn listen(&mut self) {
         let (served, known) = (self.served.clone(), self.known_epoch);
         self.hint.start(async move {
             let (group, keyspace) = (&served.context.group, &served.keyspace);

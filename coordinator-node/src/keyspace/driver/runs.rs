@@ -4,10 +4,10 @@ use std::mem::replace;
 use std::num::NonZeroU16;
 
 use coordinator_core::machine::shard_runner::ShardRunnerEvent as Event;
-use coordinator_core::{Epoch, FencingToken, Layout, LostCause, ShardId};
+use coordinator_core::{Epoch, LostCause, ShardId};
 use tracing::{debug, info, warn};
 
-use super::super::shard_lease::{GrantId, ShardGrant, ShardLease};
+use super::super::shard_lease::{GrantId, ShardLease};
 use super::{Driver, Run};
 use crate::telemetry;
 
@@ -19,26 +19,10 @@ impl Driver {
         };
         // The shard was granted to the incarnation that the machine knows, and to no later one.
         let trusted = self.served.membership.trusted();
-        let Some((incarnation, until)) =
-            trusted.filter(|(incarnation, _)| self.incarnation == Some(*incarnation))
-        else {
+        let Some(trusted) = trusted.filter(|(it, _)| self.incarnation == Some(*it)) else {
             return self.served.lease_dropped((shard, token));
         };
-        let fence = match request.layout {
-            Layout::Fixed { .. } => token.into(),
-            // A member that has returned shares the cut's token with its former incarnation. The
-            // number of the new incarnation, if it is higher, fences off late writes of the former.
-            // Any other cut is younger than the incarnations in it.
-            Layout::Dense => FencingToken::from(token).max(FencingToken::new(incarnation.get())),
-        };
-        let grant = ShardGrant {
-            shard,
-            token,
-            count,
-            until,
-            fence,
-        };
-        let lease = ShardLease::new(&self.served, request, &grant);
+        let lease = ShardLease::new(&self.served, request, (shard, token), count, trusted);
         info!(keyspace = %self.served.keyspace, %shard, %token, "shard owned");
         let run = Run {
             state: lease.state.clone(),
@@ -115,7 +99,7 @@ impl Driver {
             run.state.lose(LostCause::Released);
             self.runs.remove(&id);
         }
-        self.step(Event::Ended { shard, token });
+        self.dispatch(Event::Ended { shard, token });
     }
 
     pub(super) fn publish_state(&mut self) {
