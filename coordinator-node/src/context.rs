@@ -178,7 +178,7 @@ impl Context {
         self.cut_short.lock().clone()
     }
 
-    /// Notes that the store grants nothing for this long: it is new, or may have lost its memory
+    /// Notes that the store grants nothing for this long: it is new, or may have lost its data
     /// (I2).
     pub(crate) fn note_quarantine(&self, ends_within: Duration) {
         *self.quarantined_until.lock() = Some(self.now() + ends_within);

@@ -39,7 +39,7 @@ pub struct Health {
     /// gives it again.
     pub missing: Option<Guarantee>,
     /// How long the store will still grant nothing, as of its last answer: it is new, or may have
-    /// lost its memory. Requests for leases wait that long; leases that are held are kept.
+    /// lost its data. Requests for leases wait that long; leases that are held are kept.
     pub quarantine: Option<Duration>,
 }
 

@@ -34,8 +34,9 @@ pub(crate) struct MembershipState {
     pub(crate) incarnation: Option<(Incarnation, Moment)>,
     /// How the last incarnation ended.
     pub(crate) cause: Option<LostCause>,
-    /// The store's memory as the newest answer named it, verified or not (S12).
-    pub(crate) memory: Option<MemoryId>,
+    /// The store's identity as the newest answer named it, verified or not (S12). It changes whenever
+    /// the store may have lost data (I1).
+    pub(crate) store_identity: Option<MemoryId>,
     /// Whether the node has left for good.
     pub(crate) left: bool,
     /// Whether the bus delivers nothing, not even our own heartbeats. Only used without a store.
@@ -86,7 +87,7 @@ struct KeyspaceStatus {
     /// The incarnation of the report. The report is sent in no other.
     incarnation: Option<Incarnation>,
     report: KeyspaceReport,
-    /// The store's memory under which the driver has read its document.
+    /// The store's identity under which the driver has read its document.
     verified: Option<MemoryId>,
     /// Whether any shard of the keyspace is still running.
     busy: bool,
@@ -220,7 +221,7 @@ impl Membership {
 
     /// Registers a keyspace. Its driver has read no document yet, so it cannot miss one.
     pub(crate) fn register_keyspace(&self, keyspace: &Keyspace) {
-        let verified = self.state.borrow().memory.clone();
+        let verified = self.state.borrow().store_identity.clone();
         self.update_requests(|pending| pending.status_of(keyspace).verified = verified);
     }
 
@@ -240,10 +241,10 @@ impl Membership {
         });
     }
 
-    /// Notes that the keyspace's driver has read its document under this memory, and misses nothing
-    /// (S12).
-    pub(crate) fn verified(&self, keyspace: &Keyspace, memory: MemoryId) {
-        self.update_requests(|pending| pending.status_of(keyspace).verified = Some(memory));
+    /// Notes that the keyspace's driver has read its document under this store identity, and misses
+    /// nothing (S12).
+    pub(crate) fn verified(&self, keyspace: &Keyspace, identity: MemoryId) {
+        self.update_requests(|pending| pending.status_of(keyspace).verified = Some(identity));
     }
 
     /// Notes whether any shard of the keyspace is still running.
@@ -328,9 +329,9 @@ impl PendingRequests {
             .collect()
     }
 
-    fn all_verified(&self, memory: &MemoryId) -> bool {
+    fn all_verified(&self, identity: &MemoryId) -> bool {
         let mut keyspaces = self.keyspaces.values();
-        keyspaces.all(|status| status.verified.as_ref() == Some(memory))
+        keyspaces.all(|status| status.verified.as_ref() == Some(identity))
     }
 
     fn all_idle(&self) -> bool {

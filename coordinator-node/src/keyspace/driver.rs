@@ -45,7 +45,7 @@ pub(super) struct Driver {
     machine: ShardRunner,
     membership: watch::Receiver<MembershipState>,
     incarnation: Option<Incarnation>,
-    memory: Option<MemoryId>,
+    store_identity: Option<MemoryId>,
     serving: Option<ServeRequest>,
     /// A node that serves a keyspace takes part in planning it.
     planning: Option<DropGuard>,
@@ -86,7 +86,7 @@ impl Driver {
             machine: ShardRunner::new(context.member_id.clone()),
             membership,
             incarnation: None,
-            memory: None,
+            store_identity: None,
             serving: None,
             planning: None,
             runs: BTreeMap::new(),
@@ -169,7 +169,7 @@ impl Driver {
                     membership.report(keyspace, incarnation, report);
                 }
             }
-            Action::Verified(memory) => membership.verified(keyspace, memory),
+            Action::Verified(identity) => membership.verified(keyspace, identity),
             Action::LeaveAndRejoin => {
                 warn!(%keyspace, "the store forgot what was acted upon");
                 membership.rejoin();
@@ -192,22 +192,22 @@ impl Driver {
                     // resumes its work.
                     self.dispatch(Event::Joined { incarnation, until });
                 }
-                if state.memory != self.memory
-                    && let Some(memory) = state.memory
+                if state.store_identity != self.store_identity
+                    && let Some(identity) = state.store_identity
                 {
-                    self.memory = Some(memory.clone());
-                    self.dispatch(Event::MemoryChanged(memory));
+                    self.store_identity = Some(identity.clone());
+                    self.dispatch(Event::MemoryChanged(identity));
                 }
             }
             Some((incarnation, until)) => {
                 self.incarnation = Some(incarnation);
-                self.memory = state.memory;
+                self.store_identity = state.store_identity;
                 self.known_epoch = None;
-                if let Some(memory) = self.memory.clone() {
+                if let Some(identity) = self.store_identity.clone() {
                     // A new incarnation has acted on no document yet, so it cannot miss one.
                     self.served
                         .membership
-                        .verified(&self.served.keyspace, memory);
+                        .verified(&self.served.keyspace, identity);
                 }
                 self.dispatch(Event::Joined { incarnation, until });
             }

@@ -40,14 +40,14 @@ pub(super) struct Driver {
     last_confirmed: Moment,
     /// When the store last answered at all. A start gives up a TTL later.
     last_answered: Moment,
-    /// The version of the profile that the store has, and the memory that has it: a store that
+    /// The version of the profile that the store has, and the store's identity then: a store that
     /// comes back without its last writes may have an older version.
     stored_profile: Option<(MemoryId, u64)>,
     known: Versions,
     /// The newest snapshot.
     snapshot: Snapshot,
-    /// The store's memory under which the keyspaces' documents must be read again.
-    unread_memory: Option<MemoryId>,
+    /// The store's identity under which the keyspaces' documents must be read again.
+    unverified_identity: Option<MemoryId>,
     hint: CallSlot<bool>,
     /// When to listen for hints again, and how many hints in a row brought nothing. For a node that
     /// does not plan, a change of reports is such a hint, and is repeated until something else
@@ -86,7 +86,7 @@ impl Driver {
             stored_profile: None,
             known: Versions::default(),
             snapshot: Snapshot::default(),
-            unread_memory: None,
+            unverified_identity: None,
             hint: CallSlot::new(),
             listen_at: now,
             idle_hints: 0,
@@ -141,15 +141,15 @@ impl Driver {
     /// Handles all requests since the last wake-up.
     fn handle_requests(&mut self) {
         let mut pending = self.shared.pending.lock();
-        let unread_memory = self.unread_memory.as_ref();
-        let verified = unread_memory.is_some_and(|memory| pending.all_verified(memory));
+        let unverified_identity = self.unverified_identity.as_ref();
+        let verified = unverified_identity.is_some_and(|identity| pending.all_verified(identity));
         let idle = pending.all_idle();
         let heartbeat_soon = pending.requests.remove(&MembershipRequest::HeartbeatSoon);
         let rejoin = pending.requests.remove(&MembershipRequest::Rejoin);
         let leave = pending.requests.contains(&MembershipRequest::Leave);
         drop(pending);
-        if verified && let Some(memory) = self.unread_memory.take() {
-            self.dispatch(Event::DocumentsRead(memory));
+        if verified && let Some(identity) = self.unverified_identity.take() {
+            self.dispatch(Event::DocumentsRead(identity));
         }
         if rejoin {
             self.dispatch(Event::Rejoin);
@@ -191,15 +191,15 @@ impl Driver {
             Action::Entered {
                 incarnation,
                 until,
-                memory,
-            } => self.begin_incarnation(incarnation, until, memory),
+                memory: identity,
+            } => self.begin_incarnation(incarnation, until, identity),
             Action::Trusted { until } => self.update_state(|state| {
                 if let Some((_, trusted)) = &mut state.incarnation {
                     *trusted = until;
                 }
             }),
             Action::Ended { cause } => self.end_incarnation(cause),
-            Action::ReadDocuments(memory) => self.read_documents(memory),
+            Action::ReadDocuments(identity) => self.read_documents(identity),
             Action::Duplicate => self.duplicate(),
             Action::Left => {
                 info!(member = %self.shared.context.member_id, group = %self.shared.context.group, "left");
@@ -238,15 +238,15 @@ impl Driver {
         let (answer, snapshot, error) = match answer {
             Ok(Joined::Member {
                 incarnation,
-                memory,
+                memory: identity,
                 snapshot,
             }) => {
                 self.confirm();
                 let expires_in = self.own_expiry(&snapshot, incarnation);
-                self.stored_profile = Some((memory.clone(), profile_version));
+                self.stored_profile = Some((identity.clone(), profile_version));
                 let answer = JoinAnswer::Member {
                     incarnation,
-                    memory,
+                    memory: identity,
                     expires_in,
                 };
                 (answer, Some(snapshot), None)
@@ -322,13 +322,16 @@ impl Driver {
     ) {
         let current = self.incarnation() == Some(incarnation);
         let (answer, snapshot, outcome) = match answer {
-            Ok(HeartbeatOutcome::Alive { memory, news }) => {
+            Ok(HeartbeatOutcome::Alive {
+                memory: identity,
+                news: snapshot,
+            }) => {
                 self.confirm();
-                self.note_memory(&memory);
+                self.note_identity(&identity);
                 if let Some(profile_version) = sent_profile_version.filter(|_| current) {
-                    self.note_stored_profile(&memory, profile_version);
+                    self.note_stored_profile(&identity, profile_version);
                 }
-                (BeatAnswer::Alive { memory }, news, "alive")
+                (BeatAnswer::Alive { memory: identity }, snapshot, "alive")
             }
             Ok(HeartbeatOutcome::Expired) => (BeatAnswer::Expired, None, "expired"),
             Ok(HeartbeatOutcome::Evicted) => (BeatAnswer::Evicted, None, "evicted"),
@@ -348,11 +351,11 @@ impl Driver {
         }
     }
 
-    /// Resets the known versions when the store's memory changes. They cannot be compared with
-    /// those of another memory: after a fail-over the newest may be lower.
-    fn note_memory(&mut self, memory: &MemoryId) {
-        let known = self.shared.state.borrow().memory.clone();
-        if known.is_some_and(|known| known != *memory) {
+    /// Resets the known versions when the store's identity changes. They cannot be compared with
+    /// those of another identity: after a fail-over the newest may be lower.
+    fn note_identity(&mut self, identity: &MemoryId) {
+        let known = self.shared.state.borrow().store_identity.clone();
+        if known.is_some_and(|known| known != *identity) {
             self.known = Versions::default();
         }
     }
@@ -374,27 +377,27 @@ impl Driver {
         }
     }
 
-    /// Notes the newest version of the profile that this memory has. Answers may arrive out of
-    /// order.
-    fn note_stored_profile(&mut self, memory: &MemoryId, profile_version: u64) {
+    /// Notes the newest version of the profile that the store has under this identity. Answers may
+    /// arrive out of order.
+    fn note_stored_profile(&mut self, identity: &MemoryId, profile_version: u64) {
         let newer = match &self.stored_profile {
-            Some((known, announced)) => known != memory || *announced < profile_version,
+            Some((known, announced)) => known != identity || *announced < profile_version,
             None => true,
         };
         if newer {
-            self.stored_profile = Some((memory.clone(), profile_version));
+            self.stored_profile = Some((identity.clone(), profile_version));
         }
     }
 
-    fn begin_incarnation(&mut self, incarnation: Incarnation, until: Moment, memory: MemoryId) {
+    fn begin_incarnation(&mut self, incarnation: Incarnation, until: Moment, identity: MemoryId) {
         let context = &self.shared.context;
         info!(member = %context.member_id, group = %context.group, %incarnation, "joined");
-        self.unread_memory = None;
+        self.unverified_identity = None;
         self.update_state(|state| {
             *state = MembershipState {
                 incarnation: Some((incarnation, until)),
                 cause: None,
-                memory: Some(memory),
+                store_identity: Some(identity),
                 left: false,
                 isolated: false,
                 reconnected_at: state.reconnected_at,
@@ -422,7 +425,7 @@ impl Driver {
         }
         let label = cause.to_string();
         telemetry::count(telemetry::MEMBERSHIPS_LOST, 1, &[("cause", &label)]);
-        self.unread_memory = None;
+        self.unverified_identity = None;
         self.update_state(|state| {
             state.incarnation = None;
             state.cause = Some(cause);
@@ -432,11 +435,11 @@ impl Driver {
         self.shared.requested.notify_one();
     }
 
-    fn read_documents(&mut self, memory: MemoryId) {
-        warn!(member = %self.shared.context.member_id, %memory, "the store's memory is another one");
+    fn read_documents(&mut self, identity: MemoryId) {
+        warn!(member = %self.shared.context.member_id, memory = %identity, "the store's memory is another one");
         self.known = Versions::default();
-        self.unread_memory = Some(memory.clone());
-        self.update_state(|state| state.memory = Some(memory));
+        self.unverified_identity = Some(identity.clone());
+        self.update_state(|state| state.store_identity = Some(identity));
         // Without any keyspace, there is nothing to read.
         self.shared.requested.notify_one();
     }

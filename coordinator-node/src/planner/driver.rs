@@ -60,7 +60,7 @@ pub(super) struct Driver {
     membership_state: watch::Receiver<MembershipState>,
     /// The end of trust in the membership, as last seen. It moves with each answered heartbeat.
     trusted_until: Option<Moment>,
-    memory: Option<MemoryId>,
+    store_identity: Option<MemoryId>,
     /// The request and the summary of a plan that was sent, and is not answered yet.
     pending: Option<(u64, Summary)>,
     moves: Option<Box<MoveTracker>>,
@@ -98,7 +98,7 @@ impl Driver {
             floor: None,
             membership_state,
             trusted_until: None,
-            memory: None,
+            store_identity: None,
             pending: None,
             end,
             ending: false,
@@ -156,17 +156,17 @@ impl Driver {
         let state = self.membership_state.borrow_and_update().clone();
         let until = state.incarnation.map(|(_, until)| until);
         let answered = until.is_some() && until != self.trusted_until;
-        let memory_changed = state.memory != self.memory;
+        let identity_changed = state.store_identity != self.store_identity;
         self.trusted_until = until;
-        self.memory.clone_from(&state.memory);
-        if let Some(memory) = state.memory
-            && (answered || memory_changed)
+        self.store_identity.clone_from(&state.store_identity);
+        if let Some(identity) = state.store_identity
+            && (answered || identity_changed)
         {
             // This planner may have started after an outage that its process has lived through.
             if let Some(at) = state.reconnected_at {
                 self.machine.came_back(at);
             }
-            self.dispatch(Event::Beat { memory });
+            self.dispatch(Event::Beat { memory: identity });
         }
     }
 

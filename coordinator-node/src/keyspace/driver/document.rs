@@ -28,10 +28,10 @@ impl Driver {
         }
     }
 
-    /// Reads the document. The result counts under the store's memory that was known before the
+    /// Reads the document. The result counts under the store's identity that was known before the
     /// read (S12).
     fn begin_reading(&mut self, now: Moment) {
-        let Some(under) = self.memory.clone() else {
+        let Some(under) = self.store_identity.clone() else {
             return;
         };
         self.read_again = false;

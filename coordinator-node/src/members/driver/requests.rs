@@ -40,12 +40,12 @@ impl Driver {
         let mut heartbeat =
             Heartbeat::new(group, member_id, incarnation, beat, context.trust.ttl());
         heartbeat.known = self.known;
-        let memory = self.shared.state.borrow().memory.clone();
+        let identity = self.shared.state.borrow().store_identity.clone();
         let sent_profile_version = {
             let pending = self.shared.pending.lock();
             heartbeat.wants_reports = pending.planners > 0;
             heartbeat.report = pending.report_of(incarnation);
-            let wanted = memory.map(|memory| (memory, pending.profile_version));
+            let wanted = identity.map(|identity| (identity, pending.profile_version));
             let is_new = wanted != self.stored_profile;
             heartbeat.profile = is_new.then(|| pending.profile.clone());
             is_new.then_some(pending.profile_version)
