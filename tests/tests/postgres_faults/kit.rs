@@ -1,6 +1,7 @@
 //! Postgres-specific test helpers: the server's statements and sessions.
 
 mod place;
+mod projection;
 mod sessions;
 #[path = "../kit/mod.rs"]
 mod shared;
@@ -10,6 +11,8 @@ mod warnings;
 use tokio::time::timeout;
 use tokio_postgres::{Client, NoTls};
 
+pub(crate) use coordinator_postgres::{ConnectError, PostgresConfig as Config};
+pub(crate) use projection::Projection;
 pub(crate) use sessions::Sessions;
 pub(crate) use shared::*;
 pub(crate) use warnings::Warnings;

@@ -13,9 +13,11 @@
 mod bus;
 #[path = "../common_faults/mod.rs"]
 mod common;
+mod differences;
 mod elections;
 mod errors;
 mod kit;
 mod locks;
-mod shards;
+#[path = "../common_faults/on_servers/mod.rs"]
+mod on_servers;
 mod tls;

@@ -15,7 +15,7 @@ use crate::errors::refusal;
 use crate::kit::{Authority, LONG, Tested};
 
 /// A server that shows this certificate.
-async fn server((certificate, key): (PathBuf, PathBuf)) -> Tested<Option<Postgres>> {
+pub(crate) async fn server((certificate, key): (PathBuf, PathBuf)) -> Tested<Option<Postgres>> {
     let Some(server) = Postgres::start(&[]).await? else {
         return Ok(None);
     };
@@ -28,7 +28,7 @@ async fn server((certificate, key): (PathBuf, PathBuf)) -> Tested<Option<Postgre
 }
 
 /// The server's URL by this name, with these parameters.
-fn url(server: &Postgres, host: &str, parameters: &str) -> String {
+pub(crate) fn url(server: &Postgres, host: &str, parameters: &str) -> String {
     let url = server.url().replace("127.0.0.1", host);
     format!("{url}?{parameters}")
 }
@@ -141,18 +141,12 @@ async fn child() -> Tested {
     Ok(())
 }
 
-/// Uses a CA certificate, as `openssl req -x509` creates it.
+/// Without a root certificate, `sslmode=require` accepts the CA certificate that `openssl req -x509` creates.
 #[tokio::test]
-async fn a_certificate_for_signing_others_is_told_from_a_stranger() -> Tested {
+async fn a_ca_certificate_as_the_servers_own_works_unverified() -> Tested {
     let authority = Authority::new("ours")?;
-    let own = (authority.ca().to_owned(), authority.key()?);
-    let Some(server) = server(own).await? else {
+    let Some(server) = server((authority.ca().to_owned(), authority.key()?)).await? else {
         return Ok(());
     };
-    works(&url(&server, "localhost", "sslmode=require")).await?;
-    let trusting = format!("sslmode=verify-ca&sslrootcert={}", authority.ca().display());
-    let config = PostgresConfig::from_url(&url(&server, "localhost", &trusting))?;
-    let (error, text) = refusal(config).await;
-    assert!(!error.is_transient() && text.contains("CA:FALSE"), "{text}");
-    Ok(())
+    works(&url(&server, "localhost", "sslmode=require")).await
 }

@@ -14,9 +14,12 @@ mod bus;
 mod clusters;
 #[path = "../common_faults/mod.rs"]
 mod common;
+mod differences;
 mod elections;
 mod errors;
 mod kit;
 mod locks;
+#[path = "../common_faults/on_servers/mod.rs"]
+mod on_servers;
 mod shards;
 mod tls;

@@ -1,4 +1,3 @@
 //! H: shards.
 
-mod effects;
 mod lost_plans;

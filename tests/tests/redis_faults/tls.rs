@@ -15,7 +15,7 @@ use crate::kit::{Authority, LONG, Place, Tested, wanted_clients};
 const NEWS: Topic<String> = Topic::new("news");
 
 /// A server that also speaks TLS.
-struct Server {
+pub(crate) struct Server {
     redis: Redis,
     port: u16,
 }
@@ -31,7 +31,7 @@ impl Server {
         Self::with(authority, own, wants_ours).await
     }
 
-    async fn with(
+    pub(crate) async fn with(
         authority: &Authority,
         (certificate, key): (PathBuf, PathBuf),
         wants_ours: bool,
@@ -61,7 +61,7 @@ fn text(path: &Path) -> &str {
 }
 
 /// The URL of a node whose client trusts this authority.
-fn trusting(server: &Server, authority: &Authority, client: &str) -> String {
+pub(crate) fn trusting(server: &Server, authority: &Authority, client: &str) -> String {
     let ca = format!("?ca={}", authority.ca().display());
     let place = Place::on(client, &server.redis).with("trust_empty_store", "true");
     place.at(&server.url("rediss", "localhost", &ca))
@@ -199,25 +199,6 @@ async fn a_stranger_is_not_believed_and_what_to_do_is_told() -> Tested {
             assert!(matches!(error, ConnectError::Tls { .. }), "{error:?}");
             assert!(!error.is_transient() && text.contains(advice), "{text}");
         }
-    }
-    Ok(())
-}
-
-/// Uses a CA certificate, as `openssl req -x509` creates it.
-#[tokio::test]
-async fn a_certificate_for_signing_others_is_told_from_a_stranger() -> Tested {
-    let authority = Authority::new("ours")?;
-    let own = (authority.ca().to_owned(), authority.key()?);
-    let Some(server) = Server::with(&authority, own, false).await? else {
-        return Ok(());
-    };
-    for client in wanted_clients() {
-        let (error, text) = refusal(RedisConfig::from_url(&trusting(
-            &server, &authority, client,
-        ))?)
-        .await;
-        assert!(matches!(error, ConnectError::Tls { .. }), "{error:?}");
-        assert!(!error.is_transient() && text.contains("CA:FALSE"), "{text}");
     }
     Ok(())
 }

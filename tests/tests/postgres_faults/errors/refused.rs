@@ -1,10 +1,10 @@
 //! Failed connections and unsuitable servers.
 
 use std::net::Ipv4Addr;
-use std::time::{Duration, Instant};
 
 use coordinator_node::{Bytes, Node, StartError, Topic};
 use coordinator_postgres::{ConnectError, PostgresConfig};
+use coordinator_servers::Port;
 use coordinator_tests::servers::{PgBouncer, Pooling, Postgres, Stop, shared};
 use tokio::net::TcpListener;
 
@@ -61,33 +61,13 @@ async fn a_server_that_falls_silent_after_the_login_is_given_up() -> Tested {
 }
 
 #[tokio::test]
-async fn a_host_where_nothing_listens_and_one_that_says_nothing_are_told_soon() -> Tested {
-    let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-    let port = silent.local_addr()?.port();
-    let url = format!("postgres://me:{SECRET}@127.0.0.1:{port}/db");
-    let within = Duration::from_millis(500);
-    let began = Instant::now();
-    let (error, text) = refusal(PostgresConfig::new(&url).connect_timeout(within)).await;
-    assert!(matches!(error, ConnectError::TimedOut { .. }), "{error:?}");
-    assert!(
-        error.is_transient() && text.contains(&port.to_string()),
-        "{text}"
-    );
-    assert!(began.elapsed() < within * 4, "{:?}", began.elapsed());
-
-    drop(silent);
-    let (error, text) = refusal(url.as_str()).await;
-    assert!(
-        matches!(error, ConnectError::Unreachable { .. }),
-        "{error:?}"
-    );
-    assert!(text.contains("check that it runs"), "{text}");
+async fn the_error_names_each_unreachable_host() -> Tested {
+    let unused = Port::free()?;
+    let port = unused.number();
     let both = format!("postgres://me:{SECRET}@127.0.0.1:{port},localhost:{port}/db");
     let (_, text) = refusal(both).await;
     let named = format!("127.0.0.1:{port}, localhost:{port}");
     assert!(text.contains(&named), "{text}");
-    let (error, _) = refusal(format!("postgres://me:{SECRET}@no-such-host.invalid/db")).await;
-    assert!(error.is_transient(), "{error:?}");
     Ok(())
 }
 
@@ -137,35 +117,15 @@ async fn a_server_of_version_13_is_too_old() -> Tested {
 }
 
 #[tokio::test]
-async fn a_server_that_breaks_off_or_talks_nonsense_is_no_panic() -> Tested {
-    for nonsense in [
-        b"".as_slice(),
-        b"HTTP/1.1 400 Bad Request\r\n\r\n",
-        &[0xff; 64],
-    ] {
-        let fake = Fake::that_says(nonsense.to_vec()).await?;
-        let (error, _) = refusal(fake.url()).await;
-        assert!(error.is_transient(), "{error:?}");
-    }
-    Ok(())
-}
-
-#[tokio::test]
-async fn a_text_that_is_no_url_and_a_value_that_is_none_are_told() {
-    let (error, _) = refusal(format!("mysql://me:{SECRET}@h/db")).await;
-    assert!(matches!(error, ConnectError::BadUrl { .. }), "{error:?}");
-    let url = format!("postgres://me:{SECRET}@h/db");
+async fn a_bad_schema_name_and_a_bad_parameter_are_rejected() -> Tested {
+    let unused = Port::free()?;
+    let url = format!("postgres://me:{SECRET}@127.0.0.1:{}/db", unused.number());
     let (error, text) = refusal(PostgresConfig::new(&url).schema("Quoted Name")).await;
     assert!(matches!(error, ConnectError::BadSchema { .. }), "{error:?}");
     assert!(text.contains("Quoted Name"), "{text}");
-    let (error, text) = refusal(PostgresConfig::new(&url).max_ttl(Duration::ZERO)).await;
-    assert!(
-        matches!(error, ConnectError::BadSetting { .. }),
-        "{error:?}"
-    );
-    assert!(text.contains("max_ttl"), "{text}");
     let (_, text) = start_refusal(&format!("{url}?leases=perhaps")).await;
     assert!(text.contains("`advisory`, `row`"), "{text}");
+    Ok(())
 }
 
 /// L6, P7: LISTEN does not work behind a pooler in transaction mode. The node reports what is missing and how to fix

@@ -1,13 +1,13 @@
-//! Concurrent starts, rejected publishes, and repeated reconnects.
+//! Concurrent starts and repeated reconnects.
 
 use std::time::Instant;
 
-use coordinator_node::{Bytes, Incoming, Node, Topic, connect};
+use coordinator_node::connect;
 use coordinator_tests::servers::Proxy;
 use futures_util::future::try_join_all;
 use tokio::time::timeout;
 
-use crate::kit::{LONG, Member, Place, Store as _, Tested, chain, got, ms, rise};
+use crate::kit::{LONG, Member, Place, Store as _, Tested, got, ms, rise};
 
 /// B14, I4: 24 begin at once in a namespace that is new: all agree on its identity.
 #[tokio::test]
@@ -22,40 +22,6 @@ async fn b14_many_that_begin_a_namespace_at_once_all_find_the_same_store() -> Te
             .collect();
         assert_eq!(stores.len(), 24);
         assert!(stores.iter().all(|store| *store == stores[0]), "{stores:?}");
-    }
-    Ok(())
-}
-
-/// B13: a refused publish fails at once, and the messages before and after it arrive.
-#[tokio::test]
-async fn b13_a_publish_that_is_refused_fails_fast_and_poisons_nothing() -> Tested {
-    const T: Topic<Bytes> = Topic::new("t");
-    for place in Place::each() {
-        let node = Node::builder("g").url(place.url()).start().await?;
-        let bus = node.bus();
-        let mut messages = bus.subscribe(&T).await?;
-        let too_big = Bytes::from(vec![0; 257 * 1024 * 1024]);
-        for round in 0..5_u8 {
-            let before = bus.publish(&T, &Bytes::from(vec![round; 100]));
-            let began = Instant::now();
-            let refused = bus.publish(&T, &too_big).await;
-            let text = chain(&refused.expect_err("it does not fit"));
-            assert!(began.elapsed() < ms(2_000), "{:?}", began.elapsed());
-            assert!(text.contains(&too_big.len().to_string()), "{text}");
-            before.await?;
-            // The refused message used a sequence number, so exactly that one is reported as missing.
-            let mut missing = 0;
-            let message = loop {
-                match timeout(LONG, messages.next()).await? {
-                    Some(Incoming::Gap(gap)) => missing += gap.missing.unwrap_or(u64::MAX),
-                    Some(Incoming::Message(message)) => break message,
-                    other => panic!("no message, but {other:?}"),
-                }
-            };
-            assert_eq!(message.payload[0], round);
-            assert!(missing <= 1, "{missing}");
-        }
-        node.shutdown().await?;
     }
     Ok(())
 }

@@ -47,7 +47,7 @@ impl Fake {
     }
 
     /// Answers any input with these bytes, and closes the connection.
-    pub(super) async fn that_says(words: Vec<u8>) -> io::Result<Self> {
+    pub(crate) async fn that_says(words: Vec<u8>) -> io::Result<Self> {
         Self::serve(move |mut client| {
             let words = words.clone();
             async move {

@@ -1,25 +1,13 @@
 //! Failed connections and unsuitable servers.
 
-use std::net::Ipv4Addr;
-use std::time::{Duration, Instant};
-
 use coordinator_node::StartError;
 use coordinator_redis::{ConnectError, RedisConfig};
 use coordinator_servers::Port;
 use coordinator_tests::servers::Redis;
-use tokio::net::TcpListener;
 
 use super::fake::Fake;
 use super::{SECRET, refusal, start_refusal};
-use crate::kit::{Place, Tested, wanted_clients};
-
-/// The URL for one of the clients.
-fn with_client(url: &str, client: &str) -> String {
-    match client {
-        "redis" => url.to_owned(),
-        other => format!("{url}?client={other}"),
-    }
-}
+use crate::kit::{Place, Tested, wanted_clients, with_client};
 
 #[tokio::test]
 async fn a_wrong_password_or_none_says_where_to_look() -> Tested {
@@ -42,45 +30,6 @@ async fn a_wrong_password_or_none_says_where_to_look() -> Tested {
             assert!(matches!(error, StartError::Connect(_)), "{error:?}");
             assert!(text.contains("password"), "{text}");
         }
-    }
-    Ok(())
-}
-
-#[tokio::test]
-async fn a_host_where_nothing_listens_and_one_that_says_nothing_are_told_soon() -> Tested {
-    for client in wanted_clients() {
-        // Not the port of `silent` once that is closed: another test may get it.
-        let unused = Port::free()?;
-        let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-        let port = silent.local_addr()?.port();
-        let url = with_client(&format!("redis://:{SECRET}@127.0.0.1:{port}"), client);
-        let within = Duration::from_millis(500);
-        let began = Instant::now();
-        let (error, text) = refusal(RedisConfig::from_url(&url)?.connect_timeout(within)).await;
-        assert!(
-            matches!(
-                error,
-                ConnectError::Unreachable { .. } | ConnectError::Unusable { .. }
-            ),
-            "{error:?}"
-        );
-        assert!(
-            error.is_transient() && text.contains(&port.to_string()),
-            "{text}"
-        );
-        assert!(began.elapsed() < within * 4, "{:?}", began.elapsed());
-
-        let url = format!("redis://:{SECRET}@127.0.0.1:{}", unused.number());
-        let url = with_client(&url, client);
-        let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
-        assert!(
-            matches!(error, ConnectError::Unreachable { .. }),
-            "{error:?}"
-        );
-        assert!(text.contains("check that it runs"), "{text}");
-        let nowhere = with_client(&format!("redis://:{SECRET}@no-such-host.invalid"), client);
-        let (error, _) = refusal(RedisConfig::from_url(&nowhere)?).await;
-        assert!(error.is_transient(), "{error:?}");
     }
     Ok(())
 }
@@ -178,42 +127,23 @@ async fn a_server_without_hello_is_too_old_and_shows_no_password() -> Tested {
 }
 
 #[tokio::test]
-async fn a_server_that_breaks_off_or_talks_nonsense_is_no_panic() -> Tested {
-    for client in wanted_clients() {
-        for nonsense in [
-            b"".as_slice(),
-            b"HTTP/1.1 400 Bad Request\r\n\r\n",
-            &[0xff; 64],
-        ] {
-            let fake = Fake::that_says(nonsense.to_vec()).await?;
-            let url = with_client(&fake.url(), client);
-            let config = RedisConfig::from_url(&url)?.connect_timeout(Duration::from_secs(2));
-            let (error, _) = refusal(config).await;
-            assert!(error.is_transient(), "{error:?}");
-        }
-    }
-    Ok(())
-}
-
-#[tokio::test]
-async fn a_text_that_is_no_url_and_a_value_that_is_none_are_told() {
+async fn a_bad_port_a_bad_parameter_and_a_connection_string_are_rejected() -> Tested {
+    let unused = Port::free()?;
+    let address = format!("127.0.0.1:{}", unused.number());
     for url in [
-        format!("mysql://me:{SECRET}@h"),
-        format!("redis://:{SECRET}@h:port"),
-        format!("redis://:{SECRET}@h?max_ttl_seconds=long"),
-        format!("redis://:{SECRET}@h?no_such_word=1"),
+        format!("redis://:{SECRET}@127.0.0.1:port"),
+        format!("redis://:{SECRET}@{address}?max_ttl_seconds=long"),
+        format!("redis://:{SECRET}@{address}?no_such_word=1"),
     ] {
         let (_, text) = start_refusal(&url).await;
-        println!("{text}");
+        assert!(!text.contains("check that it runs"), "{text}");
     }
     // This is the format that Azure shows. It must not be looked up as a host name.
-    let azure = format!("redis://127.0.0.1:1,password={SECRET},ssl=False");
+    let azure = format!("redis://{address},password={SECRET},ssl=False");
     let (error, text) = refusal(azure.as_str()).await;
     assert!(matches!(error, ConnectError::BadUrl { .. }), "{error:?}");
     assert!(text.contains("rediss://:PASSWORD@HOST:6380"), "{text}");
-    let url = format!("redis://:{SECRET}@h");
-    let (_, text) = refusal(RedisConfig::new(&url).max_ttl(Duration::ZERO)).await;
-    assert!(text.contains("max_ttl"), "{text}");
+    Ok(())
 }
 
 /// The server does not support scripts. That is not a permission error, and waiting does not help.

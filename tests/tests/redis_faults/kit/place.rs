@@ -18,6 +18,14 @@ pub(crate) const DURABLE: (&str, &str) = ("durable", "true");
 /// The settings with which a server persists every acknowledged write.
 pub(crate) const MEMORY: &[(&str, &str)] = &[("appendonly", "yes"), ("appendfsync", "always")];
 
+/// Adds the parameter that selects a client library to a URL that has no parameters.
+pub(crate) fn with_client(url: &str, client: &str) -> String {
+    match client {
+        "redis" => url.to_owned(),
+        other => format!("{url}?client={other}"),
+    }
+}
+
 impl Store for Place {
     type Server = Redis;
 

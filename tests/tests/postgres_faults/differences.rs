@@ -1,0 +1,36 @@
+//! The parts of the common scenarios on servers that are particular to Postgres.
+
+use crate::kit::{Authority, ConnectError, Place, SECRET, Store as _, Tested};
+use crate::on_servers::ServerStore;
+use crate::tls;
+
+impl ServerStore for Place {
+    const OVERSIZED_PAYLOAD: usize = 100_000;
+
+    const REJECTION_LEAVES_A_GAP: bool = false;
+
+    fn each_with_payload_limit() -> impl Iterator<Item = Self> {
+        Self::each().map(|place| place.with("spill", "never"))
+    }
+
+    fn urls(address: &str) -> Vec<String> {
+        vec![format!("postgres://me:{SECRET}@{address}/db")]
+    }
+
+    fn plain_urls(address: &str) -> Vec<String> {
+        vec![format!("postgres://me@{address}/db?sslmode=disable")]
+    }
+
+    fn is_timeout(error: &ConnectError) -> bool {
+        matches!(error, ConnectError::TimedOut { .. })
+    }
+
+    async fn presenting(authority: &Authority) -> Tested<Option<(impl Sized, Vec<String>)>> {
+        let server = tls::server((authority.ca().to_owned(), authority.key()?)).await?;
+        let trusting = format!("sslmode=verify-ca&sslrootcert={}", authority.ca().display());
+        Ok(server.map(|server| {
+            let url = tls::url(&server, "localhost", &trusting);
+            (server, vec![url])
+        }))
+    }
+}

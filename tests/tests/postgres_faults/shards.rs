@@ -1,3 +1,0 @@
-//! H: shards.
-
-mod projections;
