@@ -73,8 +73,8 @@ async fn main() -> anyhow::Result<()> {
             Incoming::Malformed(bad) => bail!("it can be read: {}", bad.error),
         }
     }
-    println!("b was told of {gaps:?}, and goes on");
-    ensure!(!gaps.is_empty(), "loss is told, never hidden");
+    println!("b got {gaps:?}, and continues");
+    ensure!(!gaps.is_empty(), "loss is reported, never hidden");
 
     a.shutdown().await?;
     Ok(b.shutdown().await?)

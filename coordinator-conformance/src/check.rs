@@ -124,7 +124,7 @@ pub(crate) fn test_one<P: ?Sized + 'static>(
 
 #[expect(
     clippy::print_stdout,
-    reason = "a test that is skipped says so, and a test has nothing but its output to say it with"
+    reason = "a test can report a skip only in its output"
 )]
 fn say_skipped(check: &str, reason: &str) {
     println!("skipped {check}: {reason}");
@@ -158,7 +158,7 @@ fn panic_text(panic: &(dyn Any + Send)) -> String {
         .downcast_ref::<String>()
         .cloned()
         .or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string))
-        .unwrap_or_else(|| "without words".to_owned())
+        .unwrap_or_else(|| "no message".to_owned())
 }
 
 /// Returns a namespace that no other check uses, in this run or any other on the same store.

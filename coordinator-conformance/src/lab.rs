@@ -211,8 +211,8 @@ impl<P: ?Sized + 'static> Lab<P> {
             }
         }
         Err(broken(
-            format!("answers fast enough to look at a lease of {ttl:?}"),
-            "each came too late to tell anything",
+            format!("answers fast enough to observe a lease of {ttl:?}"),
+            "each came too late to prove anything",
         ))
     }
 
@@ -224,7 +224,7 @@ impl<P: ?Sized + 'static> Lab<P> {
         }
         Err(broken(
             expected,
-            format_args!("a ttl of {ttl:?} was prolonged"),
+            format_args!("a ttl of {ttl:?} was extended"),
         ))
     }
 

@@ -61,13 +61,13 @@ impl fmt::Display for Skip {
             Self::NoWakes => "the backend does not say that it wakes waiters",
             Self::NotFair => "the backend does not say that it serves waiters in order",
             Self::NoFreeIn => "the backend does not say how long a lease lasts",
-            Self::NoHandOver => "the backend keeps no lease for a successor",
+            Self::NoHandOver => "the backend reserves no lease for a successor",
             Self::NotDurable => "the bus is not durable",
             Self::Durable => "the bus is durable",
             Self::NoPayloadLimit => "the bus states no limit for payloads",
             Self::NoSecondProcess => "the store lives in one process",
             Self::TooSlow => {
-                "the store or this machine was too slow for the check to tell anything"
+                "the store or this machine was too slow for the check to prove anything"
             }
         })
     }

@@ -104,7 +104,7 @@ fn a_skip_fails_until_its_own_reason_is_listed() {
 
 /// Only checks that the backend or its fixture cannot support are skipped, each with a reason.
 #[test]
-fn what_is_absent_is_reported_as_skipped() {
+fn a_missing_capability_is_reported_as_skipped() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build()

@@ -207,7 +207,7 @@ async fn a_message_whose_reply_was_lost_arrives_once() {
 
 /// B11: a member that is frozen misses what its queue cannot hold, and is told the exact number.
 #[tokio::test(start_paused = true)]
-async fn a_frozen_member_is_told_what_it_missed_and_holds_up_nobody() {
+async fn a_frozen_member_gets_a_gap_and_delays_nobody() {
     let store = MemoryStore::builder()
         .trust_empty_store(true)
         .feed_limit(100, usize::MAX)

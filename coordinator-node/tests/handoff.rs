@@ -145,7 +145,7 @@ async fn a_fail_over_that_lost_a_hand_over_leaves_no_shard_with_two_owners() {
 
 /// S4: if work does not end, its member is evicted and then loses its shards.
 #[tokio::test(start_paused = true)]
-async fn a_wedged_shard_is_taken_over_after_its_member_was_put_out() {
+async fn a_stuck_shard_is_taken_over_after_its_member_was_evicted() {
     let (store, log) = (MemoryStore::new(), Log::default());
     let a = node(&store, "a").await;
     let kept: Arc<Mutex<Vec<OwnedShard>>> = Arc::default();
@@ -255,7 +255,7 @@ async fn a_keyspace_that_a_member_stops_serving_goes_to_the_others() {
     running.abort();
     within(30.0, until(|| log.held_by("a") == all())).await;
     pass(60.0).await;
-    assert_eq!(life(), before, "it acked, and was not put out");
+    assert_eq!(life(), before, "it acked, and was not evicted");
     log.check_one_owner();
 }
 
@@ -345,7 +345,10 @@ async fn a_dense_part_is_kept_for_a_member_that_restarts() {
         panic!("others were cut anew: {after:?}");
     };
     assert_eq!((name.as_str(), again), ("b", index));
-    assert!(higher > token, "a late write of its former life is refused");
+    assert!(
+        higher > token,
+        "a late write of its previous incarnation is refused"
+    );
 }
 
 /// S11, `immediate`: if overlap is accepted, the new cut does not wait for the old one.

@@ -61,7 +61,7 @@ impl MembershipStore for LateJoins {
 /// G3. Found by the simulation: if a late join overwrote a member's announcement that it serves a keyspace, the member
 /// never got a shard of it.
 #[tokio::test(start_paused = true)]
-async fn what_a_late_join_has_overwritten_is_announced_again() {
+async fn a_profile_that_a_late_join_overwrote_is_announced_again() {
     let store = MemoryStore::new();
     let b = node(&store, "b").await;
     let mut backend = store.connect("a");

@@ -336,7 +336,7 @@ async fn a_shutdown_by_signal_waits_for_nothing_but_the_work() {
 
 /// A dropped start must not leave a member running that nobody can stop.
 #[tokio::test(start_paused = true)]
-async fn a_start_that_is_dropped_leaves_no_member_that_beats_for_ever() {
+async fn a_dropped_start_leaves_no_member_that_sends_heartbeats_for_ever() {
     let store = MemoryStore::new();
     store.link("a").delay(Duration::from_millis(50));
     for millis in [10, 60, 99] {
@@ -395,7 +395,7 @@ async fn a_campaign_that_is_dropped_late_hands_back_its_last_grant() {
     let locks = store.connect("w").locks.unwrap();
     let key = Key::scoped(&"test".into(), "election", "e");
     let owner = locks.holder(&key).await.unwrap().map(|holder| holder.owner);
-    assert_eq!(owner, Some(a.id().clone()), "granted, and told in vain");
+    assert_eq!(owner, Some(a.id().clone()), "granted, and notified in vain");
     campaign.abort();
     pass(0.1).await;
     mute.store(false, Ordering::Relaxed);

@@ -174,7 +174,7 @@ async fn a_store_that_forgot_everything_does_not_make_two_holders() {
 /// W6: a job that blocks its thread for longer than the ttl cannot be dropped in time. Its completion does not count as
 /// success, because another member may have held the lock meanwhile.
 #[tokio::test(start_paused = true)]
-async fn work_that_outlives_the_lock_is_told_as_a_loss() {
+async fn work_that_outlives_the_lock_is_reported_as_a_loss() {
     let store = MemoryStore::new();
     let a = node(&store, "a").await;
     let link = store.link("a");

@@ -65,7 +65,7 @@ async fn a_member_that_expired_comes_back_as_another_incarnation() {
     store.link("b").heal();
     sees(&mut members, &["a", "b"]).await;
     assert!(members.current()[1].incarnation > before);
-    b.shutdown().await.expect("it lives again");
+    b.shutdown().await.expect("it is live again");
 }
 
 /// M3, G7: its record is deleted underneath it.
@@ -139,7 +139,7 @@ async fn after_a_long_outage_everybody_comes_back() {
 
 /// G3: the others see the metadata at once, and it carries over to a new incarnation.
 #[tokio::test(start_paused = true)]
-async fn announced_metadata_reaches_the_others_and_stays_through_a_new_life() {
+async fn announced_metadata_reaches_the_others_and_survives_a_rejoin() {
     let store = MemoryStore::new();
     let (a, b) = (
         builder(&store, "a").metadata("port", "80"),
@@ -179,7 +179,7 @@ async fn announced_metadata_reaches_the_others_and_stays_through_a_new_life() {
 /// G3, I2: announcements that a store has lost are repeated. Found by the simulation: if a member's announcement that
 /// it serves a keyspace was lost, the member never got a shard of it.
 #[tokio::test(start_paused = true)]
-async fn what_a_store_has_lost_in_a_fail_over_is_announced_again() {
+async fn a_profile_lost_in_a_fail_over_is_announced_again() {
     let store = MemoryStore::new();
     let (a, b) = (node(&store, "a").await, node(&store, "b").await);
     let mut members = b.members();
@@ -221,14 +221,14 @@ async fn a_static_name_that_lives_elsewhere_is_refused() {
 
 /// G2: a restart under a static name waits until the previous incarnation has ended.
 #[tokio::test(start_paused = true)]
-async fn a_restart_after_a_crash_waits_for_its_own_old_life() {
+async fn a_restart_after_a_crash_waits_for_its_previous_incarnation() {
     let store = MemoryStore::new();
     let first = node(&store, "a").await;
     store.link("a").crash();
     drop(first);
     let watch = Watch::start();
     let second = within(60.0, builder(&store, "a").start()).await;
-    second.expect("the old life ends within its ttl");
+    second.expect("the old incarnation ends within its ttl");
     assert!(
         (5.0..11.0).contains(&watch.seconds()),
         "{}",
@@ -275,9 +275,9 @@ async fn a_store_that_grants_nothing_shows_in_the_health() {
         .await
         .expect_err("nothing is granted");
     assert!(matches!(error, AcquireError::Unavailable { .. }), "{error}");
-    let left = a.health().quarantine.expect("it is told");
+    let left = a.health().quarantine.expect("it is reported");
     assert!(left > Duration::from_secs(25), "{left:?}");
-    assert!(a.health().is_ready(), "what it holds it keeps");
+    assert!(a.health().is_ready(), "it keeps the shards that it holds");
     let held = within(60.0, a.lock("l").acquire())
         .await
         .expect("the end of it");

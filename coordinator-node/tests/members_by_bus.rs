@@ -111,7 +111,7 @@ async fn members_see_each_other_join_leave_and_die_with_nothing_but_a_bus() {
 
 /// G6: a member that is cut off considers itself isolated and drops nobody. The others drop it after a ttl.
 #[tokio::test(start_paused = true)]
-async fn who_is_cut_off_suspects_itself_and_the_others_miss_it() {
+async fn a_member_that_is_cut_off_suspects_itself_and_the_others_miss_it() {
     let store = MemoryStore::new();
     let nodes = fleet(&store, &["a", "b", "c"]).await;
     store.link("c").cut();
@@ -134,7 +134,7 @@ async fn who_is_cut_off_suspects_itself_and_the_others_miss_it() {
 
 /// The same, if the broker does not report the disconnect: the member's own heartbeats do not come back.
 #[tokio::test(start_paused = true)]
-async fn who_hears_nothing_without_being_told_why_suspects_itself_too() {
+async fn a_member_that_silently_receives_nothing_suspects_itself_too() {
     let store = MemoryStore::new();
     let nodes = fleet(&store, &["a", "b", "c"]).await;
     store.link("c").bus_loss(1.0);
@@ -225,7 +225,11 @@ async fn an_outage_of_the_whole_bus_costs_nobody_its_place_and_ends_without_a_st
     assert!(nodes.iter().all(is_isolated));
     store.start();
     pass(1.1).await;
-    assert_eq!(published.load(Ordering::Relaxed), 20, "one beat of each");
+    assert_eq!(
+        published.load(Ordering::Relaxed),
+        20,
+        "one heartbeat of each"
+    );
     pass(30.0).await;
     assert!(!nodes.iter().any(is_isolated));
     for watcher in &mut watchers {
@@ -249,7 +253,7 @@ async fn a_paused_member_is_missed_and_misses_nobody() {
         pass(4.0).await;
     }
     let change = tokio::time::timeout(Duration::from_millis(1), watcher.changed());
-    assert!(change.await.is_err(), "a missed beat is tolerated");
+    assert!(change.await.is_err(), "a missed heartbeat is tolerated");
     store.link("c").pause();
     pass(60.0).await;
     assert_eq!(names(&watcher), ["a", "b"]);
@@ -284,7 +288,7 @@ async fn a_clock_that_jumps_by_an_hour_costs_nobody_its_place() {
     let beats = published.load(Ordering::Relaxed);
     assert!(
         (27..=40).contains(&beats),
-        "{beats} beats of three in three ttl"
+        "{beats} heartbeats of three in three ttl"
     );
     assert!(!nodes.iter().any(is_isolated));
     for watcher in &mut watchers {
@@ -335,12 +339,15 @@ async fn fifty_members_know_each_other_at_a_bounded_price() {
     assert!(joining <= 50 * 4, "{joining} beats");
     pass(100.0).await;
     let idle = published.load(Ordering::Relaxed);
-    assert!((1_450..=1_950).contains(&idle), "{idle} beats in ten ttl");
+    assert!(
+        (1_450..=1_950).contains(&idle),
+        "{idle} heartbeats in ten ttl"
+    );
 }
 
 /// A node starts while the bus is unreachable, reports that, and finds the others once the bus is back.
 #[tokio::test(start_paused = true)]
-async fn a_node_starts_without_its_bus_and_hears_the_others_when_that_is_there() {
+async fn a_node_starts_without_its_bus_and_finds_the_others_when_it_is_up() {
     let store = MemoryStore::new();
     let a = node(&store, "a").await;
     store.link("b").cut();
@@ -357,7 +364,7 @@ async fn a_node_starts_without_its_bus_and_hears_the_others_when_that_is_there()
 
 /// A member's announcement reaches the others within a thirtieth of a ttl, and also reaches members that join later.
 #[tokio::test(start_paused = true)]
-async fn an_announcement_is_heard_by_all() {
+async fn an_announcement_reaches_all() {
     let store = MemoryStore::new();
     let a = builder(&store, "a")
         .metadata("port", "80")
@@ -440,7 +447,7 @@ fn sign(group: &str, id: &str, word: MessageKind) -> Bytes {
 
 /// Malformed heartbeats, and those of another group or a later version, are dropped without effect.
 #[tokio::test(start_paused = true)]
-async fn what_is_no_beat_of_the_group_is_dropped() {
+async fn a_message_that_is_no_heartbeat_of_the_group_is_dropped() {
     let store = MemoryStore::new();
     let nodes = fleet(&store, &["a", "b"]).await;
     let bus = store.connect("noise").bus.unwrap();

@@ -77,7 +77,7 @@ async fn a_drain_that_overruns_is_cancelled_at_its_deadline() {
 
 /// W1: work that a shutdown cuts short does not count as a success, and the error names it.
 #[tokio::test(start_paused = true)]
-async fn work_that_a_shutdown_cuts_short_is_told_as_lost() {
+async fn work_that_a_shutdown_cuts_short_is_reported_as_lost() {
     let store = MemoryStore::new();
     let (a, log) = (node(&store, "a").await, Log::default());
     let running = serve(&a, &log, orders(), Duration::from_hours(1));
@@ -474,7 +474,7 @@ async fn a_keyspace_that_is_served_no_longer_is_drained_acked_and_the_others_go_
     within(5.0, plan.acked("a")).await;
     let life = plan.life("a").await;
     pass(60.0).await;
-    assert_eq!(plan.life("a").await, life, "it was never put out");
+    assert_eq!(plan.life("a").await, life, "it was never evicted");
     assert_eq!(other.held_by("a"), [0]);
     // When the keyspace is served again, the member gets shards again.
     let mut again = a.shards(orders()).await.unwrap();
@@ -600,7 +600,7 @@ async fn missing_parts_are_named() {
 
 /// The router follows the document, on any node.
 #[tokio::test(start_paused = true)]
-async fn a_router_tells_who_owns_a_key() {
+async fn a_router_returns_the_owner_of_a_key() {
     let store = MemoryStore::new();
     let (a, b) = (node(&store, "a").await, node(&store, "b").await);
     let mut router = b.router("orders");

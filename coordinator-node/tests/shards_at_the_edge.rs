@@ -51,7 +51,7 @@ fn wedge(node: &Node, log: &Log, first: usize) -> Arc<Mutex<Vec<OwnedShard>>> {
 /// H12, S4: work that never ends gets its member evicted. Until the old work is gone, the next incarnation is given no
 /// shard that it could not serve.
 #[tokio::test(start_paused = true)]
-async fn a_member_with_wedged_work_of_an_earlier_life_is_given_no_shards_until_that_is_gone() {
+async fn a_member_with_stuck_work_of_an_earlier_incarnation_gets_no_shards_until_that_ends() {
     let (store, log) = (MemoryStore::new(), Log::default());
     let a = node(&store, "a").await;
     let kept = wedge(&a, &log, 6);
@@ -393,7 +393,7 @@ impl AssignmentStore for Jumpy {
 /// BOUNDED: spurious hints do not make shard runners or routers poll the store in a hot loop, with or without a
 /// document.
 #[tokio::test(start_paused = true)]
-async fn hints_without_news_make_no_hot_loop() {
+async fn hints_without_changes_make_no_hot_loop() {
     let (store, loads) = (MemoryStore::new(), Arc::new(AtomicU32::new(0)));
     let backend = |name: &str| {
         let backend = crate::fleet::unplanned(&store, name);

@@ -49,7 +49,7 @@ async fn a_node_that_nobody_asks_leaves_at_its_signal_all_the_same() {
 
 /// `run` and `run_shards` agree: a shutdown is no error, however early it comes.
 #[tokio::test(start_paused = true)]
-async fn what_would_run_on_a_node_that_shuts_down_ends_well() {
+async fn work_started_on_a_node_that_shuts_down_ends_cleanly() {
     let store = MemoryStore::new();
     let a = node(&store, "a").await;
     a.shutdown().await.expect("nothing is in the way");

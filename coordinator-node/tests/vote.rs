@@ -185,7 +185,7 @@ async fn a_transfer_goes_to_the_named_member() {
 
 /// The error for bad input names the given value and the allowed ones.
 #[tokio::test(start_paused = true)]
-async fn what_cannot_be_is_refused_with_its_reason() {
+async fn invalid_settings_are_refused_with_their_reason() {
     let store = MemoryStore::new();
     let node = bus_only(&store, "x").await;
     let said = async |config: ElectionConfig| {

@@ -208,7 +208,7 @@ async fn a_bus_that_misbehaves_in_a_term_costs_the_term_at_most() {
 
 /// E3: an endless flood of junk on the topic neither keeps a leader from resigning nor monopolizes a thread.
 #[tokio::test(start_paused = true)]
-async fn a_flood_of_rubbish_holds_up_no_wish() {
+async fn a_flood_of_garbage_delays_no_request() {
     let store = MemoryStore::new();
     let voters = three(&store, Oddity::None).await;
     let elections = voters.each_ref().map(Voter::election);

@@ -108,7 +108,7 @@ async fn no_page_from_before_a_restore_is_used() {
 }
 
 #[tokio::test]
-async fn a_feed_tells_of_messages_that_were_gone_before_it_read_them() {
+async fn a_feed_reports_messages_that_were_gone_before_it_read_them() {
     for cause in [GapCause::Retention, GapCause::LogReset] {
         let folder = new_folder();
         let bus = open(folder.path()).await.bus.unwrap();

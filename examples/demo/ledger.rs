@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn the_chain_tells_another_order_a_repetition_and_an_omission() {
+    fn the_chain_detects_another_order_a_repetition_and_an_omission() {
         let right = folded(&[1, 2, 3]);
         let same_totals = folded(&[1, 3, 2]);
         assert_eq!(right.authors, same_totals.authors);

@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn trust_that_is_told_of_late_overlaps_with_who_has_begun_meanwhile() {
+    fn trust_that_is_reported_late_overlaps_with_an_owner_that_began_meanwhile() {
         let (mut witness, a) = with_a_of_another_process();
         witness.told(a, at(6));
         assert_eq!(witness.figures().overlaps, 0);
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn trust_counts_until_the_second_that_was_told() {
+    fn trust_counts_until_the_reported_second() {
         let (mut witness, _) = with_a_of_another_process();
         let begin = |witness: &mut Witness, second, token| {
             let trust = Trust::Told(at(60));

@@ -1,7 +1,10 @@
 //! Programs that use the Postgres-specific public API as a service would, so they show how a
 //! signature change affects users.
 #![allow(clippy::unused_async, reason = "a real service would wait here")]
-#![allow(clippy::unwrap_used, reason = "what the tests stand on fails them")]
+#![allow(
+    clippy::unwrap_used,
+    reason = "the test infrastructure fails a test by panicking"
+)]
 
 use std::time::Duration;
 
@@ -155,7 +158,7 @@ async fn a_scheduler_needs_a_url_and_no_more() {
 
 /// Uncommitted writes leave no trace, and committed writes appear exactly once.
 #[tokio::test]
-async fn a_projection_counts_as_many_effects_as_its_positions_tell() {
+async fn a_projection_counts_as_many_effects_as_its_positions_say() {
     let Some(schema) = fresh_schema() else { return };
     let (node, _backend, pool) = start(&schema).await;
     let tables = [

@@ -66,7 +66,7 @@ fn two_groups_know_nothing_of_each_other() {
 
 /// B7, B8, B11, H17: NO-SILENT-LOSS.
 #[test]
-fn subscribers_get_everything_or_are_told_of_the_gap() {
+fn subscribers_get_everything_or_a_gap() {
     clean(Kind::Bus, 0..2);
 }
 

@@ -80,7 +80,7 @@ pub(super) fn guarantees(report: &mut Report, guarantees: &Guarantees) {
             ),
             Guarantee::SurvivesFailover => (
                 Level::Note,
-                "No second machine is sure to have the last writes.",
+                "No second machine is guaranteed to have the last writes.",
             ),
             Guarantee::SeesDeadHolders => (
                 Level::Note,

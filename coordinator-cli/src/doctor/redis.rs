@@ -40,7 +40,7 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
         )
         .missing(
             Guarantee::SeesDeadHolders,
-            "Redis cannot tell a dead process from a silent one",
+            "Redis cannot distinguish a dead process from a silent one",
             "choose a short ttl, or use Postgres",
         );
     common::guarantees(report, &guarantees);
@@ -143,7 +143,7 @@ async fn clocks(probe: &Probe) -> Result<Vec<SystemTime>> {
     let answers = probe.query(&["TIME"]).await?;
     let clocks = answers.iter().map(|(host, time)| {
         let [seconds, micros] = time.as_slice() else {
-            bail!("{host} does not tell its time");
+            bail!("{host} does not report its time");
         };
         Ok(UNIX_EPOCH
             + Duration::from_secs(seconds.parse()?)

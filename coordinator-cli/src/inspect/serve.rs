@@ -57,7 +57,7 @@ impl Arguments {
         if self.listen.ip().is_loopback() {
             routes = routes.layer(from_fn(only_local_names));
         } else {
-            note("all who reach this address can read the names and metadata of the group");
+            note("anybody who can reach this address can read the names and metadata of the group");
         }
         print(&format!(
             "serving the group `{}` at http://{}/",

@@ -71,10 +71,10 @@ pub(super) async fn lives_of_other_groups_are_unknown(lab: &Plans) -> Verdict {
     there.fleet.leave(&life).await?;
     let swap = here.request_ending(None, &[&life]);
     let wanted = Swapped::NotEnded(names(&[&life]));
-    here.refused(&swap, wanted, "it was in another group that the life ended")
+    here.refused(&swap, wanted, "the incarnation ended in another group")
         .await?;
     let swap = there.request_ending(None, &[&life]);
-    there.stored(&swap, "the life has left").await?;
+    there.stored(&swap, "the incarnation has left").await?;
     Ok(())
 }
 

@@ -33,7 +33,7 @@ pub(super) async fn a_life_that_lasts_is_not_ended(lab: &Plans) -> Verdict {
         };
         let mut wanted = names(&lives);
         wanted.sort();
-        require_eq("the lives that have not ended", &told, &Some(wanted))?;
+        require_eq("the incarnations that have not ended", &told, &Some(wanted))?;
     }
     let stored = planner.load().await?.map(|stored| stored.epoch);
     require_eq("the epoch after refused swaps", &stored, &Some(epoch))?;
@@ -52,7 +52,9 @@ pub(super) async fn a_due_life_becomes_a_tombstone(lab: &Plans) -> Verdict {
     planner.fleet.gone(&ann).await?;
     let before = planner.fleet.versions().await?;
     let swap = planner.request_ending(None, &[&ann]);
-    let epoch = planner.stored(&swap, "the ended life is due").await?;
+    let epoch = planner
+        .stored(&swap, "the ended incarnation is due")
+        .await?;
     let snapshot = planner.fleet.snapshot().await?;
     is_tombstone(&snapshot, &ann, EndReason::Expired)?;
     let grew = snapshot.versions.members > before.members;
@@ -65,7 +67,7 @@ pub(super) async fn a_due_life_becomes_a_tombstone(lab: &Plans) -> Verdict {
     // A tombstone counts as ended as long as it is kept.
     let again = planner.request_ending(Some(epoch), &[&ann]);
     planner
-        .stored(&again, "the ended life is a tombstone")
+        .stored(&again, "the ended incarnation is a tombstone")
         .await?;
     let next = planner.fleet.join("ann", lab.long()).await?;
     planner.fleet.beat(&next).await
@@ -76,16 +78,22 @@ pub(super) async fn a_life_that_left_has_ended(lab: &Plans) -> Verdict {
     let ann = planner.fleet.join("ann", lab.long()).await?;
     planner.fleet.leave(&ann).await?;
     let swap = planner.request_ending(None, &[&ann]);
-    let epoch = planner.stored(&swap, "the ended life has left").await?;
+    let epoch = planner
+        .stored(&swap, "the ended incarnation has left")
+        .await?;
     let next = planner.fleet.join("ann", lab.long()).await?;
     let again = planner.request_ending(Some(epoch), &[&ann]);
     let epoch = planner
-        .stored(&again, "an older life of the name has left")
+        .stored(&again, "an older incarnation of the name has left")
         .await?;
     let newer = planner.request_ending(Some(epoch), &[&next]);
     let wanted = Swapped::NotEnded(names(&[&next]));
     planner
-        .refused(&newer, wanted, "only an older life of the name has ended")
+        .refused(
+            &newer,
+            wanted,
+            "only an older incarnation of the name has ended",
+        )
         .await
 }
 
@@ -97,7 +105,7 @@ pub(super) async fn an_evicted_life_ends_with_its_ttl(lab: &Plans) -> Verdict {
             let (fleet, asked) = (&planner.fleet, Instant::now());
             let life = fleet.join(&id, ttl).await?;
             let marked = fleet
-                .evict_is(&life.id, life.incarnation, Eviction::Marked, "it lives")
+                .evict_is(&life.id, life.incarnation, Eviction::Marked, "it is live")
                 .await;
             if told_within(asked, ttl) == Look::TooLate {
                 return Ok(Look::TooLate);
@@ -142,7 +150,7 @@ pub(super) async fn a_swap_is_all_or_nothing(lab: &Plans) -> Verdict {
     let mixed = planner.request_ending(Some(epoch), &[&due, &live]);
     let wanted = Swapped::NotEnded(names(&[&live]));
     planner
-        .refused(&mixed, wanted, "one of two lives has not ended")
+        .refused(&mixed, wanted, "one of two incarnations has not ended")
         .await?;
     let other = Some(Epoch::new(epoch.get() + 1));
     let conflict = planner.request_ending(other, &[&due]);
@@ -152,13 +160,15 @@ pub(super) async fn a_swap_is_all_or_nothing(lab: &Plans) -> Verdict {
         .await?;
     let state = planner.fleet.state(&due).await?;
     require_eq(
-        "the due life after refused swaps",
+        "the due incarnation after refused swaps",
         &state,
         &MemberState::Due,
     )?;
     planner.fleet.beat(&live).await?;
     let swap = planner.request_ending(Some(epoch), &[&due]);
-    planner.stored(&swap, "all is as the planner says").await?;
+    planner
+        .stored(&swap, "all conditions of the swap hold")
+        .await?;
     Ok(())
 }
 
@@ -173,7 +183,7 @@ pub(super) async fn a_life_without_a_record_is_not_ended(lab: &Plans) -> Verdict
         .refused(
             &swap,
             refused.clone(),
-            "the store has no record of the life",
+            "the store has no record of the incarnation",
         )
         .await?;
     let (id, incarnation) = &unknown[0];
@@ -182,7 +192,7 @@ pub(super) async fn a_life_without_a_record_is_not_ended(lab: &Plans) -> Verdict
         .evict_is(id, *incarnation, Eviction::Entered, "there is no record")
         .await?;
     planner
-        .refused(&swap, refused, "the life was entered just now")
+        .refused(&swap, refused, "the record was created just now")
         .await?;
     if lab.settings().virtual_time {
         sleep(lab.settings().max_ttl + Duration::from_millis(1)).await;
@@ -197,6 +207,10 @@ pub(super) async fn a_life_without_a_record_is_not_ended(lab: &Plans) -> Verdict
     swap.ended = vec![(known.id.clone(), lower)];
     let wanted = Swapped::NotEnded(swap.ended.clone());
     planner
-        .refused(&swap, wanted, "only another life of the name is known")
+        .refused(
+            &swap,
+            wanted,
+            "only another incarnation of the name is known",
+        )
         .await
 }

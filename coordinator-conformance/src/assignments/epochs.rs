@@ -39,11 +39,11 @@ pub(super) async fn epochs_exceed_the_floor(lab: &Plans) -> Verdict {
     let mut swap = planner.request(Some(second), "third");
     swap.floor = Some(Epoch::new(NUMBER_LIMIT - 2));
     let third = planner
-        .stored(&swap, "a floor from far ahead is given")
+        .stored(&swap, "a floor far in the future is given")
         .await?;
     rises("a swap", second, third)?;
     let ignored = third.get() < NUMBER_LIMIT / 2;
-    require(ignored, "a floor from far ahead to be ignored", third)
+    require(ignored, "a floor far in the future to be ignored", third)
 }
 
 pub(super) async fn epochs_rise_over_a_restart(lab: &Plans) -> Verdict {

@@ -49,7 +49,7 @@ pub(super) async fn a_store_that_forgot_refuses_swaps_at_first(lab: &Plans) -> V
         left,
     )?;
     require_eq(
-        "the document of a store that forgot",
+        "the document after a loss of memory",
         &planner.load().await?,
         &None,
     )?;

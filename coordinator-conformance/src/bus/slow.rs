@@ -64,7 +64,7 @@ pub(super) async fn what_a_slow_feed_misses_is_seen(lab: &Bus) -> Verdict {
         }
     }
     Err(broken(
-        slow.to_yield("new frames once it was read up"),
+        slow.to_yield("new frames after the backlog was read"),
         "nothing",
     ))
 }

@@ -137,7 +137,11 @@ pub(super) async fn a_channel_carries_payloads_as_they_are(lab: &Bus) -> Verdict
         ann.publish(std::slice::from_ref(&said)).await?;
         let frame = heard.frame(&format!("{text:?} from the channel")).await?;
         require_eq("the channel", &frame.topic, &said.topic)?;
-        require_eq("what was said there", &frame.payload, &said.payload)?;
+        require_eq(
+            "the payload that was sent there",
+            &frame.payload,
+            &said.payload,
+        )?;
     }
     Ok(())
 }
@@ -162,7 +166,10 @@ async fn impatient(feed: &mut Listener<'_>, wanted: &[Frame]) -> Verdict {
     let lab = feed.lab;
     for frame in wanted {
         let mut seen = None;
-        let what = format!("frame {}, by waits that are dropped", frame.sequence);
+        let what = format!(
+            "frame {}, although calls of `next` are dropped",
+            frame.sequence
+        );
         lab.eventually(&what, Duration::ZERO, async || {
             let mut next = feed.feed.next();
             let polled = poll_fn(|context| Poll::Ready(next.as_mut().poll(context))).await;

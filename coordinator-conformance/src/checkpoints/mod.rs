@@ -21,19 +21,19 @@ macro_rules! __checkpoints_checks {
             claims::of_many_claims_the_highest_stays ["checkpoints 1", "checkpoints ordering"]
                 "Of many claims at once the highest token holds the shard.";
             claims::two_processes_share_their_fences ["checkpoints 1", "checkpoints 2"]
-                "A second process loads the position of the first, and shuts the first out.";
+                "A second process loads the position of the first, which is refused from then on.";
             saves::a_refused_save_changes_nothing ["checkpoints 2", "H14"]
                 "A position saved with a token below the fence is not loaded by anybody.";
             saves::a_late_duplicate_moves_nothing_back ["checkpoints 3", "H14"]
-                "A save numbered no higher than the last one is superseded; the very same one is saved.";
+                "A save numbered no higher than the last one is superseded; an exact repetition is saved.";
             saves::each_token_counts_anew ["checkpoints 3"]
                 "The first save of a new owner is stored, however many its predecessor made.";
             saves::loading_again_does_not_count_anew ["checkpoints 3"]
-                "A late duplicate moves nothing back after its own token has loaded again, either.";
+                "A late duplicate does not move the position back, even after its own token has loaded again.";
             saves::a_save_above_the_fence_claims ["checkpoints 4", "C2"]
-                "A save with a higher token than any that claimed shuts the older ones out.";
+                "After a save with a higher token than any that claimed, older tokens are refused.";
             saves::a_save_without_any_claim_is_refused ["checkpoints 4"]
-                "Where nobody ever claimed, a save is refused, and claims nothing.";
+                "A save for a shard that was never claimed is refused, and claims nothing.";
             claims::a_store_that_forgot_refuses_its_old_owners ["checkpoints 4", "E20"]
                 "After a loss of memory an owner that has not loaded again cannot save.";
             positions::shards_do_not_touch_each_other ["checkpoints 5", "M6"]
@@ -47,11 +47,11 @@ macro_rules! __checkpoints_checks {
             positions::too_long_a_position_is_rejected ["checkpoints 7", "B5"]
                 "A position over its limit is rejected; one at the limit is kept.";
             positions::a_position_is_kept_as_it_is ["checkpoints 1", "B4"]
-                "What is loaded is the text that was saved.";
+                "A position is loaded exactly as it was saved.";
             positions::connections_name_their_store ["checkpoints store"]
-                "Connections to one namespace name one store, those to another namespace another.";
+                "Connections to one namespace report the same store id, and those to another namespace a different one.";
             model::random_calls_match_the_model ["checkpoints 1", "checkpoints 2", "checkpoints 3", "checkpoints 4", "checkpoints 5"]
-                "A random sequence of calls is answered as a plain model of fences answers it.";
+                "A random sequence of calls gets the same answers as from a simple model of fences.";
         }
     };
 }

@@ -44,7 +44,11 @@ pub(super) async fn each_token_counts_anew(lab: &Checkpoints) -> Verdict {
     worker.load(6).await?;
     worker.saved(6, 1, "page 41").await?;
     worker
-        .save_is((6, 1, "page 40"), Save::Superseded, "another is stored so")
+        .save_is(
+            (6, 1, "page 40"),
+            Save::Superseded,
+            "another position is stored under that number",
+        )
         .await?;
     worker.saved(6, 2, "page 42").await?;
     worker

@@ -71,7 +71,7 @@ pub(super) async fn a_rival_is_refused_and_told_who_holds(lab: &Locks) -> Verdic
         let told = bob.refused(&key, "another holds it").await?;
         let told = (told.owner, told.instance, told.token);
         let holder = (ann.owner.clone(), ann.instance, token);
-        require_eq("the holder as a rival is told", &told, &holder)?;
+        require_eq("the holder that is reported to a rival", &told, &holder)?;
     }
     let told = ann.refused(&key, "its own older claim holds it").await?;
     require_eq("the token of the own older claim", &told.token, &token)?;
@@ -99,7 +99,7 @@ pub(super) async fn still_held(
     ttl: Duration,
     token: FencingToken,
 ) -> Result<Look, Stop> {
-    let what = format!("`acquire` and `holder` of {key} to tell a rival of the grant {token}");
+    let what = format!("`acquire` and `holder` of {key} to report the grant {token} to a rival");
     lasts(&what, from, ttl, async || {
         let claim = rival.claim(key, ttl);
         let (answer, seen) = tokio::try_join!(rival.acquire(&claim), rival.holder(key))?;
@@ -155,7 +155,7 @@ pub(super) async fn a_lease_outlives_the_runtime_of_its_holder(lab: &Locks) -> V
             require(
                 matches!(answer, Acquisition::HeldBy(_)),
                 format!(
-                    "ann to hold {key} for {ttl:?}: her backend is there, though its runtime has ended"
+                    "ann to hold {key} for {ttl:?}: her backend still exists, though its runtime has ended"
                 ),
                 format!("{answer:?} after {after:?}"),
             )?;
@@ -176,7 +176,7 @@ pub(super) async fn a_silent_holder_loses_its_lease(lab: &Locks) -> Verdict {
     );
     let ttl = crate::lab::SHORT;
     ann.take(&key, ttl).await?;
-    lab.eventually("`holder` to tell of nobody", ttl, async || {
+    lab.eventually("`holder` to report no holder", ttl, async || {
         Ok(bob.holder(&key).await?.is_none())
     })
     .await?;

@@ -33,7 +33,7 @@ pub(super) async fn the_holder_is_told_truly(lab: &Locks) -> Verdict {
     ann.let_go(&claim, token).await?;
     bob.sees_nobody(&key, "after the release").await?;
     ann.take(&key, SHORT).await?;
-    lab.eventually("`holder` to tell of nobody", SHORT, async || {
+    lab.eventually("`holder` to report no holder", SHORT, async || {
         Ok(bob.holder(&key).await?.is_none())
     })
     .await
@@ -154,7 +154,7 @@ pub(super) async fn a_turn_is_for_one_claim(lab: &Locks) -> Verdict {
             (Acquisition::HeldBy(_), Acquisition::HeldBy(holder)) => {
                 return Err(broken(
                     "a lease for the claim that was woken",
-                    format!("it is kept for {holder:?}"),
+                    format!("it is reserved for {holder:?}"),
                 ));
             }
         }
@@ -163,7 +163,7 @@ pub(super) async fn a_turn_is_for_one_claim(lab: &Locks) -> Verdict {
         return Err(Stop::Skip(Skip::TooSlow));
     }
     Err(broken(
-        "the lease to be kept for the claim that was woken",
+        "the lease to be reserved for the claim that was woken",
         "another claim of the same process got it, each time",
     ))
 }

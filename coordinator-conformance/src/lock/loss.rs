@@ -102,12 +102,12 @@ pub(super) async fn a_holder_registers_again_after_a_loss_of_memory(lab: &Locks)
             refused.as_ref().map_err(LockError::kind),
             Ok(Acquisition::HeldBy(_)) | Err(ErrorKind::Quarantined { .. })
         ),
-        "a refusal: the old holder is registered again",
+        "a refusal: the old holder has restored its lease",
         refused,
     )?;
     ann.let_go(&claim, token).await?;
     let after = granted_after(&bob, &rival, ttl * 2).await?;
-    rises("a registered lease", token, after)
+    rises("a restored lease", token, after)
 }
 
 pub(super) async fn an_older_holder_does_not_register_over_a_newer(lab: &Locks) -> Verdict {
@@ -132,11 +132,11 @@ pub(super) async fn an_older_holder_does_not_register_over_a_newer(lab: &Locks) 
         &old,
         old_token,
         Renewal::Lost,
-        "a higher token is registered",
+        "a lease with a higher token was restored",
     )
     .await?;
     bob.sees(&key, &bob, new_token).await?;
-    bob.release_is(&new, new_token, Release::Released, "it is registered")
+    bob.release_is(&new, new_token, Release::Released, "it was restored")
         .await
 }
 
@@ -160,8 +160,11 @@ pub(super) async fn a_grant_without_trust_does_not_register(lab: &Locks) -> Verd
         "a refusal: the store may have forgotten a later grant",
         renewed,
     )?;
-    bob.sees_nobody(&key, "where the store forgot, and nobody registered")
-        .await
+    bob.sees_nobody(
+        &key,
+        "where the store forgot, and no holder restored its lease",
+    )
+    .await
 }
 
 pub(super) async fn tokens_rise_over_lost_writes(lab: &Locks) -> Verdict {

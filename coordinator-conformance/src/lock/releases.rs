@@ -23,14 +23,14 @@ pub(super) async fn only_the_grant_itself_is_renewed(lab: &Locks) -> Verdict {
     let (claim, token) = ann.take(&key, lab.long()).await?;
     for wrong in [token.get() - 1, token.get() + 1] {
         let wrong = FencingToken::new(wrong);
-        ann.renew_is(&claim, wrong, Renewal::Lost, "the token is another")
+        ann.renew_is(&claim, wrong, Renewal::Lost, "the token differs")
             .await?;
     }
     let stranger = bob.claim(&key, lab.long());
-    bob.renew_is(&stranger, token, Renewal::Lost, "the instance is another")
+    bob.renew_is(&stranger, token, Renewal::Lost, "the instance differs")
         .await?;
     let other = ann.claim(&Key::new("other"), lab.long());
-    ann.renew_is(&other, token, Renewal::Lost, "the key is another")
+    ann.renew_is(&other, token, Renewal::Lost, "the key differs")
         .await?;
     ann.sees_nobody(&other.key, "which nobody took").await?;
     ann.renew_is(&claim, token, Renewal::Renewed, "the grant lasts")
@@ -52,14 +52,14 @@ pub(super) async fn an_expired_grant_is_not_renewed(lab: &Locks) -> Verdict {
     let again = lab.within("acquire", ann.backend.acquire(&claim)).await?;
     match again {
         Ok(Acquisition::Granted(new)) => rises("an expiry", token, new),
-        Ok(held @ Acquisition::HeldBy(_)) => Err(broken("a grant, or a refusal for good", held)),
+        Ok(held @ Acquisition::HeldBy(_)) => Err(broken("a grant, or a permanent refusal", held)),
         Err(_) => bob.sees_nobody(&key, "after a refused claim").await,
     }
 }
 
 /// Waits until nobody holds the key.
 async fn gone(client: &Client<'_>, key: &Key, limit: Duration) -> Verdict {
-    let what = "`holder` to tell of nobody";
+    let what = "`holder` to report no holder";
     client
         .lab
         .eventually(what, limit, async || {
@@ -191,7 +191,7 @@ async fn kept_for(
             let seen = holder.owner;
             require(
                 seen == *next,
-                format!("`HeldBy` {next}, for whom {key} is kept"),
+                format!("`HeldBy` {next}, for whom {key} is reserved"),
                 seen,
             )?;
             Ok(Some((asked, token)))
@@ -225,7 +225,12 @@ pub(super) async fn a_lease_is_not_kept_for_long(lab: &Locks) -> Verdict {
             };
             until(asked, KEPT).await;
             let (_, new) = dan
-                .eventually_granted(&key, lab.long(), SHORT, "it is kept for a second at most")
+                .eventually_granted(
+                    &key,
+                    lab.long(),
+                    SHORT,
+                    "it is reserved for a second at most",
+                )
                 .await?;
             rises("a hand-over that nobody took", token, new)?;
             Ok(Look::Told)

@@ -68,7 +68,7 @@ pub(super) async fn tokens_exceed_the_floor(lab: &Locks) -> Verdict {
     let floor = FencingToken::new(first.get() + 60 * 60 * 1000);
     let claim = ann.claim(&key, lab.long()).floor(Some(floor));
     let second = ann.granted(&claim).await?;
-    rises("the floor that the asker gave", floor, second)?;
+    rises("the floor that the caller gave", floor, second)?;
     ann.let_go(&claim, second).await?;
     let (_, third) = ann.take(&key, lab.long()).await?;
     rises("a grant above a floor", second, third)

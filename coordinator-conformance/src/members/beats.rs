@@ -111,7 +111,7 @@ pub(super) async fn draining_is_taken_from_the_newest_heartbeat(lab: &Members) -
     let drained = with(fleet.next_beat(&life), report(4, &[]));
     fleet.send(&draining).await?;
     let seen = fleet.record(&life).await?.report;
-    require_eq("the report of what drains", &seen, &report(4, &[1, 2]))?;
+    require_eq("the report of draining shards", &seen, &report(4, &[1, 2]))?;
     fleet.send(&drained).await?;
     fleet.send(&draining).await?;
     let seen = fleet.record(&life).await?.report;
@@ -127,5 +127,9 @@ pub(super) async fn draining_is_taken_from_the_newest_heartbeat(lab: &Members) -
         .values()
         .flat_map(|kept| kept.draining.clone())
         .collect();
-    require_eq("what drains now", &told, &BTreeSet::from([ShardId::new(7)]))
+    require_eq(
+        "the shards that drain now",
+        &told,
+        &BTreeSet::from([ShardId::new(7)]),
+    )
 }

@@ -168,7 +168,7 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
     }
 
     pub(crate) async fn leave(&self, life: &Life) -> Verdict {
-        self.leave_is(life, Leave::Left, "the member lives").await
+        self.leave_is(life, Leave::Left, "the member is live").await
     }
 
     pub(crate) async fn evict_is(

@@ -27,10 +27,10 @@ pub(super) async fn leaving_ends_a_life_at_once(lab: &Members) -> Verdict {
         .await?;
     is_tombstone(&other.snapshot().await?, &life, EndReason::Left)?;
     other
-        .sees_live(&stays, "for it was another that left")
+        .sees_live(&stays, "because another member left")
         .await?;
     let next = other.join("ann", lab.long()).await?;
-    other.sees_live(&next, "for the name was free").await
+    other.sees_live(&next, "because the name was free").await
 }
 
 pub(super) async fn leaving_touches_only_its_own_life(lab: &Members) -> Verdict {
@@ -42,9 +42,11 @@ pub(super) async fn leaving_touches_only_its_own_life(lab: &Members) -> Verdict 
         .await?;
     let new = fleet.join("ann", lab.long()).await?;
     fleet
-        .leave_is(&old, Leave::NotLive, "a newer life has begun")
+        .leave_is(&old, Leave::NotLive, "a newer incarnation has joined")
         .await?;
-    fleet.sees_live(&new, "for an older life left").await?;
+    fleet
+        .sees_live(&new, "because an older incarnation left")
+        .await?;
     let silent = fleet.join("bob", SHORT).await?;
     fleet.gone(&silent).await?;
     fleet
@@ -61,7 +63,11 @@ pub(super) async fn leaving_touches_only_its_own_life(lab: &Members) -> Verdict 
         .store
         .leave(&fleet.group, &nobody, Incarnation::new(1));
     let answer = lab.answer("leave", asked).await?;
-    require_eq("`leave` of a life that never was", &answer, &Leave::NotLive)
+    require_eq(
+        "`leave` of an incarnation that never existed",
+        &answer,
+        &Leave::NotLive,
+    )
 }
 
 pub(super) async fn an_evicted_member_is_refused_and_lives_out_its_ttl(lab: &Members) -> Verdict {
@@ -72,7 +78,7 @@ pub(super) async fn an_evicted_member_is_refused_and_lives_out_its_ttl(lab: &Mem
             life.ttl = ttl;
             let asked = Instant::now();
             fleet.beat(&life).await?;
-            let marked = fleet.evict_is(&life.id, life.incarnation, Eviction::Marked, "it lives");
+            let marked = fleet.evict_is(&life.id, life.incarnation, Eviction::Marked, "it is live");
             let marked = marked.await;
             if told_within(asked, ttl) == Look::TooLate {
                 return Ok(Look::TooLate);
@@ -82,7 +88,7 @@ pub(super) async fn an_evicted_member_is_refused_and_lives_out_its_ttl(lab: &Mem
             let look = lasts(&what, asked, ttl, async || {
                 let state = fleet.state(&life).await?;
                 fleet
-                    .beat_is(&life, HeartbeatOutcome::Evicted, "it was put out")
+                    .beat_is(&life, HeartbeatOutcome::Evicted, "it was evicted")
                     .await?;
                 let lives = matches!(state, MemberState::Live { evicted: true, .. });
                 Ok((!lives).then(|| format!("{state:?}")))
@@ -127,7 +133,7 @@ pub(super) async fn a_missing_record_is_entered_as_evicted(lab: &Members) -> Ver
     };
     require(
         lives,
-        format!("a life put out, with {max_ttl:?} left"),
+        format!("an evicted incarnation, with {max_ttl:?} left"),
         entered,
     )?;
     let beat = coordinator_core::Heartbeat::new(
@@ -139,12 +145,17 @@ pub(super) async fn a_missing_record_is_entered_as_evicted(lab: &Members) -> Ver
     );
     let answer = fleet.ask_beat(&beat).await?;
     require_eq(
-        "the heartbeat of an entered life",
+        "the heartbeat of an incarnation whose record `evict` created",
         &answer,
         &HeartbeatOutcome::Evicted,
     )?;
     fleet
-        .evict_is(&id, incarnation, Eviction::Marked, "it is entered already")
+        .evict_is(
+            &id,
+            incarnation,
+            Eviction::Marked,
+            "its record exists already",
+        )
         .await?;
     if lab.settings().virtual_time {
         until(asked, max_ttl + Duration::from_millis(1)).await;
@@ -210,7 +221,7 @@ pub(super) async fn tombstones_are_kept(lab: &Members) -> Verdict {
         let (least, most) = (told.saturating_sub(slack), asked.elapsed() + slack);
         require(
             (least..=most).contains(&ago),
-            format!("a life that ended between {least:?} and {most:?} ago"),
+            format!("an incarnation that ended between {least:?} and {most:?} ago"),
             ago,
         )?;
     }

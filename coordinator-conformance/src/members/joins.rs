@@ -53,7 +53,7 @@ pub(super) async fn incarnations_exceed_the_floor(lab: &Members) -> Verdict {
     let mut join = fleet.request("ann", lab.long());
     join.floor = Some(floor);
     let (second, _) = fleet.enter(&join).await?;
-    rises("the floor that the asker gave", floor, second.incarnation)?;
+    rises("the floor that the caller gave", floor, second.incarnation)?;
     fleet.leave(&second).await?;
     join = fleet.request("ann", lab.long());
     join.floor = Some(Incarnation::new(NUMBER_LIMIT - 2));
@@ -62,7 +62,7 @@ pub(super) async fn incarnations_exceed_the_floor(lab: &Members) -> Verdict {
     let ignored = third.incarnation.get() < NUMBER_LIMIT / 2;
     require(
         ignored,
-        "a floor from far ahead to be ignored",
+        "a floor far in the future to be ignored",
         third.incarnation,
     )
 }
@@ -128,7 +128,7 @@ pub(super) async fn a_live_name_is_taken(lab: &Members) -> Verdict {
                 let told = (incumbent.instance, incumbent.incarnation, incumbent.beat);
                 let wanted = (life.instance, life.incarnation, beat);
                 require_eq(
-                    "the incumbent, its incarnation and its beat",
+                    "the incumbent, its incarnation and its heartbeat number",
                     &told,
                     &wanted,
                 )?;
@@ -161,7 +161,7 @@ pub(super) async fn a_due_name_is_free_and_leaves_a_tombstone(lab: &Members) -> 
         require_eq(&format!("the number of live members named {id}"), &live, &1)?;
         is_tombstone(&snapshot, &old, EndReason::Expired)?;
         is_tombstone(&fleet.snapshot().await?, &old, EndReason::Expired)?;
-        fleet.sees_live(&new, "for it has just joined").await?;
+        fleet.sees_live(&new, "because it has just joined").await?;
     }
     Ok(())
 }

@@ -61,7 +61,7 @@ pub(super) async fn namespaces_do_not_see_each_other(lab: &Members) -> Verdict {
     let twin = there.join("ann", lab.long()).await?;
     here.leave(&ann).await?;
     there
-        .sees_live(&twin, "whatever its namesake does elsewhere")
+        .sees_live(&twin, "whatever a member of the same name does elsewhere")
         .await
 }
 

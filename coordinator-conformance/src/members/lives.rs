@@ -31,7 +31,11 @@ pub(super) async fn a_member_is_listed_from_its_join(lab: &Members) -> Verdict {
         };
         require_eq("its profile", &record.profile, &join.profile)?;
         let told = (record.instance, record.fixed, record.ttl);
-        require_eq("its facts", &told, &(life.instance, true, life.ttl))?;
+        require_eq(
+            "its instance, kind of name and ttl",
+            &told,
+            &(life.instance, true, life.ttl),
+        )?;
         let alive = match record.state {
             MemberState::Live {
                 expires_in,
@@ -75,7 +79,7 @@ pub(super) async fn a_life_outlives_the_runtime_of_its_member(lab: &Members) -> 
             require(
                 matches!(state, MemberState::Live { .. }),
                 format!(
-                    "ann to live for {ttl:?}: her store object is there, though its runtime has ended"
+                    "ann to stay live for {ttl:?}: her store object still exists, though its runtime has ended"
                 ),
                 format!("{state:?} after {after:?}"),
             )?;
@@ -142,7 +146,9 @@ pub(super) async fn a_silent_member_is_live_no_longer(lab: &Members) -> Verdict 
     other.gone(&silent).await?;
     let state = other.state(&silent).await?;
     require_eq("the state of a silent member", &state, &MemberState::Due)?;
-    other.sees_live(&lively, "for its ttl has not passed").await
+    other
+        .sees_live(&lively, "because its ttl has not passed")
+        .await
 }
 
 pub(super) async fn an_expired_member_is_never_revived(lab: &Members) -> Verdict {
@@ -162,11 +168,13 @@ pub(super) async fn an_expired_member_is_never_revived(lab: &Members) -> Verdict
         .beat_is(
             &life,
             HeartbeatOutcome::Expired,
-            "a new life of its name has begun",
+            "a new incarnation of its name has joined",
         )
         .await?;
     fleet
-        .sees_no_life(&life, "for a new life has begun")
+        .sees_no_life(&life, "because a new incarnation has joined")
         .await?;
-    fleet.sees_live(&next, "whatever the old life sent").await
+    fleet
+        .sees_live(&next, "whatever the old incarnation sent")
+        .await
 }

@@ -97,7 +97,7 @@ pub(super) async fn a_store_that_forgot_ends_nobody_at_first(lab: &Members) -> V
     match lab.within("join", fleet.store.join(&rival)).await? {
         Ok(Joined::Taken(_) | Joined::Member { .. }) => {}
         Err(error) if matches!(MembershipError::kind(&error), ErrorKind::Quarantined { .. }) => {}
-        Err(other) => return Err(broken("a join, or a refusal for now", other)),
+        Err(other) => return Err(broken("a join, or a temporary refusal", other)),
     }
     not_ended(&fleet, &silent).await?;
     fleet

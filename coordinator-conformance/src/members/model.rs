@@ -175,7 +175,7 @@ impl Run<'_> {
         let until = asked + expires_in;
         if exact && until != life.until && until != asked + ttl {
             return self.differs(
-                "a life as long as before, or for a ttl from now",
+                "a membership that ends when it did before, or a ttl from now",
                 expires_in,
             );
         }
@@ -228,7 +228,7 @@ impl Run<'_> {
         let answer = self.fleet.ask_beat(&beat).await?;
         let alive = matches!(answer, HeartbeatOutcome::Alive { .. });
         self.log.push(format!(
-            "{} {} beats {}: alive {alive}",
+            "{} {} sends heartbeat {}: alive {alive}",
             beat.id, beat.incarnation, beat.beat
         ));
         let Some(mut kept) = self.kept(&beat.id, beat.incarnation) else {
@@ -302,7 +302,7 @@ impl Run<'_> {
         if told == wanted {
             return Ok(());
         }
-        self.differs(&format!("these to live: {wanted:?}"), told)
+        self.differs(&format!("these to be live: {wanted:?}"), told)
     }
 }
 

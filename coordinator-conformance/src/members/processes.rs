@@ -28,7 +28,7 @@ pub(super) async fn two_processes_share_their_members(lab: &Members) -> Verdict 
         fleet.join("ann", lab.long()).await?;
         let rival = second.ask("ann", millis(lab.long())).await?;
         require_eq(
-            "the second process's incarnation of ann, who lives in the first",
+            "the second process's incarnation of ann, who is live in the first",
             &rival,
             &None,
         )?;

@@ -49,7 +49,7 @@ pub(super) async fn versions_grow_with_each_change(lab: &Members) -> Verdict {
     fleet.leave(&ann).await?;
     members_grew(&fleet, "a leave", &mut known).await?;
     fleet
-        .evict_is(&bob.id, bob.incarnation, Eviction::Marked, "it lives")
+        .evict_is(&bob.id, bob.incarnation, Eviction::Marked, "it is live")
         .await?;
     members_grew(&fleet, "an eviction", &mut known).await?;
     let silent = fleet.join("cid", SHORT).await?;
@@ -146,19 +146,31 @@ pub(super) async fn news_comes_when_there_is_news(lab: &Members) -> Verdict {
     let known = fleet.versions().await?;
     for wants_reports in [false, true] {
         let told = news(&fleet, &life, known, wants_reports).await?;
-        require_eq("news for who knows the newest", &told, &None)?;
+        require_eq(
+            "a snapshot for a caller that knows the newest versions",
+            &told,
+            &None,
+        )?;
         let told = news(&fleet, &life, Versions::default(), wants_reports).await?;
-        require_eq("news for who knows nothing", &told, &Some(known))?;
+        require_eq(
+            "a snapshot for a caller that knows no versions",
+            &told,
+            &Some(known),
+        )?;
     }
     let mut beat = fleet.next_beat(&other);
     beat.report = report(7, &[1]);
     fleet.send(&beat).await?;
     let newer = fleet.versions().await?;
     let told = news(&fleet, &life, known, false).await?;
-    require_eq("a new report as news for who wants none", &told, &None)?;
+    require_eq(
+        "a snapshot after a new report, for a caller that wants no reports",
+        &told,
+        &None,
+    )?;
     let told = news(&fleet, &life, known, true).await?;
     require_eq(
-        "a new report as news for who wants them",
+        "a snapshot after a new report, for a caller that wants reports",
         &told,
         &Some(newer),
     )?;
@@ -166,7 +178,7 @@ pub(super) async fn news_comes_when_there_is_news(lab: &Members) -> Verdict {
     let newest = fleet.versions().await?;
     for wants_reports in [false, true] {
         let told = news(&fleet, &life, newer, wants_reports).await?;
-        require_eq("a leave as news", &told, &Some(newest))?;
+        require_eq("a snapshot after a leave", &told, &Some(newest))?;
     }
     Ok(())
 }

@@ -66,7 +66,7 @@ async fn every_subscriber_gets_every_frame_in_order_its_own_too() {
 
 /// B3, clause 5: frames of other topics do not arrive, even if they were sent in the same batch.
 #[tokio::test(start_paused = true)]
-async fn a_batch_of_many_topics_is_told_apart() {
+async fn a_batch_of_many_topics_is_split_by_topic() {
     let store = MemoryStore::new();
     let a = bus(&store, "a");
     let mut news = feed(&a).await;
@@ -106,7 +106,7 @@ async fn a_cut_yields_disconnected_and_its_mending_connected() {
 
 /// BOUNDED: a link that breaks repeatedly while nobody reads does not fill the queue.
 #[tokio::test(start_paused = true)]
-async fn a_flapping_link_is_told_in_two_words() {
+async fn a_flapping_link_is_reported_in_two_events() {
     let store = MemoryStore::new();
     let b = bus(&store, "b");
     let mut feed = feed(&b).await;
@@ -150,7 +150,7 @@ async fn a_partition_stops_frames_between_its_sides_alone() {
 /// Clause 7, B11, U8: the newest frames are dropped and counted, and other subscribers lose
 /// nothing.
 #[tokio::test(start_paused = true)]
-async fn a_slow_feed_is_told_how_many_it_missed_and_hurts_nobody() {
+async fn a_slow_feed_learns_how_many_it_missed_and_affects_no_other() {
     let store = MemoryStore::builder().feed_limit(5, 1 << 20).build();
     let (a, b) = (bus(&store, "a"), bus(&store, "b"));
     let (mut slow, mut quick) = (feed(&b).await, feed(&a).await);
@@ -169,7 +169,7 @@ async fn a_slow_feed_is_told_how_many_it_missed_and_hurts_nobody() {
 /// The gap is reported where the messages are missing, even if there is room again before it is
 /// read.
 #[tokio::test(start_paused = true)]
-async fn a_gap_is_told_before_what_follows_it() {
+async fn a_gap_is_reported_before_the_later_frames() {
     let store = MemoryStore::builder().feed_limit(2, 1 << 20).build();
     let a = bus(&store, "a");
     let mut feed = feed(&a).await;
@@ -292,7 +292,7 @@ async fn frames_are_lost_doubled_and_reordered_on_request_and_by_the_seed() {
 
 /// Clauses 8 and 9, B5, B10, B13.
 #[tokio::test(start_paused = true)]
-async fn what_the_bus_does_not_take_is_rejected_and_hurts_nothing() {
+async fn an_invalid_frame_is_rejected_and_affects_nothing() {
     let store = MemoryStore::builder().payload_limit(3).build();
     let a = bus(&store, "a");
     assert_eq!(a.capabilities().payload_limit, Some(3));

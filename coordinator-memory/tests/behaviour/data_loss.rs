@@ -165,7 +165,7 @@ async fn after_a_fail_over_every_member_gets_an_update() {
 /// The same for a store that came back empty. Only the wall clock sets its versions apart, and here
 /// it stands still.
 #[tokio::test(start_paused = true)]
-async fn a_store_that_came_back_empty_tells_no_version_twice() {
+async fn a_store_that_came_back_empty_repeats_no_version() {
     let store = MemoryStore::new();
     let a = store.connect("a");
     for name in ["a", "b", "c", "d", "e"] {

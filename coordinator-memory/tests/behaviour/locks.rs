@@ -131,7 +131,7 @@ async fn a_hand_over_to_nobody_ends_after_a_second() {
 
 /// E17: observers are notified of each change, including an expiry.
 #[tokio::test(start_paused = true)]
-async fn observers_hear_of_grants_releases_and_expiries() {
+async fn observers_see_grants_releases_and_expiries() {
     let store = MemoryStore::new();
     let (a, b) = (store.connect("a"), store.connect("b"));
     let watch = |key: &'static str| {

@@ -40,7 +40,7 @@ fn note(observed: &Observed<'_>) -> String {
 /// The observer sees the events in order, each with the state at that moment. It also sees
 /// heartbeats, which the history leaves out.
 #[tokio::test(start_paused = true)]
-async fn an_observer_is_told_of_each_act_at_its_moment() {
+async fn an_observer_sees_each_operation_at_its_moment() {
     let notes = Notes::default();
     let told = notes.clone();
     let store = MemoryStore::builder()

@@ -142,7 +142,7 @@ async fn a_crashed_process_can_ask_nothing_and_the_next_start_of_its_name_can() 
 
 /// A crash ends a pause: the next process under the same name runs.
 #[tokio::test(start_paused = true)]
-async fn what_connects_after_the_crash_of_a_paused_process_is_not_paused() {
+async fn a_connection_made_after_the_crash_of_a_paused_process_is_not_paused() {
     let store = MemoryStore::new();
     let before = tick(&store.connect("a"));
     store.link("a").pause();

@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_told_what_to_reach_in_one_line() {
+    fn a_node_gets_its_setup_in_one_line() {
         let setup = Setup {
             began: Duration::new(5, 7),
             ground: "demo".into(),

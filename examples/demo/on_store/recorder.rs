@@ -247,7 +247,7 @@ impl Recorder {
                 if let Some(id) = source.tenures.get(&tenure) {
                     self.record_tenure(at, name, *id, &what);
                 } else {
-                    let text = format!("{name} told of tenure {tenure}, which has not begun");
+                    let text = format!("{name} reported ownership {tenure}, which has not begun");
                     self.world.violated(text);
                 }
             }
@@ -326,7 +326,7 @@ mod tests {
     };
 
     #[test]
-    fn what_happened_first_is_taken_in_first_whoever_is_heard_first() {
+    fn reports_are_applied_by_their_time_not_by_their_arrival() {
         let (world, recorder, a, b) = two();
         say(&recorder, a, &[(1, begins(1, 100))]);
         say(
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn who_begins_while_another_trusts_overlaps() {
+    fn an_owner_that_begins_while_another_trusts_overlaps() {
         let (world, recorder, a, b) = two();
         say(&recorder, a, &[(1, begins(1, 100)), (50, What::Tick)]);
         say(&recorder, b, &[(30, begins(2, 200)), (50, What::Tick)]);

@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_told_is_understood() {
+    fn every_report_parses_back() {
         let tenure = 7;
         let until = Duration::new(3, 5);
         for what in [

@@ -113,7 +113,7 @@ fn at_200_by_50_each_shard_also_has_a_bar_with_its_owner() {
 }
 
 #[test]
-fn at_40_by_10_the_facts_are_still_told() {
+fn at_40_by_10_the_facts_are_still_shown() {
     let lines = lines(40, 10, &state());
     assert!(lines[0].starts_with("2:07 50 % of 9,208"), "{lines:#?}");
     assert!(

@@ -1,5 +1,5 @@
 //! `cargo xtask api`: compares the public items of the crates with those that were released.
-#![allow(clippy::print_stdout, reason = "a command line speaks to its user")]
+#![allow(clippy::print_stdout, reason = "a command prints to its user")]
 
 mod diff;
 

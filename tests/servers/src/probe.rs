@@ -44,13 +44,13 @@ mod tests {
     }
 
     #[test]
-    fn the_length_that_is_said_is_that_of_what_is_said() {
+    fn the_stated_length_is_that_of_the_message() {
         let said = u32::from_be_bytes(HELLO[..4].try_into().unwrap());
         assert_eq!(usize::try_from(said).unwrap(), HELLO.len());
     }
 
     #[test]
-    fn who_asks_for_a_password_takes_clients_and_who_complains_does_not() {
+    fn a_server_that_asks_for_a_password_is_ready_and_one_that_fails_is_not() {
         assert!(accepts(server_that_says(b"R\0\0\0\x08\0\0\0\x03")));
         assert!(!accepts(server_that_says(b"E\0\0\0\x08SFATAL")));
         assert!(!accepts(server_that_says(b"")));

@@ -30,10 +30,10 @@ pub(crate) fn run(command: &mut Command) -> Result<String, Error> {
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
     }
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     Err(Error::failed(
         format!("run `{program}` ({})", output.status),
-        said,
+        said: stderr,
     ))
 }
 
@@ -146,7 +146,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn a_failure_tells_what_the_program_has_said() {
+    fn a_failure_includes_the_programs_output() {
         let mut command = Command::new("sh");
         let failed = run(command.args(["-c", "echo no such thing >&2; exit 3"])).unwrap_err();
         assert!(failed.to_string().contains("no such thing"), "{failed}");

@@ -3,7 +3,7 @@
 #![allow(
     clippy::print_stdout,
     clippy::print_stderr,
-    reason = "a command line speaks to its user"
+    reason = "a command prints to its user"
 )]
 
 use std::process::ExitCode;

@@ -2,7 +2,7 @@
 #![allow(
     clippy::print_stdout,
     clippy::print_stderr,
-    reason = "a command line speaks to its user"
+    reason = "a command prints to its user"
 )]
 
 use std::io::{self, IsTerminal, Write};
@@ -99,10 +99,14 @@ fn main() -> ExitCode {
 /// Parses two durations in seconds, the shorter first.
 fn seconds(text: &str) -> std::result::Result<(Duration, Duration), String> {
     let span = |text: &str| {
-        let seconds: f64 = text.parse().map_err(|_| format!("`{text}` is no number"))?;
+        let seconds: f64 = text
+            .parse()
+            .map_err(|_| format!("`{text}` is not a number"))?;
         Duration::try_from_secs_f64(seconds).map_err(|error| error.to_string())
     };
-    let (least, most) = text.split_once(',').ok_or("two numbers, with a comma")?;
+    let (least, most) = text
+        .split_once(',')
+        .ok_or("expected two numbers, separated by a comma")?;
     let (least, most) = (span(least)?, span(most)?);
     if least > most {
         return Err("the shorter span comes first".to_owned());

@@ -173,7 +173,7 @@ pub struct State {
 
 /// A step of the model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs, reason = "what the fields are is plain from their names")]
+#[allow(missing_docs, reason = "the names of the fields explain them")]
 pub enum Action {
     /// A unit of time passes.
     Time,

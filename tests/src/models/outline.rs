@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_long_ago_is_all_the_same() {
+    fn moments_long_ago_are_equivalent() {
         let long_ago = look(100, &machine(1_500, 98, 1));
         assert_eq!(long_ago, look(100, &machine(1, 98, 1)));
         assert_ne!(long_ago, look(100, &machine(98_000, 98, 1)));

@@ -149,7 +149,7 @@ impl State {
                     return Err("STEADY: a holder cannot renew, and nothing is wrong".to_owned());
                 }
                 Phase::Waiting(left) if left > TURN && self.store.is_free_for(model, number) => {
-                    return Err("IDLE: a waiter is not told of a free lease".to_owned());
+                    return Err("IDLE: a waiter is not notified of a free lease".to_owned());
                 }
                 _ => {}
             }

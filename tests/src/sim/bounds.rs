@@ -140,10 +140,13 @@ impl Terms {
     fn present(&self) -> Bound {
         Bound::new()
             .and("quarantine", self.max_ttl)
-            .and("a request under way", self.request + self.delay * 2)
+            .and("a request in flight", self.request + self.delay * 2)
             .and("a start that fails", self.ttl)
             .and("supervisor", SUPERVISOR)
-            .and("the name's last life", self.ttl + self.set_back)
+            .and(
+                "the previous incarnation of the name",
+                self.ttl + self.set_back,
+            )
     }
 
     /// From the end of all faults to a leader.
@@ -153,7 +156,7 @@ impl Terms {
             .and("abstention (V4)", window)
             .and("promises (V1)", window)
             .and("time-outs, split votes (V6)", window * 2 * SPLIT_VOTES)
-            .and("late messages of the bad times", window + self.delay)
+            .and("messages delayed during the faults", window + self.delay)
             .and(
                 "members seen again (G6)",
                 if window.is_zero() { window } else { self.ttl },
@@ -162,13 +165,13 @@ impl Terms {
             .and("work that outlives its term", self.drain)
             .and("cool-down", COOL_DOWN)
             .and("a hint that was lost", SLOW_POLL)
-            .and("a turn that lapses", self.ttl)
+            .and("an unused reservation", self.ttl)
     }
 
     /// From the end of all faults until every shard is at work (ALL-OWNED).
     pub fn owned_within(&self) -> Bound {
         self.led_within()
-            .and("mercy after an outage (G4)", self.ttl)
+            .and("grace after an outage (G4)", self.ttl)
             .and("a record that is missing (G7)", self.max_ttl)
             .and("a planner that cannot plan (S9)", self.ttl * 3)
             .and("drain", self.drain)
@@ -182,7 +185,7 @@ impl Terms {
     /// From the end of all faults until no member has more than its share (S7, S8).
     pub fn balanced_within(&self) -> Bound {
         self.owned_within()
-            .and("penalty of who flaps (S7)", LONGEST_PENALTY)
+            .and("flap penalty (S7)", LONGEST_PENALTY)
             .and("drain", self.drain)
             .and("eviction (S4)", self.ttl * 2)
             .and("heartbeats", self.ttl)
@@ -192,7 +195,7 @@ impl Terms {
     pub fn drained_within(&self) -> Bound {
         Bound::new()
             .and("drain", self.drain)
-            .and("a look at the clock", self.ttl / 10)
+            .and("the clock check interval", self.ttl / 10)
     }
 
     /// From the request to shut down until it has returned, in a process that runs.
@@ -204,7 +207,7 @@ impl Terms {
             .and("leave", self.ttl)
             .and("bus", FLUSH)
             .and("last replies", LAST_REPLIES)
-            .and("a request under way", self.request)
+            .and("a request in flight", self.request)
     }
 
     /// From the last sign of progress until the term of a stuck leader ends (W3).
@@ -217,7 +220,7 @@ impl Terms {
     pub fn let_go_within(&self) -> Bound {
         Bound::new()
             .and("ttl", self.ttl)
-            .and("a request under way", self.request + self.delay * 2)
+            .and("a request in flight", self.request + self.delay * 2)
     }
 
     /// From a grant that is never trusted until its last renewal (T3). A renewal counts only within
@@ -227,7 +230,7 @@ impl Terms {
             .and("until the first renewal", self.ttl)
             .and("renewals without an answer", self.ttl)
             .and("until the last renewal", self.ttl)
-            .and("a request under way", self.request + self.delay * 2)
+            .and("a request in flight", self.request + self.delay * 2)
     }
 
     /// From the last message until its loss must have been reported.
@@ -235,7 +238,7 @@ impl Terms {
         Bound::new()
             .and("sending", PATIENCE)
             .and("beacon (U3)", BEACON)
-            .and("a beacon that waits", PATIENCE)
+            .and("a delayed beacon", PATIENCE)
             .and("delay", self.delay * 2)
     }
 }

@@ -482,7 +482,7 @@ fn half(seats: &[usize], degree: f64) -> Vec<usize> {
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
     clippy::cast_precision_loss,
-    reason = "a degree is at least 0 and below 1, and there are few places"
+    reason = "a degree is at least 0 and below 1, and the count is small"
 )]
 fn place(places: usize, degree: f64) -> usize {
     (places as f64 * degree) as usize

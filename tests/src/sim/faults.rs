@@ -161,7 +161,7 @@ impl Class {
             Self::MassJoin => "mass join",
             Self::MassLeave => "mass leave",
             Self::RollingRestart => "rolling restart",
-            Self::WedgedWork => "wedged work",
+            Self::WedgedWork => "stuck work",
             Self::SlowDrain => "slow drain",
             Self::FailingWork => "failing work",
             Self::Transfer => "transfer",

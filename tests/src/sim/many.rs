@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_runs_that_differ_are_told_apart() {
+    fn two_runs_that_differ_are_distinguished() {
         let history = |lines: &[&str]| History {
             lines: lines.iter().map(ToString::to_string).collect(),
             digest: Some(1),

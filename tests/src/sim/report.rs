@@ -41,7 +41,7 @@ impl fmt::Display for Summary<'_> {
         writeln!(f, "processes started: {}", figures.starts)?;
         writeln!(f, "events handled exactly once: {}", figures.handled)?;
         let (received, gaps) = (figures.received, figures.gaps);
-        writeln!(f, "messages received: {received}, gaps told: {gaps}")?;
+        writeln!(f, "messages received: {received}, gaps reported: {gaps}")?;
         write_longest(f, "leaderless", figures.leaderless)?;
         write_longest(f, "unowned", figures.unowned)?;
         let settled = figures.settled_within;

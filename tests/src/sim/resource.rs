@@ -24,7 +24,7 @@ pub struct Refused;
 
 impl std::fmt::Display for Refused {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("a higher token was there before")
+        f.write_str("the resource has seen a higher token")
     }
 }
 

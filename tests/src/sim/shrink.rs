@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_is_what_it_takes() {
+    fn only_the_necessary_faults_remain() {
         let needed = [3, 17, 21];
         let mut shrinker = Shrinker {
             began: Instant::now(),

@@ -128,7 +128,7 @@ impl Witness {
     /// Records an event and checks the invariants.
     #[expect(
         clippy::needless_pass_by_value,
-        reason = "whoever tells of something has no more use for it"
+        reason = "the caller has no further use for the event"
     )]
     pub fn see(&self, seen: Seen) {
         self.lock().see(&seen);

@@ -106,7 +106,7 @@ impl Messages {
         if !lost.is_empty() {
             let shown: Vec<_> = lost.iter().take(10).collect();
             found.push(format!(
-                "{} messages are missing and no gap was told: {shown:?}…",
+                "{} messages are missing and no gap was reported: {shown:?}…",
                 lost.len()
             ));
         }
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_missing_without_a_word_is_found() {
+    fn a_message_missing_without_a_gap_is_found() {
         let mut messages = Messages::default();
         (1..9).for_each(|number| messages.accepted(number));
         (1..=2).for_each(|number| messages.received(number));
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_refused_may_be_missing_and_what_was_accepted_must_be_there() {
+    fn refused_messages_may_be_missing_and_accepted_ones_must_arrive() {
         let mut messages = Messages::default();
         messages.accepted(1);
         messages.failed(2);

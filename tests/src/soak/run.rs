@@ -224,7 +224,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
             (Some("gap"), ..) => {
                 topic(self, &Messages::gap);
                 if words.get(1) == Some(&DURABLE) && !self.server.may_tell(&event.text) {
-                    self.violated(&format!("a durable subscriber was told: {}", event.text));
+                    self.violated(&format!("a durable subscriber got a gap: {}", event.text));
                 }
             }
             // A node that is leaving aborts its pending calls.

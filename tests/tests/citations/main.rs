@@ -117,7 +117,7 @@ fn every_simulated_scenario_is_shown_by_a_test_of_its_name_or_named_with_the_rea
         };
         !citations.iter().any(named)
     });
-    let complain = |scenario: &&Defined| format!("{}: no test bears its name", scenario.id);
+    let complain = |scenario: &&Defined| format!("{}: no test is named after it", scenario.id);
     no_complaints(&nameless.map(complain).collect::<Vec<_>>())
 }
 
@@ -168,7 +168,7 @@ fn complete(wanted: &[&Defined], below: &[&str], exceptions: &[(&str, &str)]) ->
 }
 
 #[test]
-fn the_table_of_rules_tells_the_truth() -> Checked {
+fn the_table_of_rules_is_current() -> Checked {
     let (path, text) = document("protocols.md")?;
     let citations = scan::citations(&root())?;
     let rows = index::rules(&text);
@@ -176,7 +176,7 @@ fn the_table_of_rules_tells_the_truth() -> Checked {
 }
 
 #[test]
-fn the_table_of_scenarios_tells_the_truth() -> Checked {
+fn the_table_of_scenarios_is_current() -> Checked {
     let (path, text) = document("scenarios.md")?;
     let citations = scan::citations(&root())?;
     let rows = index::scenarios(&text);

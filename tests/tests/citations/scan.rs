@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_the_name_of_a_test_module_elsewhere_is_code() {
+    fn text_after_the_name_of_an_external_test_module_is_code() {
         let text = "#[cfg(test)]\nmod tests;\n\n/// T1.\nfn window() {}\n";
         assert_eq!(found("a.rs", text), [("T1".into(), Place::Code)]);
     }

@@ -74,7 +74,7 @@ async fn b8_a_durable_subscriber_that_is_cut_off_loses_nothing() -> Tested {
 
 /// B8: the same with best-effort delivery: each loss is reported with its exact size.
 #[tokio::test]
-async fn b8_a_best_effort_subscriber_that_is_cut_off_is_told_how_many_it_lost() -> Tested {
+async fn b8_a_best_effort_subscriber_that_is_cut_off_learns_how_many_it_lost() -> Tested {
     for place in Place::each() {
         let proxy = Proxy::before(place.server()).await?;
         let [mut publisher, mut subscriber] = pair(&place, &proxy, &["subscribe t"]).await?;
@@ -96,7 +96,7 @@ async fn b8_a_best_effort_subscriber_that_is_cut_off_is_told_how_many_it_lost() 
         let told = gaps(&mut subscriber, "t").await;
         let missing: u64 = told.values().map(|(_, sum)| sum).sum();
         println!(
-            "B8 best effort, {place}: {} of {}, told {told:?}",
+            "B8 best effort, {place}: {} of {}, gaps {told:?}",
             numbers.len(),
             COUNT + 1
         );

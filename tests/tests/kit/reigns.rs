@@ -132,7 +132,7 @@ pub(crate) fn one_at_a_time(reigns: &[Reign], at_least: usize) {
 }
 
 #[test]
-fn reigns_are_read_from_what_was_said() {
+fn holds_are_read_from_the_output() {
     let second = Duration::from_secs(1);
     let read = |member: &str, lines: &[(u32, &str)]| {
         let mut reigns = Vec::new();

@@ -236,7 +236,7 @@ async fn a_member_whose_sessions_have_all_ended_is_dead_before_it_expires() {
     let known = b.members.snapshot(&group()).await.expect("an answer");
     a.die(&b);
     let told = tokio::time::timeout(SOON, b.members.changed(&group(), known.versions)).await;
-    told.expect("the group is told").expect("no error");
+    told.expect("the group is notified").expect("no error");
     assert!(b.sees_dead_soon(&a).await);
     assert_eq!(a.heartbeat().await, HeartbeatOutcome::Expired);
     // The watcher moves on to the next process in the ring.

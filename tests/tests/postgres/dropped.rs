@@ -48,7 +48,7 @@ async fn granted(locks: &Arc<dyn LockBackend>, claim: &Claim) -> FencingToken {
 async fn quarantine(locks: &Arc<dyn LockBackend>, claim: &Claim) -> Duration {
     match locks.acquire(claim).await {
         Err(LockError::Quarantined { ends_within, .. }) => ends_within,
-        other => panic!("who held it may trust still, and yet: {other:?}"),
+        other => panic!("the previous holder may still trust it, and yet: {other:?}"),
     }
 }
 

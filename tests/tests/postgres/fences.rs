@@ -301,7 +301,7 @@ async fn short_writers_do_not_starve_a_take_over() {
 
 /// A store does not fence leases that are not its own.
 #[tokio::test]
-async fn leases_of_other_stores_lost_ones_and_unknown_ones_are_told_apart() {
+async fn leases_of_other_stores_lost_ones_and_unknown_ones_are_distinguished() {
     let Some(place) = Place::new().await else {
         return;
     };

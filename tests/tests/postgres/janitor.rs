@@ -270,7 +270,7 @@ async fn tables_return_to_their_size() {
 
 /// K3, G7, U14: live rows, numbers that are still needed, and user data are kept.
 #[tokio::test]
-async fn what_lives_or_is_needed_stays() {
+async fn live_and_needed_rows_stay() {
     let Some(place) = Place::new().await else {
         return;
     };

@@ -80,7 +80,7 @@ async fn a_notification_that_brings_nothing_new_is_no_hint() {
     }
     assert!(changed.as_mut().now_or_never().is_none());
     join(&members, "two").await;
-    changed.await.expect("told of the change");
+    changed.await.expect("notified of the change");
 }
 
 /// Clause 11 of members, S10. The test fills the group to its maximum size directly in the tables.
@@ -113,7 +113,7 @@ async fn a_full_group_takes_nobody_more() {
 
 /// G8: every answer lists the members that are due, so none may stay due for long.
 #[tokio::test]
-async fn who_has_been_due_for_a_minute_is_a_tombstone() {
+async fn a_member_due_for_a_minute_is_a_tombstone() {
     let Some(schema) = fresh_schema() else { return };
     let (_backend, members, client) = backend(&schema).await;
     let killed = join(&members, "killed").await;
@@ -290,7 +290,7 @@ async fn a_tombstone_stays_while_a_document_names_it() {
 
 /// Clause 12: another process is notified of a change promptly.
 #[tokio::test]
-async fn a_join_and_a_swap_are_heard_elsewhere() {
+async fn a_join_and_a_swap_notify_other_processes() {
     let Some(schema) = fresh_schema() else { return };
     let (here, members, _) = backend(&schema).await;
     let (there, others, _) = backend(&schema).await;

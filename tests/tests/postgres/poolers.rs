@@ -146,7 +146,7 @@ async fn a_writer_that_holds_a_start_up_is_named_and_evicted_where_that_is_asked
 
 /// R3: a release wakes a waiter in another process.
 #[tokio::test]
-async fn a_release_wakes_who_waits() {
+async fn a_release_wakes_a_waiter() {
     let Some(schema) = fresh_schema() else { return };
     let (here, there) = (
         locks(&schema, schema.url()).await,

@@ -179,7 +179,7 @@ async fn a_dropped_wait_leaves_the_queue() {
 /// P20: a claim for a lease that another process holds takes no locks, so many such claims cannot delay the holder's
 /// release.
 #[tokio::test]
-async fn who_asks_for_a_held_lease_does_not_hold_its_release_up() {
+async fn a_claim_for_a_held_lease_does_not_delay_its_release() {
     let Some(schema) = fresh_schema() else { return };
     let a = Process::start(&schema, "a", Takeover::Evidence).await;
     let claim = a.claim("k", 1, TTL);
@@ -435,7 +435,7 @@ async fn a_writer_that_holds_a_start_up_is_evicted_where_that_is_asked_for() {
     let later = timeout(AT_LAST, asks).await;
     assert!(later.expect("the writer is ended") > token);
     let queued = queued.await.expect("its task");
-    queued.expect("who only waits is not ended");
+    queued.expect("a session that only waits is not terminated");
     let named = format!("writers=[{pid}]");
     let said = warnings.until(&[&named, "key=k "], SOON).await;
     assert!(said.contains("evicted=true"), "{said}");

@@ -79,7 +79,7 @@ async fn scram_works_without_tls_and_with_channel_binding() -> Tested {
 }
 
 #[tokio::test]
-async fn whoever_is_trusted_is_reached_and_nobody_else() -> Tested {
+async fn only_trusted_servers_are_reached() -> Tested {
     let (authority, other) = (Authority::new("ours")?, Authority::new("other")?);
     let Some(server) = server(authority.certify("server", &["localhost"])?).await? else {
         return Ok(());

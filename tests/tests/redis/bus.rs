@@ -72,7 +72,7 @@ async fn next_frame(feed: &mut Box<dyn Feed>) -> (u64, Cursor) {
 
 /// U14: a cursor whose successors were trimmed away is told exactly how many are missing.
 #[tokio::test]
-async fn what_was_trimmed_is_counted() {
+async fn trimmed_messages_are_counted() {
     for client in CLIENTS {
         let Some(space) = fresh_space() else { return };
         let bus = durable_of(client, &space, 100).await;
@@ -107,7 +107,7 @@ async fn what_was_trimmed_is_counted() {
 
 /// U15: a lost log is reported as replaced, both to live subscribers and to those that resume from a cursor.
 #[tokio::test]
-async fn a_log_that_was_lost_is_told() {
+async fn a_lost_log_is_reported() {
     for client in CLIENTS {
         let Some(space) = fresh_space() else { return };
         let bus = durable_of(client, &space, 1_000).await;
@@ -135,7 +135,7 @@ async fn a_log_that_was_lost_is_told() {
 
 /// U2: a message that is stored twice because the publisher got no answer is delivered once, both live and in a replay.
 #[tokio::test]
-async fn what_is_stored_twice_is_delivered_once() {
+async fn a_message_stored_twice_is_delivered_once() {
     for client in CLIENTS {
         let Some(space) = fresh_space() else { return };
         let bus = durable_of(client, &space, 1_000).await;
@@ -187,7 +187,7 @@ async fn a_silent_log_goes_when_its_last_message_is_too_old() {
 
 /// U14: a process whose retention differs from the others' warns when it publishes its first message.
 #[tokio::test]
-async fn another_retention_is_told_with_the_first_message() {
+async fn another_retention_is_reported_with_the_first_message() {
     let mut warnings = Warnings::listen();
     for (client, moment) in CLIENTS.into_iter().zip([7, 8]) {
         let Some(space) = fresh_space() else { return };
@@ -205,7 +205,7 @@ async fn another_retention_is_told_with_the_first_message() {
 
 /// The same for a different entry limit, also alongside older programs, which do not store their limit.
 #[tokio::test]
-async fn another_number_of_entries_is_told_with_the_first_message() {
+async fn another_number_of_entries_is_reported_with_the_first_message() {
     let mut warnings = Warnings::listen();
     for (client, moment) in CLIENTS.into_iter().zip([7, 8]) {
         let Some(space) = fresh_space() else { return };
@@ -275,7 +275,7 @@ async fn messages_stay_in_their_database() -> anyhow::Result<()> {
 /// U20: processes with different publishing modes receive each other's messages, including those too large to be sent
 /// inline.
 #[tokio::test]
-async fn best_effort_and_durable_processes_hear_each_other() -> anyhow::Result<()> {
+async fn best_effort_and_durable_processes_receive_each_others_messages() -> anyhow::Result<()> {
     for client in CLIENTS {
         let Some(space) = fresh_space() else {
             return Ok(());
@@ -315,7 +315,7 @@ async fn best_effort_and_durable_processes_hear_each_other() -> anyhow::Result<(
 
 /// U22: a plain pub/sub channel, on which any program can publish.
 #[tokio::test]
-async fn a_channel_of_the_server_is_heard_and_spoken_on() {
+async fn a_channel_of_the_server_can_be_listened_and_published_to() {
     for client in CLIENTS {
         for durable in [false, true] {
             let Some(space) = fresh_space() else { return };

@@ -87,7 +87,7 @@ async fn until_in_line(space: &Space, owner: &str, wanted: bool) {
 
 /// D2: a release wakes only the first waiter, which is in another process. A dead waiter is skipped.
 #[tokio::test]
-async fn a_release_wakes_the_first_who_still_waits() {
+async fn a_release_wakes_the_first_remaining_waiter() {
     for client in CLIENTS {
         let Some(space) = fresh_space() else { return };
         let (here, there) = (locks(client, &space).await, locks(client, &space).await);
@@ -178,7 +178,7 @@ async fn a_dropped_wait_is_in_nobody_s_way() {
 
 /// P10: a hand-over bypasses the other waiters.
 #[tokio::test]
-async fn a_hand_over_goes_to_whom_it_names() {
+async fn a_hand_over_goes_to_the_named_member() {
     for client in CLIENTS {
         let Some(space) = fresh_space() else { return };
         let (here, there) = (locks(client, &space).await, locks(client, &space).await);

@@ -66,7 +66,7 @@ async fn dead_members_fill_no_group() {
 /// G8: every answer lists the members that are due, so none may stay due for long. Tombstones that a document names do
 /// not keep others from being deleted.
 #[tokio::test]
-async fn who_has_been_due_for_a_minute_is_a_tombstone_and_old_ones_go() {
+async fn a_member_due_for_a_minute_is_a_tombstone_and_old_ones_go() {
     let Some(space) = fresh_space() else { return };
     let members = members(&space, space.url(), by_redis).await;
     let killed = join(&members, "killed").await.expect("it is empty");

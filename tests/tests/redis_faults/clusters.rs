@@ -116,12 +116,12 @@ async fn b8_a_topic_of_a_cluster_loses_nothing_untold_in_a_fail_over() -> Tested
         let lost = accepted.difference(&numbers).count();
         let told = gaps(&mut members[1], "t").await;
         println!(
-            "B8 in a cluster, {client}: {} accepted, {lost} lost, told {told:?}",
+            "B8 in a cluster, {client}: {} accepted, {lost} lost, gaps {told:?}",
             accepted.len()
         );
         assert!(
             !told.is_empty(),
-            "the log's memory is another's, and that is told"
+            "the log belongs to another memory identity, which is reported"
         );
         assert!(accepted.len() > 500, "too few were published to tell");
     }
@@ -131,7 +131,7 @@ async fn b8_a_topic_of_a_cluster_loses_nothing_untold_in_a_fail_over() -> Tested
 /// B8, U18: the primary of a best-effort topic fails while messages are published. The subscriber switches to the
 /// replica, still with sharded channels, and is told what it missed.
 #[tokio::test]
-async fn b8_a_live_topic_of_a_cluster_is_heard_from_the_next_primary() -> Tested {
+async fn b8_a_live_topic_of_a_cluster_arrives_from_the_next_primary() -> Tested {
     const COUNT: u64 = 3_000;
     let channel = "{ours:g/topic/t}:bus:";
     for client in wanted_clients() {
@@ -182,7 +182,7 @@ async fn b8_a_live_topic_of_a_cluster_is_heard_from_the_next_primary() -> Tested
         let told = gaps(&mut members[1], "t").await;
         let missing: u64 = told.values().map(|(_, sum)| sum).sum();
         println!(
-            "B8 live in a cluster, {client}: {} of {}, told {told:?}; the last heard {:?} after the promotion",
+            "B8 live in a cluster, {client}: {} of {}, gaps {told:?}; the last received {:?} after the promotion",
             numbers.len(),
             last + 1,
             heard.at.saturating_sub(promoted)

@@ -175,7 +175,7 @@ async fn a_user_comes_over_tls_with_a_certificate_where_one_is_wanted() -> Teste
 
 /// A server is rejected unless the expected CA has signed its certificate for the expected name.
 #[tokio::test]
-async fn a_stranger_is_not_believed_and_what_to_do_is_told() -> Tested {
+async fn an_untrusted_server_is_rejected_with_advice() -> Tested {
     let authority = Authority::new("ours")?;
     // An unrelated CA, and one with the same name as ours.
     let (other, alike) = (Authority::new("other")?, Authority::new("ours")?);
@@ -205,7 +205,7 @@ async fn a_stranger_is_not_believed_and_what_to_do_is_told() -> Tested {
 
 /// TLS on a plain port, and plain text on a TLS port, both fail promptly with an explanation.
 #[tokio::test]
-async fn a_port_of_the_other_kind_is_told_and_nobody_hangs() -> Tested {
+async fn a_port_of_the_other_kind_is_reported_and_nothing_hangs() -> Tested {
     let authority = Authority::new("ours")?;
     let Some(server) = Server::start(&authority, &["localhost"], false).await? else {
         return Ok(());

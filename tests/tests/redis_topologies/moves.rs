@@ -54,7 +54,7 @@ async fn a_subscription_whose_slot_moves_meanwhile_is_refused_or_live() {
 /// The slot of a live subscription moves, and moves back before the client can have noticed. Each loss is reported, and
 /// messages arrive again.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slot_that_moves_under_a_subscription_is_told_and_heard_where_it_is() {
+async fn a_slot_that_moves_under_a_subscription_is_reported_and_followed() {
     let topic = Topic::new("t");
     for client in clients() {
         let started = Cluster::start(3, &[]).await.expect("a cluster");
@@ -77,12 +77,12 @@ async fn a_slot_that_moves_under_a_subscription_is_told_and_heard_where_it_is() 
                 let moved = Instant::now();
                 let losses = until_heard(publisher.as_ref(), &topic, &mut feed).await;
                 println!(
-                    "{client:?}, sharded {is_sharded}, {} moves: {losses} losses told, heard again after {:?}",
+                    "{client:?}, sharded {is_sharded}, {} moves: {losses} losses reported, received again after {:?}",
                     ways.len(),
                     moved.elapsed()
                 );
                 // Nodes forward plain messages to each other, so it does not matter where a client listens.
-                assert!(losses > 0 || !is_sharded, "{client:?}: no loss is told");
+                assert!(losses > 0 || !is_sharded, "{client:?}: no loss is reported");
             }
         }
     }

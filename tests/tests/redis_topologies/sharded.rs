@@ -195,7 +195,7 @@ async fn a_decision_alone_that_is_gone_is_put_back() {
 /// U18: after the right to a channel is revoked, new subscriptions to it are refused. It works again once the right is
 /// restored.
 #[tokio::test]
-async fn a_right_that_is_taken_away_in_a_cluster_is_told_to_who_comes_later() {
+async fn a_right_revoked_in_a_cluster_is_reported_to_later_clients() {
     let Some(cluster) = cluster().await else {
         return;
     };
@@ -229,7 +229,7 @@ async fn a_right_that_is_taken_away_in_a_cluster_is_told_to_who_comes_later() {
 /// U18: once all processes must have adopted a new decision, a loss is reported to those that adopted it, or started,
 /// before the others did.
 #[tokio::test]
-async fn what_was_lost_until_all_have_followed_is_told() {
+async fn losses_until_all_have_followed_are_reported() {
     let Some(cluster) = cluster().await else {
         return;
     };

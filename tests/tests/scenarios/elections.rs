@@ -35,7 +35,7 @@ fn successor_within(terms: &Terms) -> Bound {
     let bound = match terms.window {
         None => Bound::new()
             .and("the dead leader's lease", terms.ttl)
-            .and("a turn that lapses", terms.ttl)
+            .and("an unused reservation", terms.ttl)
             .and("a hint that was lost", Duration::from_secs(5)),
         Some(window) => Bound::new()
             .and("time-outs and split votes", window * 6)
@@ -200,7 +200,7 @@ fn e11_a_newcomer_never_deposes_a_healthy_leader() {
 
 /// E12: FENCED and ENDED-STAYS-ENDED check that a leader that resumes too late does nothing more.
 #[test]
-fn e12_who_wakes_neither_usurps_nor_acts_on() {
+fn e12_a_member_that_wakes_neither_takes_the_lead_nor_acts_on() {
     let scenario = Scenario::of(&ALL, &[Class::Pause]).seeds(3);
     let played = scenario.fitting(keeps_its_leader).play(|| {
         let mut undisturbed = Undisturbed::default();

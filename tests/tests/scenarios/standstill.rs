@@ -13,7 +13,7 @@ const TTL: Duration = Duration::from_millis(500);
 /// Without this warning, a shard whose work computes for longer than a ttl is lost and restarted for ever, and the log
 /// only says "expired".
 #[tokio::test]
-async fn work_that_blocks_the_runtime_is_told_what_to_do_in_real_time() {
+async fn work_that_blocks_the_runtime_gets_advice_in_real_time() {
     let mut warnings = Warnings::listen();
     let node = Node::builder("g").url("memory:").ttl(TTL).start();
     let node = node.await.expect("it starts");

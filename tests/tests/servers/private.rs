@@ -10,7 +10,7 @@ use crate::support::{LONG, Tested, connect, value};
 const COUNT: &str = "SELECT count(*) FROM t";
 
 #[tokio::test]
-async fn what_was_committed_survives_each_way_to_go_down() -> Tested {
+async fn commits_survive_each_way_to_go_down() -> Tested {
     let Some(server) = Postgres::start(&[("work_mem", "5MB")]).await? else {
         return Ok(());
     };

@@ -32,7 +32,7 @@ async fn events_come_in_order_with_their_own_moments() -> Tested {
 }
 
 #[tokio::test]
-async fn what_was_passed_over_can_still_be_read_and_what_does_not_come_is_told() -> Tested {
+async fn skipped_events_can_still_be_read_and_a_missing_one_is_reported() -> Tested {
     let mut program = Program::start(&mut shell("echo one; echo two; echo three"))?;
     assert_eq!(program.until("three", LONG).await?.text, "three");
     assert_eq!(program.until("one", LONG).await?.text, "one");

@@ -89,7 +89,7 @@ async fn one_way_is_held_and_the_other_is_not() -> Tested {
 }
 
 #[tokio::test]
-async fn who_is_held_does_not_learn_that_the_other_is_gone() -> Tested {
+async fn a_held_client_does_not_learn_that_its_peer_is_gone() -> Tested {
     let mut line = line().await?;
     line.proxy.set(Direction::ToClient, Mode::Hold);
     drop(line.server);
@@ -105,7 +105,7 @@ async fn who_is_held_does_not_learn_that_the_other_is_gone() -> Tested {
 }
 
 #[tokio::test]
-async fn what_is_lost_never_comes() -> Tested {
+async fn lost_bytes_never_arrive() -> Tested {
     let mut line = line().await?;
     line.proxy.set(Direction::ToServer, Mode::Lose);
     line.client.write_all(b"lost").await?;
@@ -175,7 +175,7 @@ async fn a_closed_connection_ends_in_order_and_a_reset_one_does_not() -> Tested 
 }
 
 #[tokio::test]
-async fn one_side_is_closed_and_the_other_hears_nothing() -> Tested {
+async fn one_side_is_closed_and_the_other_notices_nothing() -> Tested {
     let mut line = line().await?;
     line.proxy.close_server_side().await;
     assert_eq!(end(&mut line.server).await, Ok(0));
@@ -188,7 +188,7 @@ async fn one_side_is_closed_and_the_other_hears_nothing() -> Tested {
 }
 
 #[tokio::test]
-async fn who_is_refused_is_refused_at_once_and_others_stay() -> Tested {
+async fn new_clients_are_refused_at_once_and_others_stay() -> Tested {
     let mut line = line().await?;
     line.proxy.refuse().await?;
     let refused = TcpStream::connect(line.proxy.address()).await.unwrap_err();
@@ -202,7 +202,7 @@ async fn who_is_refused_is_refused_at_once_and_others_stay() -> Tested {
 }
 
 #[tokio::test]
-async fn who_comes_while_all_is_held_is_let_through_afterwards_or_cut_off() -> Tested {
+async fn a_client_that_comes_while_all_is_held_is_let_through_afterwards_or_cut_off() -> Tested {
     let line = line().await?;
     line.proxy.set(Direction::Both, Mode::Hold);
     let mut client = TcpStream::connect(line.proxy.address()).await?;

@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_follows_whom_is_read_from_what_a_node_says() {
+    fn the_topology_is_read_from_a_nodes_reply() {
         let nodes = "a1 127.0.0.1:30004@31004 slave b2 0 1426238317239 4 connected\n\
                      b2 127.0.0.1:30001@31001,host myself,master - 0 0 1 connected 0-5460\n\
                      c3 127.0.0.1:30002@31002 master - 0 1426238316232 2 connected 5461-10922\n";

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_off_or_no_answer_is_an_error() {
+    fn a_truncated_or_invalid_reply_is_an_error() {
         assert!(read(b"").is_err());
         assert!(read(b"$3\r\na").is_err());
         assert!(read(b"HTTP/1.1 200 OK\r\n").is_err());

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_says_who_comes_where() {
+    fn a_url_gives_the_user_and_the_address() {
         let whole = Place::read("redis://u:p@h:1/2?protocol=resp3").unwrap();
         let expected = Place {
             user: "u",

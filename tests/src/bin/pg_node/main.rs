@@ -26,10 +26,7 @@
 //! stopped acting. `paused NAME TOKEN` means that it may not act at that moment, because the store
 //! may consider it dead.
 
-#![allow(
-    clippy::print_stderr,
-    reason = "a command line tells its user how to call it"
-)]
+#![allow(clippy::print_stderr, reason = "a command prints its usage")]
 
 mod effects;
 mod leases;

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_after_its_work_or_its_life_has_ended_is_none() {
+    fn a_grant_after_its_work_or_its_incarnation_has_ended_is_none() {
         let mut stage = Stage::new(AckBeforeGrant);
         let hold = stage.owner(0, 5);
         stage.ok(Seen::Begins(hold));

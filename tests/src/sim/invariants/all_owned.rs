@@ -55,7 +55,7 @@ impl Idle {
             let since = *self.since.entry(what.clone()).or_insert(scene.now);
             let idle = scene.since(since);
             that(idle <= limit, || {
-                format!("nobody serves {what} for {idle:.1?}, allowed are {}", bound())
+                format!("nobody serves {what} for {idle:.1?}; the bound is {}", bound())
             })?;
         }
         Ok(())

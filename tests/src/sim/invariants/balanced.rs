@@ -22,7 +22,7 @@ impl Invariant for Balanced {
                 let bound = scene.terms.balanced_within();
                 let waited = scene.since(scene.phase_began);
                 that(waited <= bound.total(), || {
-                    format!("after {waited:.1?} still {why}; allowed are {bound}")
+                    format!("after {waited:.1?} still {why}; the bound is {bound}")
                 })
             }
             _ => Ok(()),

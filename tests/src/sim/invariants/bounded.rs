@@ -35,7 +35,7 @@ impl Invariant for Bounded {
         let over = scene.phase == Phase::Closing && scene.seats.iter().all(|seat| !seat.alive);
         let most = if over { 0 } else { most(&scene.terms) };
         that(*alive <= most, || {
-            format!("there are {alive} tasks, allowed are {most}")
+            format!("there are {alive} tasks; the bound is {most}")
         })
     }
 }

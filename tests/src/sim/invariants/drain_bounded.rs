@@ -25,7 +25,7 @@ impl Invariant for DrainBounded {
             let waited = scene.awake_since(hold.process, asked);
             that(waited <= bound.total(), || {
                 format!(
-                    "{} works on {} #{} {waited:.1?} after it was asked to finish; allowed are {bound}",
+                    "{} works on {} #{} {waited:.1?} after it was asked to drain; the bound is {bound}",
                     hold.process, hold.what, hold.token
                 )
             })?;

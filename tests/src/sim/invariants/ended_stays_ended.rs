@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_heartbeat_of_a_life_that_has_left_is_a_violation() {
+    fn a_heartbeat_of_an_incarnation_that_has_left_is_a_violation() {
         let mut stage = Stage::new(EndedStaysEnded::default());
         stage.ok(joined(0, 1));
         stage.ok(beat(0, 1));
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_heartbeat_that_revives_an_expired_life_is_a_violation() {
+    fn a_heartbeat_that_revives_an_expired_incarnation_is_a_violation() {
         let mut stage = Stage::new(EndedStaysEnded::default());
         stage.ok(joined(0, 1));
         stage.at(9).ok(beat(0, 1));

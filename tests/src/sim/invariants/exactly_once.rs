@@ -22,7 +22,7 @@ impl Invariant for ExactlyOnce {
         that(event == known, || {
             let hold = &scene.holds[*id];
             let (process, what) = (hold.process, &hold.what);
-            format!("{process} handles event {event} of {what}, and {known} were handled")
+            format!("{process} handles event {event} of {what}, but {known} were handled before")
         })
     }
 }

@@ -23,7 +23,7 @@ impl Fenced {
         *fence = highest.max(token);
         that(token >= highest, || {
             let (group, keyspace, shard) = place;
-            format!("{group} {keyspace}/{shard} takes a write of #{token} after #{highest}")
+            format!("{group} {keyspace}/{shard} accepts a write of #{token} after #{highest}")
         })
     }
 }

@@ -152,7 +152,7 @@ impl FlappingRests {
             return Ok(());
         };
         let keyspace = &swap.keyspace;
-        Err(format!("{id} has expired lately, and is given a shard of {keyspace}"))
+        Err(format!("{id} has expired recently, but is given a shard of {keyspace}"))
     }
 }
 

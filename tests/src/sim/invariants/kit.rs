@@ -48,7 +48,7 @@ impl Stage {
 
     #[expect(
         clippy::needless_pass_by_value,
-        reason = "whoever tells of something has no more use for it"
+        reason = "the caller has no further use for the event"
     )]
     pub(crate) fn see(&mut self, seen: Seen) -> Verdict {
         self.scene.take(&seen);

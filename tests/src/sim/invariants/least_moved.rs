@@ -41,7 +41,7 @@ impl Invariant for LeastMoved {
             .count();
         let needed = needed(&before, &after);
         that(moved <= needed, || {
-            format!("{moved} shards of {} moved, needed were {needed}", swap.keyspace)
+            format!("{moved} shards of {} moved, but only {needed} had to", swap.keyspace)
         })
     }
 }
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn all_of_who_leaves_may_move() {
+    fn all_shards_of_a_leaving_member_may_move() {
         let owners = [Some((0, 1)), Some((0, 1)), Some((0, 2)), Some((0, 2))];
         settled().ok(swapped(None, document(2, &owners), &[0]));
     }

@@ -59,7 +59,7 @@ impl Invariant for LostToSomebody {
                 let runs = own.filter(|lease| scene.wall() < lease.ends);
                 that(runs.is_none(), || {
                     let (process, token) = (hold.process, hold.token);
-                    format!("{process} has lost {key} #{token}, which nobody else has")
+                    format!("{process} has lost {key} #{token}, although nobody else holds it")
                 })
             }
             _ => Ok(()),

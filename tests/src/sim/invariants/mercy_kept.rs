@@ -56,7 +56,7 @@ impl MercyKept {
         for (id, incarnation) in &swap.ended {
             let expires = self.end(&swap.group, id, *incarnation);
             if expires.zip(outage).is_some_and(|(expires, outage)| expires > outage.wall) {
-                return Err(format!("{id} is counted as ended right after an outage"));
+                return Err(format!("{id} is counted as ended within the grace after an outage"));
             }
         }
         Ok(())
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_live_before_an_outage_and_is_counted_as_ended_after_it_is_a_violation() {
+    fn a_member_live_before_an_outage_and_counted_as_ended_after_it_is_a_violation() {
         let (mut stage, seen) = burial(1);
         stage.bad(seen);
         let (mut later, seen) = burial(11);
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_begun_another_life_is_no_violation() {
+    fn a_member_with_a_new_incarnation_is_no_violation() {
         let (mut stage, seen) = burial(1);
         stage.ok(joined(1, 2));
         stage.ok(seen);

@@ -56,7 +56,7 @@ impl Invariant for NoFalseGap {
                 let false_gap =
                     last.is_some_and(|(last, before)| *number == last + 1 && told > before);
                 that(!false_gap, || {
-                    format!("{at} is told of a gap before {number} of {origin}, where nothing is")
+                    format!("{at} gets a gap before message {number} of {origin}, but nothing is missing")
                 })
             }
             _ => Ok(()),

@@ -42,7 +42,7 @@ impl NoOrphanLease {
         };
         let idle = scene.since(since);
         that(idle <= bound.total(), || {
-            format!("{key} #{token} is renewed, and nobody has held it for {idle:.1?}; allowed are {bound}")
+            format!("{key} #{token} is renewed, but nobody has held it for {idle:.1?}; the bound is {bound}")
         })
     }
 }

@@ -93,7 +93,7 @@ impl NoSilentLoss {
         };
         that(lost.is_none() || subscriber.knows(origin, scene), || {
             let lost = lost.unwrap_or(0);
-            format!("{at} receives {number} of {origin}, lacks {lost}, and was told of no gap")
+            format!("{at} receives message {number} of {origin} with {lost} missing, and got no gap")
         })?;
         let now = Heard {
             last: number,
@@ -121,7 +121,7 @@ impl NoSilentLoss {
                 }
                 let lost = self.silently_lost(*origin, heard + 1, *last + 1);
                 that(lost.is_none() || subscriber.knows(*origin, scene), || {
-                    format!("{at} has {heard} of {origin}, who published {last}, and was told of no gap")
+                    format!("{at} has received {heard} of {origin}, which published {last}, and got no gap")
                 })?;
             }
         }
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_is_left_out_without_a_word_is_a_violation() {
+    fn a_message_left_out_without_a_gap_is_a_violation() {
         stage().bad(Seen::Receives(m(1), m(0), 3));
         let mut told = stage();
         told.ok(Seen::Misses(m(1), Some("m0".into())));
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tail_that_is_lost_without_a_word_is_a_violation() {
+    fn a_tail_lost_without_a_gap_is_a_violation() {
         let mut lost = stage();
         lost.ok(Seen::Receives(m(1), m(0), 2));
         lost.bad(Seen::Closes);

@@ -48,7 +48,7 @@ impl Invariant for OneBearer {
                 let last = last.filter(lives).map(|life| life.0);
                 that(last.is_none(), || {
                     let last = last.unwrap_or_default();
-                    format!("{id} {incarnation} joins while {id} {last} lives")
+                    format!("{id} {incarnation} joins while {id} {last} is live")
                 })
             }
             Seen::Store(Event::Beat {
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_life_beside_the_first_is_a_violation() {
+    fn a_second_incarnation_beside_the_first_is_a_violation() {
         let mut stage = Stage::new(OneBearer::default());
         stage.ok(joined(0, 1));
         stage.at(9).ok(beat(0, 1));

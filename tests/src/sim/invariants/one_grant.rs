@@ -44,7 +44,7 @@ impl Invariant for OneGrant {
                 let held = last.filter(|last| last.ends > now);
                 that(held.is_none(), || {
                     let last = held.map_or(0, |last| last.token);
-                    format!("{key} #{token} is granted while #{last} runs")
+                    format!("{key} #{token} is granted while #{last} is still valid")
                 })
             }
             Seen::Store(Event::Renewed {

@@ -66,14 +66,14 @@ impl Invariant for PlansBounded {
                 self.swaps += 1;
                 self.causes += swap.ended.len();
                 that(scene.phase != Phase::Settled || self.disturbed, || {
-                    format!("{} is planned anew without a cause", swap.keyspace)
+                    format!("{} is planned again without a cause", swap.keyspace)
                 })?;
                 // The end of a penalty is a cause too, and follows the end of an incarnation.
                 let each = scene.terms.members + 6;
                 let most = 8 + self.causes * each * scene.terms.keyspaces;
                 that(self.swaps <= most, || {
                     let (swaps, causes) = (self.swaps, self.causes);
-                    format!("there were {swaps} swaps for {causes} changes, allowed are {most}")
+                    format!("there were {swaps} swaps for {causes} changes; the bound is {most}")
                 })
             }
             _ => Ok(()),

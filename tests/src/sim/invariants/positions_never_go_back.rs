@@ -33,7 +33,7 @@ impl PositionsNeverGoBack {
     fn loaded(&self, what: &What, position: Option<u64>) -> Verdict {
         let last = self.stored.get(what).copied();
         that(last.is_none() || position == last, || {
-            format!("{what} is read as {position:?}, stored is {last:?}")
+            format!("{what} is read as {position:?}, but {last:?} is stored")
         })
     }
 }
@@ -69,7 +69,7 @@ impl Invariant for PositionsNeverGoBack {
                 let what = &scene.holds[*id].what;
                 let highest = self.highest.get(what).copied().unwrap_or(0);
                 that(*position <= highest, || {
-                    format!("{what} is told to be at {position}, stored was at most {highest}")
+                    format!("{what} is reported at {position}, but at most {highest} was stored")
                 })
             }
             Seen::Store(Event::MemoryLost { .. }) => {

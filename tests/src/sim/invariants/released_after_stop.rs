@@ -35,7 +35,7 @@ impl Invariant for ReleasedAfterStop {
                 let working = hold.map(|id| &scene.holds[*id]);
                 let working = working.filter(|hold| hold.stopped.is_none());
                 that(working.is_none(), || {
-                    format!("{key} #{token} is given back while its work goes on")
+                    format!("{key} #{token} is released while its work still runs")
                 })
             }
             _ => Ok(()),

@@ -34,7 +34,7 @@ impl Invariant for ShutdownBounded {
                 for (process, asked) in &self.asked {
                     let waited = scene.awake_since(*process, *asked);
                     that(waited <= bound.total(), || {
-                        format!("{process} shuts down for {waited:.1?}; allowed are {bound}")
+                        format!("{process} has been shutting down for {waited:.1?}; the bound is {bound}")
                     })?;
                 }
                 Ok(())

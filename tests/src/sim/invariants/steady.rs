@@ -17,7 +17,7 @@ impl Steady {
         let quiet = scene.phase == Phase::Settled && !self.disturbed && !scene.terms.restless;
         that(!quiet || !scene.wanted.contains(&hold.what), || {
             let (process, what, token) = (hold.process, &hold.what, hold.token);
-            format!("{what} #{token} of {process} changes hands without a cause")
+            format!("{what} #{token} of {process} changes its holder without a cause")
         })
     }
 }

@@ -32,7 +32,7 @@ impl Invariant for StuckTermEnds {
             let waited = scene.since(stuck);
             that(waited <= bound.total(), || {
                 let (process, what) = (hold.process, &hold.what);
-                format!("{process} is stuck for {waited:.1?}, and holds {what}; allowed are {bound}")
+                format!("{process} is stuck for {waited:.1?}, and still holds {what}; the bound is {bound}")
             })?;
         }
         Ok(())

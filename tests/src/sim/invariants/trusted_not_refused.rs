@@ -25,7 +25,7 @@ impl Invariant for TrustedNotRefused {
         let hold = &scene.holds[*hold];
         that(!trusted || hold.token >= *highest, || {
             let (process, what, token) = (hold.process, &hold.what, hold.token);
-            format!("{process} trusts {what} #{token}, and #{highest} was there before")
+            format!("{process} trusts {what} #{token}, but the resource has already seen #{highest}")
         })
     }
 }

@@ -91,7 +91,7 @@ impl World for Talk {
         if heard > self.terms.request * 2 {
             Ok(())
         } else {
-            Err(format!("talk goes on for {heard:?} only"))
+            Err(format!("messages continue for only {heard:?}"))
         }
     }
 

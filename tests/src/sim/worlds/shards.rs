@@ -244,7 +244,7 @@ impl World for Shards {
                     && weights::is_at_rest(scene, &self.seats(), self.terms.shards)
             };
             if !even {
-                return Err(format!("{group} is lopsided: {held:?}"));
+                return Err(format!("{group} is unbalanced: {held:?}"));
             }
         }
         Ok(())

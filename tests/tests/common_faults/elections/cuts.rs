@@ -37,7 +37,7 @@ pub(crate) async fn of_each(order: &str) -> Tested {
     let fleets = (0..FLEETS).map(|fleet| async move {
         for place in Place::each() {
             let reigns = cut_off(&place, order, fleet, cuts).await?.len();
-            println!("E8 `{order}`, {place}: {reigns} reigns in {cuts} cuts, no overlap");
+            println!("E8 `{order}`, {place}: {reigns} holds in {cuts} cuts, no overlap");
         }
         Tested::Ok(())
     });

@@ -39,7 +39,7 @@ async fn h8_the_drain_ends_before_the_next_owner_starts_also_when_it_overruns() 
 
 /// H12: an owner's report of its release is lost. The owner repeats it, and no shard stays idle.
 #[tokio::test]
-async fn h12_a_release_that_is_lost_on_the_way_is_told_again() -> Tested {
+async fn h12_a_release_that_is_lost_on_the_way_is_sent_again() -> Tested {
     for place in Place::each() {
         let proxy = Proxy::before(place.server()).await?;
         let serve = format!("{SERVE} linger=200");

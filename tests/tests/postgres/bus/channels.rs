@@ -30,7 +30,7 @@ async fn refusal(bus: &Bus, topic: &Topic<String>, message: &str) -> String {
 
 /// U22: the listener on a channel may be one of our processes or `psql`, and the sender may be a trigger.
 #[tokio::test]
-async fn a_channel_of_the_server_is_heard_and_spoken_on() {
+async fn a_channel_of_the_server_can_be_listened_and_published_to() {
     for spill in [Spill::Overflow, Spill::Always] {
         let Some(kit) = Kit::new(|config| config.spill(spill)) else {
             return;

@@ -219,7 +219,7 @@ async fn a_long_transaction_elsewhere_stalls_the_watermark_and_not_the_counter()
 /// U16: when rows have waited for long, the log names what blocks their delivery: a session, or a forgotten prepared
 /// transaction.
 #[tokio::test]
-async fn a_stall_is_told_with_the_transaction_that_is_to_blame() {
+async fn a_stall_is_reported_with_the_blocking_transaction() {
     // Uses a private server, because other tests have transactions on the shared one.
     let settings = [("max_prepared_transactions", "2")];
     let Some(server) = Postgres::start(&settings).await.unwrap() else {
@@ -292,7 +292,7 @@ async fn a_subscription_begins_at_its_snapshot() {
 /// B12, U14: a reader that stays within the retention misses nothing that the janitor deletes. One that falls behind
 /// gets a gap with the range.
 #[tokio::test]
-async fn whoever_falls_behind_the_retention_gets_a_gap_with_the_range() {
+async fn a_subscriber_behind_the_retention_gets_a_gap_with_the_range() {
     // Uses a private server, because another test's long transaction would hold rows back until they are too old.
     let Some(server) = Postgres::start(&[]).await.unwrap() else {
         return;
@@ -361,7 +361,7 @@ async fn the_log_of_a_fleet_that_left_it_goes_by_its_retention() {
 
 /// U14: a process whose retention differs from the others' warns at start-up.
 #[tokio::test]
-async fn another_retention_is_told_at_the_start() {
+async fn another_retention_is_reported_at_the_start() {
     let mut warnings = Warnings::listen();
     let Some(mut kit) = Kit::durable(Cursors::Counter) else {
         return;
@@ -390,7 +390,7 @@ async fn until(client: &Client, rows: &str, wanted: i64) {
 /// U15: a replaced log is reported, and its last minute is replayed, except for messages that this subscription has
 /// already received.
 #[tokio::test]
-async fn another_log_is_told_and_read_from_a_minute_back() {
+async fn another_log_is_reported_and_read_from_a_minute_back() {
     for cursors in MODES {
         let Some(kit) = Kit::durable(cursors) else {
             return;

@@ -52,7 +52,7 @@ async fn a_durable_subscriber_misses_nothing_when_its_listener_is_ended_in_mid_s
 /// B8: with best-effort delivery, the sequence numbers show exactly what is missing. Nothing is duplicated or
 /// reordered, and each disconnect is reported.
 #[tokio::test]
-async fn a_best_effort_subscriber_is_told_of_the_cut_and_counts_what_it_missed() {
+async fn a_best_effort_subscriber_learns_of_the_cut_and_counts_its_losses() {
     let Some(kit) = Kit::new(|config| config) else {
         return;
     };

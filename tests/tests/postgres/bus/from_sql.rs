@@ -99,7 +99,7 @@ async fn sql_publishes_at_the_commit_and_leaves_no_gap_after_a_rollback() {
 
 /// U9: a durable message from SQL has its place in the log, where a cursor finds it.
 #[tokio::test]
-async fn what_sql_publishes_is_replayed_in_its_order() {
+async fn messages_from_sql_are_replayed_in_order() {
     for cursors in super::kit::MODES {
         let Some(kit) = Kit::durable(cursors) else {
             return;
@@ -149,7 +149,7 @@ async fn sql_finds_the_id_of_a_topic_whatever_the_length_of_its_name() {
 
 /// B13: SQL refuses the same messages as Rust, and the error says what to do.
 #[tokio::test]
-async fn sql_is_told_what_is_wrong_with_a_message() {
+async fn sql_gets_an_error_that_explains_a_bad_message() {
     let Some(kit) = Kit::new(|config| config) else {
         return;
     };

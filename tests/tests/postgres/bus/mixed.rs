@@ -10,7 +10,7 @@ use super::kit::{Kit, MODES, Publisher, bus_of, subscribe, text};
 const SIZES: [usize; 3] = [10, 20_000, 200_000];
 
 #[tokio::test]
-async fn best_effort_and_durable_processes_hear_each_other() {
+async fn best_effort_and_durable_processes_receive_each_others_messages() {
     for cursors in MODES {
         let Some(kit) = Kit::new(|config| config) else {
             return;
@@ -40,7 +40,7 @@ async fn best_effort_and_durable_processes_hear_each_other() {
 /// A notification is only a hint: a job may store a message and exit before it notifies, and a full server queue
 /// accepts none.
 #[tokio::test]
-async fn what_is_stored_reaches_a_best_effort_subscriber_without_a_notification() {
+async fn a_stored_message_reaches_a_best_effort_subscriber_without_a_notification() {
     let Some(kit) = Kit::new(|config| config) else {
         return;
     };
@@ -60,7 +60,7 @@ async fn what_is_stored_reaches_a_best_effort_subscriber_without_a_notification(
 
 /// A service that publishes in its transactions, and a plain subscriber, which does not get what was committed before.
 #[tokio::test]
-async fn an_outbox_is_heard_by_a_best_effort_subscriber() {
+async fn an_outbox_reaches_a_best_effort_subscriber() {
     let Some(kit) = Kit::durable(Cursors::Watermark) else {
         return;
     };

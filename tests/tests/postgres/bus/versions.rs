@@ -6,7 +6,7 @@ use super::kit::{Kit, Publisher, subscribe};
 
 /// U6: each packet in a newer build's format is reported as such to every subscriber, and has no other effect.
 #[tokio::test]
-async fn packets_of_a_newer_version_are_told_and_cost_nothing_else() {
+async fn packets_of_a_newer_version_are_reported_and_affect_nothing_else() {
     let Some(kit) = Kit::new(|config| config) else {
         return;
     };

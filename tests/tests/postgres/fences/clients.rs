@@ -58,7 +58,7 @@ macro_rules! checks {
         use super::*;
 
         #[tokio::test]
-        async fn a_fence_passes_the_newest_token_and_tells_failures_apart() {
+        async fn a_fence_passes_the_newest_token_and_distinguishes_failures() {
             direct_and_pooled(async |place, url| {
                 let mut client = $connect(url).await;
                 place.grant(7).await;
@@ -129,7 +129,7 @@ macro_rules! checks {
         }
 
         #[tokio::test]
-        async fn the_outbox_delivers_on_commit_only_and_tells_failures_apart() {
+        async fn the_outbox_delivers_on_commit_only_and_distinguishes_failures() {
             direct_and_pooled(async |place, url| {
                 let mut client = $connect(url).await;
                 let config = PostgresConfig::new(place.schema.url()).spill(Spill::Always);

@@ -69,7 +69,7 @@ async fn next(news: &mut Subscription<String>) -> Tested<(String, coordinator_no
 /// B15, B18: many writers publish in transactions that end in any order, some by rollback. A live reader, and one that
 /// resumes from each of its cursors, get exactly the committed messages, each once.
 #[tokio::test]
-async fn b18_whoever_resumes_from_any_cursor_misses_no_commit_that_was_overtaken() -> Tested {
+async fn b18_a_subscriber_that_resumes_from_any_cursor_misses_no_overtaken_commit() -> Tested {
     for cursors in CURSORS {
         let Some(shop) = Shop::open(cursors).await? else {
             return Ok(());

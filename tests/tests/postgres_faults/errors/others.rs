@@ -10,7 +10,7 @@ use crate::kit::{LONG, Place, Tested, chain, connect};
 
 /// A full disk changes no data, the error says what to do, and work resumes when there is space again.
 #[tokio::test]
-async fn a_full_disk_is_told_and_the_work_goes_on_when_there_is_space() -> Tested {
+async fn a_full_disk_is_reported_and_the_work_goes_on_when_there_is_space() -> Tested {
     let Some(place) = Place::shared() else {
         return Ok(());
     };

@@ -43,7 +43,7 @@ impl Guest {
 }
 
 #[tokio::test]
-async fn who_may_not_create_is_told_what_is_missing() -> Tested {
+async fn a_role_that_may_not_create_learns_the_missing_right() -> Tested {
     let Some(guest) = Guest::new().await? else {
         return Ok(());
     };
@@ -68,7 +68,7 @@ async fn who_may_not_create_is_told_what_is_missing() -> Tested {
 
 /// A role that cannot upgrade another role's schema is told which role can, because no grant would help.
 #[tokio::test]
-async fn who_may_not_upgrade_is_told_who_may() -> Tested {
+async fn a_role_that_may_not_upgrade_learns_which_role_may() -> Tested {
     let Some(guest) = Guest::new().await? else {
         return Ok(());
     };

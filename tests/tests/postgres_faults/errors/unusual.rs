@@ -44,7 +44,7 @@ async fn a_server_that_refuses_an_option_is_used_without_it() -> Tested {
 
 /// Neon says `fsync = off`, and keeps its log elsewhere.
 #[tokio::test]
-async fn a_server_that_is_durable_without_flushing_is_told_by_its_settings() -> Tested {
+async fn a_server_that_is_durable_without_flushing_is_recognized_by_its_settings() -> Tested {
     for (settings, survives) in [(&[][..], false), (&[("neon.timeline_id", "a1")], true)] {
         let settings = [&[("fsync", "off")], settings].concat();
         let Some(server) = Postgres::start(&settings).await? else {
@@ -68,7 +68,7 @@ const TELLS_NO_POSITION: &str = "\
     create or replace function pg_catalog.pg_current_wal_flush_lsn() returns pg_lsn language sql as 'select public.refuses()'";
 
 #[tokio::test]
-async fn a_server_that_tells_no_position_of_its_log_is_used() -> Tested {
+async fn a_server_that_reports_no_position_of_its_log_is_used() -> Tested {
     let Some(server) = Postgres::start(&[]).await? else {
         return Ok(());
     };

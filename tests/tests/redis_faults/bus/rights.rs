@@ -118,7 +118,7 @@ async fn a_channel_that_is_refused_is_refused_alone() -> Tested {
 
 /// A right that was revoked and restored while the channel was unused does not affect later subscribers.
 #[tokio::test]
-async fn a_channel_that_was_refused_in_between_is_heard_like_any_other() -> Tested {
+async fn a_channel_that_was_refused_in_between_delivers_like_any_other() -> Tested {
     for (server, place) in Place::each_on(&[]).await? {
         admit(&server, &place, &[&HEARD, &TAKEN]).await?;
         let ours = bus(&place.url()).await?;
@@ -153,7 +153,7 @@ async fn a_channel_that_was_refused_in_between_is_heard_like_any_other() -> Test
 
 /// A subscriber is told the reason if the listener is down.
 #[tokio::test]
-async fn a_subscription_without_a_listener_is_told_why_there_is_none() -> Tested {
+async fn a_subscription_without_a_listener_fails_with_the_reason() -> Tested {
     for place in Place::each() {
         let proxy = Proxy::before(place.server()).await?;
         let bus = bus(&place.through(&proxy)).await?;

@@ -25,7 +25,7 @@ async fn next(news: &mut Subscription<String>) -> Tested<(String, Cursor)> {
 /// B18: many publish at once. A live reader, and one that resumes from each of its cursors, get every accepted message
 /// once, in the same order.
 #[tokio::test]
-async fn b18_whoever_resumes_from_any_cursor_misses_nothing_that_others_published() -> Tested {
+async fn b18_a_subscriber_that_resumes_from_any_cursor_misses_no_message_of_others() -> Tested {
     const WRITERS: usize = 6;
     const EACH: usize = 25;
     for place in Place::each_durable() {
@@ -153,7 +153,7 @@ async fn b8_a_cursor_is_good_after_a_restart_of_a_server_that_remembers() -> Tes
 /// B8, U15: a replica without the last messages is promoted: what it lacks is a gap, and what is
 /// published afterwards is delivered.
 #[tokio::test]
-async fn b8_messages_that_a_promoted_replica_lacks_are_told_as_a_gap() -> Tested {
+async fn b8_messages_that_a_promoted_replica_lacks_are_reported_as_a_gap() -> Tested {
     for client in wanted_clients() {
         let Some(primary) = Redis::start(&[]).await? else {
             return Ok(());
@@ -189,7 +189,7 @@ async fn b8_messages_that_a_promoted_replica_lacks_are_told_as_a_gap() -> Tested
         members[0].tell("publish t 1 from=60")?;
         members[1].until("got t p 60 ").await?;
         let told = gaps(&mut members[1], "t").await;
-        println!("B8 promoted without the last messages, {client}: told {told:?}");
+        println!("B8 promoted without the last messages, {client}: gaps {told:?}");
         let numbers = got(&mut members[1], "t").await;
         let new: Vec<_> = numbers.into_iter().filter(|number| *number >= 40).collect();
         rise(&new);

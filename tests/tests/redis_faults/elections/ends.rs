@@ -6,7 +6,7 @@ use crate::kit::{Place, RESTART_TTL, Store as _, Tested, one_at_a_time, reigns};
 
 /// L3, D2: waiters lead in order of arrival, each woken by its predecessor's release.
 #[tokio::test]
-async fn l3_those_who_wait_lead_in_the_order_in_which_they_came() -> Tested {
+async fn l3_waiters_lead_in_the_order_in_which_they_came() -> Tested {
     for place in Place::each() {
         // A waiter has a quarter of its ttl to take its turn.
         let mut members = campaigning_with(

@@ -34,7 +34,7 @@ async fn e7_after_each_restart_of_a_server_that_remembers_one_leads_and_nobody_h
         members[0].listen(ms(2_500)).await;
         let all = reigns(&mut members, "x").await;
         println!(
-            "E7 reigns in two restarts with memory, {place}: {}",
+            "E7 holds in two restarts with memory, {place}: {}",
             all.len()
         );
         one_at_a_time(&all, 1);

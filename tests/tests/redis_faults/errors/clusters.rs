@@ -51,7 +51,7 @@ async fn a_cluster_that_is_down_says_so_and_what_to_do() -> Tested {
 /// Tests a single server where a cluster is expected, a cluster node where a single server is expected, and a server
 /// that is not a Sentinel.
 #[tokio::test]
-async fn what_is_of_another_kind_than_the_url_says_is_told() -> Tested {
+async fn a_server_of_another_kind_than_the_url_says_is_reported() -> Tested {
     let (Some(server), Some(cluster)) = (Redis::start(&[]).await?, Cluster::start(3, &[]).await?)
     else {
         return Ok(());

@@ -28,7 +28,7 @@ async fn scripts_that_are_flushed_are_loaded_again_and_nobody_notices() -> Teste
 /// A server that is out of memory rejects writes. The error says what to do, and work resumes when there is memory
 /// again.
 #[tokio::test]
-async fn a_server_without_memory_is_told_and_the_work_goes_on_when_it_has_some() -> Tested {
+async fn a_server_without_memory_is_reported_and_the_work_goes_on_when_it_has_some() -> Tested {
     for (server, place) in Place::each_on(&[]).await? {
         let place = place.with("trust_empty_store", "true");
         let node = Node::builder("g").url(place.url()).start().await?;

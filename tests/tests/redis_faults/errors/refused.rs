@@ -63,7 +63,7 @@ async fn a_server_that_is_loading_is_transient_and_says_so() -> Tested {
 
 /// This error is permanent, so the node must not wait for it to pass.
 #[tokio::test]
-async fn a_database_that_the_server_lacks_is_told_and_not_waited_for() -> Tested {
+async fn a_database_that_the_server_lacks_is_reported_and_not_waited_for() -> Tested {
     let Some(server) = Redis::start(&[]).await? else {
         return Ok(());
     };

@@ -20,7 +20,7 @@ async fn user(server: &Redis, rights: &[&str]) -> Tested<String> {
 }
 
 #[tokio::test]
-async fn a_user_without_rights_is_told_what_is_missing() -> Tested {
+async fn a_user_without_rights_learns_the_missing_ones() -> Tested {
     let Some(server) = Redis::start(&[]).await? else {
         return Ok(());
     };
@@ -46,7 +46,7 @@ async fn a_user_without_rights_is_told_what_is_missing() -> Tested {
 
 /// Any missing right is reported when the node connects, not during its work, and the fix in the error is sufficient.
 #[tokio::test]
-async fn each_missing_right_is_told_at_once_with_the_command_that_gives_it() -> Tested {
+async fn each_missing_right_is_reported_at_once_with_the_command_that_gives_it() -> Tested {
     let Some(server) = Redis::start(&[]).await? else {
         return Ok(());
     };

@@ -56,7 +56,7 @@ async fn works(node: Node) -> Tested {
 }
 
 #[tokio::test]
-async fn a_password_of_sentinels_is_used_and_a_wrong_one_told() -> Tested {
+async fn a_password_of_sentinels_is_used_and_a_wrong_one_reported() -> Tested {
     let Some(all) = guarded().await? else {
         return Ok(());
     };
@@ -82,7 +82,7 @@ async fn a_password_of_sentinels_is_used_and_a_wrong_one_told() -> Tested {
 }
 
 #[tokio::test]
-async fn a_sentinel_behind_the_url_of_a_server_or_cluster_is_told() -> Tested {
+async fn a_sentinel_behind_the_url_of_a_server_or_cluster_is_reported() -> Tested {
     let Some(primary) = Redis::start(&[]).await? else {
         return Ok(());
     };

@@ -12,7 +12,7 @@ async fn run_id(server: &Redis) -> anyhow::Result<String> {
 }
 
 #[tokio::test]
-async fn what_it_knew_is_gone_after_a_restart_unless_it_is_to_remember() -> Tested {
+async fn data_is_gone_after_a_restart_unless_it_is_persisted() -> Tested {
     let Some(server) = Redis::start(&[]).await? else {
         return Ok(());
     };
