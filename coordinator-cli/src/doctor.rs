@@ -21,7 +21,7 @@ use crate::target::Target;
 /// The timeout for all checks together. It allows for a URL whose first hosts do not answer.
 const TIMEOUT: Duration = Duration::from_secs(45);
 
-/// Check the store: what it gives, what it lacks, and how to mend that
+/// Check the store: which guarantees it gives, which it lacks, and how to fix that
 ///
 /// Run it with the URL of your processes, on one of their machines. It creates nothing in the
 /// store, and does not join the group.

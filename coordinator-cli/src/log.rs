@@ -30,7 +30,7 @@ pub(crate) fn start(default: &str) {
 }
 
 /// Writes a message.
-pub(crate) fn say(text: &str) {
+pub(crate) fn print_line(text: &str) {
     let line = format!("coordinator: {}\n", escaped(&without_secrets(text)));
     stderr().write_all(line.as_bytes()).ok();
 }
@@ -51,11 +51,11 @@ pub(crate) fn without_secrets(text: &str) -> String {
 /// Escapes control characters, because a text may hold names that others chose.
 pub(crate) fn escaped(text: &str) -> String {
     let mut line = String::new();
-    for letter in text.chars() {
-        if letter.is_control() {
-            line.extend(letter.escape_default());
+    for character in text.chars() {
+        if character.is_control() {
+            line.extend(character.escape_default());
         } else {
-            line.push(letter);
+            line.push(character);
         }
     }
     line
@@ -77,7 +77,7 @@ impl Lines {
         };
         std::thread::spawn(move || {
             for (text, _written) in lines {
-                say(&text);
+                print_line(&text);
                 unwritten.fetch_sub(1, Ordering::SeqCst);
             }
         });

@@ -48,7 +48,7 @@ enum Command {
 fn main() -> ExitCode {
     let outcome = exec::run_as_helper().unwrap_or_else(|| run(shell::parse()));
     outcome.unwrap_or_else(|error| {
-        log::say(&coordinator_core::with_causes(error.as_ref()));
+        log::print_line(&coordinator_core::with_causes(error.as_ref()));
         Failure::code_of(&error)
     })
 }

@@ -16,7 +16,7 @@ use crate::target::Target;
 ///
 /// The first process does this by itself, if its role may. Use this command where another role
 /// owns the schema. It can be repeated, and run while the fleet works. A new schema keeps the
-/// max_ttl_seconds of the URL for good, so give the same as the processes have.
+/// max_ttl_seconds of the URL permanently, so use the same value as the processes.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   coordinator migrate --backend postgres://owner@db/app

@@ -115,7 +115,7 @@ pub(crate) fn test_one<P: ?Sized + 'static>(
     match runtime.block_on(check.run(fixture)) {
         Outcome::Passed => Ok(()),
         Outcome::Skipped { reason } => {
-            say_skipped(&check.full_name(), &reason);
+            print_skipped(&check.full_name(), &reason);
             Ok(())
         }
         Outcome::Failed(failure) => Err(failure),
@@ -126,7 +126,7 @@ pub(crate) fn test_one<P: ?Sized + 'static>(
     clippy::print_stdout,
     reason = "a test can report a skip only in its output"
 )]
-fn say_skipped(check: &str, reason: &str) {
+fn print_skipped(check: &str, reason: &str) {
     println!("skipped {check}: {reason}");
 }
 

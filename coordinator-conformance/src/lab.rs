@@ -25,7 +25,7 @@ const UNEVEN: Duration = Duration::from_millis(99);
 /// The maximum number of attempts of such a check.
 const ATTEMPTS: u32 = 8;
 /// The poll interval while waiting for a change in the store.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The minimum downtime of a store that loses its data.
 const AWAY: Duration = Duration::from_millis(10);
@@ -67,9 +67,9 @@ pub(crate) struct Lab<P: ?Sized> {
 
 /// The result of an observation that has a time limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Look {
+pub(crate) enum Observation {
     /// The expected behaviour was observed in time.
-    Told,
+    InTime,
     /// The store answered too late, so the observation is inconclusive.
     TooLate,
 }
@@ -191,7 +191,7 @@ impl<P: ?Sized + 'static> Lab<P> {
                     "still not",
                 ));
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -200,13 +200,14 @@ impl<P: ?Sized + 'static> Lab<P> {
     /// TTL while the store or this machine is too slow for a conclusive result.
     pub(crate) async fn timed<'a, F>(&self, mut experiment: F) -> Verdict
     where
-        F: FnMut(Duration, String) -> LocalFuture<'a, Result<Look, Stop>>,
+        F: FnMut(Duration, String) -> LocalFuture<'a, Result<Observation, Stop>>,
     {
         let mut ttl = SHORT;
         for attempt in 0..ATTEMPTS {
             ttl = (SHORT * (1 << attempt) + UNEVEN).min(self.settings().max_ttl);
             self.attempt.set(self.attempt.get() + 1);
-            if experiment(ttl, format!("try-{}", self.attempt.get())).await? == Look::Told {
+            if experiment(ttl, format!("try-{}", self.attempt.get())).await? == Observation::InTime
+            {
                 return Ok(());
             }
         }
@@ -218,9 +219,9 @@ impl<P: ?Sized + 'static> Lab<P> {
 
     /// Handles a TTL whose expiry was not observed in time. For a short TTL, a slow machine or a
     /// store that rounds up can explain this. For the longest TTL it is a failure.
-    pub(crate) fn outlasted(&self, expected: &str, ttl: Duration) -> Result<Look, Stop> {
+    pub(crate) fn outlasted(&self, expected: &str, ttl: Duration) -> Result<Observation, Stop> {
         if ttl * 2 < self.long() {
-            return Ok(Look::TooLate);
+            return Ok(Observation::TooLate);
         }
         Err(broken(
             expected,
@@ -294,11 +295,11 @@ impl<P: ?Sized + 'static> Lab<P> {
 
 /// Whether an answer that has just arrived came within `limit` of `asked`. Allows 1 % for drift
 /// between two clocks.
-pub(crate) fn told_within(asked: Instant, limit: Duration) -> Look {
+pub(crate) fn observed_within(asked: Instant, limit: Duration) -> Observation {
     if asked.elapsed() + limit / 100 < limit {
-        Look::Told
+        Observation::InTime
     } else {
-        Look::TooLate
+        Observation::TooLate
     }
 }
 

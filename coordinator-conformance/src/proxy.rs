@@ -89,7 +89,7 @@ pub enum Direction {
 pub struct Proxy {
     address: SocketAddr,
     network: Arc<Network>,
-    door: mpsc::UnboundedSender<Door>,
+    listen_commands: mpsc::UnboundedSender<ListenCommand>,
     task: JoinHandle<()>,
 }
 
@@ -98,14 +98,14 @@ pub struct Proxy {
 struct Network {
     server: Mutex<SocketAddr>,
     is_cut: AtomicBool,
-    to_server: Way,
-    to_client: Way,
+    to_server: Channel,
+    to_client: Channel,
     connections: Mutex<BTreeMap<u64, mpsc::UnboundedSender<Order>>>,
 }
 
 /// One direction.
 #[derive(Debug, Default)]
-struct Way {
+struct Channel {
     mode: watch::Sender<Mode>,
     /// Bytes that have passed.
     passed: AtomicU64,
@@ -116,7 +116,7 @@ const WAITING: i32 = 1024;
 
 /// A command to the accept task: stop or resume listening.
 #[derive(Debug)]
-enum Door {
+enum ListenCommand {
     Close(oneshot::Sender<io::Result<()>>),
     Open(oneshot::Sender<io::Result<()>>),
 }
@@ -132,16 +132,16 @@ impl Proxy {
         let network = Arc::new(Network {
             server: Mutex::new(server),
             is_cut: AtomicBool::new(false),
-            to_server: Way::default(),
-            to_client: Way::default(),
+            to_server: Channel::default(),
+            to_client: Channel::default(),
             connections: Mutex::default(),
         });
-        let (door, words) = mpsc::unbounded_channel();
+        let (listen_commands, words) = mpsc::unbounded_channel();
         let task = tokio::spawn(attend(listener, words, Arc::clone(&network)));
         Ok(Self {
             address,
             network,
-            door,
+            listen_commands,
             task,
         })
     }
@@ -201,12 +201,12 @@ impl Proxy {
     /// Refuses new connections, like a host on which nothing listens. Existing connections stay
     /// open. Needs Linux; [`Proxy::cut`] does not.
     pub async fn refuse(&self) -> io::Result<()> {
-        self.tell(Door::Close).await
+        self.send_command(ListenCommand::Close).await
     }
 
     /// Accepts new connections again.
     pub async fn accept(&self) -> io::Result<()> {
-        self.tell(Door::Open).await
+        self.send_command(ListenCommand::Open).await
     }
 
     /// Routes new connections to another server, as when the address moves to that server. Existing
@@ -236,28 +236,28 @@ impl Proxy {
         self.end_all(Cut::ClientSide).await;
     }
 
-    async fn tell(
+    async fn send_command(
         &self,
-        word: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Door,
+        word: impl FnOnce(oneshot::Sender<io::Result<()>>) -> ListenCommand,
     ) -> io::Result<()> {
         let (done, result) = oneshot::channel();
         let gone = || io::Error::other("the proxy has ended");
-        self.door.send(word(done)).map_err(|_| gone())?;
+        self.listen_commands.send(word(done)).map_err(|_| gone())?;
         result.await.map_err(|_| gone())?
     }
 
     /// Sends a command to all existing connections, and waits until they have executed it.
     async fn end_all(&self, cut: Cut) {
-        let told: Vec<_> = {
+        let reported: Vec<_> = {
             let connections = self.network.connections();
-            let tell = |connection: &mpsc::UnboundedSender<Order>| {
+            let send_command = |connection: &mpsc::UnboundedSender<Order>| {
                 let (done, result) = oneshot::channel();
                 let order = Order { cut, _done: done };
                 connection.send(order).ok().map(|()| result)
             };
-            connections.values().filter_map(tell).collect()
+            connections.values().filter_map(send_command).collect()
         };
-        for result in told {
+        for result in reported {
             // Nothing is ever sent: the sender is dropped when the command is done or its
             // connection has ended.
             drop(result.await);
@@ -273,7 +273,7 @@ impl Drop for Proxy {
 }
 
 impl Network {
-    fn ways(&self, direction: Direction) -> Vec<&Way> {
+    fn ways(&self, direction: Direction) -> Vec<&Channel> {
         match direction {
             Direction::ToServer => vec![&self.to_server],
             Direction::ToClient => vec![&self.to_client],
@@ -305,7 +305,7 @@ fn listen_on_free_port() -> io::Result<std::net::TcpListener> {
 /// Accepts connections while listening, and handles commands to stop or resume.
 async fn attend(
     listener: TcpListener,
-    mut words: mpsc::UnboundedReceiver<Door>,
+    mut words: mpsc::UnboundedReceiver<ListenCommand>,
     network: Arc<Network>,
 ) {
     let mut opening = Opening::Listens(listener);
@@ -370,11 +370,11 @@ impl Opening {
     }
 }
 
-fn turn(opening: &mut Opening, word: Door) {
+fn turn(opening: &mut Opening, word: ListenCommand) {
     let before = std::mem::replace(opening, Opening::Broken);
     let (after, done) = match word {
-        Door::Close(done) => (before.close(), done),
-        Door::Open(done) => (before.open(), done),
+        ListenCommand::Close(done) => (before.close(), done),
+        ListenCommand::Open(done) => (before.open(), done),
     };
     // The caller may have stopped waiting.
     drop(done.send(after.map(|after| *opening = after)));

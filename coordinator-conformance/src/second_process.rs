@@ -167,15 +167,15 @@ pub(crate) async fn serve(
     mut answer: impl AsyncFnMut(&str, u64) -> Result<Option<u64>, Stop>,
 ) -> Verdict {
     let mut requests = lines(io::stdin());
-    say(&format!("{ANSWER}connected"));
+    print_line(&format!("{ANSWER}connected"));
     while let Some(line) = requests.recv().await {
         let request = line
             .split_once(' ')
             .and_then(|(word, number)| Some((word, number.parse().ok()?)));
         let (word, number) = request.ok_or_else(|| broken("a word and a number", &line))?;
         match answer(word, number).await? {
-            Some(number) => say(&format!("{ANSWER}{number}")),
-            None => say(&format!("{ANSWER}none")),
+            Some(number) => print_line(&format!("{ANSWER}{number}")),
+            None => print_line(&format!("{ANSWER}none")),
         }
     }
     Ok(())
@@ -185,8 +185,10 @@ pub(crate) async fn serve(
 pub(crate) fn exit(verdict: Verdict) -> ! {
     match verdict {
         Ok(()) => process::exit(0),
-        Err(Stop::Skip(reason)) => say(&reason.to_string()),
-        Err(Stop::Fail { expected, seen }) => say(&format!("expected {expected}; seen {seen}")),
+        Err(Stop::Skip(reason)) => print_line(&reason.to_string()),
+        Err(Stop::Fail { expected, seen }) => {
+            print_line(&format!("expected {expected}; seen {seen}"));
+        }
     }
     process::exit(1)
 }
@@ -196,7 +198,7 @@ pub(crate) fn millis(ttl: Duration) -> u64 {
     u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     // Use one write, so that no log output splits the line. It fails only if the first process is gone.
     drop(io::stdout().write_all(format!("{line}\n").as_bytes()));
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::lab::{Look, SHORT, told_within, until};
+use crate::lab::{Observation, SHORT, observed_within, until};
 use crate::report::{Stop, Verdict, require};
 
 /// The times at which a rival asks, in percent of the TTL.
@@ -24,25 +24,25 @@ pub(crate) async fn lasts(
     asked: Instant,
     ttl: Duration,
     mut ended: impl AsyncFnMut() -> Result<Option<String>, Stop>,
-) -> Result<Look, Stop> {
+) -> Result<Observation, Stop> {
     let answered = Instant::now();
-    let mut look = Look::TooLate;
+    let mut observation = Observation::TooLate;
     for percent in LOOKS {
         until(answered, ttl * percent / 100).await;
         let sent = answered.elapsed();
         if let Some(answer) = ended().await? {
             require(
-                told_within(asked, ttl) == Look::TooLate,
+                observed_within(asked, ttl) == Observation::TooLate,
                 format!("{what} for the whole ttl of {ttl:?}"),
                 format_args!("{answer} after {:?}", asked.elapsed()),
             )?;
             break;
         }
         if sent >= ttl * PROOF / 100 {
-            look = Look::Told;
+            observation = Observation::InTime;
         }
     }
-    Ok(look)
+    Ok(observation)
 }
 
 /// Requires that numbers grow with the time between them (K1), for a used name and for a new one.

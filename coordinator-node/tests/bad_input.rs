@@ -10,7 +10,7 @@ use coordinator_node::{
 };
 
 /// The whole chain of an error, as a user's log shows it.
-fn told(error: &dyn Error) -> String {
+fn error_chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut next = error.source();
     while let Some(source) = next {
@@ -63,7 +63,11 @@ async fn a_node_that_cannot_be_says_why() {
     for (builder, expected) in bad {
         let error = within(60.0, builder.start()).await.expect_err(expected);
         assert!(matches!(error, StartError::Rejected { .. }), "{error:?}");
-        assert!(told(&error).contains(expected), "{}", told(&error));
+        assert!(
+            error_chain(&error).contains(expected),
+            "{}",
+            error_chain(&error)
+        );
     }
 }
 
@@ -123,7 +127,7 @@ async fn a_keyspace_that_is_cut_otherwise_is_refused_with_both_cuts() {
         let error = within(60.0, b.run_shards(config, |_| async { Ok(()) })).await;
         let error = error.expect_err("it is another keyspace");
         let rejected = matches!(error, RunError::Acquire(AcquireError::Rejected { .. }));
-        let text = told(&error);
+        let text = error_chain(&error);
         assert!(
             rejected && expected.iter().all(|it| text.contains(it)),
             "{text}"

@@ -276,9 +276,9 @@ async fn a_lost_tail_is_reported_by_a_beacon() {
     publish(&a, 1..4);
     sleep(Duration::from_millis(100)).await;
     store.link("b").bus_loss(0.0);
-    let told = timeout(Duration::from_millis(401), inbox.next()).await;
-    let Ok(Some(Incoming::Gap(gap))) = told else {
-        panic!("a gap half a second after the last publish: {told:?}");
+    let reported = timeout(Duration::from_millis(401), inbox.next()).await;
+    let Ok(Some(Incoming::Gap(gap))) = reported else {
+        panic!("a gap half a second after the last publish: {reported:?}");
     };
     assert_eq!((gap.missing, gap.cause), (Some(3), GapCause::Lost));
     assert_eq!(gap.topic, Some(NUMBERS.untyped()));
@@ -298,10 +298,10 @@ async fn a_publishers_clock_that_jumps_hides_no_loss_at_the_beginning_of_its_str
     store.link("b").bus_loss(0.0);
     publish(&a, 3..5);
     let account = Account::of(&mut subscription, Duration::from_secs(10)).await;
-    let told = Account {
+    let reported = Account {
         next: 5,
         missing: 3,
         unknown: 0,
     };
-    assert_eq!(account, told);
+    assert_eq!(account, reported);
 }

@@ -73,15 +73,19 @@ async fn elections_and_locks_need_no_variable_in_try_join_and_spawn() {
 async fn topics_live_long_enough_in_try_join() {
     const NEWS: Topic<String> = Topic::new("news");
     static SPORT: Topic<String> = Topic::new("sport");
-    async fn say(node: &Node, topic: &Topic<String>) -> Result<(), BusError> {
+    async fn publish(node: &Node, topic: &Topic<String>) -> Result<(), BusError> {
         node.bus().publish(topic, &"hello".to_owned()).await
     }
     let a = node(&MemoryStore::new(), "a").await;
     let (news, sport) =
         tokio::try_join!(a.bus().subscribe(&NEWS), a.bus().subscribe(&SPORT)).unwrap();
-    tokio::try_join!(a.bus().publish(&NEWS, &"hello".to_owned()), say(&a, &SPORT)).unwrap();
-    for mut heard in [news, sport] {
-        let next = within(1.0, heard.next()).await;
+    tokio::try_join!(
+        a.bus().publish(&NEWS, &"hello".to_owned()),
+        publish(&a, &SPORT)
+    )
+    .unwrap();
+    for mut received in [news, sport] {
+        let next = within(1.0, received.next()).await;
         assert!(matches!(next, Some(Incoming::Message(message)) if message.payload == "hello"));
     }
 }

@@ -94,16 +94,16 @@ async fn an_isolated_owner_stops_before_anybody_else_starts_and_comes_back_with_
     let _a = join(&store, &log, "a", QUICK).await;
     let _b = join(&store, &log, "b", QUICK).await;
     within(30.0, until(|| balanced(&log, &["a", "b"]))).await;
-    let before = log.stints().len();
+    let before = log.ownerships().len();
     store.link("b").cut();
     within(60.0, until(|| log.held_by("a") == all())).await;
     assert!(log.held_by("b").is_empty());
     store.link("b").heal();
     within(60.0, until(|| balanced(&log, &["a", "b"]))).await;
-    let back: Vec<_> = log.stints().into_iter().skip(before).collect();
+    let back: Vec<_> = log.ownerships().into_iter().skip(before).collect();
     let regained = back
         .iter()
-        .filter(|stint| stint.member.as_str() == "b")
+        .filter(|ownership| ownership.member.as_str() == "b")
         .count();
     assert_eq!(regained, 6, "each was granted to it anew, once");
     log.check_one_owner();
@@ -244,18 +244,18 @@ async fn a_keyspace_that_a_member_stops_serving_goes_to_the_others() {
     let running = serve(&b, &log, orders(), QUICK);
     within(30.0, until(|| balanced(&log, &["a", "b"]))).await;
     let members = b.members();
-    let life = || {
+    let incarnation = || {
         members
             .current()
             .iter()
             .find(|it| it.id.as_str() == "b")
             .map(|it| it.incarnation)
     };
-    let before = life();
+    let before = incarnation();
     running.abort();
     within(30.0, until(|| log.held_by("a") == all())).await;
     pass(60.0).await;
-    assert_eq!(life(), before, "it acked, and was not evicted");
+    assert_eq!(incarnation(), before, "it acked, and was not evicted");
     log.check_one_owner();
 }
 

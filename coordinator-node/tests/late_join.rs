@@ -31,18 +31,18 @@ impl MembershipStore for LateJoins {
         &self,
         group: &Group,
         id: &MemberId,
-        life: Incarnation,
+        incarnation: Incarnation,
     ) -> Result<Leave, MembershipError> {
-        self.0.leave(group, id, life).await
+        self.0.leave(group, id, incarnation).await
     }
 
     async fn evict(
         &self,
         group: &Group,
         id: &MemberId,
-        life: Incarnation,
+        incarnation: Incarnation,
     ) -> Result<Eviction, MembershipError> {
-        self.0.evict(group, id, life).await
+        self.0.evict(group, id, incarnation).await
     }
 
     async fn snapshot(&self, group: &Group) -> Result<Snapshot, MembershipError> {

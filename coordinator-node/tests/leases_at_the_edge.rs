@@ -28,7 +28,7 @@ enum Call {
 
 /// How it misbehaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Oddity {
+enum Misbehaviour {
     /// It works normally.
     None,
     Panics,
@@ -39,55 +39,60 @@ enum Oddity {
     /// It takes a second.
     Slow,
     /// A lease is granted, and its answer lost.
-    NeverTells,
+    NeverNotifies,
     /// A hint is returned at once.
     Ready,
     /// A call, or a hint, fails at once.
     Fails,
 }
 
-type Mood = Box<dyn Fn(Call) -> Oddity + Send + Sync>;
+type Script = Box<dyn Fn(Call) -> Misbehaviour + Send + Sync>;
 
 /// The locks of the memory backend, with an injected misbehaviour.
-struct Odd {
+struct Faulty {
     inner: Arc<dyn LockBackend>,
-    mood: Mood,
+    script: Script,
     acquires: AtomicU32,
     renewing: AtomicBool,
     /// Whether a release was sent while a renewal was in flight.
     overtaken: AtomicBool,
 }
 
-impl Odd {
+impl Faulty {
     async fn ask<T>(&self, call: Call, key: &Key) -> Result<Option<T>, LockError> {
-        match (self.mood)(call) {
-            Oddity::None | Oddity::HeldForEver | Oddity::NeverTells | Oddity::Ready => Ok(None),
-            Oddity::Slow => {
+        match (self.script)(call) {
+            Misbehaviour::None
+            | Misbehaviour::HeldForEver
+            | Misbehaviour::NeverNotifies
+            | Misbehaviour::Ready => Ok(None),
+            Misbehaviour::Slow => {
                 pass(1.0).await;
                 Ok(None)
             }
-            Oddity::Panics => panic!("a bug in the backend"),
-            Oddity::NeverAnswers => std::future::pending().await,
-            Oddity::Refuses => Err(LockError::rejected("ask", key, "not here")),
-            Oddity::QuarantinedForEver => Err(LockError::quarantined("ask", key, Duration::MAX)),
-            Oddity::Fails => Err(LockError::unavailable("ask", key, "it is away")),
+            Misbehaviour::Panics => panic!("a bug in the backend"),
+            Misbehaviour::NeverAnswers => std::future::pending().await,
+            Misbehaviour::Refuses => Err(LockError::rejected("ask", key, "not here")),
+            Misbehaviour::QuarantinedForEver => {
+                Err(LockError::quarantined("ask", key, Duration::MAX))
+            }
+            Misbehaviour::Fails => Err(LockError::unavailable("ask", key, "it is away")),
         }
     }
 }
 
 #[async_trait]
-impl LockBackend for Odd {
+impl LockBackend for Faulty {
     async fn acquire(&self, claim: &Claim) -> Result<Acquisition, LockError> {
         self.acquires.fetch_add(1, Ordering::Relaxed);
-        if (self.mood)(Call::Acquire) == Oddity::HeldForEver {
+        if (self.script)(Call::Acquire) == Misbehaviour::HeldForEver {
             let (other, token) = (Instance::from_random(7), FencingToken::new(7));
             let holder = Holder::new("z".into(), other, token).free_in(Duration::MAX);
             return Ok(Acquisition::HeldBy(holder));
         }
         self.ask::<()>(Call::Acquire, &claim.key).await?;
-        let told = (self.mood)(Call::Acquire) != Oddity::NeverTells;
+        let reported = (self.script)(Call::Acquire) != Misbehaviour::NeverNotifies;
         let answer = self.inner.acquire(claim).await;
-        if told {
+        if reported {
             answer
         } else {
             std::future::pending().await
@@ -121,7 +126,7 @@ impl LockBackend for Odd {
 
     async fn wait_turn(&self, claim: &Claim) -> Result<(), LockError> {
         self.ask::<()>(Call::Wait, &claim.key).await?;
-        if (self.mood)(Call::Wait) == Oddity::Ready {
+        if (self.script)(Call::Wait) == Misbehaviour::Ready {
             return Ok(());
         }
         self.inner.wait_turn(claim).await
@@ -143,12 +148,12 @@ impl LockBackend for Odd {
 fn odd_locks(
     store: &MemoryStore,
     name: &str,
-    mood: impl Fn(Call) -> Oddity + Send + Sync + 'static,
-) -> (Backend, Arc<Odd>) {
+    script: impl Fn(Call) -> Misbehaviour + Send + Sync + 'static,
+) -> (Backend, Arc<Faulty>) {
     let backend = store.connect(name);
-    let odd = Arc::new(Odd {
+    let odd = Arc::new(Faulty {
         inner: backend.locks.clone().expect("the memory backend has locks"),
-        mood: Box::new(mood),
+        script: Box::new(script),
         acquires: AtomicU32::new(0),
         renewing: AtomicBool::new(false),
         overtaken: AtomicBool::new(false),
@@ -165,9 +170,9 @@ async fn start(name: &str, backend: Backend) -> Node {
 async fn odd_node(
     store: &MemoryStore,
     name: &str,
-    mood: impl Fn(Call) -> Oddity + Send + Sync + 'static,
-) -> (Node, Arc<Odd>) {
-    let (backend, odd) = odd_locks(store, name, mood);
+    script: impl Fn(Call) -> Misbehaviour + Send + Sync + 'static,
+) -> (Node, Arc<Faulty>) {
+    let (backend, odd) = odd_locks(store, name, script);
     (start(name, backend).await, odd)
 }
 
@@ -375,9 +380,9 @@ async fn a_campaign_that_is_dropped_late_hands_back_its_last_grant() {
     let muted = mute.clone();
     let (a, _odd) = odd_node(&store, "a", move |call| {
         if call == Call::Acquire && muted.load(Ordering::Relaxed) {
-            Oddity::NeverTells
+            Misbehaviour::NeverNotifies
         } else {
-            Oddity::None
+            Misbehaviour::None
         }
     })
     .await;
@@ -470,7 +475,7 @@ async fn a_clock_that_jumps_between_any_two_readings_leaves_no_lease_that_nobody
             if call == Call::Renew && armed.swap(false, Ordering::Relaxed) {
                 jumping.readings.store(reading, Ordering::Relaxed);
             }
-            Oddity::None
+            Misbehaviour::None
         });
         let local: Option<Arc<dyn Clock>> = Some(clock.clone());
         let a = start(
@@ -500,17 +505,17 @@ async fn a_clock_that_jumps_between_any_two_readings_leaves_no_lease_that_nobody
 #[tokio::test(start_paused = true)]
 async fn a_backend_that_panics_costs_answers_and_no_driver() {
     let store = MemoryStore::new();
-    let mood = Arc::new(Mutex::new(None));
-    let current = mood.clone();
+    let script = Arc::new(Mutex::new(None));
+    let current = script.clone();
     let (a, _odd) = odd_node(&store, "a", move |call| {
         if *current.lock().unwrap() == Some(call) {
-            Oddity::Panics
+            Misbehaviour::Panics
         } else {
-            Oddity::None
+            Misbehaviour::None
         }
     })
     .await;
-    let panics_in = |call| *mood.lock().unwrap() = call;
+    let panics_in = |call| *script.lock().unwrap() = call;
 
     panics_in(Some(Call::Acquire));
     let error = within(30.0, a.lock("l").try_acquire()).await.unwrap_err();
@@ -546,21 +551,21 @@ async fn a_backend_that_panics_costs_answers_and_no_driver() {
 #[tokio::test(start_paused = true)]
 async fn no_backend_keeps_a_node_from_its_shutdown() {
     let odd = [
-        Oddity::Panics,
-        Oddity::NeverAnswers,
-        Oddity::Refuses,
-        Oddity::QuarantinedForEver,
-        Oddity::HeldForEver,
-        Oddity::Fails,
+        Misbehaviour::Panics,
+        Misbehaviour::NeverAnswers,
+        Misbehaviour::Refuses,
+        Misbehaviour::QuarantinedForEver,
+        Misbehaviour::HeldForEver,
+        Misbehaviour::Fails,
     ];
-    for oddity in odd {
+    for misbehaviour in odd {
         let store = MemoryStore::new();
-        let (a, _odd) = odd_node(&store, "a", move |_| oddity).await;
+        let (a, _odd) = odd_node(&store, "a", move |_| misbehaviour).await;
         let mut observer = a.election("e").observe();
         let tried = within(10.0, a.lock("l").try_acquire()).await;
-        match oddity {
-            Oddity::HeldForEver => assert!(matches!(tried, Ok(None)), "{tried:?}"),
-            Oddity::Refuses => assert!(matches!(tried, Err(AcquireError::Rejected { .. }))),
+        match misbehaviour {
+            Misbehaviour::HeldForEver => assert!(matches!(tried, Ok(None)), "{tried:?}"),
+            Misbehaviour::Refuses => assert!(matches!(tried, Err(AcquireError::Rejected { .. }))),
             _ => assert!(
                 matches!(tried, Err(AcquireError::Unavailable { .. })),
                 "{tried:?}"
@@ -574,13 +579,13 @@ async fn no_backend_keeps_a_node_from_its_shutdown() {
         drop(within(20.0, a.shutdown()).await);
         let (ran, acquired) = (within(1.0, running).await, within(1.0, acquiring).await);
         let acquired = acquired.expect("no panic").map(drop);
-        if oddity == Oddity::Refuses {
+        if misbehaviour == Misbehaviour::Refuses {
             assert!(matches!(ran, Ok(Err(RunError::Acquire(_)))), "{ran:?}");
             assert!(matches!(acquired, Err(AcquireError::Rejected { .. })));
         } else {
-            assert!(matches!(ran, Ok(Ok(()))), "{oddity:?}: {ran:?}");
+            assert!(matches!(ran, Ok(Ok(()))), "{misbehaviour:?}: {ran:?}");
             let given_up = matches!(acquired, Err(AcquireError::ShuttingDown { .. }));
-            assert!(given_up, "{oddity:?}: {acquired:?}");
+            assert!(given_up, "{misbehaviour:?}: {acquired:?}");
         }
         within(1.0, async { while observer.changed().await {} }).await;
     }
@@ -589,22 +594,26 @@ async fn no_backend_keeps_a_node_from_its_shutdown() {
 /// Clause 9: spurious hints, and hints that fail at once, cause no hot loop.
 #[tokio::test(start_paused = true)]
 async fn senseless_hints_make_no_hot_loop() {
-    for oddity in [Oddity::Ready, Oddity::Fails, Oddity::Panics] {
+    for misbehaviour in [
+        Misbehaviour::Ready,
+        Misbehaviour::Fails,
+        Misbehaviour::Panics,
+    ] {
         let store = MemoryStore::new();
         let b = node(&store, "b").await;
         let _held = lead(&b.election("e")).await;
-        let mood = move |call| {
+        let script = move |call| {
             if call == Call::Wait {
-                oddity
+                misbehaviour
             } else {
-                Oddity::None
+                Misbehaviour::None
             }
         };
-        let (a, odd) = odd_node(&store, "a", mood).await;
+        let (a, odd) = odd_node(&store, "a", script).await;
         let election = a.election("e");
         drop(tokio::time::timeout(Duration::from_mins(10), election.campaign()).await);
         let asked = odd.acquires.load(Ordering::Relaxed);
-        assert!(asked < 600 * 8, "{oddity:?}: {asked} in 10 minutes");
+        assert!(asked < 600 * 8, "{misbehaviour:?}: {asked} in 10 minutes");
     }
 }
 
@@ -612,7 +621,7 @@ async fn senseless_hints_make_no_hot_loop() {
 #[tokio::test(start_paused = true)]
 async fn a_thousand_waiters_are_no_herd() {
     let store = MemoryStore::new();
-    let (a, odd) = odd_node(&store, "a", |_| Oddity::None).await;
+    let (a, odd) = odd_node(&store, "a", |_| Misbehaviour::None).await;
     let lock = a.lock("l");
     let first = lock.acquire().await.unwrap();
     let taken = Arc::new(AtomicU32::new(0));
@@ -655,9 +664,9 @@ async fn an_observer_gets_over_an_answer_that_never_comes() {
     let first = AtomicBool::new(true);
     let (a, _odd) = odd_node(&store, "a", move |call| {
         if call == Call::Holder && first.swap(false, Ordering::Relaxed) {
-            Oddity::NeverAnswers
+            Misbehaviour::NeverAnswers
         } else {
-            Oddity::None
+            Misbehaviour::None
         }
     })
     .await;
@@ -701,9 +710,9 @@ async fn no_release_leaves_while_a_renewal_is_under_way() {
     let store = MemoryStore::new();
     let slow = |call| {
         if call == Call::Renew {
-            Oddity::Slow
+            Misbehaviour::Slow
         } else {
-            Oddity::None
+            Misbehaviour::None
         }
     };
     let (a, odd) = odd_node(&store, "a", slow).await;

@@ -34,8 +34,8 @@ const RECOVERY: Duration = Duration::from_millis(4_000 + 2 * 2_000 + 1_500 + 1_0
 /// The bound for a shutdown: the drain, the slack for its deadline, and the final requests of leases and of the bus.
 const SHUTDOWN: Duration = Duration::from_millis(1_500 + 2_000 + 2_000 + 2_000 + 5_000);
 
-const WILD: u8 = 0;
-const CALM: u8 = 1;
+const FAULTY: u8 = 0;
+const QUIET: u8 = 1;
 const OVER: u8 = 2;
 
 /// One term, as an outside observer sees it.
@@ -157,7 +157,7 @@ impl App {
 
     async fn live(mut self) {
         let mut draining = Box::pin(self.node.draining());
-        while self.world.is(WILD) && (&mut draining).now_or_never().is_none() {
+        while self.world.is(FAULTY) && (&mut draining).now_or_never().is_none() {
             self.act().await;
             let pause = self.millis(300);
             sleep(pause).await;
@@ -186,13 +186,13 @@ impl App {
 
     async fn shut_down(&self) {
         let (seed, began) = (self.world.seed, Instant::now());
-        let began_wild = self.world.is(WILD);
+        let began_wild = self.world.is(FAULTY);
         let mut ended = timeout(SHUTDOWN, self.node.shutdown()).await;
-        if began_wild && !self.world.is(WILD) && ended.is_err() {
+        if began_wild && !self.world.is(FAULTY) && ended.is_err() {
             // A frozen process is not to blame for the delay, so the timeout starts again.
             ended = timeout(SHUTDOWN, self.node.shutdown()).await;
         }
-        if self.world.is(WILD) {
+        if self.world.is(FAULTY) {
             return;
         }
         let ended = ended.unwrap_or_else(|_| {
@@ -208,7 +208,7 @@ impl App {
     }
 
     async fn act(&mut self) {
-        let patience = self.millis(6_000);
+        let max_wait = self.millis(6_000);
         let (way, span) = (self.random.random_range(0..12), self.millis(5_000));
         let (election, lock) = (
             ElectionConfig::new("leader").stall_limit(Duration::from_secs(3)),
@@ -222,7 +222,7 @@ impl App {
                 let led =
                     election.run(|term| lead(world.clone(), name, link.clone(), term, how, span));
                 drop(
-                    AssertUnwindSafe(timeout(patience, led))
+                    AssertUnwindSafe(timeout(max_wait, led))
                         .catch_unwind()
                         .await,
                 );
@@ -230,36 +230,36 @@ impl App {
             5..7 => {
                 let lock = self.node.lock(lock);
                 let held = lock.run(|held| hold(world, name, held, span));
-                drop(timeout(patience, held).await);
+                drop(timeout(max_wait, held).await);
             }
             7..9 => {
                 let election = self.node.election(election);
-                if let Ok(Ok(term)) = timeout(patience, election.campaign()).await {
+                if let Ok(Ok(term)) = timeout(max_wait, election.campaign()).await {
                     world.begins("leader", name, term.view());
                     drop(term.run(sleep(span)).await);
                     drop(world.write("leader", &term.view()));
                     if span.as_millis() % 2 == 0 {
-                        drop(timeout(patience, term.resign()).await);
+                        drop(timeout(max_wait, term.resign()).await);
                     }
                 }
             }
             9 => {
                 if let Ok(Ok(Some(held))) =
-                    timeout(patience, self.node.lock(lock).try_acquire()).await
+                    timeout(max_wait, self.node.lock(lock).try_acquire()).await
                 {
                     world.begins("lock", name, held.view());
                     drop(held.run(sleep(span)).await);
-                    drop(timeout(patience, held.release()).await);
+                    drop(timeout(max_wait, held.release()).await);
                 }
             }
             10 => {
                 let to = MEMBERS[self.random.random_range(0..MEMBERS.len())];
                 let election = self.node.election(election);
-                drop(timeout(patience, election.transfer_to(&to.into())).await);
+                drop(timeout(max_wait, election.transfer_to(&to.into())).await);
             }
             _ => {
                 let mut observer = self.node.election(election).observe();
-                while let Ok(true) = timeout(patience, observer.changed()).await {}
+                while let Ok(true) = timeout(max_wait, observer.changed()).await {}
             }
         }
     }
@@ -342,7 +342,7 @@ async fn supervise(world: Arc<World>, name: &'static str, index: u64) {
             .drain_timeout(DRAIN);
         let random = StdRng::seed_from_u64(world.seed * 10_007 + index * 101 + starts);
         let (world, own) = (world.clone(), link.clone());
-        let life = async move {
+        let process_main = async move {
             if let Ok(node) = builder.start().await {
                 let link = own;
                 let app = App {
@@ -356,13 +356,13 @@ async fn supervise(world: Arc<World>, name: &'static str, index: u64) {
             }
         };
         // `None`: it crashed. Another start follows.
-        link.run(life).await.unwrap_or_default();
+        link.run(process_main).await.unwrap_or_default();
         sleep(Duration::from_millis(300)).await;
     }
 }
 
 /// Injects random faults one after the other, then stops.
-async fn torment(world: &World) {
+async fn inject_faults(world: &World) {
     let mut random = StdRng::seed_from_u64(world.seed);
     let (store, began) = (&world.store, Instant::now());
     let mut replica: Option<Replica> = None;
@@ -427,7 +427,7 @@ async fn run_seed(seed: u64) -> u32 {
     let world = Arc::new(World {
         seed,
         store,
-        phase: AtomicU8::new(WILD),
+        phase: AtomicU8::new(FAULTY),
         terms: AtomicU32::new(0),
         seen: Mutex::default(),
         written: Mutex::default(),
@@ -436,8 +436,8 @@ async fn run_seed(seed: u64) -> u32 {
         .zip(MEMBERS)
         .map(|(index, name)| tokio::spawn(supervise(world.clone(), name, index)))
         .collect();
-    torment(&world).await;
-    world.phase.store(CALM, Ordering::Relaxed);
+    inject_faults(&world).await;
+    world.phase.store(QUIET, Ordering::Relaxed);
     let healed = Instant::now();
     while !world.has_leader() {
         let waited = healed.elapsed();

@@ -378,9 +378,12 @@ async fn an_announcement_reaches_all() {
     };
     let mut members = b.members();
     sees(&mut members, &["a", "b"]).await;
-    let told = port(&members).unwrap();
-    assert_eq!((told.metadata["port"].as_str(), told.weight), ("80", 3));
-    assert_eq!(told.zone.as_deref(), Some("eu"));
+    let reported = port(&members).unwrap();
+    assert_eq!(
+        (reported.metadata["port"].as_str(), reported.weight),
+        ("80", 3)
+    );
+    assert_eq!(reported.zone.as_deref(), Some("eu"));
     a.members()
         .announce([("port", "8080")])
         .expect("it is small");

@@ -23,7 +23,7 @@ struct Seen {
 
 impl Seen {
     /// Reading drains histograms and gauges, so call this after every phase.
-    fn look(&mut self, snapshotter: &Snapshotter) {
+    fn sample(&mut self, snapshotter: &Snapshotter) {
         for (key, _, _, value) in snapshotter.snapshot().into_vec() {
             let name = key.key().name().to_owned();
             let labels = key.key().labels().map(|label| label.key().to_owned());
@@ -52,12 +52,12 @@ async fn shard(shard: OwnedShard, failing: bool) -> Result<(), coordinator_node:
 }
 
 /// Runs a fleet through all events that have metrics.
-async fn day(store: &MemoryStore, mut look: impl FnMut()) {
+async fn day(store: &MemoryStore, mut sample: impl FnMut()) {
     let (a, b) = (node(store, "a").await, node(store, "b").await);
 
     let term = lead(&a.election("e")).await;
     pass(5.0).await;
-    look();
+    sample();
     term.resign().await.expect("the store confirms");
 
     let mut messages = b
@@ -71,7 +71,7 @@ async fn day(store: &MemoryStore, mut look: impl FnMut()) {
     let publish = |_| a.bus().publish(&NEWS, &"news".into());
     let publishing: Vec<_> = (0..1_000).map(publish).collect();
     pass(1.0).await;
-    look();
+    sample();
     store.link("a").heal();
     for published in publishing {
         published.await.expect("it is sent");
@@ -94,21 +94,21 @@ async fn day(store: &MemoryStore, mut look: impl FnMut()) {
     let (first, second) = (a.clone(), b.clone());
     let one = tokio::spawn(async move { first.run_shards(config(), |it| shard(it, true)).await });
     pass(20.0).await;
-    look();
+    sample();
     let two = tokio::spawn(async move { second.run_shards(config(), |it| shard(it, false)).await });
     pass(30.0).await;
-    look();
+    sample();
     store.link("a").cut();
     pass(40.0).await;
     store.link("a").heal();
     pass(30.0).await;
-    look();
+    sample();
     wedge(&a, &b).await;
-    look();
+    sample();
     vote(&a, &b).await;
-    look();
-    hearsay(store).await;
-    look();
+    sample();
+    bus_only_nodes(store).await;
+    sample();
     let (a, b) = tokio::join!(a.shutdown(), b.shutdown());
     drop((a, b));
     one.await
@@ -117,7 +117,7 @@ async fn day(store: &MemoryStore, mut look: impl FnMut()) {
     two.await
         .expect("no panic")
         .expect("a shutdown is no error");
-    look();
+    sample();
 }
 
 /// Two members with different lists of voters: their votes do not count for each other.
@@ -145,7 +145,7 @@ async fn wedge(a: &Node, b: &Node) {
 }
 
 /// Bus-only nodes, two of them with the same name, and a malformed heartbeat (G6).
-async fn hearsay(store: &MemoryStore) {
+async fn bus_only_nodes(store: &MemoryStore) {
     let only_bus = |name: &str| {
         let backend = Backend {
             members: None,
@@ -172,7 +172,7 @@ async fn each_declared_metric_moves_and_has_the_labels_that_it_declares() {
     let snapshotter = recorder.snapshotter();
     let _local = metrics::set_default_local_recorder(&recorder);
     let mut seen = Seen::default();
-    day(&MemoryStore::new(), || seen.look(&snapshotter)).await;
+    day(&MemoryStore::new(), || seen.sample(&snapshotter)).await;
 
     for metric in METRICS {
         assert!(

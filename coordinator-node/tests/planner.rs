@@ -13,7 +13,7 @@ const SHARDS: u16 = 12;
 
 /// The owners of the shards, as the work reports them. Two owners of one shard fail the test at once (ONE-OWNER).
 #[derive(Clone, Default)]
-struct Floor(Arc<Mutex<State>>);
+struct ShardOwners(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
@@ -23,11 +23,11 @@ struct State {
 }
 
 struct Working {
-    floor: Floor,
+    floor: ShardOwners,
     shard: u16,
 }
 
-impl Floor {
+impl ShardOwners {
     fn begin(&self, who: &str, shard: u16) -> Working {
         let mut state = self.0.lock().unwrap();
         let before = state.owners.insert(shard, who.to_owned());
@@ -75,7 +75,7 @@ impl Drop for Working {
 }
 
 /// Serves the keyspace on a node in the background, and returns the task.
-fn serve(node: &Node, floor: &Floor, config: ShardConfig) -> JoinHandle<()> {
+fn serve(node: &Node, floor: &ShardOwners, config: ShardConfig) -> JoinHandle<()> {
     let (node, floor, who) = (node.clone(), floor.clone(), node.id().to_string());
     tokio::spawn(async move {
         let work = move |shard: OwnedShard| {
@@ -97,7 +97,7 @@ fn orders() -> ShardConfig {
 /// H1, H2: 1 → 2 → 3 members and back.
 #[tokio::test(start_paused = true)]
 async fn shards_are_shared_evenly_as_members_come_and_go() {
-    let (store, floor) = (MemoryStore::new(), Floor::default());
+    let (store, floor) = (MemoryStore::new(), ShardOwners::default());
     let a = node(&store, "a").await;
     let watch = Watch::start();
     let serving_a = serve(&a, &floor, orders());
@@ -130,7 +130,7 @@ async fn shards_are_shared_evenly_as_members_come_and_go() {
 #[tokio::test(start_paused = true)]
 async fn the_shards_of_a_cut_off_member_pass_on_after_its_ttl_without_overlap() {
     for victim in ["a", "b", "c"] {
-        let (store, floor) = (MemoryStore::new(), Floor::default());
+        let (store, floor) = (MemoryStore::new(), ShardOwners::default());
         let names = ["a", "b", "c"];
         let mut nodes = Vec::new();
         for name in names {
@@ -155,7 +155,7 @@ async fn the_shards_of_a_cut_off_member_pass_on_after_its_ttl_without_overlap() 
 /// H12: if a planner dies between revoke and grant, its successor completes the handoff.
 #[tokio::test(start_paused = true)]
 async fn a_handoff_outlives_its_planner() {
-    let (store, floor) = (MemoryStore::new(), Floor::default());
+    let (store, floor) = (MemoryStore::new(), ShardOwners::default());
     let a = node(&store, "a").await;
     serve(&a, &floor, orders());
     floor.settles(&["a"], &[12]).await;
@@ -173,7 +173,7 @@ async fn a_handoff_outlives_its_planner() {
 /// A member that stops serving while its node lives keeps acking, and loses nothing.
 #[tokio::test(start_paused = true)]
 async fn a_member_that_stops_serving_hands_its_shards_over() {
-    let (store, floor) = (MemoryStore::new(), Floor::default());
+    let (store, floor) = (MemoryStore::new(), ShardOwners::default());
     let (a, b) = (node(&store, "a").await, node(&store, "b").await);
     let serving = serve(&a, &floor, orders());
     serve(&b, &floor, orders());
@@ -190,7 +190,7 @@ async fn a_member_that_stops_serving_hands_its_shards_over() {
 /// H16.
 #[tokio::test(start_paused = true)]
 async fn a_rolling_restart_within_the_grace_period_moves_no_shard() {
-    let (store, floor) = (MemoryStore::new(), Floor::default());
+    let (store, floor) = (MemoryStore::new(), ShardOwners::default());
     let config = || orders().grace_period(Duration::from_secs(60));
     let mut nodes = BTreeMap::new();
     for name in ["a", "b", "c"] {
@@ -226,7 +226,7 @@ async fn a_rolling_restart_within_the_grace_period_moves_no_shard() {
 /// H10.
 #[tokio::test(start_paused = true)]
 async fn many_that_join_at_once_cost_few_plans() {
-    let (store, floor) = (MemoryStore::new(), Floor::default());
+    let (store, floor) = (MemoryStore::new(), ShardOwners::default());
     let names: Vec<String> = (0..24).map(|at| format!("m{at:02}")).collect();
     let mut nodes = Vec::new();
     for name in &names {
@@ -246,7 +246,7 @@ async fn many_that_join_at_once_cost_few_plans() {
 /// L: a member of weight zero takes nothing, and twice the weight takes twice as much.
 #[tokio::test(start_paused = true)]
 async fn shares_follow_the_weights() {
-    let (store, floor) = (MemoryStore::new(), Floor::default());
+    let (store, floor) = (MemoryStore::new(), ShardOwners::default());
     let mut nodes = Vec::new();
     for (name, weight) in [("a", 1), ("b", 2), ("c", 0)] {
         let node = builder(&store, name).weight(weight).start().await;

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::fleet::{Log, Plan, Say, node, serve, unplanned, until};
+use crate::fleet::{Log, Plan, Planned, node, serve, unplanned, until};
 use crate::support::{Watch, pass, within};
 use coordinator_memory::MemoryStore;
 use coordinator_node::core::{Layout, Swapped};
@@ -27,9 +27,9 @@ async fn a_member_works_on_what_is_granted_to_it_under_the_epoch_of_the_grant() 
     let (a, log) = (node(&store, "a").await, Log::default());
     let running = serve(&a, &log, orders(), QUICK);
     let mut plan = Plan::new(&store, "orders", TWO);
-    let epoch = plan.say(&[Say::Owned("a"), Say::Free]).await;
+    let epoch = plan.store_plan(&[Planned::Owned("a"), Planned::Free]).await;
     within(1.0, until(|| log.held_by("a") == [0])).await;
-    assert_eq!(log.stints()[0].token, epoch.get());
+    assert_eq!(log.ownerships()[0].token, epoch.get());
     a.shutdown().await.expect("nothing is busy");
     running
         .await
@@ -45,10 +45,12 @@ async fn a_shard_is_acked_only_when_its_work_has_drained() {
     let (a, log) = (node(&store, "a").await, Log::default());
     let _running = serve(&a, &log, orders(), Duration::from_secs(5));
     let mut plan = Plan::new(&store, "orders", TWO);
-    let token = plan.say(&[Say::Owned("a"), Say::Owned("a")]).await;
+    let token = plan
+        .store_plan(&[Planned::Owned("a"), Planned::Owned("a")])
+        .await;
     until(|| log.held_by("a") == [0, 1]).await;
     let watch = Watch::start();
-    plan.say(&[Say::Revoking("a", token), Say::Still("a", token)])
+    plan.store_plan(&[Planned::Revoking("a", token), Planned::Still("a", token)])
         .await;
     within(30.0, plan.acked("a")).await;
     assert!((5.0..5.5).contains(&watch.seconds()), "{}", watch.seconds());
@@ -62,10 +64,11 @@ async fn a_drain_that_overruns_is_cancelled_at_its_deadline() {
     let (a, log) = (node(&store, "a").await, Log::default());
     let _running = serve(&a, &log, orders(), Duration::from_hours(1));
     let mut plan = Plan::new(&store, "orders", TWO);
-    let token = plan.say(&[Say::Owned("a"), Say::Free]).await;
+    let token = plan.store_plan(&[Planned::Owned("a"), Planned::Free]).await;
     until(|| log.held_by("a") == [0]).await;
     let watch = Watch::start();
-    plan.say(&[Say::Revoking("a", token), Say::Free]).await;
+    plan.store_plan(&[Planned::Revoking("a", token), Planned::Free])
+        .await;
     within(30.0, plan.acked("a")).await;
     assert!(
         (10.0..10.5).contains(&watch.seconds()),
@@ -82,7 +85,7 @@ async fn work_that_a_shutdown_cuts_short_is_reported_as_lost() {
     let (a, log) = (node(&store, "a").await, Log::default());
     let running = serve(&a, &log, orders(), Duration::from_hours(1));
     let mut plan = Plan::new(&store, "orders", TWO);
-    plan.say(&[Say::Owned("a"), Say::Free]).await;
+    plan.store_plan(&[Planned::Owned("a"), Planned::Free]).await;
     until(|| log.held_by("a") == [0]).await;
     let names = vec!["shard orders/0".to_owned()];
     assert_eq!(a.shutdown().await, Err(ShutdownError::CutShort { names }));
@@ -110,9 +113,10 @@ async fn a_guard_that_outlives_its_work_is_never_acked_and_is_named_at_shutdown(
         runner.run_shards(config, work).await
     });
     let mut plan = Plan::new(&store, "orders", TWO);
-    let token = plan.say(&[Say::Owned("a"), Say::Free]).await;
+    let token = plan.store_plan(&[Planned::Owned("a"), Planned::Free]).await;
     until(|| kept.lock().unwrap().len() == 1).await;
-    plan.say(&[Say::Revoking("a", token), Say::Free]).await;
+    plan.store_plan(&[Planned::Revoking("a", token), Planned::Free])
+        .await;
     pass(20.0).await;
     let report = plan.report("a").await;
     assert_eq!(
@@ -138,15 +142,16 @@ async fn a_member_that_is_cut_off_stops_at_the_end_of_trust_and_comes_back_with_
     let (a, log) = (node(&store, "a").await, Log::default());
     let _running = serve(&a, &log, orders(), QUICK);
     let mut plan = Plan::new(&store, "orders", TWO);
-    plan.say(&[Say::Owned("a"), Say::Owned("a")]).await;
+    plan.store_plan(&[Planned::Owned("a"), Planned::Owned("a")])
+        .await;
     until(|| log.held_by("a") == [0, 1]).await;
-    let old = plan.life("a").await;
+    let old = plan.incarnation("a").await;
     let watch = Watch::start();
     store.link("a").cut();
     until(|| log.held_by("a").is_empty()).await;
     assert!(watch.seconds() <= 9.1, "{}", watch.seconds());
     let early = plan
-        .swap(&[Say::Free, Say::Free], vec![("a".into(), old)])
+        .swap(&[Planned::Free, Planned::Free], vec![("a".into(), old)])
         .await;
     assert!(
         matches!(early, Swapped::NotEnded(_)),
@@ -155,9 +160,9 @@ async fn a_member_that_is_cut_off_stops_at_the_end_of_trust_and_comes_back_with_
     pass(5.0).await;
     store.link("a").heal();
     pass(20.0).await;
-    assert!(plan.life("a").await > old);
+    assert!(plan.incarnation("a").await > old);
     assert!(log.held_by("a").is_empty());
-    plan.say(&[Say::Owned("a"), Say::Free]).await;
+    plan.store_plan(&[Planned::Owned("a"), Planned::Free]).await;
     within(1.0, until(|| log.held_by("a") == [0])).await;
     log.check_one_owner();
 }
@@ -184,7 +189,7 @@ async fn a_member_that_was_frozen_past_its_lease_finds_everything_lost_on_waking
         runner.run_shards(orders(), work).await
     });
     let mut plan = Plan::new(&store, "orders", TWO);
-    plan.say(&[Say::Owned("a"), Say::Free]).await;
+    plan.store_plan(&[Planned::Owned("a"), Planned::Free]).await;
     pass(10.0).await;
     store.link("a").pause();
     pass(50.0).await;
@@ -207,13 +212,16 @@ async fn every_member_goes_from_plan_to_plan_and_never_back() {
         serve(&b, &log, orders(), QUICK),
     );
     let mut plan = Plan::new(&store, "orders", TWO);
-    let first = plan.say(&[Say::Owned("a"), Say::Owned("b")]).await;
+    let first = plan
+        .store_plan(&[Planned::Owned("a"), Planned::Owned("b")])
+        .await;
     until(|| log.held_by("a") == [0] && log.held_by("b") == [1]).await;
-    plan.say(&[Say::Revoking("a", first), Say::Still("b", first)])
+    plan.store_plan(&[Planned::Revoking("a", first), Planned::Still("b", first)])
         .await;
     plan.acked("a").await;
     store.link("a").delay(Duration::from_secs(2));
-    plan.say(&[Say::Owned("b"), Say::Still("b", first)]).await;
+    plan.store_plan(&[Planned::Owned("b"), Planned::Still("b", first)])
+        .await;
     until(|| log.held_by("b") == [0, 1]).await;
     pass(10.0).await;
     assert!(log.held_by("a").is_empty());
@@ -226,7 +234,7 @@ async fn another_shard_count_than_the_stored_one_is_an_error_that_names_both() {
     let store = MemoryStore::new();
     let a = node(&store, "a").await;
     let mut plan = Plan::new(&store, "orders", TWO);
-    plan.say(&[Say::Free, Say::Free]).await;
+    plan.store_plan(&[Planned::Free, Planned::Free]).await;
     let work = |_: OwnedShard| async { Ok(()) };
     let error = a
         .run_shards(ShardConfig::new("orders", 3), work)
@@ -276,9 +284,10 @@ async fn an_ack_that_was_lost_is_repeated() {
     let (a, log) = (node(&store, "a").await, Log::default());
     let _running = serve(&a, &log, orders(), Duration::from_secs(1));
     let mut plan = Plan::new(&store, "orders", TWO);
-    let token = plan.say(&[Say::Owned("a"), Say::Free]).await;
+    let token = plan.store_plan(&[Planned::Owned("a"), Planned::Free]).await;
     until(|| log.held_by("a") == [0]).await;
-    plan.say(&[Say::Revoking("a", token), Say::Free]).await;
+    plan.store_plan(&[Planned::Revoking("a", token), Planned::Free])
+        .await;
     pass(0.5).await;
     store.link("a").lose_requests(true);
     pass(2.0).await;
@@ -295,12 +304,12 @@ async fn a_checkpoint_is_claimed_by_the_new_owner_and_refused_from_the_old() {
     let mut by_a = a.shards(orders()).await.unwrap();
     let mut by_b = b.shards(orders()).await.unwrap();
     let mut plan = Plan::new(&store, "orders", TWO);
-    plan.say(&[Say::Owned("a"), Say::Free]).await;
+    plan.store_plan(&[Planned::Owned("a"), Planned::Free]).await;
     let old = within(5.0, by_a.next()).await.expect("a shard");
     assert_eq!(old.load::<u64>().await.unwrap(), None);
     old.save(7).await.unwrap();
     // Violates the protocol on purpose: the store names `b` as the owner while `a` still holds its guard.
-    plan.say(&[Say::Owned("b"), Say::Free]).await;
+    plan.store_plan(&[Planned::Owned("b"), Planned::Free]).await;
     let new = within(5.0, by_b.next()).await.expect("a shard");
     assert_eq!(new.load::<u64>().await.unwrap(), Some(7));
     let refused = old.save(6).await.unwrap_err();
@@ -318,7 +327,7 @@ async fn a_save_outlives_an_outage_and_its_own_future() {
     let a = node(&store, "a").await;
     let mut shards = a.shards(orders()).await.unwrap();
     let mut plan = Plan::new(&store, "orders", TWO);
-    plan.say(&[Say::Owned("a"), Say::Free]).await;
+    plan.store_plan(&[Planned::Owned("a"), Planned::Free]).await;
     let shard = within(5.0, shards.next()).await.expect("a shard");
     assert_eq!(shard.load::<u64>().await.unwrap(), None);
     store.link("a").lose_replies(true);
@@ -362,7 +371,7 @@ async fn work_that_fails_or_panics_is_started_again_while_the_shard_is_held() {
         runner.run_shards(orders(), work).await
     });
     let mut plan = Plan::new(&store, "orders", TWO);
-    plan.say(&[Say::Owned("a"), Say::Free]).await;
+    plan.store_plan(&[Planned::Owned("a"), Planned::Free]).await;
     within(10.0, until(|| attempts.load(Ordering::Relaxed) == 4)).await;
     pass(60.0).await;
     assert_eq!(attempts.load(Ordering::Relaxed), 4);
@@ -387,7 +396,7 @@ async fn a_failing_shard_shows_in_the_health_until_it_recovers_or_is_given_up() 
             .into())
     }));
     let mut plan = Plan::new(&store, "orders", TWO);
-    plan.say(&[Say::Free, Say::Owned("a")]).await;
+    plan.store_plan(&[Planned::Free, Planned::Owned("a")]).await;
     let failing = || -> Vec<String> {
         let all = a.health().failing.into_iter();
         all.map(|one| {
@@ -428,7 +437,8 @@ async fn a_failure_ends_run_shards_where_that_is_wanted() {
             .await
     });
     let mut plan = Plan::new(&store, "orders", TWO);
-    plan.say(&[Say::Owned("a"), Say::Owned("a")]).await;
+    plan.store_plan(&[Planned::Owned("a"), Planned::Owned("a")])
+        .await;
     let error = within(20.0, running).await.expect("no panic").unwrap_err();
     let RunError::Work { name, source } = error else {
         panic!("{error}");
@@ -448,8 +458,10 @@ async fn a_keyspace_that_is_served_no_longer_is_drained_acked_and_the_others_go_
     let _running = serve(&a, &other, ShardConfig::new("mails", 1), QUICK);
     let mut mails = Plan::new(&store, "mails", Layout::Fixed { shards: 1 });
     let mut plan = Plan::new(&store, "orders", TWO);
-    let token = plan.say(&[Say::Owned("a"), Say::Owned("a")]).await;
-    mails.say(&[Say::Owned("a")]).await;
+    let token = plan
+        .store_plan(&[Planned::Owned("a"), Planned::Owned("a")])
+        .await;
+    mails.store_plan(&[Planned::Owned("a")]).await;
     let taken = within(5.0, shards.next()).await.expect("a shard");
     let served = || {
         let members = a.members().current();
@@ -462,7 +474,7 @@ async fn a_keyspace_that_is_served_no_longer_is_drained_acked_and_the_others_go_
     within(5.0, taken.draining()).await;
     until(|| !served()).await;
     // A shard that is revoked after serving has stopped is still acked, once its guard is gone.
-    plan.say(&[Say::Revoking("a", token), Say::Revoking("a", token)])
+    plan.store_plan(&[Planned::Revoking("a", token), Planned::Revoking("a", token)])
         .await;
     pass(2.0).await;
     assert_eq!(
@@ -472,13 +484,17 @@ async fn a_keyspace_that_is_served_no_longer_is_drained_acked_and_the_others_go_
     );
     drop(taken);
     within(5.0, plan.acked("a")).await;
-    let life = plan.life("a").await;
+    let incarnation = plan.incarnation("a").await;
     pass(60.0).await;
-    assert_eq!(plan.life("a").await, life, "it was never evicted");
+    assert_eq!(
+        plan.incarnation("a").await,
+        incarnation,
+        "it was never evicted"
+    );
     assert_eq!(other.held_by("a"), [0]);
     // When the keyspace is served again, the member gets shards again.
     let mut again = a.shards(orders()).await.unwrap();
-    plan.say(&[Say::Owned("a"), Say::Free]).await;
+    plan.store_plan(&[Planned::Owned("a"), Planned::Free]).await;
     assert!(within(5.0, again.next()).await.is_some());
 }
 
@@ -489,11 +505,12 @@ async fn a_dropped_run_drops_its_work_at_once_and_acks_in_the_background() {
     let (a, log) = (node(&store, "a").await, Log::default());
     let running = serve(&a, &log, orders(), Duration::from_hours(1));
     let mut plan = Plan::new(&store, "orders", TWO);
-    let token = plan.say(&[Say::Owned("a"), Say::Free]).await;
+    let token = plan.store_plan(&[Planned::Owned("a"), Planned::Free]).await;
     until(|| log.held_by("a") == [0]).await;
     running.abort();
     within(0.1, until(|| log.held_by("a").is_empty())).await;
-    plan.say(&[Say::Revoking("a", token), Say::Free]).await;
+    plan.store_plan(&[Planned::Revoking("a", token), Planned::Free])
+        .await;
     within(5.0, plan.acked("a")).await;
 }
 
@@ -504,20 +521,21 @@ async fn a_member_whose_grant_the_store_forgot_stops_and_joins_anew() {
     let (a, log) = (node(&store, "a").await, Log::default());
     let _running = serve(&a, &log, orders(), QUICK);
     let mut plan = Plan::new(&store, "orders", TWO);
-    let first = plan.say(&[Say::Free, Say::Owned("a")]).await;
+    let first = plan.store_plan(&[Planned::Free, Planned::Owned("a")]).await;
     until(|| log.held_by("a") == [1]).await;
     pass(5.0).await;
     let replica = store.replica();
-    plan.say(&[Say::Owned("a"), Say::Still("a", first)]).await;
+    plan.store_plan(&[Planned::Owned("a"), Planned::Still("a", first)])
+        .await;
     until(|| log.held_by("a") == [0, 1]).await;
-    let old = plan.life("a").await;
+    let old = plan.incarnation("a").await;
     let watch = Watch::start();
     store.fail_over(replica);
     until(|| log.held_by("a").is_empty()).await;
     // With the first heartbeat that the new primary answers, long before the quarantine ends.
     assert!(watch.seconds() < 4.0, "{}", watch.seconds());
     pass(15.0).await;
-    assert!(plan.life("a").await > old);
+    assert!(plan.incarnation("a").await > old);
     assert!(log.held_by("a").is_empty());
 }
 
@@ -528,7 +546,8 @@ async fn a_fail_over_that_lost_no_swap_costs_no_shard() {
     let (a, log) = (node(&store, "a").await, Log::default());
     let _running = serve(&a, &log, orders(), QUICK);
     let mut plan = Plan::new(&store, "orders", TWO);
-    plan.say(&[Say::Owned("a"), Say::Owned("a")]).await;
+    plan.store_plan(&[Planned::Owned("a"), Planned::Owned("a")])
+        .await;
     until(|| log.held_by("a") == [0, 1]).await;
     pass(5.0).await;
     let replica = store.replica();
@@ -536,7 +555,7 @@ async fn a_fail_over_that_lost_no_swap_costs_no_shard() {
     store.fail_over(replica);
     pass(60.0).await;
     assert_eq!(log.held_by("a"), [0, 1]);
-    assert_eq!(log.stints().len(), 2, "none was interrupted");
+    assert_eq!(log.ownerships().len(), 2, "none was interrupted");
 }
 
 /// H17.
@@ -546,13 +565,13 @@ async fn nothing_runs_after_shutdown_has_returned() {
     let (a, log) = (node(&store, "a").await, Log::default());
     let running = serve(&a, &log, orders(), Duration::from_secs(3));
     let mut plan = Plan::new(&store, "orders", TWO);
-    plan.say(&[Say::Owned("a"), Say::Free]).await;
+    plan.store_plan(&[Planned::Owned("a"), Planned::Free]).await;
     until(|| log.held_by("a") == [0]).await;
     a.shutdown().await.expect("it drains in time");
     assert!(log.held_by("a").is_empty());
     assert!(running.await.expect("no panic").is_ok());
     pass(30.0).await;
-    assert_eq!(log.stints().len(), 1);
+    assert_eq!(log.ownerships().len(), 1);
     let refused = a.shards(orders()).await.unwrap_err();
     assert!(matches!(refused, AcquireError::ShuttingDown { .. }));
     assert!(!a.members().changed().await);
@@ -571,7 +590,7 @@ async fn missing_parts_are_named() {
         .unwrap();
     let mut shards = a.shards(orders()).await.unwrap();
     let mut plan = Plan::new(&store, "orders", TWO);
-    plan.say(&[Say::Owned("a"), Say::Free]).await;
+    plan.store_plan(&[Planned::Owned("a"), Planned::Free]).await;
     let shard = within(5.0, shards.next()).await.unwrap();
     let error = shard.save(1).await.unwrap_err();
     assert!(matches!(error, SaveError::MissingPart { .. }), "{error}");
@@ -606,17 +625,17 @@ async fn a_router_returns_the_owner_of_a_key() {
     let mut router = b.router("orders");
     assert_eq!(router.owner_of("x"), None);
     let mut plan = Plan::new(&store, "orders", Layout::Fixed { shards: 1 });
-    let token = plan.say(&[Say::Owned("a")]).await;
+    let token = plan.store_plan(&[Planned::Owned("a")]).await;
     assert!(within(5.0, router.changed()).await);
     assert_eq!(router.owner_of("x").as_ref(), Some(a.id()));
-    plan.say(&[Say::Revoking("a", token)]).await;
+    plan.store_plan(&[Planned::Revoking("a", token)]).await;
     assert!(within(5.0, router.changed()).await);
     assert_eq!(
         router.owner_of("x").as_ref(),
         Some(a.id()),
         "until it has drained"
     );
-    plan.say(&[Say::Free]).await;
+    plan.store_plan(&[Planned::Free]).await;
     assert!(within(5.0, router.changed()).await);
     assert_eq!(router.owner_of("x"), None);
     b.shutdown().await.unwrap();

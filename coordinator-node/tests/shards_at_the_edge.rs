@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::fleet::{Log, Plan, Say, serve, until, work_on};
+use crate::fleet::{Log, Plan, Planned, serve, until, work_on};
 use crate::support::{Watch, node, pass, within};
 use coordinator_memory::MemoryStore;
 use coordinator_node::core::{
@@ -103,7 +103,10 @@ async fn a_dense_part_that_is_stuck_leaves_the_next_cut_to_the_others() {
     });
     within(120.0, until(|| log.held_by("b") == [0])).await;
     pass(60.0).await;
-    let whole = log.stints().into_iter().filter(|stint| stint.to.is_none());
+    let whole = log
+        .ownerships()
+        .into_iter()
+        .filter(|ownership| ownership.to.is_none());
     assert_eq!(whole.count(), 1, "b has the whole keyspace");
     drop(a);
 }
@@ -154,7 +157,7 @@ async fn a_document_that_cannot_be_read_is_not_acked_and_costs_no_shard() {
         let a = crate::fleet::node(&store, "a").await;
         let _running = serve(&a, &log, orders(), QUICK);
         let mut plan = Plan::new(&store, "orders", Layout::Fixed { shards: 6 });
-        plan.say(&[Say::Owned("a"); 6]).await;
+        plan.store_plan(&[Planned::Owned("a"); 6]).await;
         within(5.0, until(|| log.held_by("a").len() == 6)).await;
         let (router, seen) = (a.router("orders"), plan.report("a").await.seen);
         within(5.0, async {
@@ -183,7 +186,7 @@ async fn a_document_that_cannot_be_read_is_not_acked_and_costs_no_shard() {
         plan.epoch = Some(epoch);
         let mut healed = Plan::new(&store, "orders", Layout::Fixed { shards: 6 });
         healed.epoch = Some(epoch);
-        let fenced = healed.swap(&[Say::Free; 6], Vec::new()).await;
+        let fenced = healed.swap(&[Planned::Free; 6], Vec::new()).await;
         assert!(matches!(fenced, Swapped::Fenced { .. }), "{fenced:?}");
         a.shutdown().await.expect("it drains in time");
     }
@@ -287,7 +290,7 @@ async fn members_of_weight_zero_own_nothing_and_plan_nothing() {
         idle.push(node);
     }
     pass(120.0).await;
-    assert_eq!(log.stints().len(), 0);
+    assert_eq!(log.ownerships().len(), 0);
     let swaps = |entries: Vec<coordinator_memory::Entry>| {
         let swapped = |it: &&coordinator_memory::Entry| {
             matches!(it.event, coordinator_memory::Event::Swapped { .. })
@@ -420,7 +423,7 @@ async fn hints_without_changes_make_no_hot_loop() {
         "{without} reads of nothing in 30 s"
     );
     let mut plan = Plan::new(&store, "orders", Layout::Fixed { shards: 6 });
-    plan.say(&[Say::Owned("a"); 6]).await;
+    plan.store_plan(&[Planned::Owned("a"); 6]).await;
     within(5.0, until(|| log.held_by("a").len() == 6)).await;
     loads.store(0, Ordering::Relaxed);
     pass(30.0).await;
@@ -449,7 +452,7 @@ async fn a_router_outlives_a_read_that_is_never_answered() {
     let a = Node::builder("test").member("a").backend(backend);
     let a = a.start().await.unwrap();
     let mut plan = Plan::new(&store, "orders", Layout::Fixed { shards: 6 });
-    plan.say(&[Say::Owned("a"); 6]).await;
+    plan.store_plan(&[Planned::Owned("a"); 6]).await;
     let router = a.router("orders");
     pass(15.0).await;
     assert_eq!(router.owner_of("x").as_ref(), Some(a.id()));

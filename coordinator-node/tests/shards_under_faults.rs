@@ -36,7 +36,7 @@ const STEADY_FOR: Duration = Duration::from_secs(60);
 
 /// The state that the work reports.
 #[derive(Default)]
-struct Witness {
+struct Observer {
     /// Every guard that was ever given out, until it is lost or its process died.
     holders: Vec<Holder>,
     tokens: BTreeMap<u16, u64>,
@@ -49,8 +49,8 @@ struct Witness {
     /// Guards that are kept until the given time, whatever happens.
     wedged: Vec<(Instant, OwnedShard)>,
     random: Option<StdRng>,
-    calm: bool,
-    complaints: Vec<String>,
+    quiet: bool,
+    violations: Vec<String>,
 }
 
 #[derive(Default)]
@@ -65,7 +65,7 @@ struct Holder {
     count: u16,
     token: u64,
     member: &'static str,
-    life: u64,
+    generation: u64,
     view: LeaseView,
     /// Dropped with the work, which may be before the guard is lost.
     working: std::sync::Weak<()>,
@@ -81,13 +81,13 @@ impl Holder {
 type Owners = BTreeMap<u16, &'static str>;
 /// For each part of a dense cut: the number of parts, and its owner.
 type Parts = BTreeMap<u16, (u16, &'static str)>;
-type Shared = Arc<Mutex<Witness>>;
+type Shared = Arc<Mutex<Observer>>;
 
-fn lock(witness: &Shared) -> MutexGuard<'_, Witness> {
-    witness.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(observer: &Shared) -> MutexGuard<'_, Observer> {
+    observer.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Witness {
+impl Observer {
     fn begins(&mut self, holder: Holder) {
         if !holder.holds() {
             return; // lost before it began
@@ -95,7 +95,7 @@ impl Witness {
         if !holder.dense {
             let highest = self.tokens.entry(holder.shard).or_default();
             if holder.token < *highest {
-                self.complaints.push(format!(
+                self.violations.push(format!(
                     "shard {}: token {} after {highest}",
                     holder.shard, holder.token
                 ));
@@ -111,7 +111,7 @@ impl Witness {
         self.holders
             .retain(|holder| holder.working.strong_count() > 0);
         let holding: Vec<&Holder> = self.holders.iter().filter(|it| it.holds()).collect();
-        let mut complaints = Vec::new();
+        let mut violations = Vec::new();
         for (at, one) in holding.iter().enumerate() {
             for other in &holding[..at] {
                 let clash = one.dense == other.dense
@@ -121,11 +121,11 @@ impl Witness {
                         one.shard == other.shard
                     };
                 if clash {
-                    complaints.push(format!(
+                    violations.push(format!(
                         "{} {}/{} of {} is held by {} under {} and, {} of {}, by {} under {}",
                         if one.dense { "dense" } else { "shard" },
                         one.shard,
-                        one.life,
+                        one.generation,
                         one.count,
                         one.member,
                         one.token,
@@ -137,12 +137,12 @@ impl Witness {
                 }
             }
         }
-        self.complaints.append(&mut complaints);
+        self.violations.append(&mut violations);
     }
 
-    fn died(&mut self, member: &str, life: u64) {
+    fn died(&mut self, member: &str, generation: u64) {
         self.holders
-            .retain(|it| it.member != member || it.life != life);
+            .retain(|it| it.member != member || it.generation != generation);
     }
 
     /// H15: an effect in a sink that is fenced by the token.
@@ -150,14 +150,14 @@ impl Witness {
         let sink = self.sinks.entry(shard).or_default();
         if token < sink.fence {
             if holds {
-                self.complaints
+                self.violations
                     .push(format!("shard {shard}: {token} works after {}", sink.fence));
             }
             return;
         }
         sink.fence = token;
         if event > sink.next {
-            self.complaints.push(format!(
+            self.violations.push(format!(
                 "shard {shard}: event {event} came, but {} was not processed",
                 sink.next
             ));
@@ -166,7 +166,7 @@ impl Witness {
     }
 
     fn chance(&mut self, probability: f64) -> bool {
-        !self.calm
+        !self.quiet
             && self
                 .random
                 .as_mut()
@@ -180,9 +180,9 @@ impl Witness {
 }
 
 /// One member: its present process, if it runs.
-struct Seat {
+struct Host {
     name: &'static str,
-    life: u64,
+    generation: u64,
     task: Option<JoinHandle<()>>,
     stop: Arc<Notify>,
     /// Controls the service of the two keyspaces. A new number drops the service and starts a new one at once. An odd
@@ -193,8 +193,8 @@ struct Seat {
 
 struct Fleet {
     store: MemoryStore,
-    witness: Shared,
-    seats: Vec<Seat>,
+    observer: Shared,
+    hosts: Vec<Host>,
     shards: u16,
     grace: Duration,
     replica: Option<Replica>,
@@ -204,30 +204,30 @@ struct Fleet {
 }
 
 #[derive(Clone)]
-struct Me {
-    witness: Shared,
+struct ProcessContext {
+    observer: Shared,
     name: &'static str,
-    life: u64,
+    generation: u64,
 }
 
 impl Fleet {
     fn new(seed: u64, random: &mut StdRng) -> Self {
-        let seat = |name| Seat {
+        let host = |name| Host {
             name,
-            life: 0,
+            generation: 0,
             task: None,
             stop: Arc::default(),
             orders: watch::Sender::new(0),
             mails: watch::Sender::new(0),
         };
-        let witness = Shared::default();
-        lock(&witness).random = Some(StdRng::seed_from_u64(!seed));
+        let observer = Shared::default();
+        lock(&observer).random = Some(StdRng::seed_from_u64(!seed));
         Self {
             store: MemoryStore::builder().seed(seed).history(1 << 20).build(),
-            witness,
-            seats: MEMBERS[..random.random_range(2..=MEMBERS.len())]
+            observer,
+            hosts: MEMBERS[..random.random_range(2..=MEMBERS.len())]
                 .iter()
-                .map(|name| seat(*name))
+                .map(|name| host(*name))
                 .collect(),
             shards: random.random_range(1..24),
             grace: Duration::from_secs(if random.random_bool(0.5) { 0 } else { 20 }),
@@ -240,23 +240,23 @@ impl Fleet {
     fn start(&mut self, at: usize) {
         let by_hand = at % 3 == 2;
         let (shards, grace) = (self.shards, self.grace);
-        let seat = &mut self.seats[at];
-        if seat.task.as_ref().is_some_and(|task| !task.is_finished()) {
+        let host = &mut self.hosts[at];
+        if host.task.as_ref().is_some_and(|task| !task.is_finished()) {
             return;
         }
-        seat.life += 1;
-        seat.stop = Arc::default();
-        seat.orders.send_replace(0);
-        seat.mails.send_replace(0);
-        let me = Me {
-            witness: self.witness.clone(),
-            name: seat.name,
-            life: seat.life,
+        host.generation += 1;
+        host.stop = Arc::default();
+        host.orders.send_replace(0);
+        host.mails.send_replace(0);
+        let me = ProcessContext {
+            observer: self.observer.clone(),
+            name: host.name,
+            generation: host.generation,
         };
-        let (backend, link) = (self.store.connect(seat.name), self.store.link(seat.name));
-        let (orders, mails) = (seat.orders.subscribe(), seat.mails.subscribe());
-        let stop = seat.stop.clone();
-        let life = async move {
+        let (backend, link) = (self.store.connect(host.name), self.store.link(host.name));
+        let (orders, mails) = (host.orders.subscribe(), host.mails.subscribe());
+        let stop = host.stop.clone();
+        let generation = async move {
             let node = Node::builder("fleet").member(me.name).backend(backend);
             let node = node
                 .drain_timeout(DRAIN)
@@ -284,14 +284,14 @@ impl Fleet {
             tokio::join!(fixed, dense);
             drop(node.shutdown().await);
         };
-        seat.task = Some(tokio::spawn(async move {
-            link.run(life).await;
+        host.task = Some(tokio::spawn(async move {
+            link.run(generation).await;
         }));
     }
 
     fn fault(&mut self, random: &mut StdRng) {
-        let at = random.random_range(0..self.seats.len());
-        let link = self.store.link(self.seats[at].name);
+        let at = random.random_range(0..self.hosts.len());
+        let link = self.store.link(self.hosts[at].name);
         match random.random_range(0..30) {
             0 | 1 => link.cut(),
             2 => link.cut_requests(),
@@ -302,30 +302,30 @@ impl Fleet {
             7 | 8 => link.pause(),
             9 | 10 => {
                 link.crash();
-                let seat = &self.seats[at];
-                lock(&self.witness).died(seat.name, seat.life);
+                let host = &self.hosts[at];
+                lock(&self.observer).died(host.name, host.generation);
             }
-            11..=13 => self.seats[at].stop.notify_one(),
+            11..=13 => self.hosts[at].stop.notify_one(),
             14 => link.clock_rate(random.random_range(0.999..1.001)),
             15 => link.clock_jump(Duration::from_millis(random.random_range(0..12_000))),
             16 => self.store.restart(),
             17 => {
                 self.store.forget_everything();
-                lock(&self.witness).lost_memory();
+                lock(&self.observer).lost_memory();
             }
             18 | 19 => self.replica = Some(self.store.replica()),
             20 | 21 => {
                 if let Some(replica) = self.replica.take() {
                     self.store.fail_over(replica);
-                    lock(&self.witness).lost_memory();
+                    lock(&self.observer).lost_memory();
                 }
             }
             22 => self.store.stop(),
             23 => {
-                self.store.erase_member("fleet", self.seats[at].name);
+                self.store.erase_member("fleet", self.hosts[at].name);
             }
-            24 | 25 => next(&self.seats[at].orders, random.random_range(1..=2)),
-            26 | 27 => next(&self.seats[at].mails, random.random_range(1..=2)),
+            24 | 25 => next(&self.hosts[at].orders, random.random_range(1..=2)),
+            26 | 27 => next(&self.hosts[at].mails, random.random_range(1..=2)),
             28 if self.stepped.elapsed() > Duration::from_secs(12) => {
                 self.stepped = Instant::now();
                 self.store.step_forward(Duration::from_millis(500));
@@ -336,52 +336,52 @@ impl Fleet {
         }
     }
 
-    fn mend(&mut self, random: &mut StdRng) {
+    fn heal(&mut self, random: &mut StdRng) {
         if random.random_bool(0.4) {
             self.store.start();
         }
-        for at in 0..self.seats.len() {
+        for at in 0..self.hosts.len() {
             if random.random_bool(0.3) {
-                self.mend_one(at);
+                self.heal_one(at);
             }
         }
         let now = Instant::now();
         let freed: Vec<_> = {
-            let mut witness = lock(&self.witness);
-            let (freed, kept) = witness
+            let mut observer = lock(&self.observer);
+            let (freed, kept) = observer
                 .wedged
                 .drain(..)
                 .partition(|(until, _)| *until <= now);
-            witness.wedged = kept;
+            observer.wedged = kept;
             freed
         };
         drop(freed);
     }
 
-    fn mend_one(&mut self, at: usize) {
-        let link = self.store.link(self.seats[at].name);
+    fn heal_one(&mut self, at: usize) {
+        let link = self.store.link(self.hosts[at].name);
         link.clear();
-        if !lock(&self.witness).calm {
+        if !lock(&self.observer).quiet {
             link.delay(Duration::ZERO..self.delay);
         }
         link.resume();
         self.start(at);
-        let seat = &self.seats[at];
-        for serving in [&seat.orders, &seat.mails] {
+        let host = &self.hosts[at];
+        for serving in [&host.orders, &host.mails] {
             if *serving.borrow() % 2 == 1 {
                 next(serving, 1);
             }
         }
     }
 
-    fn no_complaints(&self, seed: u64, when: &str) {
-        let mut witness = lock(&self.witness);
-        witness.check_owners();
-        let complaints = &witness.complaints;
+    fn no_violations(&self, seed: u64, when: &str) {
+        let mut observer = lock(&self.observer);
+        observer.check_owners();
+        let violations = &observer.violations;
         assert!(
-            complaints.is_empty(),
+            violations.is_empty(),
             "COORDINATOR_SEED={seed}, {when}:\n{}",
-            complaints.join("\n")
+            violations.join("\n")
         );
     }
 
@@ -394,9 +394,9 @@ impl Fleet {
 
     /// The current owners of the fixed shards and of the dense parts.
     fn owners(&self) -> (Owners, Parts) {
-        let witness = lock(&self.witness);
+        let observer = lock(&self.observer);
         let (mut fixed, mut dense) = (BTreeMap::new(), BTreeMap::new());
-        for it in witness.holders.iter().filter(|it| it.holds()) {
+        for it in observer.holders.iter().filter(|it| it.holds()) {
             if it.dense {
                 dense.insert(it.shard, (it.count, it.member));
             } else {
@@ -407,11 +407,11 @@ impl Fleet {
     }
 
     /// Describes how the fleet differs from a healthy one, if it does.
-    fn trouble(&self, members: usize) -> Option<String> {
+    fn problem(&self, members: usize) -> Option<String> {
         let (fixed, dense) = self.owners();
-        let mut held: BTreeMap<_, u16> = self.seats[..members]
+        let mut held: BTreeMap<_, u16> = self.hosts[..members]
             .iter()
-            .map(|seat| (seat.name, 0))
+            .map(|host| (host.name, 0))
             .collect();
         for owner in fixed.values() {
             *held.entry(owner).or_default() += 1;
@@ -440,7 +440,7 @@ fn next(serving: &watch::Sender<u64>, by: u64) {
 async fn serve<F: Future<Output = Result<(), RunError>>>(
     node: &Node,
     mut commands: watch::Receiver<u64>,
-    me: &Me,
+    me: &ProcessContext,
     service: impl Fn() -> F,
 ) {
     let draining = node.draining();
@@ -465,7 +465,7 @@ async fn serve<F: Future<Output = Result<(), RunError>>>(
                     Err(RunError::Lost(lost)) if lost.cause == LostCause::Overran => {}
                     Err(error) => {
                         let error = format!("{} ended with {error}: {error:?}", me.name);
-                        lock(&me.witness).complaints.push(error);
+                        lock(&me.observer).violations.push(error);
                     }
                 }
                 return;
@@ -476,7 +476,11 @@ async fn serve<F: Future<Output = Result<(), RunError>>>(
     }
 }
 
-async fn orders_by_hand(node: &Node, config: ShardConfig, me: Me) -> Result<(), RunError> {
+async fn orders_by_hand(
+    node: &Node,
+    config: ShardConfig,
+    me: ProcessContext,
+) -> Result<(), RunError> {
     let mut shards = node.shards(config).await?;
     let mut work = FuturesUnordered::new();
     loop {
@@ -500,30 +504,30 @@ async fn orders_by_hand(node: &Node, config: ShardConfig, me: Me) -> Result<(), 
     Ok(())
 }
 
-fn witness(
-    me: &Me,
+fn observer(
+    me: &ProcessContext,
     shard: &impl ShardGuard,
     count: u16,
     view: LeaseView,
 ) -> Option<(Arc<()>, u64)> {
     let token = shard.lease().ok()?.token.get();
     let working = Arc::new(());
-    lock(&me.witness).begins(Holder {
+    lock(&me.observer).begins(Holder {
         dense: shard.keyspace().as_str() == "mails",
         shard: shard.shard().get(),
         count,
         token,
         member: me.name,
-        life: me.life,
+        generation: me.generation,
         view,
         working: Arc::downgrade(&working),
     });
     Some((working, token))
 }
 
-async fn order(shard: OwnedShard, me: Me) -> WorkResult {
+async fn order(shard: OwnedShard, me: ProcessContext) -> WorkResult {
     let count = shard.count().get();
-    let Some((_working, token)) = witness(&me, &shard, count, shard.view()) else {
+    let Some((_working, token)) = observer(&me, &shard, count, shard.view()) else {
         return Ok(());
     };
     if work(&shard, token, &me).await? {
@@ -531,14 +535,14 @@ async fn order(shard: OwnedShard, me: Me) -> WorkResult {
     }
     // Stuck: the guard is kept elsewhere, and the work never ends.
     let until = Instant::now() + Duration::from_secs(40);
-    lock(&me.witness).wedged.push((until, shard));
+    lock(&me.observer).wedged.push((until, shard));
     std::future::pending().await
 }
 
 /// The manual API does not restart work, so it must keep running until it is asked to end.
-async fn order_by_hand(shard: OwnedShard, me: Me) {
+async fn order_by_hand(shard: OwnedShard, me: ProcessContext) {
     let count = shard.count().get();
-    let Some((_working, token)) = witness(&me, &shard, count, shard.view()) else {
+    let Some((_working, token)) = observer(&me, &shard, count, shard.view()) else {
         return;
     };
     while shard.token().is_ok() {
@@ -550,37 +554,37 @@ async fn order_by_hand(shard: OwnedShard, me: Me) {
 }
 
 /// Works until it is asked to finish. Returns `false` to simulate stuck work.
-async fn work(shard: &OwnedShard, token: u64, me: &Me) -> Result<bool, BoxError> {
+async fn work(shard: &OwnedShard, token: u64, me: &ProcessContext) -> Result<bool, BoxError> {
     let number = shard.id().get();
     let mut position: u64 = shard.load().await?.unwrap_or(0);
     {
-        let mut witness = lock(&me.witness);
-        let saved = witness.saved.get(&number).copied().unwrap_or(0);
+        let mut observer = lock(&me.observer);
+        let saved = observer.saved.get(&number).copied().unwrap_or(0);
         if position < saved {
             let complaint = format!("shard {number}: loaded {position}, but {saved} was saved");
-            witness.complaints.push(complaint);
+            observer.violations.push(complaint);
         }
     }
     while shard.tick(Duration::from_millis(700)).await {
         let holds = shard.token().is_ok();
-        lock(&me.witness).apply(number, token, position, holds);
+        lock(&me.observer).apply(number, token, position, holds);
         position += 1;
-        let losses = lock(&me.witness).losses;
-        if lock(&me.witness).chance(0.1) {
+        let losses = lock(&me.observer).losses;
+        if lock(&me.observer).chance(0.1) {
             // Dropped halfway: it goes on in the background.
             let saving = shard.save(position);
             drop(tokio::time::timeout(Duration::from_millis(1), saving).await);
         } else {
             shard.save(position).await?;
-            let mut witness = lock(&me.witness);
-            if witness.losses == losses {
-                let saved = witness.saved.entry(number).or_default();
+            let mut observer = lock(&me.observer);
+            if observer.losses == losses {
+                let saved = observer.saved.entry(number).or_default();
                 *saved = position.max(*saved);
             }
         }
         let (fails, wedges) = {
-            let mut witness = lock(&me.witness);
-            (witness.chance(0.004), witness.chance(0.001))
+            let mut observer = lock(&me.observer);
+            (observer.chance(0.004), observer.chance(0.001))
         };
         if fails {
             return Err("the work fails".into());
@@ -589,19 +593,19 @@ async fn work(shard: &OwnedShard, token: u64, me: &Me) -> Result<bool, BoxError>
             return Ok(false);
         }
     }
-    if lock(&me.witness).chance(0.3) {
+    if lock(&me.observer).chance(0.3) {
         // A slow drain, sometimes longer than allowed.
         sleep(Duration::from_millis(2_000 + u64::from(number) * 100)).await;
     }
     Ok(true)
 }
 
-async fn mail(part: DenseShard, me: Me) -> WorkResult {
-    let Some(_working) = witness(&me, &part, part.count().get(), part.view()) else {
+async fn mail(part: DenseShard, me: ProcessContext) -> WorkResult {
+    let Some(_working) = observer(&me, &part, part.count().get(), part.view()) else {
         return Ok(());
     };
     while part.tick(Duration::from_secs(1)).await {}
-    if lock(&me.witness).chance(0.1) {
+    if lock(&me.observer).chance(0.1) {
         sleep(Duration::from_secs(2)).await;
     }
     Ok(())
@@ -610,7 +614,7 @@ async fn mail(part: DenseShard, me: Me) -> WorkResult {
 async fn run(seed: u64) {
     let mut random = StdRng::seed_from_u64(seed);
     let mut fleet = Fleet::new(seed, &mut random);
-    let all = fleet.seats.len();
+    let all = fleet.hosts.len();
     (0..all).for_each(|at| fleet.start(at));
     let began = Instant::now();
     while began.elapsed() < Duration::from_mins(3) {
@@ -618,13 +622,13 @@ async fn run(seed: u64) {
         let until = Instant::now() + pause;
         while Instant::now() < until {
             sleep(Duration::from_millis(200).min(until - Instant::now())).await;
-            fleet.no_complaints(seed, &format!("after {:?}", began.elapsed()));
+            fleet.no_violations(seed, &format!("after {:?}", began.elapsed()));
         }
         fleet.fault(&mut random);
-        fleet.mend(&mut random);
+        fleet.heal(&mut random);
     }
     settle(seed, &mut fleet, all).await;
-    stay_calm(seed, &mut fleet, all).await;
+    stay_quiet(seed, &mut fleet, all).await;
     end(seed, &mut fleet).await;
 }
 
@@ -633,22 +637,22 @@ async fn settle(seed: u64, fleet: &mut Fleet, all: usize) {
     let healed = Instant::now();
     fleet.store.start();
     let wedged = {
-        let mut witness = lock(&fleet.witness);
-        witness.calm = true;
-        std::mem::take(&mut witness.wedged)
+        let mut observer = lock(&fleet.observer);
+        observer.quiet = true;
+        std::mem::take(&mut observer.wedged)
     };
     drop(wedged);
     let mut unowned: BTreeSet<u16> = (0..fleet.shards).collect();
     let mut steady = None;
     loop {
-        (0..all).for_each(|at| fleet.mend_one(at));
+        (0..all).for_each(|at| fleet.heal_one(at));
         sleep(Duration::from_millis(250)).await;
         let since = healed.elapsed();
-        fleet.no_complaints(seed, &format!("{since:?} after the last fault"));
+        fleet.no_violations(seed, &format!("{since:?} after the last fault"));
         let (fixed, _) = fleet.owners();
         unowned.retain(|shard| !fixed.contains_key(shard));
-        let trouble = fleet.trouble(all);
-        if unowned.is_empty() && trouble.is_none() {
+        let problem = fleet.problem(all);
+        if unowned.is_empty() && problem.is_none() {
             if steady.get_or_insert_with(Instant::now).elapsed() >= STEADY_FOR {
                 return;
             }
@@ -657,13 +661,13 @@ async fn settle(seed: u64, fleet: &mut Fleet, all: usize) {
         steady = None;
         assert!(
             since < BALANCED_WITHIN && (unowned.is_empty() || since < OWNED_WITHIN),
-            "COORDINATOR_SEED={seed}: {since:?} after the last fault: unowned {unowned:?}; {trouble:?}"
+            "COORDINATOR_SEED={seed}: {since:?} after the last fault: unowned {unowned:?}; {problem:?}"
         );
     }
 }
 
 /// H10, S6: without changes nothing is planned, and when a member leaves, only its shards move (LEAST-MOVED).
-async fn stay_calm(seed: u64, fleet: &mut Fleet, all: usize) {
+async fn stay_quiet(seed: u64, fleet: &mut Fleet, all: usize) {
     let before = (fleet.swaps(), fleet.owners());
     sleep(Duration::from_mins(2)).await;
     let after = (fleet.swaps(), fleet.owners());
@@ -674,19 +678,19 @@ async fn stay_calm(seed: u64, fleet: &mut Fleet, all: usize) {
     if all < 3 {
         return;
     }
-    let leaver = fleet.seats[all - 1].name;
-    fleet.seats[all - 1].stop.notify_one();
+    let leaver = fleet.hosts[all - 1].name;
+    fleet.hosts[all - 1].stop.notify_one();
     let left = Instant::now();
     // With a grace period, the shards of the fixed keyspace are kept for its return.
-    while fleet.trouble(all - 1).is_some() {
+    while fleet.problem(all - 1).is_some() {
         sleep(Duration::from_millis(250)).await;
-        fleet.no_complaints(seed, "while one leaves");
+        fleet.no_violations(seed, "while one leaves");
         let bound = DRAIN + fleet.grace + Duration::from_secs(15);
         assert!(
             left.elapsed() < bound,
             "COORDINATOR_SEED={seed}: {:?} after {leaver} left: {:?}",
             left.elapsed(),
-            fleet.trouble(all - 1)
+            fleet.problem(all - 1)
         );
     }
     let (fixed, _) = fleet.owners();
@@ -706,21 +710,21 @@ async fn stay_calm(seed: u64, fleet: &mut Fleet, all: usize) {
 /// A shutdown is bounded, and all tasks end.
 async fn end(seed: u64, fleet: &mut Fleet) {
     let asked = Instant::now();
-    for seat in &mut fleet.seats {
-        seat.stop.notify_one();
+    for host in &mut fleet.hosts {
+        host.stop.notify_one();
     }
-    for seat in &mut fleet.seats {
-        if let Some(task) = seat.task.take() {
+    for host in &mut fleet.hosts {
+        if let Some(task) = host.task.take() {
             let ended = tokio::time::timeout(Duration::from_secs(20), task).await;
             assert!(
                 matches!(ended, Ok(Ok(()))),
                 "COORDINATOR_SEED={seed}: {} ended with {ended:?} after {:?}",
-                seat.name,
+                host.name,
                 asked.elapsed()
             );
         }
     }
-    fleet.no_complaints(seed, "at the end");
+    fleet.no_violations(seed, "at the end");
 }
 
 /// H4, H5, H6, H8, H10, H12, H14, H15, M3, M7, S1, S2, S3, S4, S8, S11, S12, C1, G7, I2: ONE-OWNER,

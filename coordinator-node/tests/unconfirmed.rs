@@ -216,8 +216,8 @@ async fn work_rests_from_the_alarm_until_a_later_renewal_is_answered() {
             assert_eq!(cause(&view), Some(LostCause::Unconfirmed), "{name}");
             assert_eq!(view.trust_left(), Duration::ZERO, "{name}");
             assert!(work.rests().await, "{name} acts on a doubtful lease");
-            let told = tokio::time::timeout(Duration::from_secs(2), &mut lost).await;
-            assert!(told.is_err(), "{name} gets a gap");
+            let reported = tokio::time::timeout(Duration::from_secs(2), &mut lost).await;
+            assert!(reported.is_err(), "{name} gets a gap");
             assert_eq!(cause(&view), Some(LostCause::Unconfirmed), "{name}");
             store.answer(Answer::ByTheStore);
             pass(1.0).await;

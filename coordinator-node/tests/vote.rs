@@ -234,8 +234,8 @@ async fn live_has_one_leader_while_the_bus_is_split_and_both_sides_reach_the_sto
     let mut campaign = Box::pin(other.campaign());
     // Once membership reflects the partition, the other side considers itself the whole group and asks for the lease,
     // without success.
-    let patience = tokio::time::timeout(Duration::from_secs(120), &mut campaign);
-    if let Ok(next) = patience.await {
+    let max_wait = tokio::time::timeout(Duration::from_secs(120), &mut campaign);
+    if let Ok(next) = max_wait.await {
         let next = next.expect("it leads");
         assert!(leads.token().is_err(), "{next:?} leads beside {leads:?}");
     }

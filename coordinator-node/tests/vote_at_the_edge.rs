@@ -19,7 +19,7 @@ const VOTERS: [&str; 3] = ["a", "b", "c"];
 /// How a bus misbehaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-enum Oddity {
+enum Misbehaviour {
     None,
     SubscribePanics,
     SubscribeHangs,
@@ -31,43 +31,46 @@ enum Oddity {
     FeedEnds,
 }
 
-const ALL: [Oddity; 8] = [
-    Oddity::SubscribePanics,
-    Oddity::SubscribeHangs,
-    Oddity::SubscribeFails,
-    Oddity::PublishPanics,
-    Oddity::PublishHangs,
-    Oddity::PublishFails,
-    Oddity::FeedPanics,
-    Oddity::FeedEnds,
+const ALL: [Misbehaviour; 8] = [
+    Misbehaviour::SubscribePanics,
+    Misbehaviour::SubscribeHangs,
+    Misbehaviour::SubscribeFails,
+    Misbehaviour::PublishPanics,
+    Misbehaviour::PublishHangs,
+    Misbehaviour::PublishFails,
+    Misbehaviour::FeedPanics,
+    Misbehaviour::FeedEnds,
 ];
 
 /// The memory bus, with an injected misbehaviour that can change.
-struct Odd {
+struct Faulty {
     inner: Arc<dyn ClusterBus>,
-    mood: Arc<AtomicU8>,
+    script: Arc<AtomicU8>,
     /// The number of junk frames that are delivered immediately, before all others.
     flood: Arc<AtomicU32>,
 }
 
-struct OddFeed {
+struct FaultyFeed {
     inner: Box<dyn Feed>,
-    mood: Arc<AtomicU8>,
+    script: Arc<AtomicU8>,
     flood: Arc<AtomicU32>,
 }
 
-fn is(mood: &AtomicU8, oddity: Oddity) -> bool {
-    mood.load(Ordering::Relaxed) == oddity as u8
+fn is(script: &AtomicU8, misbehaviour: Misbehaviour) -> bool {
+    script.load(Ordering::Relaxed) == misbehaviour as u8
 }
 
 #[async_trait]
-impl ClusterBus for Odd {
+impl ClusterBus for Faulty {
     async fn publish(&self, batch: &[Frame]) -> Result<(), BusError> {
-        assert!(!is(&self.mood, Oddity::PublishPanics), "a bug in the bus");
-        if is(&self.mood, Oddity::PublishHangs) {
+        assert!(
+            !is(&self.script, Misbehaviour::PublishPanics),
+            "a bug in the bus"
+        );
+        if is(&self.script, Misbehaviour::PublishHangs) {
             return std::future::pending().await;
         }
-        if is(&self.mood, Oddity::PublishFails) {
+        if is(&self.script, Misbehaviour::PublishFails) {
             return Err(BusError::unavailable("publish", Topic::new("*"), "away"));
         }
         self.inner.publish(batch).await
@@ -78,21 +81,28 @@ impl ClusterBus for Odd {
     }
 
     async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
-        assert!(!is(&self.mood, Oddity::SubscribePanics), "a bug in the bus");
-        if is(&self.mood, Oddity::SubscribeHangs) {
+        assert!(
+            !is(&self.script, Misbehaviour::SubscribePanics),
+            "a bug in the bus"
+        );
+        if is(&self.script, Misbehaviour::SubscribeHangs) {
             return std::future::pending().await;
         }
-        if is(&self.mood, Oddity::SubscribeFails) {
+        if is(&self.script, Misbehaviour::SubscribeFails) {
             return Err(BusError::unavailable("subscribe", Topic::new("*"), "away"));
         }
         let inner = self.inner.subscribe(topics, start).await?;
-        let (mood, flood) = (self.mood.clone(), self.flood.clone());
-        Ok(Box::new(OddFeed { inner, mood, flood }))
+        let (script, flood) = (self.script.clone(), self.flood.clone());
+        Ok(Box::new(FaultyFeed {
+            inner,
+            script,
+            flood,
+        }))
     }
 }
 
 #[async_trait]
-impl Feed for OddFeed {
+impl Feed for FaultyFeed {
     async fn next(&mut self) -> Option<FeedEvent> {
         let drop = |left: u32| left.checked_sub(1);
         if self
@@ -103,25 +113,28 @@ impl Feed for OddFeed {
             return Some(FeedEvent::Malformed(BadFrame::new("rubbish")));
         }
         let event = self.inner.next().await;
-        assert!(!is(&self.mood, Oddity::FeedPanics), "a bug in the bus");
-        event.filter(|_| !is(&self.mood, Oddity::FeedEnds))
+        assert!(
+            !is(&self.script, Misbehaviour::FeedPanics),
+            "a bug in the bus"
+        );
+        event.filter(|_| !is(&self.script, Misbehaviour::FeedEnds))
     }
 }
 
 struct Voter {
     node: Node,
-    mood: Arc<AtomicU8>,
+    script: Arc<AtomicU8>,
     flood: Arc<AtomicU32>,
 }
 
 impl Voter {
-    async fn start(store: &MemoryStore, name: &str, oddity: Oddity) -> Self {
-        let mood = Arc::new(AtomicU8::new(oddity as u8));
+    async fn start(store: &MemoryStore, name: &str, misbehaviour: Misbehaviour) -> Self {
+        let script = Arc::new(AtomicU8::new(misbehaviour as u8));
         let flood = Arc::new(AtomicU32::new(0));
         let backend = store.connect(name);
-        let bus: Arc<dyn ClusterBus> = Arc::new(Odd {
+        let bus: Arc<dyn ClusterBus> = Arc::new(Faulty {
             inner: backend.bus.clone().expect("the memory backend has a bus"),
-            mood: mood.clone(),
+            script: script.clone(),
             flood: flood.clone(),
         });
         let backend = Backend {
@@ -134,11 +147,15 @@ impl Voter {
         };
         let builder = Node::builder("test").member(name).backend(backend);
         let node = builder.start().await.expect("it needs nothing but a bus");
-        Self { node, mood, flood }
+        Self {
+            node,
+            script,
+            flood,
+        }
     }
 
-    fn is_now(&self, oddity: Oddity) {
-        self.mood.store(oddity as u8, Ordering::Relaxed);
+    fn is_now(&self, misbehaviour: Misbehaviour) {
+        self.script.store(misbehaviour as u8, Ordering::Relaxed);
     }
 
     fn election(&self) -> Election {
@@ -147,12 +164,12 @@ impl Voter {
     }
 }
 
-async fn three(store: &MemoryStore, oddity: Oddity) -> [Voter; 3] {
+async fn three(store: &MemoryStore, misbehaviour: Misbehaviour) -> [Voter; 3] {
     let [a, b, c] = VOTERS;
     [
-        Voter::start(store, a, oddity).await,
-        Voter::start(store, b, oddity).await,
-        Voter::start(store, c, oddity).await,
+        Voter::start(store, a, misbehaviour).await,
+        Voter::start(store, b, misbehaviour).await,
+        Voter::start(store, c, misbehaviour).await,
     ]
 }
 
@@ -166,43 +183,43 @@ async fn first(elections: &[Election]) -> Leadership {
 /// E7, E14: a bus that misbehaves while all voters start does not stop any voter.
 #[tokio::test(start_paused = true)]
 async fn a_bus_that_misbehaved_at_the_start_costs_no_election() {
-    for oddity in ALL {
+    for misbehaviour in ALL {
         let store = MemoryStore::new();
-        let voters = three(&store, oddity).await;
+        let voters = three(&store, misbehaviour).await;
         let elections = voters.each_ref().map(Voter::election);
         let mut leads = Box::pin(first(&elections));
         let early = tokio::time::timeout(Duration::from_secs(20), &mut leads).await;
-        assert!(early.is_err(), "{oddity:?}: no quorum can talk");
+        assert!(early.is_err(), "{misbehaviour:?}: no quorum can talk");
         for voter in &voters {
-            voter.is_now(Oddity::None);
+            voter.is_now(Misbehaviour::None);
         }
         let leads = tokio::time::timeout(Duration::from_secs(20), leads).await;
-        let leads = leads.unwrap_or_else(|_| panic!("{oddity:?}: nobody leads"));
-        assert!(leads.token().is_ok(), "{oddity:?}");
+        let leads = leads.unwrap_or_else(|_| panic!("{misbehaviour:?}: nobody leads"));
+        assert!(leads.token().is_ok(), "{misbehaviour:?}");
     }
 }
 
 /// E8, E11: a bus that misbehaves during a term may end the term, but not the election.
 #[tokio::test(start_paused = true)]
 async fn a_bus_that_misbehaves_in_a_term_costs_the_term_at_most() {
-    for oddity in ALL {
+    for misbehaviour in ALL {
         let store = MemoryStore::new();
-        let voters = three(&store, Oddity::None).await;
+        let voters = three(&store, Misbehaviour::None).await;
         let elections = voters.each_ref().map(Voter::election);
         let leads = first(&elections).await;
         pass(3.0).await;
         for voter in &voters {
-            voter.is_now(oddity);
+            voter.is_now(misbehaviour);
         }
         pass(10.0).await;
         for voter in &voters {
-            voter.is_now(Oddity::None);
+            voter.is_now(Misbehaviour::None);
         }
         drop(leads);
         let leads = tokio::time::timeout(Duration::from_secs(20), first(&elections)).await;
-        let leads = leads.unwrap_or_else(|_| panic!("{oddity:?}: nobody leads"));
+        let leads = leads.unwrap_or_else(|_| panic!("{misbehaviour:?}: nobody leads"));
         pass(10.0).await;
-        assert!(leads.token().is_ok(), "{oddity:?}: and it stays");
+        assert!(leads.token().is_ok(), "{misbehaviour:?}: and it stays");
     }
 }
 
@@ -210,7 +227,7 @@ async fn a_bus_that_misbehaves_in_a_term_costs_the_term_at_most() {
 #[tokio::test(start_paused = true)]
 async fn a_flood_of_garbage_delays_no_request() {
     let store = MemoryStore::new();
-    let voters = three(&store, Oddity::None).await;
+    let voters = three(&store, Misbehaviour::None).await;
     let elections = voters.each_ref().map(Voter::election);
     let leads = first(&elections).await;
     let at = VOTERS
@@ -229,11 +246,16 @@ async fn a_flood_of_garbage_delays_no_request() {
 }
 
 /// Records a term, and checks that tokens rise across all terms.
-fn note(reigns: &Mutex<Vec<(u64, &'static str)>>, token: u64, leader: &'static str, seed: u64) {
-    let mut reigns = reigns.lock().expect("nobody panicked");
-    let taken = reigns.iter().find(|(term, _)| *term >= token).copied();
+fn note(
+    leaderships: &Mutex<Vec<(u64, &'static str)>>,
+    token: u64,
+    leader: &'static str,
+    seed: u64,
+) {
+    let mut leaderships = leaderships.lock().expect("nobody panicked");
+    let taken = leaderships.iter().find(|(term, _)| *term >= token).copied();
     assert_eq!(taken, None, "seed {seed}: E15, {token} of {leader}");
-    reigns.push((token, leader));
+    leaderships.push((token, leader));
 }
 
 /// E2, E15, E19, V7: claims of one node start and end at arbitrary times. If one releases a term, the promises for it
@@ -242,27 +264,27 @@ fn note(reigns: &Mutex<Vec<(u64, &'static str)>>, token: u64, leader: &'static s
 async fn campaigns_of_one_node_never_share_a_term() {
     for seed in 0..4 {
         let store = MemoryStore::new();
-        let voters = three(&store, Oddity::None).await;
+        let voters = three(&store, Misbehaviour::None).await;
         for name in VOTERS {
             store.link(name).delay(Duration::from_millis(3));
         }
-        let reigns: Arc<Mutex<Vec<(u64, &'static str)>>> = Arc::default();
+        let leaderships: Arc<Mutex<Vec<(u64, &'static str)>>> = Arc::default();
         let mut campaigns = tokio::task::JoinSet::new();
         for (at, voter) in voters.iter().enumerate() {
             for more in 0..4 {
                 let mut random = StdRng::seed_from_u64(seed * 64 + at as u64 * 8 + more);
-                let (election, reigns) = (voter.election(), reigns.clone());
+                let (election, leaderships) = (voter.election(), leaderships.clone());
                 campaigns.spawn(async move {
                     loop {
-                        let patience = random.random_range(0..400);
-                        let patience = Duration::from_millis(patience);
-                        let leads = tokio::time::timeout(patience, election.campaign()).await;
+                        let max_wait = random.random_range(0..400);
+                        let max_wait = Duration::from_millis(max_wait);
+                        let leads = tokio::time::timeout(max_wait, election.campaign()).await;
                         let Ok(leads) = leads else {
                             continue;
                         };
                         let leads = leads.expect("it leads");
                         let token = leads.token().expect("it leads").get();
-                        note(&reigns, token, VOTERS[at], seed);
+                        note(&leaderships, token, VOTERS[at], seed);
                         let span = random.random_range(0..20);
                         tokio::time::sleep(Duration::from_millis(span)).await;
                         leads.resign().await.ok();
@@ -272,7 +294,7 @@ async fn campaigns_of_one_node_never_share_a_term() {
         }
         let failed = tokio::time::timeout(Duration::from_secs(20), campaigns.join_next()).await;
         assert!(failed.is_err(), "{failed:?}");
-        let terms = reigns.lock().expect("nobody panicked").len();
+        let terms = leaderships.lock().expect("nobody panicked").len();
         assert!(terms > 5, "seed {seed}: only {terms} terms");
     }
 }
@@ -282,7 +304,7 @@ async fn campaigns_of_one_node_never_share_a_term() {
 async fn the_longest_names_elect_too() {
     let store = MemoryStore::new();
     let long = "x".repeat(512);
-    let node = Voter::start(&store, &long, Oddity::None).await.node;
+    let node = Voter::start(&store, &long, Misbehaviour::None).await.node;
     let voters = Quorum::fixed([long.as_str()]);
     let election = node.election(ElectionConfig::new("y".repeat(512)).by_vote(voters));
     let leads = lead(&election).await;
@@ -293,11 +315,11 @@ async fn the_longest_names_elect_too() {
 #[tokio::test(start_paused = true)]
 async fn a_bus_that_is_too_small_for_a_vote_is_refused() {
     let store = MemoryStore::builder().payload_limit(64).build();
-    let node = Voter::start(&store, "a", Oddity::None).await.node;
+    let node = Voter::start(&store, "a", Misbehaviour::None).await.node;
     let election = node.election(ElectionConfig::new("e").by_vote(Quorum::fixed(["a"])));
     let error = within(30.0, election.campaign()).await;
     let error = error.expect_err("it cannot speak");
     let source = std::error::Error::source(&error).map(ToString::to_string);
-    let told = source.is_some_and(|source| source.contains("the bus takes 64"));
-    assert!(told, "{error:?}");
+    let reported = source.is_some_and(|source| source.contains("the bus takes 64"));
+    assert!(reported, "{error:?}");
 }

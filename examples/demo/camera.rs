@@ -37,15 +37,15 @@ impl Camera {
         let now = self.world.now();
         let source = self.world.source();
         let record = self.world.record();
-        let figures = record.witness.figures();
-        let saved = record.witness.saved_total();
+        let figures = record.observer.figures();
+        let saved = record.observer.saved_total();
         let shard = |index: usize| {
-            let owner = record.witness.owner(index);
+            let owner = record.observer.owner(index);
             let named = |name: &str| record.nodes.iter().position(|node| node.name == name);
             ShardState {
                 owner: owner.and_then(named),
                 draining: record.draining[index],
-                saved: record.witness.saved_of(index),
+                saved: record.observer.saved_of(index),
                 total: source.len(index),
             }
         };

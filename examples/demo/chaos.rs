@@ -9,15 +9,15 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::faults::{Aim, Fault, Planned};
 use crate::fleet::Fleet;
+use crate::observer::Hit;
 use crate::state::{Phase, Tone, counted};
-use crate::witness::Hit;
 use crate::world::World;
 
 /// How long a fault waits for a victim that is in the middle of its work.
-const PATIENCE: Duration = Duration::from_secs(10);
+const MAX_WAIT: Duration = Duration::from_secs(10);
 
 /// The interval between checks for a victim.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// An injected fault that is still to be repaired.
 struct Repair {
@@ -46,18 +46,18 @@ impl<F: Fleet> Chaos<F> {
 
     /// Injects each fault at its time, and repairs those that can be repaired. Returns the repaired
     /// fleet.
-    pub(crate) async fn unleash(mut self, faults: Vec<Planned>) -> F {
+    pub(crate) async fn inject(mut self, faults: Vec<Planned>) -> F {
         for planned in faults {
-            self.mend_until(self.world.moment(planned.at)).await;
+            self.repair_until(self.world.moment(planned.at)).await;
             self.strike(&planned).await;
         }
         while let Some(last) = self.repairs.iter().map(|repair| repair.at).max() {
-            self.mend_until(last).await;
+            self.repair_until(last).await;
         }
         self.fleet
     }
 
-    async fn mend_until(&mut self, deadline: Instant) {
+    async fn repair_until(&mut self, deadline: Instant) {
         loop {
             let due = |repair: &Repair| repair.at <= deadline;
             let next = self.repairs.iter().filter(|repair| due(repair));
@@ -66,7 +66,7 @@ impl<F: Fleet> Chaos<F> {
             };
             sleep_until(at).await;
             for repair in self.repairs.extract_if(.., |repair| repair.at <= at) {
-                mend(&self.world, &mut self.fleet, &repair);
+                repair_all(&self.world, &mut self.fleet, &repair);
             }
         }
     }
@@ -81,7 +81,7 @@ impl<F: Fleet> Chaos<F> {
         self.ensure_company().await;
         let Some(name) = self.find_victim(planned.aim).await else {
             let text = format!("nobody was there for a {fault:?}");
-            return self.world.tell(Tone::Bad, text);
+            return self.world.log(Tone::Bad, text);
         };
         let hit = self.hit(fault, &name);
         self.count(fault, hit);
@@ -91,7 +91,7 @@ impl<F: Fleet> Chaos<F> {
             counted(hit.unsaved, "unsaved event"),
         );
         let text = format!("{name} {did}: {shards}, {events}");
-        self.world.tell(Tone::Bad, text);
+        self.world.log(Tone::Bad, text);
         if until {
             let at = Instant::now() + planned.lasting;
             self.repairs.push(Repair { at, name, fault });
@@ -105,15 +105,15 @@ impl<F: Fleet> Chaos<F> {
             return;
         }
         self.fleet.start_new();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + MAX_WAIT;
         while live(&self.world) < 2 && Instant::now() < deadline {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Prefers a node in the middle of its work, then a node with shards, then any node.
     async fn find_victim(&mut self, aim: Aim) -> Option<String> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + MAX_WAIT;
         loop {
             let (busy, owning, live) = self.candidates(aim);
             if let Some(name) = busy.choose(&mut self.random) {
@@ -123,7 +123,7 @@ impl<F: Fleet> Chaos<F> {
                 let owning = owning.choose(&mut self.random);
                 return owning.or(live.choose(&mut self.random)).cloned();
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -136,7 +136,7 @@ impl<F: Fleet> Chaos<F> {
             live.retain(|name| Some(name) == planner);
         }
         let with = |wanted: fn(Hit) -> usize| {
-            let works = |name: &&String| wanted(record.witness.at_work(name)) > 0;
+            let works = |name: &&String| wanted(record.observer.at_work(name)) > 0;
             live.iter().filter(works).cloned().collect()
         };
         (
@@ -147,7 +147,7 @@ impl<F: Fleet> Chaos<F> {
     }
 
     fn hit(&mut self, fault: Fault, name: &str) -> Hit {
-        let hit = self.world.record().witness.at_work(name);
+        let hit = self.world.record().observer.at_work(name);
         let phase = match fault {
             Fault::Join => return hit,
             Fault::Leave => Phase::Leaving,
@@ -179,7 +179,7 @@ fn words(fault: Fault) -> (&'static str, bool) {
     }
 }
 
-fn mend(world: &World, fleet: &mut impl Fleet, repair: &Repair) {
+fn repair_all(world: &World, fleet: &mut impl Fleet, repair: &Repair) {
     let name = &repair.name;
     let what = match repair.fault {
         Fault::Join | Fault::Leave => return,
@@ -190,6 +190,6 @@ fn mend(world: &World, fleet: &mut impl Fleet, repair: &Repair) {
     if repair.fault != Fault::Crash {
         world.enters(name, Phase::Live);
     }
-    world.tell(Tone::Good, format!("{name} {what}"));
-    fleet.mend(name, repair.fault);
+    world.log(Tone::Good, format!("{name} {what}"));
+    fleet.repair_all(name, repair.fault);
 }

@@ -35,7 +35,7 @@ impl<F: Fleet, S: Store> Director<F, S> {
                 fleet.start_new();
             }
             let chaos = Chaos::new(world.clone(), fleet, self.seed);
-            let fleet = chaos.unleash(self.faults).await;
+            let fleet = chaos.inject(self.faults).await;
             all_saved(&world, self.deadline).await;
             fleet.end().await;
         };
@@ -50,9 +50,9 @@ impl<F: Fleet, S: Store> Director<F, S> {
 
 /// Waits until every event is saved.
 async fn all_saved(world: &World, deadline: Duration) {
-    while world.record().witness.saved_total() < world.source().total() {
+    while world.record().observer.saved_total() < world.source().total() {
         if Instant::now() >= world.moment(deadline) {
-            let missing = world.source().total() - world.record().witness.saved_total();
+            let missing = world.source().total() - world.record().observer.saved_total();
             return world.violated(format!("{missing} events are not saved after {deadline:?}"));
         }
         if world.record().nobody_is_left() {

@@ -5,7 +5,7 @@ use crate::faults::Fault;
 pub(crate) const GROUP: &str = "demo";
 pub(crate) const KEYSPACE: &str = "commits";
 
-/// The nodes of a run. Each call returns at once, and notifies the witness.
+/// The nodes of a run. Each call returns at once, and notifies the observer.
 pub(crate) trait Fleet: Send + 'static {
     /// Returns a name that no node has used yet.
     fn new_name(&mut self) -> String;
@@ -17,7 +17,7 @@ pub(crate) trait Fleet: Send + 'static {
     fn suffer(&mut self, name: &str, fault: Fault);
 
     /// Repairs a fault that does not end by itself.
-    fn mend(&mut self, name: &str, fault: Fault);
+    fn repair_all(&mut self, name: &str, fault: Fault);
 
     /// Asks all nodes to drain and leave, and waits for them with a timeout.
     fn end(self) -> impl Future<Output = ()> + Send;

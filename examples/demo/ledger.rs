@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn text_that_is_no_ledger_is_refused_with_its_line() {
-        for (text, said) in [
+        for (text, report) in [
             ("", "line 1 of the ledger has too few words"),
             ("3", "line 1 of the ledger has too few words"),
             ("3 xyz", "line 1 of the ledger has a bad number"),
@@ -229,7 +229,7 @@ mod tests {
             ("1 00\n1 2 3 4", "line 2 of the ledger has too few words"),
         ] {
             let error = text.parse::<Ledger>().unwrap_err().to_string();
-            assert!(error.starts_with(said), "{text:?}: {error}");
+            assert!(error.starts_with(report), "{text:?}: {error}");
         }
     }
 

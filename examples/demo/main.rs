@@ -10,7 +10,7 @@
 //! | `on_store` | the same on a store: a process for each node, in real time |
 //! | `postgres`, `redis` | each node's work on that store (`projection`), and its storage |
 //! | `faults`, `chaos` | the fault schedule, and fault injection |
-//! | `witness`, `moves`, `watch` | observation of the fleet from outside |
+//! | `observer`, `moves`, `watch` | observation of the fleet from outside |
 //! | `verdict` | the comparison with a single process |
 //! | `state`, `view`, `screen` | the display |
 
@@ -28,6 +28,7 @@ mod input;
 mod ledger;
 mod memory;
 mod moves;
+mod observer;
 #[cfg(unix)]
 mod on_store;
 mod options;
@@ -42,7 +43,6 @@ mod state;
 mod verdict;
 mod view;
 mod watch;
-mod witness;
 mod work;
 mod world;
 
@@ -132,7 +132,7 @@ fn play_in_memory(run: Run, options: &Options) -> anyhow::Result<Ended> {
 }
 
 #[cfg(unix)]
-fn play_on<G: on_store::Ground>(run: Run, url: &str, options: &Options) -> anyhow::Result<Ended> {
+fn play_on<G: on_store::Sandbox>(run: Run, url: &str, options: &Options) -> anyhow::Result<Ended> {
     // Nodes are killed when the thread that started them ends, so everything runs on this thread.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -19,9 +19,9 @@ use tokio::time::{Instant, timeout_at};
 use crate::faults::Fault;
 use crate::fleet::{Fleet, GROUP, KEYSPACE};
 use crate::ledger::Ledger;
+use crate::observer::LateWrite;
 use crate::state::{Phase, Tone};
 use crate::watch::{Store, shard_id};
-use crate::witness::Letter;
 use crate::work;
 use crate::world::World;
 
@@ -84,8 +84,8 @@ impl Tasks {
     fn stop(&self, name: &str) {
         let now = self.world.now();
         let mut record = self.world.record();
-        record.witness.may_write_late(name);
-        record.witness.stopped(now, name);
+        record.observer.may_write_late(name);
+        record.observer.stopped(now, name);
     }
 }
 
@@ -126,13 +126,13 @@ impl Fleet for Tasks {
                 self.link(name).pause();
             }
             Fault::Cut => {
-                self.world.record().witness.may_write_late(name);
+                self.world.record().observer.may_write_late(name);
                 self.link(name).cut();
             }
         }
     }
 
-    fn mend(&mut self, name: &str, fault: Fault) {
+    fn repair_all(&mut self, name: &str, fault: Fault) {
         match fault {
             Fault::Join | Fault::Leave => {}
             Fault::Crash => self.start(name),
@@ -173,7 +173,7 @@ impl Serve {
         match self.serve(leave).await {
             Ok(()) => {
                 world.enters(name, Phase::Left);
-                world.tell(Tone::Plain, format!("{name} has left"));
+                world.log(Tone::Plain, format!("{name} has left"));
             }
             Err(error) => world.violated(format!("{name} ended: {error:#}")),
         }
@@ -189,7 +189,7 @@ impl Serve {
             .start()
             .await?;
         self.world.enters(&self.name, Phase::Live);
-        self.world.tell(Tone::Good, format!("{} joins", self.name));
+        self.world.log(Tone::Good, format!("{} joins", self.name));
         self.run_shards(&node).await?;
         self.world.enters(&self.name, Phase::Leaving);
         Ok(node.shutdown().await?)
@@ -243,19 +243,19 @@ impl Store for Checkpoints {
         &self.backend
     }
 
-    async fn write_late(&self, letter: &Letter) -> anyhow::Result<bool> {
+    async fn write_late(&self, late_write: &LateWrite) -> anyhow::Result<bool> {
         let store = self.backend.checkpoints.as_ref();
         let store = store.context("the store keeps checkpoints")?;
         let late = Checkpoint::new(
             self.group.clone(),
             self.keyspace.clone(),
-            shard_id(letter.shard)?,
-            letter.token,
+            shard_id(late_write.shard)?,
+            late_write.token,
             Position::new(Ledger::new().to_string()),
         );
         // Use a number higher than that of any save, so that only the token can get it rejected.
         let answer = store.save(&late.number(NUMBER_LIMIT - 1)).await?;
-        Ok(!matches!(answer, Save::Fenced { by: Some(by) } if by > letter.token))
+        Ok(!matches!(answer, Save::Fenced { by: Some(by) } if by > late_write.token))
     }
 
     async fn ledgers(&self, shards: usize) -> anyhow::Result<Vec<Ledger>> {

@@ -115,8 +115,8 @@ mod tests {
         let layout = Layout::Fixed { shards };
         let mut document = Document::new(FencingToken::new(1), layout, Routing::default());
         let names: BTreeSet<char> = owners.chars().filter(|name| *name != '.').collect();
-        let life = |name: &char| (MemberId::from(name.to_string()), Incarnation::new(1));
-        document.members = names.iter().map(life).collect();
+        let member_life = |name: &char| (MemberId::from(name.to_string()), Incarnation::new(1));
+        document.members = names.iter().map(member_life).collect();
         let slot = |owner: char| match names.iter().position(|name| *name == owner) {
             None => Slot::Free { reserved: None },
             Some(index) => Slot::Owned {

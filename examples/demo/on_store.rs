@@ -4,15 +4,15 @@
 //! |---|---|
 //! | `node` | the code that each process runs |
 //! | `processes` | starts the processes, and injects faults |
-//! | `pretended` | a fake guard with an arbitrary token |
-//! | `said`, `reporter`, `recorder` | the nodes' reports: their format, sender and receiver |
+//! | `fake_guard` | a fake guard with an arbitrary token |
+//! | `report`, `reporter`, `recorder` | the nodes' reports: their format, sender and receiver |
 
+mod fake_guard;
 mod node;
-mod pretended;
 mod processes;
 mod recorder;
+mod report;
 mod reporter;
-mod said;
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -29,18 +29,18 @@ use crate::source::Source;
 use crate::watch::{Store, Watch};
 use crate::world::World;
 
+pub(crate) use fake_guard::{FakeGuard, lease_key};
 pub(crate) use node::{Projector, Setup, Tools, be_node, take_effort};
-pub(crate) use pretended::{Pretended, lease_key};
 
 use processes::Processes;
 use recorder::Recorder;
-use said::machine_time;
+use report::machine_time;
 
 /// How long events keep coming.
 const SPAN: Duration = Duration::from_secs(50);
 
 /// How long the fleet may then take to fold what is left, before it counts as stuck.
-const PATIENCE: Duration = Duration::from_mins(1);
+const MAX_WAIT: Duration = Duration::from_mins(1);
 
 /// How long a member lives without a heartbeat, unless the store sees that it is dead.
 const TTL: Duration = Duration::from_secs(3);
@@ -49,19 +49,19 @@ const TTL: Duration = Duration::from_secs(3);
 const DRAIN: Duration = Duration::from_secs(5);
 
 /// The observer's polling interval for state that has no change notification.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The faults that can be injected into a process.
 const KINDS: [Fault; 4] = [Fault::Join, Fault::Leave, Fault::Crash, Fault::Pause];
 
 /// The private schema or namespace of a run, created before the run and removed after it.
-pub(crate) trait Ground: Sized {
+pub(crate) trait Sandbox: Sized {
     /// The name of the store.
     const STORE: &'static str;
     /// The store's term for it, such as "schema".
     const KIND: &'static str;
     /// The observer's access to the stored data.
-    type Books: Store;
+    type StoredData: Store;
 
     /// Connects, and creates a new one.
     fn make(url: &str) -> impl Future<Output = anyhow::Result<Self>>;
@@ -69,7 +69,7 @@ pub(crate) trait Ground: Sized {
     /// Its unique name.
     fn name(&self) -> &str;
 
-    fn books(&self) -> Self::Books;
+    fn stored_data(&self) -> Self::StoredData;
 
     /// Removes it and everything in it.
     fn remove(self) -> impl Future<Output = anyhow::Result<()>>;
@@ -77,7 +77,7 @@ pub(crate) trait Ground: Sized {
 
 /// Runs a fleet of processes, displays it, and checks the result, unless `interrupted` completes
 /// first. Removes the schema or namespace afterwards, unless asked to keep it.
-pub(crate) async fn play<G: Ground>(
+pub(crate) async fn play<G: Sandbox>(
     run: Run,
     url: &str,
     options: &Options,
@@ -85,22 +85,22 @@ pub(crate) async fn play<G: Ground>(
     interrupted: impl Future<Output = ()>,
 ) -> anyhow::Result<Ended> {
     // Do this before the live view starts, so that an error is readable on the terminal.
-    let ground = G::make(url).await?;
+    let sandbox = G::make(url).await?;
     let played = match screen() {
-        Ok(screen) => play_in(&ground, run, url, options, screen, interrupted).await,
+        Ok(screen) => play_in(&sandbox, run, url, options, screen, interrupted).await,
         Err(error) => Err(error.into()),
     };
     if options.keep {
-        writeln!(io::stdout(), "kept: {} {}", G::KIND, ground.name())?;
+        writeln!(io::stdout(), "kept: {} {}", G::KIND, sandbox.name())?;
         return played;
     }
-    let removed = ground.remove().await;
+    let removed = sandbox.remove().await;
     let ended = played?;
     removed.map(|()| ended)
 }
 
-async fn play_in<G: Ground>(
-    ground: &G,
+async fn play_in<G: Sandbox>(
+    sandbox: &G,
     run: Run,
     url: &str,
     options: &Options,
@@ -114,7 +114,7 @@ async fn play_in<G: Ground>(
     let world = World::new(began, source, run.shards.get());
     let setup = Setup {
         began: shown,
-        ground: ground.name().to_owned(),
+        sandbox: sandbox.name().to_owned(),
         url: url.to_owned(),
     };
     let recorder = Recorder::new(world.clone(), shown);
@@ -123,11 +123,11 @@ async fn play_in<G: Ground>(
     let director = Director {
         world: world.clone(),
         fleet,
-        watch: Watch::new(world.clone(), ground.books(), LOOK),
+        watch: Watch::new(world.clone(), sandbox.stored_data(), POLL_INTERVAL),
         seed: run.seed,
         nodes: run.nodes,
         faults,
-        deadline: SPAN + PATIENCE,
+        deadline: SPAN + MAX_WAIT,
     };
     let camera = Camera::new(world.clone(), run.seed, format!("on {}", G::STORE), SPAN);
     let stage = Stage {

@@ -48,7 +48,7 @@ pub(crate) struct Options {
     /// How many shards they share, 1 to 4096
     #[arg(long, value_name = "N", default_value = "32", value_parser = shards, allow_negative_numbers = true)]
     pub(crate) shards: NonZeroU16,
-    /// What decides when and whom faults hit
+    /// The seed that decides the time and the target of each fault
     #[arg(
         long,
         value_name = "N",
@@ -211,7 +211,7 @@ mod tests {
         for url in ["postgres://h/d", "redis://h:1"] {
             assert_eq!(place(&["--backend", url]), url);
         }
-        for (flags, said) in [
+        for (flags, report) in [
             (
                 &["--backend", "mysql://u:secret@h/d"][..],
                 "`memory:`, `postgres://",
@@ -224,7 +224,7 @@ mod tests {
             ),
         ] {
             let text = place(flags);
-            assert!(text.contains(said) && !text.contains("secret"), "{text}");
+            assert!(text.contains(report) && !text.contains("secret"), "{text}");
         }
     }
 
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn a_bad_value_is_named_with_its_flag_and_what_is_allowed() {
-        for (flags, said) in [
+        for (flags, report) in [
             (["--nodes", "0"], "allowed is a whole number from 1 to 100"),
             (
                 ["--nodes", "101"],
@@ -276,7 +276,7 @@ mod tests {
             (["--nodes", "-1"], "allowed is a whole number from 1 to 100"),
         ] {
             let error = parse(&flags).unwrap_err();
-            assert!(error.contains(said), "{error}");
+            assert!(error.contains(report), "{error}");
             let given = format!("invalid value '{}' for '{}", flags[1], flags[0]);
             assert!(error.contains(&given), "{error}");
         }

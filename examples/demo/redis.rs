@@ -3,12 +3,12 @@
 //! | module | purpose |
 //! |---|---|
 //! | `projection` | all the code that a user of the library writes to share such work |
-//! | `books` | the keys that it writes to |
+//! | `stored_data` | the keys that it writes to |
 //! | `namespace` | the namespace of those keys |
 
-mod books;
 mod namespace;
 mod projection;
+mod stored_data;
 
 pub(crate) use namespace::Namespace;
 pub(crate) use projection::Projector;

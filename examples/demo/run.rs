@@ -17,7 +17,7 @@ use crate::input::{self, Event};
 use crate::ledger::{self, Ledger};
 use crate::memory::{Checkpoints, TTL, Tasks};
 use crate::options::{Options, Speed};
-use crate::screen::{Screen, Wish};
+use crate::screen::{Screen, UserChoice};
 use crate::source::Source;
 use crate::verdict::{Evidence, Verdict};
 use crate::watch::{Store, Watch};
@@ -27,10 +27,10 @@ use crate::world::World;
 const SPAN: Duration = Duration::from_secs(200);
 
 /// How long the fleet may then take to fold what is left, before it counts as stuck.
-const PATIENCE: Duration = Duration::from_mins(10);
+const MAX_WAIT: Duration = Duration::from_mins(10);
 
 /// The observer's polling interval for state that has no change notification.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How a run ended.
 pub(crate) enum Ended {
@@ -89,7 +89,7 @@ impl Run {
         let source = Source::new(began, SPAN, self.events);
         let world = World::new(began, source, self.shards.get());
         let store = MemoryStore::builder().seed(self.seed).build();
-        let watch = Watch::new(world.clone(), Checkpoints::of(&store), LOOK);
+        let watch = Watch::new(world.clone(), Checkpoints::of(&store), POLL_INTERVAL);
         let director = Director {
             world: world.clone(),
             fleet: Tasks::new(world.clone(), store, self.shards),
@@ -97,7 +97,7 @@ impl Run {
             seed: self.seed,
             nodes: self.nodes,
             faults,
-            deadline: SPAN + PATIENCE,
+            deadline: SPAN + MAX_WAIT,
         };
         let camera = Camera::new(world.clone(), self.seed, format!("speed {speed}"), SPAN);
         let stage = Stage {
@@ -173,11 +173,11 @@ impl Stage {
     ) -> anyhow::Result<Option<Vec<Ledger>>> {
         loop {
             let ended = tokio::time::timeout(self.screen.step(), &mut *playing).await;
-            let wish = self.screen.show(&self.camera.picture())?;
-            match (ended, wish) {
+            let choice = self.screen.show(&self.camera.picture())?;
+            match (ended, choice) {
                 (Ok(found), _) => return found.context("the demo itself failed")?.map(Some),
-                (Err(_), Wish::Quit) => return Ok(None),
-                (Err(_), Wish::GoOn) => {}
+                (Err(_), UserChoice::Quit) => return Ok(None),
+                (Err(_), UserChoice::GoOn) => {}
             }
         }
     }
@@ -232,8 +232,8 @@ mod tests {
     async fn without_faults_no_event_is_folded_again() {
         let (text, verdict) = play(&["--no-faults"]).await;
         assert!(verdict.is_equal(), "{text}{verdict}");
-        let said = verdict.to_string();
-        assert!(said.contains("(0 folded again"), "{said}");
+        let report = verdict.to_string();
+        assert!(report.contains("(0 folded again"), "{report}");
     }
 
     #[test]

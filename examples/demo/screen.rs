@@ -14,11 +14,11 @@ use crate::view;
 const FRAMES: f64 = 20.0;
 
 /// Virtual time between two snapshots at unlimited speed.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Whether the user wants to continue or quit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wish {
+pub(crate) enum UserChoice {
     GoOn,
     Quit,
 }
@@ -60,14 +60,14 @@ impl Screen {
     /// Virtual time from one frame to the next.
     pub(crate) fn step(&self) -> Duration {
         match &self.pace {
-            None => LOOK,
+            None => POLL_INTERVAL,
             Some(pace) => Duration::from_secs_f64((pace.times / FRAMES).max(0.001)),
         }
     }
 
     /// Shows the state, and blocks until real time has caught up with it. Blocking is harmless,
     /// because no virtual time passes meanwhile.
-    pub(crate) fn show(&mut self, state: &State) -> io::Result<Wish> {
+    pub(crate) fn show(&mut self, state: &State) -> io::Result<UserChoice> {
         let wait = self
             .pace
             .as_ref()
@@ -80,7 +80,7 @@ impl Screen {
             Surface::Lines(lines) => {
                 lines.print(state)?;
                 std::thread::sleep(wait);
-                Ok(Wish::GoOn)
+                Ok(UserChoice::GoOn)
             }
         }
     }
@@ -114,18 +114,18 @@ impl Pace {
 }
 
 /// Waits, and looks for the keys that end the run. A raw terminal sends ctrl-c as a key.
-fn wait_for_key(wait: Duration) -> io::Result<Wish> {
+fn wait_for_key(wait: Duration) -> io::Result<UserChoice> {
     let until = Instant::now() + wait;
     loop {
         let left = until.saturating_duration_since(Instant::now());
         if !event::poll(left)? {
-            return Ok(Wish::GoOn);
+            return Ok(UserChoice::GoOn);
         }
         // Other events need no handling. After a resize, the next frame uses the new size.
         if let Event::Key(key) = event::read()?
             && ends_the_run(key)
         {
-            return Ok(Wish::Quit);
+            return Ok(UserChoice::Quit);
         }
     }
 }

@@ -113,7 +113,7 @@ fn order(evidence: &Evidence<'_>) -> Finding {
     let right = |(a, b): &(&Ledger, &Ledger)| a.folded == b.folded && a.chain == b.chain;
     let wrong = pairs().filter(|pair| !right(pair)).count();
     let events: usize = evidence.found.iter().map(|ledger| ledger.folded).sum();
-    let folded = evidence.record.witness.figures().folded;
+    let folded = evidence.record.observer.figures().folded;
     let again = folded.saturating_sub(events);
     let text = match wrong {
         0 => format!(
@@ -131,14 +131,14 @@ fn order(evidence: &Evidence<'_>) -> Finding {
 }
 
 fn overlaps(evidence: &Evidence<'_>) -> Finding {
-    let overlaps = evidence.record.witness.figures().overlaps;
+    let overlaps = evidence.record.observer.figures().overlaps;
     let text = counted(overlaps, "overlap") + " of ownership";
     checked(overlaps == 0, text)
 }
 
 /// At least one late write must have been tried and rejected.
 fn late_writes(evidence: &Evidence<'_>) -> Finding {
-    let refused = evidence.record.witness.figures().refused;
+    let refused = evidence.record.observer.figures().refused;
     let text = counted(refused, "late write") + " of stopped nodes refused";
     checked(refused > 0, text)
 }
@@ -166,7 +166,7 @@ fn faults(evidence: &Evidence<'_>) -> Finding {
 
 fn figures(evidence: &Evidence<'_>) -> [Finding; 3] {
     let Evidence { record, .. } = evidence;
-    let seen = record.witness.figures();
+    let seen = record.observer.figures();
     let figure = |text| Finding { right: None, text };
     [
         figure(format!(
@@ -191,7 +191,7 @@ fn figures(evidence: &Evidence<'_>) -> [Finding; 3] {
 /// Describes the first few violations, which are enough to see what happened.
 fn violations(evidence: &Evidence<'_>) -> Vec<Finding> {
     const SHOWN: usize = 20;
-    let violations = evidence.record.witness.violations();
+    let violations = evidence.record.observer.violations();
     let mut findings: Vec<Finding> = violations
         .iter()
         .take(SHOWN)
@@ -252,7 +252,7 @@ mod tests {
     #[test]
     fn a_broken_promise_is_not_equal_whatever_the_totals() {
         let mut record = Record::new(1);
-        record.witness.violated("something".into());
+        record.observer.violated("something".into());
         let verdict = judge(&record, &[1, 2, 3], &[]);
         assert!(!verdict.is_equal());
         assert!(verdict.to_string().contains("FAIL something"));

@@ -10,8 +10,8 @@ use tokio::time::sleep;
 
 use crate::fleet::{GROUP, KEYSPACE};
 use crate::ledger::Ledger;
+use crate::observer::LateWrite;
 use crate::state::{Tone, counted};
-use crate::witness::Letter;
 use crate::world::World;
 
 /// The fallback polling interval for state that has change notifications.
@@ -24,7 +24,10 @@ pub(crate) trait Store: Send + Sync + 'static {
 
     /// Simulates a delayed write of a stopped member. Returns whether the store accepted it, which
     /// would be a violation.
-    fn write_late(&self, letter: &Letter) -> impl Future<Output = anyhow::Result<bool>> + Send;
+    fn write_late(
+        &self,
+        late_write: &LateWrite,
+    ) -> impl Future<Output = anyhow::Result<bool>> + Send;
 
     /// Reads the final ledger of each shard. Nobody can write afterwards.
     fn ledgers(&self, shards: usize) -> impl Future<Output = anyhow::Result<Vec<Ledger>>> + Send;
@@ -35,17 +38,17 @@ pub(crate) struct Watch<S> {
     world: World,
     store: S,
     /// The polling interval for state that has no change notification.
-    look: Duration,
+    interval: Duration,
     group: Group,
     keyspace: Keyspace,
 }
 
 impl<S: Store> Watch<S> {
-    pub(crate) fn new(world: World, store: S, look: Duration) -> Self {
+    pub(crate) fn new(world: World, store: S, interval: Duration) -> Self {
         Self {
             world,
             store,
-            look,
+            interval,
             group: GROUP.into(),
             keyspace: KEYSPACE.into(),
         }
@@ -53,14 +56,14 @@ impl<S: Store> Watch<S> {
 
     /// Observes until it is cancelled or fails.
     pub(crate) async fn run(&self) -> anyhow::Result<()> {
-        tokio::try_join!(self.follow_documents(), self.look_around()).map(drop)
+        tokio::try_join!(self.follow_documents(), self.poll_store()).map(drop)
     }
 
-    async fn look_around(&self) -> anyhow::Result<()> {
+    async fn poll_store(&self) -> anyhow::Result<()> {
         loop {
             self.see_planner().await?;
-            self.send_letters().await?;
-            sleep(self.look).await;
+            self.send_late_writes().await?;
+            sleep(self.interval).await;
         }
     }
 
@@ -95,7 +98,7 @@ impl<S: Store> Watch<S> {
         drop(record);
         if moved > 0 {
             let text = format!("new plan: {} to move", counted(moved, "shard"));
-            self.world.tell(Tone::Plain, text);
+            self.world.log(Tone::Plain, text);
         }
         Ok(())
     }
@@ -117,18 +120,18 @@ impl<S: Store> Watch<S> {
         };
         record.terms.push(name.clone());
         drop(record);
-        self.world.tell(Tone::Plain, format!("{name} plans now"));
+        self.world.log(Tone::Plain, format!("{name} plans now"));
         Ok(())
     }
 
     /// Attempts the delayed writes of stopped members. Each carries a token that was valid once,
     /// and would overwrite later progress if it were accepted.
-    async fn send_letters(&self) -> anyhow::Result<()> {
-        let letters = self.world.record().witness.letters();
-        for letter in letters {
-            let accepted = self.store.write_late(&letter).await?;
+    async fn send_late_writes(&self) -> anyhow::Result<()> {
+        let late_writes = self.world.record().observer.late_writes();
+        for late_write in late_writes {
+            let accepted = self.store.write_late(&late_write).await?;
             let mut record = self.world.record();
-            record.witness.letter_answered(&letter, !accepted);
+            record.observer.late_write_answered(&late_write, !accepted);
         }
         Ok(())
     }

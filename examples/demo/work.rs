@@ -8,7 +8,7 @@ use coordinator_node::{Lost, OwnedShard, WorkResult};
 use tokio::time::sleep;
 
 use crate::ledger::Ledger;
-use crate::witness::{TenureId, Trust};
+use crate::observer::{OwnershipId, Trust};
 use crate::world::World;
 
 /// The simulated time to fold one event, so that crashes and revocations interrupt the work.
@@ -19,10 +19,10 @@ const EFFORT: Duration = Duration::from_millis(12);
 /// Totals and position are one checkpoint, which the store rejects from a former owner. So each
 /// event counts exactly once, whatever happens to the nodes.
 pub(crate) async fn fold(shard: OwnedShard, world: World, node: Arc<str>) -> WorkResult {
-    let tenure = Tenure::begin(&shard, &world, &node)?;
+    let ownership = Ownership::begin(&shard, &world, &node)?;
     let index = usize::from(shard.id().get());
     let mut ledger = shard.load().await?.unwrap_or_else(Ledger::new);
-    tenure.claimed(&ledger);
+    ownership.claimed(&ledger);
     let source = world.source();
     while let Some(batch) = shard
         .until_drain(source.next_batch(index, ledger.folded))
@@ -31,23 +31,23 @@ pub(crate) async fn fold(shard: OwnedShard, world: World, node: Arc<str>) -> Wor
         for timed in batch {
             sleep(EFFORT).await;
             ledger.fold(&timed.event);
-            tenure.folded();
+            ownership.folded();
         }
         shard.save(&ledger).await?;
-        tenure.saved(&ledger);
+        ownership.saved(&ledger);
     }
-    tenure.drained();
+    ownership.drained();
     Ok(())
 }
 
-/// Reports a tenure to the witness, including its end, whatever the cause.
-struct Tenure<'a> {
+/// Reports an ownership to the observer, including its end, whatever the cause.
+struct Ownership<'a> {
     world: &'a World,
     node: &'a str,
-    id: TenureId,
+    id: OwnershipId,
 }
 
-impl<'a> Tenure<'a> {
+impl<'a> Ownership<'a> {
     fn begin(shard: &OwnedShard, world: &'a World, node: &'a str) -> Result<Self, Lost> {
         let view = shard.view();
         let token = shard.token()?;
@@ -56,17 +56,17 @@ impl<'a> Tenure<'a> {
         let now = world.now();
         let id = world
             .record()
-            .witness
+            .observer
             .begins(now, index, node, token, trust);
         Ok(Self { world, node, id })
     }
 
     fn claimed(&self, ledger: &Ledger) {
-        self.world.record().witness.claimed(self.id, ledger.folded);
+        self.world.record().observer.claimed(self.id, ledger.folded);
     }
 
     fn folded(&self) {
-        self.world.record().witness.folded(self.id);
+        self.world.record().observer.folded(self.id);
     }
 
     fn saved(&self, ledger: &Ledger) {
@@ -80,11 +80,11 @@ impl<'a> Tenure<'a> {
 
     fn end(&self, drained: bool) {
         let now = self.world.now();
-        self.world.record().witness.ended(now, self.id, drained);
+        self.world.record().observer.ended(now, self.id, drained);
     }
 }
 
-impl Drop for Tenure<'_> {
+impl Drop for Ownership<'_> {
     fn drop(&mut self) {
         self.end(false);
     }

@@ -8,9 +8,9 @@ use tokio::time::Instant;
 
 use crate::faults::Fault;
 use crate::moves::Moves;
+use crate::observer::{Observer, OwnershipId};
 use crate::source::Source;
 use crate::state::{LogLine, NodeState, Phase, Tone};
-use crate::witness::{TenureId, Witness};
 
 /// A handle on the shared record. Cheap to clone.
 #[derive(Clone)]
@@ -22,7 +22,7 @@ pub(crate) struct World {
 
 /// Everything that has been seen so far.
 pub(crate) struct Record {
-    pub(crate) witness: Witness,
+    pub(crate) observer: Observer,
     pub(crate) moves: Moves,
     /// All nodes ever started, in the order of their first start.
     pub(crate) nodes: Vec<NodeState>,
@@ -75,20 +75,20 @@ impl World {
     }
 
     /// Adds a log entry.
-    pub(crate) fn tell(&self, tone: Tone, text: impl Into<String>) {
-        self.tell_of(self.now(), tone, text);
+    pub(crate) fn log(&self, tone: Tone, text: impl Into<String>) {
+        self.log_at(self.now(), tone, text);
     }
 
     /// Adds a log entry with the time `at`.
-    pub(crate) fn tell_of(&self, at: Duration, tone: Tone, text: impl Into<String>) {
+    pub(crate) fn log_at(&self, at: Duration, tone: Tone, text: impl Into<String>) {
         let text = text.into();
         self.record().log.push(LogLine { at, tone, text });
     }
 
     /// Records and logs a violated guarantee.
     pub(crate) fn violated(&self, what: String) {
-        self.tell(Tone::Wrong, what.as_str());
-        self.record().witness.violated(what);
+        self.log(Tone::Wrong, what.as_str());
+        self.record().observer.violated(what);
     }
 
     /// Sets a node's phase.
@@ -110,7 +110,7 @@ impl Record {
     /// Creates an empty record.
     pub(crate) fn new(shards: u16) -> Self {
         Self {
-            witness: Witness::new(shards),
+            observer: Observer::new(shards),
             moves: Moves::default(),
             nodes: Vec::new(),
             draining: vec![false; usize::from(shards)],
@@ -122,10 +122,10 @@ impl Record {
     }
 
     /// Records that the store has accepted a node's events up to `place`.
-    pub(crate) fn saved(&mut self, tenure: TenureId, node: &str, place: usize) {
-        let before = self.witness.saved_total();
-        self.witness.saved(tenure, place);
-        let added = self.witness.saved_total() - before;
+    pub(crate) fn saved(&mut self, ownership: OwnershipId, node: &str, place: usize) {
+        let before = self.observer.saved_total();
+        self.observer.saved(ownership, place);
+        let added = self.observer.saved_total() - before;
         if let Some(node) = self.nodes.iter_mut().find(|known| known.name == node) {
             node.saved += added;
         }

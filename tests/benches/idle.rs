@@ -44,7 +44,7 @@ fn main() -> anyhow::Result<()> {
 /// Kilobytes for each of [`NODES`] nodes, in groups of `size`.
 async fn measure(size: usize) -> anyhow::Result<f64> {
     let store = MemoryStore::new();
-    // What is there once, however many nodes follow, is none of theirs.
+    // One-time allocations must not be counted towards the nodes.
     let first = node("first", "first", &store).start().await?;
     let before = HEAP.current_usage();
     let mut nodes = Vec::with_capacity(NODES);

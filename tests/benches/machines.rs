@@ -1,4 +1,4 @@
-//! Steps of the machines a second, in the state in which they spend their lives.
+//! Steps per second of each machine, in its steady state.
 #![allow(
     missing_docs,
     reason = "criterion's macros write a main without documentation"
@@ -35,7 +35,7 @@ fn random() -> StdRng {
     StdRng::seed_from_u64(1)
 }
 
-/// A leader who renews: a tick that asks, and the answer. Returns how often it asked.
+/// A leader that renews: a tick that sends a request, and the answer. Returns the number of requests.
 fn lead() -> u64 {
     let trust = LeaseTiming::default();
     let instance = Instance::from_random(1);
@@ -73,7 +73,7 @@ fn lead() -> u64 {
     asked
 }
 
-/// A member that beats: a tick that asks, and the answer. Returns how often it asked.
+/// A member that sends heartbeats: a tick that sends a request, and the answer. Returns the number of requests.
 fn beat() -> u64 {
     let memory = MemoryId::from("memory");
     let mut asked = 0;
@@ -104,7 +104,7 @@ fn beat() -> u64 {
     asked
 }
 
-/// A shard runner whose member beats: news of trust, and a tick.
+/// A shard runner whose member sends heartbeats: an extension of trust, and a tick.
 fn keep() {
     let terms = ShardRunnerConfig::new(Duration::from_secs(10));
     let mut runner = ShardRunner::new(MemberId::from("me"));
@@ -158,7 +158,7 @@ fn follow() -> u64 {
     acked
 }
 
-/// A message that is numbered here and counted there.
+/// A message that a publisher numbers and a receiver checks.
 fn count(topic: &Topic) {
     let mut publisher = Publisher::new(MemberId::from("me"), Instance::from_random(1));
     let mut receiver = Receiver::new(at(0));

@@ -3,7 +3,7 @@
 //!
 //! A seed determines a [world](worlds): its kind, its size, its timing, and the [schedule](faults)
 //! of its faults. After the fault phase all faults are healed, and the fleet must serve again
-//! within a computed [bound](bounds). A [witness] observes every event in true time and passes it
+//! within a computed [bound](bounds). A [observer] observes every event in true time and passes it
 //! to the [invariants]. A violation prints a command that replays it exactly.
 
 pub mod bounds;
@@ -13,13 +13,13 @@ pub mod figures;
 pub mod fleet;
 pub mod invariants;
 pub mod many;
+pub mod observation;
+pub mod observer;
 mod panics;
 pub mod report;
 pub mod resource;
 pub mod run;
-pub mod scene;
-pub mod seen;
 pub mod shrink;
+pub mod state;
 pub mod trace;
-pub mod witness;
 pub mod worlds;

@@ -9,9 +9,9 @@
 //! - a subscriber without a log got a gap for every missing message;
 //! - connections, memory and rows or keys have not grown since the beginning.
 
-mod books;
 mod faults;
 mod fleet;
+mod hold_log;
 mod messages;
 mod run;
 mod server;

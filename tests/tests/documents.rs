@@ -33,25 +33,25 @@ fn documents() -> Result<Vec<PathBuf>, Box<dyn Error>> {
 
 #[test]
 fn every_file_that_a_document_names_or_links_to_exists() -> Checked {
-    let mut complaints = String::new();
+    let mut violations = String::new();
     for document in documents()? {
         let text = fs::read_to_string(&document)?;
         for path in named(&text) {
             if !root().join(path).exists() {
-                writeln!(complaints, "{} names {path}", document.display())?;
+                writeln!(violations, "{} names {path}", document.display())?;
             }
         }
         let directory = document.parent().ok_or("a document has no directory")?;
         for path in linked(&text) {
             if !directory.join(path).exists() {
-                writeln!(complaints, "{} links to {path}", document.display())?;
+                writeln!(violations, "{} links to {path}", document.display())?;
             }
         }
     }
-    if complaints.is_empty() {
+    if violations.is_empty() {
         Ok(())
     } else {
-        Err(complaints.into())
+        Err(violations.into())
     }
 }
 

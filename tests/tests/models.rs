@@ -207,7 +207,7 @@ fn an_ack_that_is_tied_to_no_epoch_is_found() {
     );
 }
 
-const CALM: takeover::Faults = takeover::Faults::NONE;
+const NO_FAULTS: takeover::Faults = takeover::Faults::NONE;
 
 /// A model of two processes with these faults and this defect.
 fn take_over(defect: takeover::Defect, faults: takeover::Faults) -> TakeOver {
@@ -218,33 +218,33 @@ fn take_over(defect: takeover::Defect, faults: takeover::Faults) -> TakeOver {
 #[test]
 fn a_take_over_never_makes_two_leaders_and_always_makes_one() {
     for faults in [
-        CALM.kills(1).closes(1),
-        CALM.closes(2).double_closes(1),
-        CALM.closes(1).delays(1),
-        CALM.freezes(1).resigns(1),
-        CALM.exits(1).closes(1),
-        CALM.cuts(1).closes(1),
-        CALM.restarts(1).double_closes(1),
-        CALM.crashes(1).closes(1),
+        NO_FAULTS.kills(1).closes(1),
+        NO_FAULTS.closes(2).double_closes(1),
+        NO_FAULTS.closes(1).delays(1),
+        NO_FAULTS.freezes(1).resigns(1),
+        NO_FAULTS.exits(1).closes(1),
+        NO_FAULTS.cuts(1).closes(1),
+        NO_FAULTS.restarts(1).double_closes(1),
+        NO_FAULTS.crashes(1).closes(1),
     ] {
         shows(&TakeOver::of(2).faults(faults));
     }
-    shows(&TakeOver::of(3).faults(CALM.kills(1).resigns(1)));
+    shows(&TakeOver::of(3).faults(NO_FAULTS.kills(1).resigns(1)));
 }
 
 /// F1 to F3, FENCED: short transactions that follow each other, and long ones.
 #[test]
 fn transactions_hold_no_take_over_off_and_commit_nothing_late() {
     for most in [1, 4] {
-        shows(&TakeOver::of(2).writes(most).faults(CALM.kills(1)));
-        shows(&TakeOver::of(2).writes(most).faults(CALM.resigns(1)));
+        shows(&TakeOver::of(2).writes(most).faults(NO_FAULTS.kills(1)));
+        shows(&TakeOver::of(2).writes(most).faults(NO_FAULTS.resigns(1)));
     }
 }
 
 /// A-CLOSE: the residual risk of the default policy. `WaitOut` does not have it, even if holders never pause.
 #[test]
 fn closing_both_sessions_of_a_holder_unnoticed_makes_two_leaders_by_evidence_alone() {
-    for faults in [CALM.double_closes(1), CALM.closes(2)] {
+    for faults in [NO_FAULTS.double_closes(1), NO_FAULTS.closes(2)] {
         let model = TakeOver::of(2).faults(faults);
         finds(
             &model.policy(Policy::Evidence, Closes::Any),
@@ -260,35 +260,35 @@ fn closing_both_sessions_of_a_holder_unnoticed_makes_two_leaders_by_evidence_alo
 /// P12.
 #[test]
 fn a_proof_of_life_that_one_session_holds_alone_is_found() {
-    let model = take_over(takeover::Defect::ControlAloneProves, CALM.closes(1));
+    let model = take_over(takeover::Defect::ControlAloneProves, NO_FAULTS.closes(1));
     finds(&model, "ONE-LEADER", 8);
 }
 
 /// P14.
 #[test]
 fn a_lock_that_is_given_back_before_the_store_has_answered_is_found() {
-    let model = take_over(takeover::Defect::UnlocksEarly, CALM.closes(1));
+    let model = take_over(takeover::Defect::UnlocksEarly, NO_FAULTS.closes(1));
     finds(&model, "ONE-LEADER", 9);
 }
 
 /// P13.
 #[test]
 fn a_late_report_that_overwrites_a_newer_one_is_found() {
-    let model = take_over(takeover::Defect::IgnoresVersions, CALM.delays(1));
+    let model = take_over(takeover::Defect::IgnoresVersions, NO_FAULTS.delays(1));
     finds(&model, "ONE-LEADER", 11);
 }
 
 /// P15.
 #[test]
 fn a_judgement_by_what_was_read_before_the_wait_is_found() {
-    let model = take_over(takeover::Defect::JudgesBySnapshot, CALM.closes(1));
+    let model = take_over(takeover::Defect::JudgesBySnapshot, NO_FAULTS.closes(1));
     finds(&model, "ONE-LEADER", 10);
 }
 
 /// P15.
 #[test]
 fn a_judgement_that_ends_leases_is_found_by_those_who_wait_them_out() {
-    let faults = CALM.double_closes(1);
+    let faults = NO_FAULTS.double_closes(1);
     let model = take_over(takeover::Defect::JudgementEndsLeases, faults);
     let waits = model.policy(Policy::WaitOut, Closes::Any);
     finds(&waits, "ONE-LEADER", 8);
@@ -297,9 +297,9 @@ fn a_judgement_that_ends_leases_is_found_by_those_who_wait_them_out() {
 /// P16, P14.
 #[test]
 fn sessions_that_close_while_a_guard_lives_are_found() {
-    let exits = take_over(takeover::Defect::ClosesWithRuntime, CALM.exits(1));
+    let exits = take_over(takeover::Defect::ClosesWithRuntime, NO_FAULTS.exits(1));
     finds(&exits, "ONE-LEADER", 8);
-    let faults = CALM.closes(1).delays(1);
+    let faults = NO_FAULTS.closes(1).delays(1);
     let silent = take_over(takeover::Defect::ClosesSilentSession, faults);
     finds(&silent, "ONE-LEADER", 11);
 }
@@ -307,7 +307,7 @@ fn sessions_that_close_while_a_guard_lives_are_found() {
 /// P18: the holder is cut off, and still trusts its lease.
 #[test]
 fn a_proof_of_life_for_a_ttl_above_the_silence_that_is_borne_is_found() {
-    let model = take_over(takeover::Defect::ShortSilence, CALM.cuts(1));
+    let model = take_over(takeover::Defect::ShortSilence, NO_FAULTS.cuts(1));
     finds(&model, "ONE-LEADER", 12);
 }
 
@@ -319,14 +319,18 @@ fn a_holder_that_acts_without_sessions_before_a_renewal_is_found() {
         takeover::Defect::ActsBeforeRenewal,
         takeover::Defect::RenewsBeforeReport,
     ] {
-        finds(&take_over(defect, CALM.double_closes(1)), "ONE-LEADER", 9);
+        finds(
+            &take_over(defect, NO_FAULTS.double_closes(1)),
+            "ONE-LEADER",
+            9,
+        );
     }
 }
 
 /// P17.
 #[test]
 fn a_holder_that_acts_because_a_later_dial_finds_the_server_down_is_found() {
-    let faults = CALM.double_closes(1).restarts(1);
+    let faults = NO_FAULTS.double_closes(1).restarts(1);
     let model = take_over(takeover::Defect::TrustsAnyDial, faults);
     finds(&model, "ONE-LEADER", 9);
 }
@@ -334,14 +338,14 @@ fn a_holder_that_acts_because_a_later_dial_finds_the_server_down_is_found() {
 /// I1, I3.
 #[test]
 fn a_proof_of_life_that_is_believed_after_a_restart_is_found() {
-    let model = take_over(takeover::Defect::ProofOutlivesServer, CALM.restarts(1));
+    let model = take_over(takeover::Defect::ProofOutlivesServer, NO_FAULTS.restarts(1));
     finds(&model, "ONE-LEADER", 9);
 }
 
 /// P2.
 #[test]
 fn a_turn_that_binds_after_its_end_is_found() {
-    let faults = CALM.kills(1).resigns(1);
+    let faults = NO_FAULTS.kills(1).resigns(1);
     let model = take_over(takeover::Defect::TurnBinds, faults);
     finds(&model, "it can go on for ever", 22);
 }
@@ -349,7 +353,7 @@ fn a_turn_that_binds_after_its_end_is_found() {
 /// P19.
 #[test]
 fn a_waiter_that_enters_the_queue_without_a_look_at_the_lease_is_found() {
-    let faults = CALM.kills(1).resigns(1);
+    let faults = NO_FAULTS.kills(1).resigns(1);
     let model = take_over(takeover::Defect::EnqueuesBlindly, faults);
     finds(&model, "IDLE", 10);
 }
@@ -357,14 +361,14 @@ fn a_waiter_that_enters_the_queue_without_a_look_at_the_lease_is_found() {
 /// F3, P20.
 #[test]
 fn a_statement_that_waits_for_a_transaction_is_found() {
-    let model = take_over(takeover::Defect::WaitsForFence, CALM.kills(1));
+    let model = take_over(takeover::Defect::WaitsForFence, NO_FAULTS.kills(1));
     finds(&model.writes(4), "STEADY", 16);
 }
 
 /// F2.
 #[test]
 fn a_take_over_that_short_transactions_starve_is_found() {
-    let model = take_over(takeover::Defect::NeverAnnounces, CALM.freezes(1));
+    let model = take_over(takeover::Defect::NeverAnnounces, NO_FAULTS.freezes(1));
     finds(&model.writes(1), "it can go on for ever", 40);
 }
 
@@ -375,7 +379,7 @@ fn a_fence_that_is_read_without_a_lock_or_raised_too_late_is_found() {
         takeover::Defect::ReadsFenceUnlocked,
         takeover::Defect::ActsUnfenced,
     ] {
-        let model = take_over(defect, CALM.resigns(1));
+        let model = take_over(defect, NO_FAULTS.resigns(1));
         finds(&model.writes(1), "FENCED", 16);
     }
 }
@@ -383,6 +387,6 @@ fn a_fence_that_is_read_without_a_lock_or_raised_too_late_is_found() {
 /// T1.
 #[test]
 fn trust_in_a_renewal_that_is_counted_from_its_answer_is_found() {
-    let model = take_over(takeover::Defect::TrustFromReply, CALM.delays(1));
+    let model = take_over(takeover::Defect::TrustFromReply, NO_FAULTS.delays(1));
     finds(&model, "ONE-LEADER", 12);
 }

@@ -229,7 +229,7 @@ impl Run {
     }
 
     /// Mostly the last incarnation of a name, else the one before, or one of a name that never joins.
-    fn life(&mut self) -> MemberLife {
+    fn member_life(&mut self) -> MemberLife {
         let id = format!("m{}", self.below(5)).into();
         let last = self.members.last_incarnation(&id).map(Incarnation::get);
         match last {
@@ -271,7 +271,7 @@ impl Run {
     }
 
     async fn heartbeat(&mut self, ttl: Duration) {
-        let (id, incarnation) = self.life();
+        let (id, incarnation) = self.member_life();
         let mut beat = Heartbeat::new(self.group.clone(), id, incarnation, 1 + self.below(9), ttl);
         beat.profile = (self.below(2) == 0).then(|| self.profile());
         for keyspace in 0..self.below(3) {
@@ -298,15 +298,16 @@ impl Run {
     }
 
     async fn leave_or_evict(&mut self) {
-        let ((id, life), members) = (self.life(), self.store.members.clone().unwrap());
+        let ((id, member_life), members) =
+            (self.member_life(), self.store.members.clone().unwrap());
         if self.below(3) == 0 {
-            let found = members.evict(&self.group, &id, life).await.unwrap();
-            let expected = self.members.evict(&id, life, self.context);
-            self.same(&("evict", id, life), &found, &expected);
+            let found = members.evict(&self.group, &id, member_life).await.unwrap();
+            let expected = self.members.evict(&id, member_life, self.context);
+            self.same(&("evict", id, member_life), &found, &expected);
         } else {
-            let found = members.leave(&self.group, &id, life).await.unwrap();
-            let expected = self.members.leave(&id, life, self.context.now);
-            self.same(&("leave", id, life), &found, &expected);
+            let found = members.leave(&self.group, &id, member_life).await.unwrap();
+            let expected = self.members.leave(&id, member_life, self.context.now);
+            self.same(&("leave", id, member_life), &found, &expected);
         }
     }
 
@@ -335,7 +336,7 @@ impl Run {
             .map(|it| it.epoch)
             .filter(|_| self.below(5) > 0);
         swap.floor = Some(Epoch::new(self.floor + self.below(step)));
-        swap.ended = (0..self.below(3)).map(|_| self.life()).collect();
+        swap.ended = (0..self.below(3)).map(|_| self.member_life()).collect();
         swap.ended.sort();
         swap.ended.dedup();
         let expected = self

@@ -14,10 +14,10 @@ use std::time::Duration;
 use coordinator_tests::sim::faults::Class;
 use coordinator_tests::sim::invariants::{Invariant, Verdict};
 use coordinator_tests::sim::many::{Job, Progress, compare, run_all};
+use coordinator_tests::sim::observation::Observation;
 use coordinator_tests::sim::run::{AT_LEAST, Plan, run, run_with};
-use coordinator_tests::sim::scene::Scene;
-use coordinator_tests::sim::seen::Seen;
 use coordinator_tests::sim::shrink::shrink_with;
+use coordinator_tests::sim::state::WorldState;
 use coordinator_tests::sim::trace::Keep;
 use coordinator_tests::sim::worlds::Kind;
 
@@ -27,9 +27,9 @@ fn clean(kind: Kind, seeds: std::ops::Range<u64>) {
             only: Some(kind),
             ..Plan::new(seed)
         };
-        let testimony = run(&plan).unwrap();
-        assert_eq!(testimony.violation, None, "seed {seed} of `{kind}`");
-        let simulated = testimony.figures.simulated;
+        let result = run(&plan).unwrap();
+        assert_eq!(result.violation, None, "seed {seed} of `{kind}`");
+        let simulated = result.figures.simulated;
         assert!(simulated >= AT_LEAST, "{simulated:?}");
     }
 }
@@ -117,8 +117,8 @@ impl Invariant for Planted {
         "PLANTED"
     }
 
-    fn see(&mut self, _: &Scene, seen: &Seen) -> Verdict {
-        if let Seen::Fault(class, _) = seen {
+    fn see(&mut self, _: &WorldState, seen: &Observation) -> Verdict {
+        if let Observation::Fault(class, _) = seen {
             self.seen.insert(*class);
         }
         let both = [Class::Pause, Class::Crash]
@@ -144,10 +144,10 @@ fn a_planted_violation_is_found_and_its_schedule_made_as_small_as_can_be() {
         trace: Keep::Last,
         ..Plan::new(seed)
     };
-    let testimony = run_with(&plan, planted()).unwrap();
-    let violation = testimony.violation.unwrap();
+    let result = run_with(&plan, planted()).unwrap();
+    let violation = result.violation.unwrap();
     assert_eq!(violation.invariant, "PLANTED");
-    let last = testimony.history.lines.last().unwrap();
+    let last = result.history.lines.last().unwrap();
     assert!(
         last.contains("fault: pause") || last.contains("fault: crash"),
         "{last}"

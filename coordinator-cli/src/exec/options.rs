@@ -34,7 +34,7 @@ Exit codes, besides the program's own:
   126  the program cannot be run
   127  the program was not found";
 
-/// Run a program as the leader, under a lock, on its shards, or by the clock
+/// Run a program as the leader, under a lock, on its shards, or on a schedule
 ///
 /// The program gets SIGTERM when it should finish. Its process group is killed before the lease can
 /// pass on, even if this command is stopped or killed. A second Ctrl-C kills it at once.

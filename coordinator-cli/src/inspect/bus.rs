@@ -19,7 +19,7 @@ pub(crate) enum Command {
   coordinator bus tail prices
   coordinator bus tail prices -n 1 --json")]
     Tail(Tail),
-    /// Send one message to all who listen to a topic
+    /// Send one message to all subscribers of a topic
     #[command(after_help = "Examples:
   coordinator bus publish prices 42
   coordinator bus publish config < config.json")]
@@ -36,7 +36,7 @@ pub(crate) enum Command {
 pub(crate) struct Tail {
     /// The topic
     topic: String,
-    /// End after so many messages
+    /// Exit after this many messages
     #[arg(short = 'n', long)]
     limit: Option<u64>,
     /// Begin with the oldest message that a durable bus has kept

@@ -88,7 +88,9 @@ impl Keyspace {
             .map(|it| (it.id.clone(), it.incarnation))
             .collect();
         let shards = document.numbered().map(|(shard, slot)| {
-            let owner = document.owner(shard).filter(|life| live.contains(life));
+            let owner = document
+                .owner(shard)
+                .filter(|member_life| live.contains(member_life));
             let (state, next) = match *slot {
                 Slot::Free { reserved } => (State::Unowned, reserved),
                 _ if owner.is_none() => (State::Unowned, None),
@@ -98,10 +100,10 @@ impl Keyspace {
             Shard {
                 number: shard.get(),
                 state,
-                owner: owner.map(|life| life.0.to_string()),
+                owner: owner.map(|member_life| member_life.0.to_string()),
                 next: next
                     .and_then(|at| document.member(at))
-                    .map(|life| life.0.to_string()),
+                    .map(|member_life| member_life.0.to_string()),
                 token: owner.and(slot.token()).map(u64::from),
             }
         });
@@ -162,7 +164,7 @@ pub(super) async fn members_and_keyspaces(
     // The members are read last, so that every owner has joined by then.
     let snapshot = snapshot(operator).await?;
     let members = snapshot.live().map(|member| {
-        let life = (member.id.clone(), member.incarnation);
+        let member_life = (member.id.clone(), member.incarnation);
         Member {
             name: member.id.to_string(),
             since: time_of(member.incarnation.get()),
@@ -170,7 +172,7 @@ pub(super) async fn members_and_keyspaces(
             weight: member.profile.weight,
             shards: documents
                 .iter()
-                .map(|(_, it)| it.shards_of(&life).count())
+                .map(|(_, it)| it.shards_of(&member_life).count())
                 .sum(),
             metadata: member.profile.metadata.clone(),
         }

@@ -129,7 +129,7 @@ fn table(output: Output, changes: &[Change], if_empty: &str) -> Result<()> {
 pub(crate) struct History {
     /// Only this election, lock or keyspace
     name: Option<String>,
-    /// Only what this member got or gave up
+    /// Only entries in which this member gained or lost something
     #[arg(long)]
     member: Option<String>,
     /// How many of the newest entries to show

@@ -64,11 +64,11 @@ impl Output {
 pub(super) fn print_json(value: &impl Serialize) -> Result<()> {
     let mut line = String::new();
     // JSON allows the control characters from U+007F on, and some terminals obey them.
-    for letter in serde_json::to_string(value)?.chars() {
-        if letter.is_control() {
-            write!(line, "\\u{:04x}", u32::from(letter))?;
+    for character in serde_json::to_string(value)?.chars() {
+        if character.is_control() {
+            write!(line, "\\u{:04x}", u32::from(character))?;
         } else {
-            line.push(letter);
+            line.push(character);
         }
     }
     Ok(writeln!(stdout(), "{line}")?)
@@ -92,7 +92,7 @@ pub(super) fn print(text: &str) -> Result<()> {
 
 pub(super) fn note(text: &str) {
     let text = &crate::log::without_secrets(text);
-    crate::log::say(&readable(text));
+    crate::log::print_line(&readable(text));
 }
 
 pub(super) fn has_colours() -> bool {

@@ -10,14 +10,14 @@ use tokio::time::{Instant, sleep, timeout};
 use super::fleet::{self, part, unknown};
 use super::output::{print, readable};
 
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Requests are repeated at this interval, because the bus may lose one.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 /// A candidate that has missed the notification finds a free lease within five seconds.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(6);
 
 #[derive(clap::Args)]
-struct Patience {
+struct Wait {
     /// How long to wait for the member
     #[arg(long, default_value = "30s", value_name = "DURATION", value_parser = duration)]
     timeout: Duration,
@@ -31,7 +31,7 @@ fn duration(text: &str) -> Result<Duration, &'static str> {
         .map_err(|_| "write a span such as 30s or 5m")
 }
 
-impl Patience {
+impl Wait {
     /// Repeats a request until it takes effect. Returns whether it did so in time.
     async fn ask(
         &self,
@@ -46,7 +46,7 @@ impl Patience {
                     request().await?;
                     asked = Instant::now();
                 }
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
             Ok(true)
         };
@@ -79,16 +79,16 @@ impl<'a> Term<'a> {
     /// Asks until the term has ended, and returns the next leader.
     async fn end(
         &self,
-        patience: &Patience,
+        wait: &Wait,
         request: impl AsyncFn() -> Result<(), BusError>,
     ) -> Result<Option<Holder>> {
         let now = || holder(self.operator, &self.key);
         let has_ended = async || Ok(now().await?.is_none_or(|it| it.token != self.holder.token));
         ensure!(
-            patience.ask(request, has_ended).await?,
+            wait.ask(request, has_ended).await?,
             "{} still leads after {:?}: its work may still be finishing, or it is cut off or of an older version",
             self.holder.owner,
-            patience.timeout
+            wait.timeout
         );
         let ended = Instant::now();
         loop {
@@ -96,7 +96,7 @@ impl<'a> Term<'a> {
             if next.is_some() || ended.elapsed() > SUCCESSOR_TIMEOUT {
                 return Ok(next);
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -121,7 +121,7 @@ pub(crate) struct Resign {
     /// The election, as `coordinator leaders` shows it
     election: String,
     #[command(flatten)]
-    patience: Patience,
+    wait: Wait,
 }
 
 impl Resign {
@@ -129,7 +129,7 @@ impl Resign {
         let term = Term::find(operator, &self.election).await?;
         let Holder { owner, token, .. } = &term.holder;
         let request = || operator.ask_to_resign(term.key.clone(), *token);
-        print(&match term.end(&self.patience, request).await? {
+        print(&match term.end(&self.wait, request).await? {
             Some(next) if next.owner == *owner => {
                 format!("{owner} resigned, and leads again: no other candidate took over")
             }
@@ -146,7 +146,7 @@ pub(crate) struct Transfer {
     /// The next leader, which must be a candidate in that election
     member: String,
     #[command(flatten)]
-    patience: Patience,
+    wait: Wait,
 }
 
 impl Transfer {
@@ -157,7 +157,7 @@ impl Transfer {
             return print(&format!("{to} leads already"));
         }
         let request = || operator.ask_to_hand_over(term.key.clone(), to.clone());
-        let next = term.end(&self.patience, request).await?;
+        let next = term.end(&self.wait, request).await?;
         let next = next.as_ref().map(|it| it.owner.as_str());
         ensure!(
             next == Some(to.as_str()),
@@ -174,7 +174,7 @@ pub(crate) struct Drain {
     /// The member, as `coordinator members` shows it
     member: String,
     #[command(flatten)]
-    patience: Patience,
+    wait: Wait,
 }
 
 impl Drain {
@@ -189,10 +189,10 @@ impl Drain {
         let is_gone = async || Ok(!matches!(state().await?, MemberState::Live { .. }));
         let request = || operator.ask_to_drain(instance);
         ensure!(
-            self.patience.ask(request, is_gone).await?,
+            self.wait.ask(request, is_gone).await?,
             "{id} is still a member after {:?}: its work may still be finishing, and only \
              `coordinator exec` and nodes built with `drain_on_request()` obey",
-            self.patience.timeout
+            self.wait.timeout
         );
         match state().await? {
             MemberState::Ended {

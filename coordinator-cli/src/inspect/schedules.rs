@@ -14,7 +14,7 @@ const PREFIX: &str = "schedule/";
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Only this schedule, even if nobody has run it for long
+    /// Only this schedule, even if it has not run for a long time
     name: Option<String>,
     #[command(flatten)]
     output: Output,

@@ -15,7 +15,7 @@ use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP};
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
 
-use crate::lab::{Lab, PATIENCE, Process, Running, lines_of};
+use crate::lab::{Lab, MAX_WAIT, Process, Running, lines_of};
 
 /// The stamps come from a grandchild that ignores SIGTERM: only a kill of the group ends them.
 const WRAPPER: &str = r#"trap '' TERM; RUN="$COORDINATOR_TOKEN $PPID $$" "$@"; true"#;
@@ -231,7 +231,7 @@ impl Fleet {
 
     fn await_change(&mut self) {
         assert!(
-            self.changes_within(PATIENCE),
+            self.changes_within(MAX_WAIT),
             "{}: nobody follows {:?}",
             self.name,
             self.last
@@ -244,7 +244,7 @@ impl Fleet {
             || kill(Pid::from_raw(self.last.program), None).is_ok()
         {
             assert!(
-                began.elapsed() < PATIENCE,
+                began.elapsed() < MAX_WAIT,
                 "{} runs without a store",
                 self.name
             );

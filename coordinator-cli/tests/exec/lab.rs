@@ -9,7 +9,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tempfile::TempDir;
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const MAX_WAIT: Duration = Duration::from_secs(60);
 pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_coordinator");
 
 pub(crate) struct Lab(pub(crate) TempDir);
@@ -93,7 +93,7 @@ impl Process {
     /// Waits for a line with this text, and returns the rest of it.
     #[track_caller]
     pub(crate) fn after(&mut self, text: &str) -> String {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + MAX_WAIT;
         while let Some(line) = self.line(deadline) {
             if let Some((_, rest)) = line.split_once(text) {
                 return rest.trim().to_owned();
@@ -105,7 +105,7 @@ impl Process {
     /// Waits for the end of the output, which proves that all descendants have ended, too.
     #[track_caller]
     pub(crate) fn end(&mut self) -> ExitStatus {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + MAX_WAIT;
         while self.line(deadline).is_some() {}
         self.child.0.wait().unwrap()
     }

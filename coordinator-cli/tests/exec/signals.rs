@@ -150,7 +150,7 @@ fn a_full_pipe_for_messages_does_not_stop_the_supervisor() {
     command.stderr(full).stdout(std::process::Stdio::piped());
     let mut process = crate::lab::Running(command.spawn().unwrap());
     let lines = crate::lab::lines_of(process.0.stdout.take().unwrap());
-    assert_eq!(lines.recv_timeout(crate::lab::PATIENCE).unwrap(), "ran");
+    assert_eq!(lines.recv_timeout(crate::lab::MAX_WAIT).unwrap(), "ran");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use coordinator_core::{
 
 use crate::fixture::Planning;
 use crate::lab::Lab;
-use crate::members::client::{Fleet, Life};
+use crate::members::client::{Fleet, Membership};
 use crate::report::{Stop, Verdict, broken, require_eq};
 
 pub(crate) type Plans = Lab<Planning>;
@@ -60,7 +60,7 @@ impl Planner<'_> {
     }
 
     /// Like `request`, but also declares these incarnations ended.
-    pub(crate) fn request_ending(&self, expected: Option<Epoch>, lives: &[&Life]) -> Swap {
+    pub(crate) fn request_ending(&self, expected: Option<Epoch>, lives: &[&Membership]) -> Swap {
         let mut swap = self.request(expected, "after an end");
         swap.ended = names(lives);
         swap
@@ -124,9 +124,9 @@ impl Planner<'_> {
 }
 
 /// Converts incarnations to the form that a swap uses.
-pub(crate) fn names(lives: &[&Life]) -> Vec<(MemberId, Incarnation)> {
+pub(crate) fn names(lives: &[&Membership]) -> Vec<(MemberId, Incarnation)> {
     lives
         .iter()
-        .map(|life| (life.id.clone(), life.incarnation))
+        .map(|membership| (membership.id.clone(), membership.incarnation))
         .collect()
 }

@@ -67,13 +67,13 @@ pub(super) async fn keyspaces_and_groups_do_not_touch_each_other(lab: &Plans) ->
 pub(super) async fn lives_of_other_groups_are_unknown(lab: &Plans) -> Verdict {
     let (here, mut there) = (lab.planner().await?, lab.planner().await?);
     there.fleet.group = "another".into();
-    let life = there.fleet.join("ann", lab.long()).await?;
-    there.fleet.leave(&life).await?;
-    let swap = here.request_ending(None, &[&life]);
-    let wanted = Swapped::NotEnded(names(&[&life]));
+    let membership = there.fleet.join("ann", lab.long()).await?;
+    there.fleet.leave(&membership).await?;
+    let swap = here.request_ending(None, &[&membership]);
+    let wanted = Swapped::NotEnded(names(&[&membership]));
     here.refused(&swap, wanted, "the incarnation ended in another group")
         .await?;
-    let swap = there.request_ending(None, &[&life]);
+    let swap = there.request_ending(None, &[&membership]);
     there.stored(&swap, "the incarnation has left").await?;
     Ok(())
 }

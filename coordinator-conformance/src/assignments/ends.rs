@@ -9,7 +9,7 @@ use coordinator_core::{
 use tokio::time::{Instant, sleep};
 
 use super::client::{Plans, names};
-use crate::lab::{Look, SHORT, told_within};
+use crate::lab::{Observation, SHORT, observed_within};
 use crate::members::is_tombstone;
 use crate::report::{Verdict, require_eq};
 use crate::timing::lasts;
@@ -21,24 +21,28 @@ pub(super) async fn a_life_that_lasts_is_not_ended(lab: &Plans) -> Verdict {
         planner.fleet.join("bob", lab.long()).await?,
     );
     let epoch = planner.put(None, "first").await?;
-    for lives in [vec![&ann], vec![&bob, &ann]] {
-        let swap = planner.request_ending(Some(epoch), &lives);
+    for memberships in [vec![&ann], vec![&bob, &ann]] {
+        let swap = planner.request_ending(Some(epoch), &memberships);
         let answer = planner.ask(&swap).await?;
-        let told = match answer {
-            Swapped::NotEnded(mut told) => {
-                told.sort();
-                Some(told)
+        let reported = match answer {
+            Swapped::NotEnded(mut reported) => {
+                reported.sort();
+                Some(reported)
             }
             Swapped::Stored(_) | Swapped::Conflict { .. } | Swapped::Fenced { .. } => None,
         };
-        let mut wanted = names(&lives);
+        let mut wanted = names(&memberships);
         wanted.sort();
-        require_eq("the incarnations that have not ended", &told, &Some(wanted))?;
+        require_eq(
+            "the incarnations that have not ended",
+            &reported,
+            &Some(wanted),
+        )?;
     }
     let stored = planner.load().await?.map(|stored| stored.epoch);
     require_eq("the epoch after refused swaps", &stored, &Some(epoch))?;
-    for life in [&ann, &bob] {
-        planner.fleet.beat(life).await?;
+    for membership in [&ann, &bob] {
+        planner.fleet.beat(membership).await?;
     }
     Ok(())
 }
@@ -103,28 +107,33 @@ pub(super) async fn an_evicted_life_ends_with_its_ttl(lab: &Plans) -> Verdict {
         Box::pin(async move {
             let known = planner.load().await?.map(|stored| stored.epoch);
             let (fleet, asked) = (&planner.fleet, Instant::now());
-            let life = fleet.join(&id, ttl).await?;
+            let membership = fleet.join(&id, ttl).await?;
             let marked = fleet
-                .evict_is(&life.id, life.incarnation, Eviction::Marked, "it is live")
+                .evict_is(
+                    &membership.id,
+                    membership.incarnation,
+                    Eviction::Marked,
+                    "it is live",
+                )
                 .await;
-            if told_within(asked, ttl) == Look::TooLate {
-                return Ok(Look::TooLate);
+            if observed_within(asked, ttl) == Observation::TooLate {
+                return Ok(Observation::TooLate);
             }
             marked?;
-            let mut swap = planner.request_ending(known, &[&life]);
+            let mut swap = planner.request_ending(known, &[&membership]);
             let what = format!("a `swap` that counts {id} as ended to be `NotEnded`");
-            let look = lasts(&what, asked, ttl, async || {
+            let observation = lasts(&what, asked, ttl, async || {
                 let answer = planner.ask(&swap).await?;
-                let refused = answer == Swapped::NotEnded(names(&[&life]));
+                let refused = answer == Swapped::NotEnded(names(&[&membership]));
                 Ok((!refused).then(|| format!("{answer:?}")))
             })
             .await?;
-            fleet.gone(&life).await?;
+            fleet.gone(&membership).await?;
             // The last swap may have arrived after the expiry, and been stored.
             swap.expected = planner.load().await?.map(|stored| stored.epoch);
             planner.stored(&swap, "the last ttl has passed").await?;
-            is_tombstone(&fleet.snapshot().await?, &life, EndReason::Evicted)?;
-            Ok(look)
+            is_tombstone(&fleet.snapshot().await?, &membership, EndReason::Evicted)?;
+            Ok(observation)
         })
     })
     .await

@@ -99,7 +99,7 @@ impl Run<'_> {
                 !fenced && !conflict && rises
             }
             Swapped::Conflict { found } => conflict && *found == stored,
-            Swapped::Fenced { by: told } => fenced && *told == by,
+            Swapped::Fenced { by: reported } => fenced && *reported == by,
             Swapped::NotEnded(_) => false,
         };
         if fits {

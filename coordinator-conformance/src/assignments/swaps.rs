@@ -98,11 +98,11 @@ pub(super) async fn a_lower_planner_is_fenced(lab: &Plans) -> Verdict {
     let late = old.request(Some(first), "of an old planner");
     old.refused(&late, by(20), "a planner with a higher token leads")
         .await?;
-    let told = old.lead(19).await?;
+    let reported = old.lead(19).await?;
     let wanted = PlannerFence::Fenced {
         by: FencingToken::new(20),
     };
-    require_eq("`lead` with a lower token", &told, &wanted)?;
+    require_eq("`lead` with a lower token", &reported, &wanted)?;
     // An equal token is not fenced.
     let led = new.lead(20).await?;
     require(
@@ -118,9 +118,9 @@ pub(super) async fn a_lower_planner_is_fenced(lab: &Plans) -> Verdict {
     let late = old.request(Some(third), "of an old planner");
     old.refused(&late, by(30), "a planner with a higher token has swapped")
         .await?;
-    let told = old.lead(29).await?;
+    let reported = old.lead(29).await?;
     let wanted = PlannerFence::Fenced {
         by: FencingToken::new(30),
     };
-    require_eq("`lead` with a lower token", &told, &wanted)
+    require_eq("`lead` with a lower token", &reported, &wanted)
 }

@@ -141,8 +141,8 @@ pub(super) async fn two_processes_hear_each_other(lab: &Bus) -> Verdict {
         let bob = lab.peer("bob").await?;
         let mut feed = bob.listen(&["news"]).await?;
         return serve(async |_, _| {
-            let heard = feed.frame("the frame of the first process").await?;
-            bob.publish(&[bob.frame("echo", heard.payload)]).await?;
+            let received = feed.frame("the frame of the first process").await?;
+            bob.publish(&[bob.frame("echo", received.payload)]).await?;
             Ok(None)
         })
         .await;

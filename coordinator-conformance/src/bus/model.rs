@@ -92,10 +92,10 @@ impl Run<'_> {
         }
         self.peers[peer].publish(&batch).await?;
         for subscriber in &mut self.subscribers {
-            let heard = batch
+            let received = batch
                 .iter()
                 .filter(|frame| subscriber.topics.contains(&frame.topic.name()));
-            subscriber.due.extend(heard.cloned());
+            subscriber.due.extend(received.cloned());
         }
         for subscriber in 0..self.subscribers.len() {
             if self.subscribers[subscriber].due.len() > UNREAD {

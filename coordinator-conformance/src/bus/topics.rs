@@ -99,7 +99,7 @@ pub(super) async fn a_dropped_subscription_hurts_nobody(lab: &Bus) -> Verdict {
 pub(super) async fn namespaces_do_not_hear_each_other(lab: &Bus) -> Verdict {
     let here = lab.peer("ann").await?;
     let there = lab.peer_on(lab.connect_elsewhere().await?, "ann");
-    let (mut hears, mut elsewhere) = (
+    let (mut receives, mut elsewhere) = (
         here.listen(&["news"]).await?,
         there.listen(&["news"]).await?,
     );
@@ -108,10 +108,10 @@ pub(super) async fn namespaces_do_not_hear_each_other(lab: &Bus) -> Verdict {
     let second = there.frames("news", 3);
     there.publish(&second).await?;
     elsewhere.gets(&second).await?;
-    hears.gets(&first).await?;
+    receives.gets(&first).await?;
     let last = here.frames("news", 1);
     here.publish(&last).await?;
-    hears.gets(&last).await
+    receives.gets(&last).await
 }
 
 pub(super) async fn a_channel_carries_payloads_as_they_are(lab: &Bus) -> Verdict {
@@ -119,12 +119,12 @@ pub(super) async fn a_channel_carries_payloads_as_they_are(lab: &Bus) -> Verdict
     // All namespaces of a store share its channels.
     let name = format!("{}_news", lab.namespace());
     let channel = [Topic::channel_named(&*name)];
-    let mut heard = bob.subscribe(channel.to_vec(), Start::Now).await?;
+    let mut received = bob.subscribe(channel.to_vec(), Start::Now).await?;
     let numbered = ann.frame(&name, "first");
     let mut first = numbered.clone();
     first.topic = channel[0].clone();
     ann.publish(&[first]).await?;
-    if heard.frame("a first frame from the channel").await? == numbered {
+    if received.frame("a first frame from the channel").await? == numbered {
         // The store has no channels, so this is an ordinary topic.
         return Ok(());
     }
@@ -135,7 +135,9 @@ pub(super) async fn a_channel_carries_payloads_as_they_are(lab: &Bus) -> Verdict
         topic.gets(std::slice::from_ref(&said)).await?;
         said.topic = channel[0].clone();
         ann.publish(std::slice::from_ref(&said)).await?;
-        let frame = heard.frame(&format!("{text:?} from the channel")).await?;
+        let frame = received
+            .frame(&format!("{text:?} from the channel"))
+            .await?;
         require_eq("the channel", &frame.topic, &said.topic)?;
         require_eq(
             "the payload that was sent there",

@@ -5,7 +5,7 @@ use tokio::time::Instant;
 
 use super::client::Locks;
 use super::tokens::rises;
-use crate::lab::{Look, SHORT, told_within, until};
+use crate::lab::{Observation, SHORT, observed_within, until};
 use crate::probe::poll_times;
 use crate::report::{Verdict, require, require_eq};
 
@@ -43,8 +43,8 @@ pub(super) async fn asking_again_prolongs_nothing(lab: &Locks) -> Verdict {
             until(asked, ttl * 8 / 10).await;
             let again = Instant::now();
             let answer = ann.acquire(&claim).await?;
-            if told_within(asked, ttl) == Look::TooLate {
-                return Ok(Look::TooLate);
+            if observed_within(asked, ttl) == Observation::TooLate {
+                return Ok(Observation::TooLate);
             }
             require_eq(
                 "the same claim again",
@@ -53,10 +53,10 @@ pub(super) async fn asking_again_prolongs_nothing(lab: &Locks) -> Verdict {
             )?;
             until(asked, ttl).await;
             // If the second request had extended the grant, it would last a full TTL from that request.
-            while told_within(again, ttl) == Look::Told {
+            while observed_within(again, ttl) == Observation::InTime {
                 let rival = bob.claim(&key, ttl);
                 if let Acquisition::Granted(_) = bob.acquire(&rival).await? {
-                    return Ok(told_within(again, ttl));
+                    return Ok(observed_within(again, ttl));
                 }
                 until(Instant::now(), ttl / 50).await;
             }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::client::{Client, Locks};
 use super::hints::{SOON, take_turn};
 use crate::join::join_all;
-use crate::lab::Look;
+use crate::lab::Observation;
 use crate::process::Process;
 use crate::report::{Stop, Verdict, broken, require, require_eq};
 use crate::skip::Skip;
@@ -70,7 +70,7 @@ async fn serve(
     waiters: &[&Client<'_>],
     key: Key,
     limit: Duration,
-) -> Result<Look, Stop> {
+) -> Result<Observation, Stop> {
     let (key, count) = (&key, waiters.len());
     let (claim, token) = ann.take(key, lab.long()).await?;
     let (begun, served) = (&watch::Sender::new(0), &RefCell::new(Vec::new()));
@@ -104,9 +104,9 @@ async fn serve(
     // The store is right to skip a waiter that stalled for a whole turn.
     let lapsed = |pair: &[Instant]| pair[1] - pair[0] >= TURN * 9 / 10;
     if served != in_order && releases.take().windows(2).any(lapsed) {
-        return Ok(Look::TooLate);
+        return Ok(Observation::TooLate);
     }
-    require_eq("the order of service", &served, &in_order).map(|()| Look::Told)
+    require_eq("the order of service", &served, &in_order).map(|()| Observation::InTime)
 }
 
 async fn reaches(count: &watch::Sender<usize>, wanted: usize) {

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::client::{Client, Locks};
 use crate::join::join_all;
-use crate::lab::{Look, told_within, until};
+use crate::lab::{Observation, observed_within, until};
 use crate::process::Process;
 use crate::report::{Stop, Verdict, broken, require, require_eq};
 use crate::timing::lasts;
@@ -49,10 +49,10 @@ fn check_crowd(clients: &[Client<'_>], answers: Vec<Result<Acquisition, Stop>>) 
     };
     for answer in &answers {
         if let Acquisition::HeldBy(holder) = answer {
-            let told = (&holder.owner, holder.instance, holder.token);
+            let reported = (&holder.owner, holder.instance, holder.token);
             require_eq(
                 "the holder",
-                &told,
+                &reported,
                 &(&winner.owner, winner.instance, token),
             )?;
         }
@@ -68,13 +68,13 @@ pub(super) async fn a_rival_is_refused_and_told_who_holds(lab: &Locks) -> Verdic
     );
     let (claim, token) = ann.take(&key, lab.long()).await?;
     for _ in 0..3 {
-        let told = bob.refused(&key, "another holds it").await?;
-        let told = (told.owner, told.instance, told.token);
+        let reported = bob.refused(&key, "another holds it").await?;
+        let reported = (reported.owner, reported.instance, reported.token);
         let holder = (ann.owner.clone(), ann.instance, token);
-        require_eq("the holder that is reported to a rival", &told, &holder)?;
+        require_eq("the holder that is reported to a rival", &reported, &holder)?;
     }
-    let told = ann.refused(&key, "its own older claim holds it").await?;
-    require_eq("the token of the own older claim", &told.token, &token)?;
+    let reported = ann.refused(&key, "its own older claim holds it").await?;
+    require_eq("the token of the own older claim", &reported.token, &token)?;
     ann.let_go(&claim, token).await
 }
 
@@ -98,12 +98,12 @@ pub(super) async fn still_held(
     from: Instant,
     ttl: Duration,
     token: FencingToken,
-) -> Result<Look, Stop> {
+) -> Result<Observation, Stop> {
     let what = format!("`acquire` and `holder` of {key} to report the grant {token} to a rival");
     lasts(&what, from, ttl, async || {
         let claim = rival.claim(key, ttl);
         let (answer, seen) = tokio::try_join!(rival.acquire(&claim), rival.holder(key))?;
-        let held = matches!(&answer, Acquisition::HeldBy(told) if told.token == token)
+        let held = matches!(&answer, Acquisition::HeldBy(reported) if reported.token == token)
             && seen.as_ref().is_some_and(|seen| seen.token == token);
         Ok((!held).then(|| format!("{answer:?} and {seen:?}")))
     })
@@ -121,8 +121,8 @@ pub(super) async fn a_renewal_lasts_a_whole_ttl(lab: &Locks) -> Verdict {
                 until(asked, ttl / 2).await;
                 let again = Instant::now();
                 let renewal = ann.renew(&claim, token).await?;
-                if told_within(asked, ttl) == Look::TooLate {
-                    return Ok(Look::TooLate);
+                if observed_within(asked, ttl) == Observation::TooLate {
+                    return Ok(Observation::TooLate);
                 }
                 let wanted = coordinator_core::Renewal::Renewed;
                 let what = format!("`renew` of {key}, for the whole ttl of {ttl:?}");
@@ -148,9 +148,9 @@ pub(super) async fn a_lease_outlives_the_runtime_of_its_holder(lab: &Locks) -> V
     process.run(ann.take(&key, ttl)).await?;
     process.end().await?;
     let claim = bob.claim(&key, lab.long());
-    while told_within(asked, ttl) == Look::Told {
+    while observed_within(asked, ttl) == Observation::InTime {
         let answer = bob.acquire(&claim).await?;
-        if told_within(asked, ttl) == Look::Told {
+        if observed_within(asked, ttl) == Observation::InTime {
             let after = asked.elapsed();
             require(
                 matches!(answer, Acquisition::HeldBy(_)),

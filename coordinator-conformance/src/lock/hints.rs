@@ -47,11 +47,11 @@ pub(super) async fn a_lease_is_said_to_last_no_longer_than_its_ttl(lab: &Locks) 
     );
     let ttl = lab.long();
     ann.take(&key, ttl).await?;
-    let told = [
+    let reported = [
         Some(bob.refused(&key, "another holds it").await?),
         bob.holder(&key).await?,
     ];
-    let spans: Vec<_> = told
+    let spans: Vec<_> = reported
         .into_iter()
         .filter_map(|holder| holder?.free_in)
         .collect();

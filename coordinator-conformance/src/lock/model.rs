@@ -75,7 +75,7 @@ impl Run<'_> {
                 None => Ok(()),
             },
             7..9 => self.release().await,
-            9..11 => self.look().await,
+            9..11 => self.compare().await,
             _ => {
                 self.pass_time().await;
                 Ok(())
@@ -199,8 +199,8 @@ impl Run<'_> {
             {
                 Ok(())
             }
-            (Acquisition::HeldBy(told), Some(held))
-                if told.token == held.token
+            (Acquisition::HeldBy(reported), Some(held))
+                if reported.token == held.token
                     && (held.client, held.claim.id) != (client, claim.id) =>
             {
                 Ok(())
@@ -261,18 +261,18 @@ impl Run<'_> {
         self.differs(&format!("{wanted:?} for {}", grant.token), answer)
     }
 
-    async fn look(&mut self) -> Verdict {
+    async fn compare(&mut self) -> Verdict {
         let key = self.keys[self.random.below(self.keys.len())].clone();
-        let looker = self.random.below(self.clients.len());
-        let told = self.clients[looker]
+        let observer = self.random.below(self.clients.len());
+        let reported = self.clients[observer]
             .holder(&key)
             .await?
             .map(|holder| holder.token);
-        self.log.push(format!("{looker} sees {told:?}"));
+        self.log.push(format!("{observer} sees {reported:?}"));
         let wanted = self.lease(&key).held.as_ref().map(|held| held.token);
-        if told == wanted {
+        if reported == wanted {
             return Ok(());
         }
-        self.differs(&format!("{wanted:?} as the holder of {key}"), told)
+        self.differs(&format!("{wanted:?} as the holder of {key}"), reported)
     }
 }

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::client::{Client, Locks};
 use super::tokens::rises;
-use crate::lab::{Look, SHORT, told_within, until};
+use crate::lab::{Observation, SHORT, observed_within, until};
 use crate::report::{Stop, Verdict, broken, require};
 use crate::skip::Skip;
 
@@ -26,8 +26,8 @@ pub(super) async fn only_the_grant_itself_is_renewed(lab: &Locks) -> Verdict {
         ann.renew_is(&claim, wrong, Renewal::Lost, "the token differs")
             .await?;
     }
-    let stranger = bob.claim(&key, lab.long());
-    bob.renew_is(&stranger, token, Renewal::Lost, "the instance differs")
+    let other_claim = bob.claim(&key, lab.long());
+    bob.renew_is(&other_claim, token, Renewal::Lost, "the instance differs")
         .await?;
     let other = ann.claim(&Key::new("other"), lab.long());
     ann.renew_is(&other, token, Renewal::Lost, "the key differs")
@@ -185,7 +185,7 @@ async fn kept_for(
     ann.hand_over(&claim, token, next).await?;
     let rival = eve.claim(key, lab.long());
     match eve.acquire(&rival).await? {
-        Acquisition::Granted(_) if told_within(asked, KEPT) == Look::TooLate => Ok(None),
+        Acquisition::Granted(_) if observed_within(asked, KEPT) == Observation::TooLate => Ok(None),
         Acquisition::Granted(_) => Err(Stop::Skip(Skip::NoHandOver)),
         Acquisition::HeldBy(holder) => {
             let seen = holder.owner;
@@ -205,11 +205,11 @@ pub(super) async fn a_lease_kept_for_a_successor_is_its(lab: &Locks) -> Verdict 
         Box::pin(async move {
             let key = Key::new(key);
             let Some((_, token)) = kept_for(lab, &key, &bob.owner).await? else {
-                return Ok(Look::TooLate);
+                return Ok(Observation::TooLate);
             };
             let (_, new) = bob.take(&key, lab.long()).await?;
             rises("a hand-over", token, new)?;
-            Ok(Look::Told)
+            Ok(Observation::InTime)
         })
     })
     .await
@@ -221,7 +221,7 @@ pub(super) async fn a_lease_is_not_kept_for_long(lab: &Locks) -> Verdict {
         Box::pin(async move {
             let key = Key::new(key);
             let Some((asked, token)) = kept_for(lab, &key, &"nobody".into()).await? else {
-                return Ok(Look::TooLate);
+                return Ok(Observation::TooLate);
             };
             until(asked, KEPT).await;
             let (_, new) = dan
@@ -233,7 +233,7 @@ pub(super) async fn a_lease_is_not_kept_for_long(lab: &Locks) -> Verdict {
                 )
                 .await?;
             rises("a hand-over that nobody took", token, new)?;
-            Ok(Look::Told)
+            Ok(Observation::InTime)
         })
     })
     .await

@@ -8,7 +8,7 @@ use coordinator_core::{
 use tokio::time::Instant;
 
 use super::client::Members;
-use crate::lab::{Look, told_within, until};
+use crate::lab::{Observation, observed_within, until};
 use crate::report::{Verdict, require, require_eq};
 
 /// A report about one keyspace.
@@ -30,16 +30,16 @@ pub(super) async fn an_old_heartbeat_changes_nothing(lab: &Members) -> Verdict {
     lab.timed(|ttl, id| {
         Box::pin(async move {
             let asked = Instant::now();
-            let life = fleet.join(&id, ttl).await?;
-            let first = with(fleet.next_beat(&life), report(3, &[1]));
-            let second = with(fleet.next_beat(&life), report(5, &[2]));
+            let membership = fleet.join(&id, ttl).await?;
+            let first = with(fleet.next_beat(&membership), report(3, &[1]));
+            let second = with(fleet.next_beat(&membership), report(5, &[2]));
             let newest = Instant::now();
             let sent = fleet.send(&second).await;
-            if told_within(asked, ttl) == Look::TooLate {
-                return Ok(Look::TooLate);
+            if observed_within(asked, ttl) == Observation::TooLate {
+                return Ok(Observation::TooLate);
             }
             sent?;
-            let record = fleet.record(&life).await?;
+            let record = fleet.record(&membership).await?;
             until(newest, ttl * 7 / 10).await;
             // Send the same heartbeat number with different contents, and a lower number.
             let mut forged = with(second.clone(), report(9, &[9]));
@@ -49,8 +49,8 @@ pub(super) async fn an_old_heartbeat_changes_nothing(lab: &Members) -> Verdict {
             let late = Instant::now();
             for old in [&first, &forged] {
                 let answer = fleet.ask_beat(old).await?;
-                if told_within(newest, ttl) == Look::TooLate {
-                    return Ok(Look::TooLate);
+                if observed_within(newest, ttl) == Observation::TooLate {
+                    return Ok(Observation::TooLate);
                 }
                 require(
                     matches!(answer, HeartbeatOutcome::Alive { .. }),
@@ -58,9 +58,9 @@ pub(super) async fn an_old_heartbeat_changes_nothing(lab: &Members) -> Verdict {
                     answer,
                 )?;
             }
-            let after = fleet.record(&life).await?;
-            if told_within(asked, ttl) == Look::TooLate {
-                return Ok(Look::TooLate);
+            let after = fleet.record(&membership).await?;
+            if observed_within(asked, ttl) == Observation::TooLate {
+                return Ok(Observation::TooLate);
             }
             let facts = |member: &coordinator_core::Member| {
                 (member.beat, member.profile.clone(), member.report.clone())
@@ -72,9 +72,9 @@ pub(super) async fn an_old_heartbeat_changes_nothing(lab: &Members) -> Verdict {
             )?;
             // If these heartbeats had extended the membership, it would last a full TTL from them.
             until(newest, ttl).await;
-            while told_within(late, ttl) == Look::Told {
-                if !fleet.is_live(&life).await? {
-                    return Ok(told_within(late, ttl));
+            while observed_within(late, ttl) == Observation::InTime {
+                if !fleet.is_live(&membership).await? {
+                    return Ok(observed_within(late, ttl));
                 }
                 until(Instant::now(), ttl / 50).await;
             }
@@ -89,12 +89,12 @@ pub(super) async fn an_old_heartbeat_changes_nothing(lab: &Members) -> Verdict {
 
 pub(super) async fn seen_never_goes_back(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
-    let life = fleet.join("ann", lab.long()).await?;
-    for (told, kept) in [(5, 5), (3, 5), (6, 6), (0, 6)] {
+    let membership = fleet.join("ann", lab.long()).await?;
+    for (reported, kept) in [(5, 5), (3, 5), (6, 6), (0, 6)] {
         fleet
-            .send(&with(fleet.next_beat(&life), report(told, &[])))
+            .send(&with(fleet.next_beat(&membership), report(reported, &[])))
             .await?;
-        let seen = fleet.record(&life).await?.report;
+        let seen = fleet.record(&membership).await?.report;
         require_eq(
             "the report, with the highest `seen`",
             &seen,
@@ -106,30 +106,30 @@ pub(super) async fn seen_never_goes_back(lab: &Members) -> Verdict {
 
 pub(super) async fn draining_is_taken_from_the_newest_heartbeat(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
-    let life = fleet.join("ann", lab.long()).await?;
-    let draining = with(fleet.next_beat(&life), report(4, &[1, 2]));
-    let drained = with(fleet.next_beat(&life), report(4, &[]));
+    let membership = fleet.join("ann", lab.long()).await?;
+    let draining = with(fleet.next_beat(&membership), report(4, &[1, 2]));
+    let drained = with(fleet.next_beat(&membership), report(4, &[]));
     fleet.send(&draining).await?;
-    let seen = fleet.record(&life).await?.report;
+    let seen = fleet.record(&membership).await?.report;
     require_eq("the report of draining shards", &seen, &report(4, &[1, 2]))?;
     fleet.send(&drained).await?;
     fleet.send(&draining).await?;
-    let seen = fleet.record(&life).await?.report;
+    let seen = fleet.record(&membership).await?.report;
     require_eq(
         "the newest report, after a late older one",
         &seen,
         &report(4, &[]),
     )?;
-    let again = with(fleet.next_beat(&life), report(5, &[7]));
+    let again = with(fleet.next_beat(&membership), report(5, &[7]));
     fleet.send(&again).await?;
-    let record = fleet.record(&life).await?.report;
-    let told: BTreeSet<_> = record
+    let record = fleet.record(&membership).await?.report;
+    let reported: BTreeSet<_> = record
         .values()
         .flat_map(|kept| kept.draining.clone())
         .collect();
     require_eq(
         "the shards that drain now",
-        &told,
+        &reported,
         &BTreeSet::from([ShardId::new(7)]),
     )
 }

@@ -23,7 +23,7 @@ pub(crate) struct Fleet<'a, P: ?Sized> {
 
 /// One incarnation of a member, from the member's own point of view.
 #[derive(Debug)]
-pub(crate) struct Life {
+pub(crate) struct Membership {
     pub(crate) id: MemberId,
     pub(crate) instance: Instance,
     pub(crate) incarnation: Incarnation,
@@ -61,14 +61,14 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
     }
 
     /// Joins under a name that must be free.
-    pub(crate) async fn enter(&self, join: &Join) -> Result<(Life, Snapshot), Stop> {
+    pub(crate) async fn enter(&self, join: &Join) -> Result<(Membership, Snapshot), Stop> {
         match self.ask_join(join).await? {
             Joined::Member {
                 incarnation,
                 memory,
                 snapshot,
             } => {
-                let life = Life {
+                let membership = Membership {
                     id: join.id.clone(),
                     instance: join.instance,
                     incarnation,
@@ -76,7 +76,7 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
                     ttl: join.ttl,
                     beats: Cell::new(0),
                 };
-                Ok((life, snapshot))
+                Ok((membership, snapshot))
             }
             taken @ Joined::Taken(_) => {
                 let what = format!(
@@ -89,7 +89,7 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
     }
 
     /// Joins with an empty profile.
-    pub(crate) async fn join(&self, id: &str, ttl: Duration) -> Result<Life, Stop> {
+    pub(crate) async fn join(&self, id: &str, ttl: Duration) -> Result<Membership, Stop> {
         let request = self.request(id, ttl);
         Ok(self.enter(&request).await?.0)
     }
@@ -100,7 +100,7 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
         id: &str,
         ttl: Duration,
         limit: Duration,
-    ) -> Result<Life, Stop> {
+    ) -> Result<Membership, Stop> {
         let request = self.request(id, ttl);
         let what = format!("the name {id} to be free");
         self.lab
@@ -114,14 +114,14 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
     }
 
     /// The next heartbeat of an incarnation.
-    pub(crate) fn next_beat(&self, life: &Life) -> Heartbeat {
-        life.beats.set(life.beats.get() + 1);
+    pub(crate) fn next_beat(&self, membership: &Membership) -> Heartbeat {
+        membership.beats.set(membership.beats.get() + 1);
         Heartbeat::new(
             self.group.clone(),
-            life.id.clone(),
-            life.incarnation,
-            life.beats.get(),
-            life.ttl,
+            membership.id.clone(),
+            membership.incarnation,
+            membership.beats.get(),
+            membership.ttl,
         )
     }
 
@@ -144,31 +144,39 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
     }
 
     /// Sends a plain heartbeat for an incarnation that must be live.
-    pub(crate) async fn beat(&self, life: &Life) -> Verdict {
-        self.send(&self.next_beat(life)).await.map(drop)
+    pub(crate) async fn beat(&self, membership: &Membership) -> Verdict {
+        self.send(&self.next_beat(membership)).await.map(drop)
     }
 
     /// Sends a plain heartbeat, and requires the answer `wanted`.
     pub(crate) async fn beat_is(
         &self,
-        life: &Life,
+        membership: &Membership,
         wanted: HeartbeatOutcome,
         why: &str,
     ) -> Verdict {
-        let answer = self.ask_beat(&self.next_beat(life)).await?;
-        let what = self.call("heartbeat", &life.id);
+        let answer = self.ask_beat(&self.next_beat(membership)).await?;
+        let what = self.call("heartbeat", &membership.id);
         require_eq(&format!("{what}, where {why}"), &answer, &wanted)
     }
 
-    pub(crate) async fn leave_is(&self, life: &Life, wanted: Leave, why: &str) -> Verdict {
-        let asked = self.store.leave(&self.group, &life.id, life.incarnation);
-        let what = self.call("leave", &life.id);
+    pub(crate) async fn leave_is(
+        &self,
+        membership: &Membership,
+        wanted: Leave,
+        why: &str,
+    ) -> Verdict {
+        let asked = self
+            .store
+            .leave(&self.group, &membership.id, membership.incarnation);
+        let what = self.call("leave", &membership.id);
         let answer = self.lab.answer(&what, asked).await?;
         require_eq(&format!("{what}, where {why}"), &answer, &wanted)
     }
 
-    pub(crate) async fn leave(&self, life: &Life) -> Verdict {
-        self.leave_is(life, Leave::Left, "the member is live").await
+    pub(crate) async fn leave(&self, membership: &Membership) -> Verdict {
+        self.leave_is(membership, Leave::Left, "the member is live")
+            .await
     }
 
     pub(crate) async fn evict_is(
@@ -196,42 +204,48 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
     }
 
     /// Returns the record of an incarnation, which must exist.
-    pub(crate) async fn record(&self, life: &Life) -> Result<Member, Stop> {
+    pub(crate) async fn record(&self, membership: &Membership) -> Result<Member, Stop> {
         let snapshot = self.snapshot().await?;
-        let record = snapshot.get(&life.id, life.incarnation).cloned();
+        let record = snapshot
+            .get(&membership.id, membership.incarnation)
+            .cloned();
         record.ok_or_else(|| {
-            let what = format!("a record of {} {}", life.id, life.incarnation);
+            let what = format!("a record of {} {}", membership.id, membership.incarnation);
             broken(what, snapshot.members)
         })
     }
 
-    pub(crate) async fn state(&self, life: &Life) -> Result<MemberState, Stop> {
-        Ok(self.record(life).await?.state)
+    pub(crate) async fn state(&self, membership: &Membership) -> Result<MemberState, Stop> {
+        Ok(self.record(membership).await?.state)
     }
 
-    pub(crate) async fn is_live(&self, life: &Life) -> Result<bool, Stop> {
-        let state = self.state(life).await?;
+    pub(crate) async fn is_live(&self, membership: &Membership) -> Result<bool, Stop> {
+        let state = self.state(membership).await?;
         Ok(matches!(state, MemberState::Live { .. }))
     }
 
-    pub(crate) async fn sees_live(&self, life: &Life, why: &str) -> Verdict {
-        let state = self.state(life).await?;
+    pub(crate) async fn sees_live(&self, membership: &Membership, why: &str) -> Verdict {
+        let state = self.state(membership).await?;
         let live = matches!(state, MemberState::Live { .. });
-        require(live, format!("{} to be live, {why}", life.id), state)
+        require(live, format!("{} to be live, {why}", membership.id), state)
     }
 
-    pub(crate) async fn sees_no_life(&self, life: &Life, why: &str) -> Verdict {
-        let state = self.state(life).await?;
+    pub(crate) async fn sees_not_live(&self, membership: &Membership, why: &str) -> Verdict {
+        let state = self.state(membership).await?;
         let live = matches!(state, MemberState::Live { .. });
-        require(!live, format!("{} not to be live, {why}", life.id), state)
+        require(
+            !live,
+            format!("{} not to be live, {why}", membership.id),
+            state,
+        )
     }
 
     /// Waits until an incarnation's TTL has passed.
-    pub(crate) async fn gone(&self, life: &Life) -> Verdict {
-        let what = format!("{} to be live no longer", life.id);
-        let ttl = life.ttl;
+    pub(crate) async fn gone(&self, membership: &Membership) -> Verdict {
+        let what = format!("{} to be live no longer", membership.id);
+        let ttl = membership.ttl;
         self.lab
-            .eventually(&what, ttl, async || Ok(!self.is_live(life).await?))
+            .eventually(&what, ttl, async || Ok(!self.is_live(membership).await?))
             .await
     }
 }

@@ -10,22 +10,22 @@ use tokio::time::{Instant, sleep};
 
 use super::client::Members;
 use super::joins::is_tombstone;
-use crate::lab::{Look, SHORT, told_within, until};
+use crate::lab::{Observation, SHORT, observed_within, until};
 use crate::report::{Verdict, broken, require, require_eq};
 use crate::timing::lasts;
 
 pub(super) async fn leaving_ends_a_life_at_once(lab: &Members) -> Verdict {
     let (fleet, other) = (lab.fleet().await?, lab.fleet().await?);
-    let (life, stays) = (
+    let (membership, stays) = (
         fleet.join("ann", lab.long()).await?,
         fleet.join("bob", lab.long()).await?,
     );
-    fleet.leave(&life).await?;
-    is_tombstone(&other.snapshot().await?, &life, EndReason::Left)?;
+    fleet.leave(&membership).await?;
+    is_tombstone(&other.snapshot().await?, &membership, EndReason::Left)?;
     fleet
-        .beat_is(&life, HeartbeatOutcome::Expired, "it has left")
+        .beat_is(&membership, HeartbeatOutcome::Expired, "it has left")
         .await?;
-    is_tombstone(&other.snapshot().await?, &life, EndReason::Left)?;
+    is_tombstone(&other.snapshot().await?, &membership, EndReason::Left)?;
     other
         .sees_live(&stays, "because another member left")
         .await?;
@@ -74,40 +74,45 @@ pub(super) async fn an_evicted_member_is_refused_and_lives_out_its_ttl(lab: &Mem
     let fleet = &lab.fleet().await?;
     lab.timed(|ttl, id| {
         Box::pin(async move {
-            let mut life = fleet.join(&id, lab.long()).await?;
-            life.ttl = ttl;
+            let mut membership = fleet.join(&id, lab.long()).await?;
+            membership.ttl = ttl;
             let asked = Instant::now();
-            fleet.beat(&life).await?;
-            let marked = fleet.evict_is(&life.id, life.incarnation, Eviction::Marked, "it is live");
+            fleet.beat(&membership).await?;
+            let marked = fleet.evict_is(
+                &membership.id,
+                membership.incarnation,
+                Eviction::Marked,
+                "it is live",
+            );
             let marked = marked.await;
-            if told_within(asked, ttl) == Look::TooLate {
-                return Ok(Look::TooLate);
+            if observed_within(asked, ttl) == Observation::TooLate {
+                return Ok(Observation::TooLate);
             }
             marked?;
             let what = format!("{id} to be `Live` and marked as evicted");
-            let look = lasts(&what, asked, ttl, async || {
-                let state = fleet.state(&life).await?;
+            let observation = lasts(&what, asked, ttl, async || {
+                let state = fleet.state(&membership).await?;
                 fleet
-                    .beat_is(&life, HeartbeatOutcome::Evicted, "it was evicted")
+                    .beat_is(&membership, HeartbeatOutcome::Evicted, "it was evicted")
                     .await?;
-                let lives = matches!(state, MemberState::Live { evicted: true, .. });
-                Ok((!lives).then(|| format!("{state:?}")))
+                let is_live = matches!(state, MemberState::Live { evicted: true, .. });
+                Ok((!is_live).then(|| format!("{state:?}")))
             })
             .await?;
             // The refused heartbeats must not have extended the TTL.
-            fleet.gone(&life).await?;
+            fleet.gone(&membership).await?;
             fleet
                 .beat_is(
-                    &life,
+                    &membership,
                     HeartbeatOutcome::Evicted,
                     "it is both evicted and due",
                 )
                 .await?;
-            let state = fleet.state(&life).await?;
+            let state = fleet.state(&membership).await?;
             require_eq("the state after the last ttl", &state, &MemberState::Due)?;
             fleet.join(&id, lab.long()).await?;
-            is_tombstone(&fleet.snapshot().await?, &life, EndReason::Evicted)?;
-            Ok(look)
+            is_tombstone(&fleet.snapshot().await?, &membership, EndReason::Evicted)?;
+            Ok(observation)
         })
     })
     .await
@@ -124,7 +129,7 @@ pub(super) async fn a_missing_record_is_entered_as_evicted(lab: &Members) -> Ver
         .await?;
     let state = |snapshot: &Snapshot| snapshot.get(&id, incarnation).map(|record| record.state);
     let entered = state(&fleet.snapshot().await?);
-    let lives = match entered {
+    let is_live = match entered {
         Some(MemberState::Live {
             expires_in,
             evicted,
@@ -132,7 +137,7 @@ pub(super) async fn a_missing_record_is_entered_as_evicted(lab: &Members) -> Ver
         Some(MemberState::Due | MemberState::Ended { .. }) | None => false,
     };
     require(
-        lives,
+        is_live,
         format!("an evicted incarnation, with {max_ttl:?} left"),
         entered,
     )?;
@@ -171,26 +176,36 @@ pub(super) async fn a_missing_record_is_entered_as_evicted(lab: &Members) -> Ver
 
 pub(super) async fn evicting_the_ended_changes_nothing(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
-    let life = fleet.join("ann", lab.long()).await?;
-    fleet.leave(&life).await?;
+    let membership = fleet.join("ann", lab.long()).await?;
+    fleet.leave(&membership).await?;
     let before = fleet.versions().await?;
     fleet
-        .evict_is(&life.id, life.incarnation, Eviction::Ended, "it has left")
+        .evict_is(
+            &membership.id,
+            membership.incarnation,
+            Eviction::Ended,
+            "it has left",
+        )
         .await?;
-    is_tombstone(&fleet.snapshot().await?, &life, EndReason::Left)?;
+    is_tombstone(&fleet.snapshot().await?, &membership, EndReason::Left)?;
     require_eq("the versions", &fleet.versions().await?, &before)?;
     let next = fleet.join("ann", lab.long()).await?;
     fleet
-        .evict_is(&life.id, life.incarnation, Eviction::Ended, "it has left")
+        .evict_is(
+            &membership.id,
+            membership.incarnation,
+            Eviction::Ended,
+            "it has left",
+        )
         .await?;
     fleet.beat(&next).await
 }
 
 pub(super) async fn tombstones_are_kept(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
-    let life = fleet.join("ann", lab.long()).await?;
+    let membership = fleet.join("ann", lab.long()).await?;
     let asked = Instant::now();
-    fleet.leave(&life).await?;
+    fleet.leave(&membership).await?;
     let left = Instant::now();
     let waits = if lab.settings().virtual_time {
         [
@@ -211,14 +226,14 @@ pub(super) async fn tombstones_are_kept(lab: &Members) -> Verdict {
         // Other members that join and leave must not displace the tombstone.
         let passer = fleet.join("bob", lab.long()).await?;
         fleet.leave(&passer).await?;
-        let told = left.elapsed();
-        let state = fleet.state(&life).await?;
+        let reported = left.elapsed();
+        let state = fleet.state(&membership).await?;
         let MemberState::Ended { ago, .. } = state else {
             return Err(broken("a tombstone", state));
         };
         // Allow 1 % for drift between two clocks.
-        let slack = told / 100 + Duration::from_millis(1);
-        let (least, most) = (told.saturating_sub(slack), asked.elapsed() + slack);
+        let slack = reported / 100 + Duration::from_millis(1);
+        let (least, most) = (reported.saturating_sub(slack), asked.elapsed() + slack);
         require(
             (least..=most).contains(&ago),
             format!("an incarnation that ended between {least:?} and {most:?} ago"),

@@ -2,7 +2,7 @@
 
 use coordinator_core::{EndReason, Incarnation, Joined, MemberState, NUMBER_LIMIT};
 
-use super::client::{Life, Members};
+use super::client::{Members, Membership};
 use crate::join::join_all;
 use crate::lab::SHORT;
 use crate::report::{Verdict, broken, require, require_eq};
@@ -22,15 +22,15 @@ pub(super) async fn incarnations_rise(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
     let mut last = Incarnation::new(0);
     for _ in 0..4 {
-        let life = fleet.join("ann", lab.long()).await?;
-        rises("a leave", last, life.incarnation)?;
-        fleet.leave(&life).await?;
-        last = life.incarnation;
+        let membership = fleet.join("ann", lab.long()).await?;
+        rises("a leave", last, membership.incarnation)?;
+        fleet.leave(&membership).await?;
+        last = membership.incarnation;
     }
     for _ in 0..2 {
-        let life = fleet.join_after("ann", SHORT, SHORT).await?;
-        rises("an expiry", last, life.incarnation)?;
-        last = life.incarnation;
+        let membership = fleet.join_after("ann", SHORT, SHORT).await?;
+        rises("an expiry", last, membership.incarnation)?;
+        last = membership.incarnation;
     }
     Ok(())
 }
@@ -38,9 +38,9 @@ pub(super) async fn incarnations_rise(lab: &Members) -> Verdict {
 pub(super) async fn incarnations_follow_the_clock(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
     follows_the_clock("incarnation", async |id| {
-        let life = fleet.join(id, lab.long()).await?;
-        fleet.leave(&life).await?;
-        Ok(life.incarnation.get())
+        let membership = fleet.join(id, lab.long()).await?;
+        fleet.leave(&membership).await?;
+        Ok(membership.incarnation.get())
     })
     .await
 }
@@ -118,18 +118,18 @@ pub(super) async fn of_many_that_join_under_one_name_one_does(lab: &Members) -> 
 
 pub(super) async fn a_live_name_is_taken(lab: &Members) -> Verdict {
     let (fleet, other) = (lab.fleet().await?, lab.fleet().await?);
-    let life = fleet.join("ann", lab.long()).await?;
-    fleet.beat(&life).await?;
+    let membership = fleet.join("ann", lab.long()).await?;
+    fleet.beat(&membership).await?;
     let before = fleet.versions().await?;
     for beat in [1, 2] {
         let rival = other.request("ann", lab.long());
         match other.ask_join(&rival).await? {
             Joined::Taken(incumbent) => {
-                let told = (incumbent.instance, incumbent.incarnation, incumbent.beat);
-                let wanted = (life.instance, life.incarnation, beat);
+                let reported = (incumbent.instance, incumbent.incarnation, incumbent.beat);
+                let wanted = (membership.instance, membership.incarnation, beat);
                 require_eq(
                     "the incumbent, its incarnation and its heartbeat number",
-                    &told,
+                    &reported,
                     &wanted,
                 )?;
             }
@@ -137,7 +137,7 @@ pub(super) async fn a_live_name_is_taken(lab: &Members) -> Verdict {
                 return Err(broken("`Taken`: another instance is live", member));
             }
         }
-        fleet.beat(&life).await?;
+        fleet.beat(&membership).await?;
     }
     require_eq(
         "the versions after refused joins",
@@ -169,16 +169,16 @@ pub(super) async fn a_due_name_is_free_and_leaves_a_tombstone(lab: &Members) -> 
 /// Requires that the snapshot has a tombstone of this incarnation, with this reason.
 pub(crate) fn is_tombstone(
     snapshot: &coordinator_core::Snapshot,
-    life: &Life,
+    membership: &Membership,
     wanted: EndReason,
 ) -> Verdict {
     let state = snapshot
-        .get(&life.id, life.incarnation)
+        .get(&membership.id, membership.incarnation)
         .map(|record| record.state);
     let ended = matches!(state, Some(MemberState::Ended { reason, .. }) if reason == wanted);
     require(
         ended,
-        format!("a tombstone of {}: {wanted:?}", life.id),
+        format!("a tombstone of {}: {wanted:?}", membership.id),
         state,
     )
 }

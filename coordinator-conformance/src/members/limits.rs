@@ -8,28 +8,28 @@ use tokio::time::Instant;
 
 use super::client::{Fleet, Members};
 use crate::join::join_all;
-use crate::lab::{Look, UNHURRIED_TTL, told_within};
+use crate::lab::{Observation, UNHURRIED_TTL, observed_within};
 use crate::probe::odd_names;
 use crate::report::{Stop, Verdict, broken, require, require_eq};
 use crate::skip::Skip;
 
 pub(super) async fn groups_do_not_see_each_other(lab: &Members) -> Verdict {
     let mut fleet = lab.fleet().await?;
-    let mut lives = Vec::new();
+    let mut memberships = Vec::new();
     for name in odd_names(MAX_NAME_BYTES) {
         fleet.group = Group::new(name.clone());
         let before = fleet.snapshot().await?;
         require_eq("the members of a new group", &before.members, &Vec::new())?;
         // Join with a name that is in every group, and with one that is unique to this group.
-        lives.push((
+        memberships.push((
             fleet.group.clone(),
             fleet.join("ann", lab.long()).await?,
             fleet
-                .join(&format!("m-{}", lives.len()), lab.long())
+                .join(&format!("m-{}", memberships.len()), lab.long())
                 .await?,
         ));
     }
-    for (group, ann, own) in &lives {
+    for (group, ann, own) in &memberships {
         fleet.group = group.clone();
         let snapshot = fleet.snapshot().await?;
         require_eq(
@@ -105,7 +105,7 @@ pub(super) async fn a_malformed_name_is_rejected(lab: &Members) -> Verdict {
 pub(super) async fn a_ttl_out_of_bounds_is_rejected(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
     let longest = lab.settings().max_ttl;
-    let life = fleet.join("bob", lab.long()).await?;
+    let membership = fleet.join("bob", lab.long()).await?;
     for ttl in [
         Duration::ZERO,
         longest + Duration::from_millis(1),
@@ -113,13 +113,15 @@ pub(super) async fn a_ttl_out_of_bounds_is_rejected(lab: &Members) -> Verdict {
     ] {
         let why = format!("the ttl is {ttl:?}, at most {longest:?}");
         is_rejected(&fleet, &fleet.request("ann", ttl), &why).await?;
-        let mut beat = fleet.next_beat(&life);
+        let mut beat = fleet.next_beat(&membership);
         beat.ttl = ttl;
         let asked = fleet.store.heartbeat(&beat);
         let what = format!("heartbeat, where {why}, ");
         lab.rejected(&what, asked, MembershipError::kind).await?;
     }
-    fleet.sees_live(&life, "whatever was rejected").await?;
+    fleet
+        .sees_live(&membership, "whatever was rejected")
+        .await?;
     fleet.join("ann", longest).await?;
     Ok(())
 }
@@ -141,20 +143,20 @@ pub(super) async fn too_much_metadata_is_rejected(lab: &Members) -> Verdict {
     join.profile = heavy(MAX_METADATA_BYTES + 1);
     is_rejected(&fleet, &join, "there is too much metadata").await?;
     join.profile = heavy(MAX_METADATA_BYTES);
-    let (life, _) = fleet.enter(&join).await?;
+    let (membership, _) = fleet.enter(&join).await?;
     require_eq(
         "the metadata",
-        &fleet.record(&life).await?.profile,
+        &fleet.record(&membership).await?.profile,
         &join.profile,
     )?;
-    let mut beat = fleet.next_beat(&life);
+    let mut beat = fleet.next_beat(&membership);
     beat.profile = Some(heavy(MAX_METADATA_BYTES + 1));
     let asked = fleet.store.heartbeat(&beat);
     let what = "heartbeat with too much metadata";
     lab.rejected(what, asked, MembershipError::kind).await?;
     require_eq(
         "the metadata",
-        &fleet.record(&life).await?.profile,
+        &fleet.record(&membership).await?.profile,
         &join.profile,
     )
 }
@@ -177,21 +179,27 @@ pub(super) async fn a_full_group_takes_nobody_more(lab: &Members) -> Verdict {
         .await?;
     let ttl = accepted.map_or(lab.settings().max_ttl, |_| UNHURRIED_TTL);
     let begun = Instant::now();
-    let in_time = || match told_within(begun, ttl) {
-        Look::Told => Ok(()),
-        Look::TooLate => Err(Stop::Skip(Skip::TooSlow)),
+    let in_time = || match observed_within(begun, ttl) {
+        Observation::InTime => Ok(()),
+        Observation::TooLate => Err(Stop::Skip(Skip::TooSlow)),
     };
     let ids: Vec<_> = (0..MAX_MEMBERS + LAST_PLACES)
         .map(|number| MemberId::new(format!("member-{number}")))
         .collect();
     let (early, late) = ids.split_at(MAX_MEMBERS - LAST_PLACES);
     let joined = join_all(early[..WAVE].iter().map(|id| fleet.join(id.as_str(), ttl))).await;
-    let lives = joined.into_iter().collect::<Result<Vec<_>, _>>()?;
+    let memberships = joined.into_iter().collect::<Result<Vec<_>, _>>()?;
     // Each join returns all members, which adds up to eight million records for a full group.
     // Evicting an unknown incarnation also takes a slot (clause 6), and has a short answer.
     for wave in early[WAVE..].chunks(WAVE) {
-        let enter =
-            |id| fleet.evict_is(id, lives[0].incarnation, Eviction::Entered, "it is unknown");
+        let enter = |id| {
+            fleet.evict_is(
+                id,
+                memberships[0].incarnation,
+                Eviction::Entered,
+                "it is unknown",
+            )
+        };
         join_all(wave.iter().map(enter))
             .await
             .into_iter()
@@ -209,7 +217,7 @@ pub(super) async fn a_full_group_takes_nobody_more(lab: &Members) -> Verdict {
     }))
     .await;
     let admitted = answers.into_iter().sum::<Result<usize, Stop>>()?;
-    let beat = fleet.beat(&lives[0]).await;
+    let beat = fleet.beat(&memberships[0]).await;
     in_time()?;
     let what = format!("the number of joins that get the last places of {MAX_MEMBERS}");
     require_eq(&what, &admitted, &LAST_PLACES)?;

@@ -6,7 +6,7 @@ use coordinator_core::{HeartbeatOutcome, Incarnation, Joined, MemberId, MemberSt
 use tokio::time::{Instant, sleep};
 
 use super::client::{Fleet, Members};
-use crate::lab::{Look, SHORT, told_within, until};
+use crate::lab::{Observation, SHORT, observed_within, until};
 use crate::process::Process;
 use crate::report::{Stop, Verdict, broken, require, require_eq};
 use crate::timing::lasts;
@@ -23,27 +23,27 @@ pub(super) async fn a_member_is_listed_from_its_join(lab: &Members) -> Verdict {
     join.profile.weight = 7;
     join.profile.keyspaces = ["orders".into(), "users".into()].into();
     join.profile.format = 3;
-    let (life, first) = fleet.enter(&join).await?;
+    let (membership, first) = fleet.enter(&join).await?;
     let snapshots = [first, fleet.snapshot().await?, other.snapshot().await?];
     for snapshot in &snapshots {
-        let Some(record) = snapshot.get(&life.id, life.incarnation) else {
+        let Some(record) = snapshot.get(&membership.id, membership.incarnation) else {
             return Err(broken("the new member in each snapshot", snapshot));
         };
         require_eq("its profile", &record.profile, &join.profile)?;
-        let told = (record.instance, record.fixed, record.ttl);
+        let reported = (record.instance, record.fixed, record.ttl);
         require_eq(
             "its instance, kind of name and ttl",
-            &told,
-            &(life.instance, true, life.ttl),
+            &reported,
+            &(membership.instance, true, membership.ttl),
         )?;
         let alive = match record.state {
             MemberState::Live {
                 expires_in,
                 evicted,
-            } => !evicted && !expires_in.is_zero() && expires_in <= life.ttl,
+            } => !evicted && !expires_in.is_zero() && expires_in <= membership.ttl,
             MemberState::Due | MemberState::Ended { .. } => false,
         };
-        let wanted = format!("a live member with at most {:?} left", life.ttl);
+        let wanted = format!("a live member with at most {:?} left", membership.ttl);
         require(alive, wanted, record.state)?;
         require_eq("the number of live members", &snapshot.live().count(), &1)?;
     }
@@ -55,8 +55,8 @@ pub(super) async fn a_member_lives_for_its_whole_ttl(lab: &Members) -> Verdict {
     lab.timed(|ttl, id| {
         Box::pin(async move {
             let asked = Instant::now();
-            let life = fleet.join(&id, ttl).await?;
-            still_live(fleet, (&life.id, life.incarnation), asked, ttl).await
+            let membership = fleet.join(&id, ttl).await?;
+            still_live(fleet, (&membership.id, membership.incarnation), asked, ttl).await
         })
     })
     .await
@@ -68,13 +68,13 @@ pub(super) async fn a_life_outlives_the_runtime_of_its_member(lab: &Members) -> 
     let process = Process::start()?;
     let ann = process.run(lab.fleet()).await?;
     let asked = Instant::now();
-    let life = process.run(ann.join("ann", ttl)).await?;
+    let membership = process.run(ann.join("ann", ttl)).await?;
     // A backend may use a heartbeat to send the store evidence that the process is alive.
-    process.run(ann.beat(&life)).await?;
+    process.run(ann.beat(&membership)).await?;
     process.end().await?;
-    while told_within(asked, ttl) == Look::Told {
-        let state = bob.state(&life).await?;
-        if told_within(asked, ttl) == Look::Told {
+    while observed_within(asked, ttl) == Observation::InTime {
+        let state = bob.state(&membership).await?;
+        if observed_within(asked, ttl) == Observation::InTime {
             let after = asked.elapsed();
             require(
                 matches!(state, MemberState::Live { .. }),
@@ -96,7 +96,7 @@ pub(super) async fn still_live<P: ?Sized + 'static>(
     (id, incarnation): (&MemberId, Incarnation),
     from: Instant,
     ttl: Duration,
-) -> Result<Look, Stop> {
+) -> Result<Observation, Stop> {
     let what = format!(
         "{id} to be `Live` in {}, and a rival's `join` to be `Taken`,",
         fleet.group
@@ -117,13 +117,13 @@ pub(super) async fn a_heartbeat_prolongs_to_a_whole_ttl(lab: &Members) -> Verdic
     lab.timed(|ttl, id| {
         Box::pin(async move {
             let mut asked = Instant::now();
-            let life = fleet.join(&id, ttl).await?;
+            let membership = fleet.join(&id, ttl).await?;
             for _ in 0..2 {
                 until(asked, ttl / 2).await;
                 let again = Instant::now();
-                let answer = fleet.ask_beat(&fleet.next_beat(&life)).await?;
-                if told_within(asked, ttl) == Look::TooLate {
-                    return Ok(Look::TooLate);
+                let answer = fleet.ask_beat(&fleet.next_beat(&membership)).await?;
+                if observed_within(asked, ttl) == Observation::TooLate {
+                    return Ok(Observation::TooLate);
                 }
                 let alive = matches!(answer, HeartbeatOutcome::Alive { .. });
                 let what =
@@ -131,7 +131,7 @@ pub(super) async fn a_heartbeat_prolongs_to_a_whole_ttl(lab: &Members) -> Verdic
                 require(alive, what, answer)?;
                 asked = again;
             }
-            still_live(fleet, (&life.id, life.incarnation), asked, ttl).await
+            still_live(fleet, (&membership.id, membership.incarnation), asked, ttl).await
         })
     })
     .await
@@ -153,26 +153,28 @@ pub(super) async fn a_silent_member_is_live_no_longer(lab: &Members) -> Verdict 
 
 pub(super) async fn an_expired_member_is_never_revived(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
-    let mut life = fleet.join("ann", lab.long()).await?;
-    life.ttl = SHORT;
-    fleet.beat(&life).await?;
-    fleet.gone(&life).await?;
+    let mut membership = fleet.join("ann", lab.long()).await?;
+    membership.ttl = SHORT;
+    fleet.beat(&membership).await?;
+    fleet.gone(&membership).await?;
     for _ in 0..2 {
         fleet
-            .beat_is(&life, HeartbeatOutcome::Expired, "its ttl has passed")
+            .beat_is(&membership, HeartbeatOutcome::Expired, "its ttl has passed")
             .await?;
-        fleet.sees_no_life(&life, "after a late heartbeat").await?;
+        fleet
+            .sees_not_live(&membership, "after a late heartbeat")
+            .await?;
     }
     let next = fleet.join("ann", lab.long()).await?;
     fleet
         .beat_is(
-            &life,
+            &membership,
             HeartbeatOutcome::Expired,
             "a new incarnation of its name has joined",
         )
         .await?;
     fleet
-        .sees_no_life(&life, "because a new incarnation has joined")
+        .sees_not_live(&membership, "because a new incarnation has joined")
         .await?;
     fleet
         .sees_live(&next, "whatever the old incarnation sent")

@@ -2,7 +2,7 @@
 
 use coordinator_core::{ErrorKind, HeartbeatOutcome, Joined, MemberState, MembershipError};
 
-use super::client::{Fleet, Life, Members};
+use super::client::{Fleet, Members, Membership};
 use super::joins::rises;
 use crate::lab::SHORT;
 use crate::report::{Stop, Verdict, broken, require, require_eq};
@@ -106,8 +106,11 @@ pub(super) async fn a_store_that_forgot_ends_nobody_at_first(lab: &Members) -> V
     Ok(())
 }
 
-async fn not_ended<P: ?Sized + 'static>(fleet: &Fleet<'_, P>, life: &Life) -> Result<(), Stop> {
-    let state = fleet.state(life).await?;
+async fn not_ended<P: ?Sized + 'static>(
+    fleet: &Fleet<'_, P>,
+    membership: &Membership,
+) -> Result<(), Stop> {
+    let state = fleet.state(membership).await?;
     let ended = matches!(state, MemberState::Ended { .. });
     require(!ended, "no tombstone during the quarantine", state)
 }

@@ -10,7 +10,7 @@ use coordinator_core::{
 use tokio::time::{Instant, sleep};
 
 use super::beats::report;
-use super::client::{Fleet, Life, Members};
+use super::client::{Fleet, Members, Membership};
 use crate::random::Random;
 use crate::report::{Verdict, broken, require};
 
@@ -22,7 +22,7 @@ const NAMES: [&str; 3] = ["ann", "bob", "cid"];
 struct Name {
     last: Incarnation,
     /// The join that began the newest incarnation, and the store's state of that incarnation.
-    life: Option<(Join, Kept)>,
+    membership: Option<(Join, Kept)>,
 }
 
 /// An incarnation that has not ended. Its TTL may have passed.
@@ -38,7 +38,7 @@ struct Run<'a> {
     fleet: Fleet<'a, dyn MembershipStore>,
     names: BTreeMap<&'static str, Name>,
     /// Every incarnation so far. Old ones keep sending heartbeats and leave requests.
-    lives: Vec<Life>,
+    memberships: Vec<Membership>,
     random: Random,
     log: Vec<String>,
 }
@@ -47,7 +47,7 @@ pub(super) async fn random_calls_match_the_model(lab: &Members) -> Verdict {
     let mut run = Run {
         fleet: lab.fleet().await?,
         names: BTreeMap::new(),
-        lives: Vec::new(),
+        memberships: Vec::new(),
         random: lab.random(),
         log: Vec::new(),
     };
@@ -64,7 +64,7 @@ impl Run<'_> {
             3 => self.join_again().await,
             4..8 => self.beat().await,
             8 => self.leave().await,
-            9..11 => self.look().await,
+            9..11 => self.compare().await,
             _ => {
                 self.pass_time().await;
                 Ok(())
@@ -86,8 +86,8 @@ impl Run<'_> {
     }
 
     /// Whether an incarnation has TTL left. This is exact, because TTLs pass only in virtual time here.
-    fn lasts(&self, life: &Kept) -> bool {
-        !self.in_virtual_time() || life.until > Instant::now()
+    fn lasts(&self, membership: &Kept) -> bool {
+        !self.in_virtual_time() || membership.until > Instant::now()
     }
 
     fn differs(&self, wanted: &str, seen: impl Debug) -> Verdict {
@@ -112,9 +112,12 @@ impl Run<'_> {
 
     async fn join_again(&mut self) -> Verdict {
         let name = NAMES[self.random.below(NAMES.len())];
-        let kept = self.names.get(name).and_then(|name| name.life.clone());
+        let kept = self
+            .names
+            .get(name)
+            .and_then(|name| name.membership.clone());
         match kept {
-            Some((join, life)) if self.lasts(&life) => self.ask_join(name, join).await,
+            Some((join, membership)) if self.lasts(&membership) => self.ask_join(name, join).await,
             // The incarnation that this join began has ended, so sending it again is not a retry.
             Some(_) | None => Ok(()),
         }
@@ -126,11 +129,14 @@ impl Run<'_> {
         self.log.push(format!(
             "{name} joins as {}: {}",
             join.instance,
-            told(&answer)
+            describe(&answer)
         ));
         let known = self.names.entry(name).or_default();
-        let (last, life) = (known.last, known.life.clone());
-        match (answer, life.filter(|(_, life)| self.lasts(life))) {
+        let (last, membership) = (known.last, known.membership.clone());
+        match (
+            answer,
+            membership.filter(|(_, membership)| self.lasts(membership)),
+        ) {
             (Joined::Member { incarnation, .. }, None) => {
                 let wanted = format!("an incarnation above {last}");
                 require(incarnation > last, wanted, incarnation)?;
@@ -142,17 +148,20 @@ impl Run<'_> {
                     snapshot,
                     ..
                 },
-                Some((first, life)),
-            ) if first.instance == join.instance && incarnation == life.incarnation => {
+                Some((first, membership)),
+            ) if first.instance == join.instance && incarnation == membership.incarnation => {
                 let record = snapshot.get(&join.id, incarnation);
                 self.joined_again(name, asked, record.map(|record| record.state), join.ttl)
             }
-            (Joined::Taken(incumbent), Some((first, life)))
-                if first.instance != join.instance && incumbent.incarnation == life.incarnation =>
+            (Joined::Taken(incumbent), Some((first, membership)))
+                if first.instance != join.instance
+                    && incumbent.incarnation == membership.incarnation =>
             {
                 Ok(())
             }
-            (answer, life) => self.differs(&format!("an answer that fits {life:?}"), answer),
+            (answer, membership) => {
+                self.differs(&format!("an answer that fits {membership:?}"), answer)
+            }
         }
     }
 
@@ -169,17 +178,17 @@ impl Run<'_> {
         };
         let exact = self.in_virtual_time();
         let known = self.names.get_mut(name);
-        let Some((_, life)) = known.and_then(|name| name.life.as_mut()) else {
+        let Some((_, membership)) = known.and_then(|name| name.membership.as_mut()) else {
             return Ok(());
         };
         let until = asked + expires_in;
-        if exact && until != life.until && until != asked + ttl {
+        if exact && until != membership.until && until != asked + ttl {
             return self.differs(
                 "a membership that ends when it did before, or a ttl from now",
                 expires_in,
             );
         }
-        life.until = until;
+        membership.until = until;
         Ok(())
     }
 
@@ -191,8 +200,8 @@ impl Run<'_> {
         asked: Instant,
     ) -> Verdict {
         // Repeat the join, which changes nothing, to get the client's view of the incarnation.
-        let (life, _) = self.fleet.enter(&join).await?;
-        self.lives.push(life);
+        let (membership, _) = self.fleet.enter(&join).await?;
+        self.memberships.push(membership);
         let kept = Kept {
             incarnation,
             beat: 0,
@@ -201,23 +210,24 @@ impl Run<'_> {
         };
         let known = self.names.entry(name).or_default();
         known.last = incarnation;
-        known.life = Some((join, kept));
+        known.membership = Some((join, kept));
         Ok(())
     }
 
     /// Returns the stored incarnation, if it is this one and has TTL left.
     fn kept(&self, id: &MemberId, incarnation: Incarnation) -> Option<Kept> {
         let known = self.names.get(id.as_str())?;
-        let (_, life) = known.life.as_ref()?;
-        (life.incarnation == incarnation && self.lasts(life)).then(|| life.clone())
+        let (_, membership) = known.membership.as_ref()?;
+        (membership.incarnation == incarnation && self.lasts(membership))
+            .then(|| membership.clone())
     }
 
     async fn beat(&mut self) -> Verdict {
-        if self.lives.is_empty() {
+        if self.memberships.is_empty() {
             return Ok(());
         }
-        let chosen = self.random.below(self.lives.len());
-        let mut beat = self.fleet.next_beat(&self.lives[chosen]);
+        let chosen = self.random.below(self.memberships.len());
+        let mut beat = self.fleet.next_beat(&self.memberships[chosen]);
         beat.ttl = self.ttl();
         if self.random.below(4) == 0 {
             beat.beat = self.random.next() % (beat.beat + 1);
@@ -250,23 +260,23 @@ impl Run<'_> {
         let known = self
             .names
             .values_mut()
-            .filter_map(|name| name.life.as_mut());
-        for (join, life) in known {
+            .filter_map(|name| name.membership.as_mut());
+        for (join, membership) in known {
             if join.id == beat.id {
-                *life = kept.clone();
+                *membership = kept.clone();
             }
         }
         Ok(())
     }
 
     async fn leave(&mut self) -> Verdict {
-        if self.lives.is_empty() {
+        if self.memberships.is_empty() {
             return Ok(());
         }
-        let chosen = self.random.below(self.lives.len());
+        let chosen = self.random.below(self.memberships.len());
         let (id, incarnation) = {
-            let life = &self.lives[chosen];
-            (life.id.clone(), life.incarnation)
+            let membership = &self.memberships[chosen];
+            (membership.id.clone(), membership.incarnation)
         };
         let asked = self.fleet.store.leave(&self.fleet.group, &id, incarnation);
         let answer = self.fleet.lab.answer("leave", asked).await?;
@@ -278,35 +288,38 @@ impl Run<'_> {
             return self.differs(&format!("{wanted:?}"), answer);
         }
         if lasts && let Some(known) = self.names.get_mut(id.as_str()) {
-            known.life = None;
+            known.membership = None;
         }
         Ok(())
     }
 
     /// Compares the live members and their reports with the model.
-    async fn look(&mut self) -> Verdict {
+    async fn compare(&mut self) -> Verdict {
         let snapshot = self.fleet.snapshot().await?;
-        let told: BTreeMap<_, _> = snapshot
+        let reported: BTreeMap<_, _> = snapshot
             .live()
             .map(|member| {
                 let seen = member.report.values().map(|kept| kept.seen.get()).max();
                 (member.id.clone(), (member.incarnation, seen.unwrap_or(0)))
             })
             .collect();
-        let kept = self.names.values().filter_map(|name| name.life.as_ref());
+        let kept = self
+            .names
+            .values()
+            .filter_map(|name| name.membership.as_ref());
         let wanted: BTreeMap<_, _> = kept
-            .filter(|(_, life)| self.lasts(life))
-            .map(|(join, life)| (join.id.clone(), (life.incarnation, life.seen)))
+            .filter(|(_, membership)| self.lasts(membership))
+            .map(|(join, membership)| (join.id.clone(), (membership.incarnation, membership.seen)))
             .collect();
-        self.log.push(format!("{} live", told.len()));
-        if told == wanted {
+        self.log.push(format!("{} live", reported.len()));
+        if reported == wanted {
             return Ok(());
         }
-        self.differs(&format!("these to be live: {wanted:?}"), told)
+        self.differs(&format!("these to be live: {wanted:?}"), reported)
     }
 }
 
-fn told(answer: &Joined) -> String {
+fn describe(answer: &Joined) -> String {
     match answer {
         Joined::Member { incarnation, .. } => format!("member {incarnation}"),
         Joined::Taken(incumbent) => format!("taken by {}", incumbent.incarnation),

@@ -39,8 +39,8 @@ pub(super) async fn two_processes_share_their_members(lab: &Members) -> Verdict 
                     let what = format!("the second process to join under the free name {id}");
                     return Err(broken(what, "Taken"));
                 };
-                let life = (&MemberId::new(id), Incarnation::new(number));
-                still_live(fleet, life, asked, ttl).await
+                let membership = (&MemberId::new(id), Incarnation::new(number));
+                still_live(fleet, membership, asked, ttl).await
             })
         })
         .await

@@ -3,7 +3,7 @@
 use coordinator_core::{Eviction, HeartbeatOutcome, Profile, Versions};
 
 use super::beats::report;
-use super::client::{Fleet, Life, Members};
+use super::client::{Fleet, Members, Membership};
 use crate::lab::SHORT;
 use crate::probe::poll_times;
 use crate::report::{Stop, Verdict, require, require_eq};
@@ -98,11 +98,11 @@ pub(super) async fn versions_rest_without_changes(lab: &Members) -> Verdict {
 
 pub(super) async fn reports_have_a_version_of_their_own(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
-    let life = fleet.join("ann", lab.long()).await?;
+    let membership = fleet.join("ann", lab.long()).await?;
     let mut known = fleet.versions().await?;
-    for told in [report(1, &[]), report(1, &[4]), report(2, &[])] {
-        let mut beat = fleet.next_beat(&life);
-        beat.report = told.clone();
+    for reported in [report(1, &[]), report(1, &[4]), report(2, &[])] {
+        let mut beat = fleet.next_beat(&membership);
+        beat.report = reported.clone();
         fleet.send(&beat).await?;
         let after = fleet.versions().await?;
         let grew = after.reports > known.reports && after.members == known.members;
@@ -112,8 +112,8 @@ pub(super) async fn reports_have_a_version_of_their_own(lab: &Members) -> Verdic
             after,
         )?;
         known = after;
-        let mut same = fleet.next_beat(&life);
-        same.report = told;
+        let mut same = fleet.next_beat(&membership);
+        same.report = reported;
         fleet.send(&same).await?;
         let after = fleet.versions().await?;
         require_eq("the versions after the same report again", &after, &known)?;
@@ -124,11 +124,11 @@ pub(super) async fn reports_have_a_version_of_their_own(lab: &Members) -> Verdic
 /// Sends a heartbeat with the versions `known`. Returns the versions of the answer's snapshot, if any.
 async fn news<P: ?Sized + 'static>(
     fleet: &Fleet<'_, P>,
-    life: &Life,
+    membership: &Membership,
     known: Versions,
     wants_reports: bool,
 ) -> Result<Option<Versions>, Stop> {
-    let mut beat = fleet.next_beat(life);
+    let mut beat = fleet.next_beat(membership);
     beat.known = known;
     beat.wants_reports = wants_reports;
     beat.report = report(1, &[]);
@@ -137,24 +137,24 @@ async fn news<P: ?Sized + 'static>(
 
 pub(super) async fn news_comes_when_there_is_news(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
-    let (life, other) = (
+    let (membership, other) = (
         fleet.join("ann", lab.long()).await?,
         fleet.join("bob", lab.long()).await?,
     );
     // The member's own report is a change too, so send it before comparing anything.
-    news(&fleet, &life, Versions::default(), true).await?;
+    news(&fleet, &membership, Versions::default(), true).await?;
     let known = fleet.versions().await?;
     for wants_reports in [false, true] {
-        let told = news(&fleet, &life, known, wants_reports).await?;
+        let reported = news(&fleet, &membership, known, wants_reports).await?;
         require_eq(
             "a snapshot for a caller that knows the newest versions",
-            &told,
+            &reported,
             &None,
         )?;
-        let told = news(&fleet, &life, Versions::default(), wants_reports).await?;
+        let reported = news(&fleet, &membership, Versions::default(), wants_reports).await?;
         require_eq(
             "a snapshot for a caller that knows no versions",
-            &told,
+            &reported,
             &Some(known),
         )?;
     }
@@ -162,30 +162,30 @@ pub(super) async fn news_comes_when_there_is_news(lab: &Members) -> Verdict {
     beat.report = report(7, &[1]);
     fleet.send(&beat).await?;
     let newer = fleet.versions().await?;
-    let told = news(&fleet, &life, known, false).await?;
+    let reported = news(&fleet, &membership, known, false).await?;
     require_eq(
         "a snapshot after a new report, for a caller that wants no reports",
-        &told,
+        &reported,
         &None,
     )?;
-    let told = news(&fleet, &life, known, true).await?;
+    let reported = news(&fleet, &membership, known, true).await?;
     require_eq(
         "a snapshot after a new report, for a caller that wants reports",
-        &told,
+        &reported,
         &Some(newer),
     )?;
     fleet.leave(&other).await?;
     let newest = fleet.versions().await?;
     for wants_reports in [false, true] {
-        let told = news(&fleet, &life, newer, wants_reports).await?;
-        require_eq("a snapshot after a leave", &told, &Some(newest))?;
+        let reported = news(&fleet, &membership, newer, wants_reports).await?;
+        require_eq("a snapshot after a leave", &reported, &Some(newest))?;
     }
     Ok(())
 }
 
 pub(super) async fn hints_change_nothing(lab: &Members) -> Verdict {
     let fleet = lab.fleet().await?;
-    let life = fleet.join("ann", lab.long()).await?;
+    let membership = fleet.join("ann", lab.long()).await?;
     let known = fleet.versions().await?;
     for polls in [1, 2, 5] {
         poll_times(fleet.store.changed(&fleet.group, known), polls).await;
@@ -201,6 +201,6 @@ pub(super) async fn hints_change_nothing(lab: &Members) -> Verdict {
         &fleet.versions().await?,
         &known,
     )?;
-    fleet.beat(&life).await?;
-    fleet.leave(&life).await
+    fleet.beat(&membership).await?;
+    fleet.leave(&membership).await
 }

@@ -11,7 +11,7 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-use super::{Mode, Way};
+use super::{Channel, Mode};
 
 /// The maximum number of bytes in one read.
 const CHUNK: usize = 16 * 1024;
@@ -55,7 +55,7 @@ enum Next {
 pub(super) async fn pump(
     mut from: ReadHalf<'_>,
     mut to: WriteHalf<'_>,
-    way: &Way,
+    way: &Channel,
 ) -> Result<(), Broken> {
     let mut mode = way.mode.subscribe();
     let mut in_flight = InFlight::new(*mode.borrow_and_update());

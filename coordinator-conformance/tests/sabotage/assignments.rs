@@ -13,7 +13,7 @@ use coordinator_core::{
 };
 
 use crate::harness::Overlap;
-use crate::support::{Harm, Stores};
+use crate::support::{Defects, Stores};
 
 crate::saboteurs! {
     "assignments":
@@ -41,7 +41,7 @@ crate::saboteurs! {
         a_swap_is_all_or_nothing,
     ];
     /// Leaves due incarnations due instead of ending them.
-    due_lives_are_not_ended = BuriesNobody => [
+    due_lives_are_not_ended = MakesNoTombstones => [
         a_due_life_becomes_a_tombstone,
         an_evicted_life_ends_with_its_ttl,
     ];
@@ -57,7 +57,7 @@ crate::saboteurs! {
         an_evicted_life_ends_with_its_ttl,
     ];
     /// Ends due incarnations even though it refuses the swap.
-    a_refused_swap_ends_lives = BuriesFirst => [a_swap_is_all_or_nothing];
+    a_refused_swap_ends_lives = MakesTombstonesFirst => [a_swap_is_all_or_nothing];
     /// Treats a missing record as an ended incarnation.
     absence_is_an_end = AbsenceIsAnEnd => [
         a_life_without_a_record_is_not_ended,
@@ -117,7 +117,7 @@ crate::saboteurs! {
 }
 
 fn sabotaged(flaw: Flaw) -> (Fixture<Planning>, Stores) {
-    let stores = Stores::harmed(Harm {
+    let stores = Stores::defective(Defects {
         trusts_empty: flaw == Flaw::NoQuarantine,
         forgets_in_restarts: flaw == Flaw::RestartForgets,
         one_namespace: flaw == Flaw::OneNamespace,
@@ -167,43 +167,43 @@ const CEILING: u64 = 1 << 52;
 impl Saboteur {
     /// Converts a real epoch to the reported one.
     fn number(&self, group: &Group, keyspace: &Keyspace, epoch: Epoch) -> Epoch {
-        let told = match self.flaw {
+        let reported = match self.flaw {
             Flaw::EpochsFall => CEILING.abs_diff(epoch.get()),
             // All documents within a minute get the same epoch.
             Flaw::EpochsRepeat => epoch.get() - epoch.get() % 60_000,
             _ => return epoch,
         };
-        let told = Epoch::new(told);
+        let reported = Epoch::new(reported);
         let mut epochs = self.notes.epochs.lock().unwrap();
         let newest = epochs
-            .entry((group.clone(), keyspace.clone(), told))
+            .entry((group.clone(), keyspace.clone(), reported))
             .or_insert(epoch);
         *newest = epoch.max(*newest);
-        told
+        reported
     }
 
     /// Converts a reported epoch to the real one: the newest, if several match.
-    fn truth(&self, group: &Group, keyspace: &Keyspace, told: Epoch) -> Epoch {
+    fn truth(&self, group: &Group, keyspace: &Keyspace, reported: Epoch) -> Epoch {
         let epochs = self.notes.epochs.lock().unwrap();
-        let known = epochs.get(&(group.clone(), keyspace.clone(), told));
-        known.copied().unwrap_or(told)
+        let known = epochs.get(&(group.clone(), keyspace.clone(), reported));
+        known.copied().unwrap_or(reported)
     }
 
-    fn bend_keyspace(&self, keyspace: &Keyspace) -> Keyspace {
+    fn distort_keyspace(&self, keyspace: &Keyspace) -> Keyspace {
         match self.flaw {
             Flaw::KeyspacesFold => Keyspace::new(keyspace.as_str().to_lowercase()),
             _ => keyspace.clone(),
         }
     }
 
-    fn bend_token(&self, token: FencingToken) -> FencingToken {
+    fn distort_token(&self, token: FencingToken) -> FencingToken {
         match self.flaw {
             Flaw::LowerPlannersPass => FencingToken::new(1),
             _ => token,
         }
     }
 
-    fn tell(&self, group: &Group, keyspace: &Keyspace, stored: StoredDocument) -> StoredDocument {
+    fn report(&self, group: &Group, keyspace: &Keyspace, stored: StoredDocument) -> StoredDocument {
         let document = match self.flaw {
             Flaw::KeepsText => String::from_utf8_lossy(&stored.document)
                 .into_owned()
@@ -216,7 +216,7 @@ impl Saboteur {
         }
     }
 
-    fn tell_swapped(&self, swap: &Swap, swapped: Swapped) -> Swapped {
+    fn report_swapped(&self, swap: &Swap, swapped: Swapped) -> Swapped {
         let number = |epoch| self.number(&swap.group, &swap.keyspace, epoch);
         match swapped {
             Swapped::Stored(epoch) => Swapped::Stored(number(epoch)),
@@ -228,12 +228,12 @@ impl Saboteur {
     }
 
     /// Alters the request before it is forwarded.
-    async fn bend(&self, swap: &Swap) -> Swap {
+    async fn distort(&self, swap: &Swap) -> Swap {
         let mut swap = swap.clone();
-        swap.keyspace = self.bend_keyspace(&swap.keyspace);
-        swap.token = self.bend_token(swap.token);
+        swap.keyspace = self.distort_keyspace(&swap.keyspace);
+        swap.token = self.distort_token(swap.token);
         let expected = swap.expected;
-        swap.expected = expected.map(|told| self.truth(&swap.group, &swap.keyspace, told));
+        swap.expected = expected.map(|reported| self.truth(&swap.group, &swap.keyspace, reported));
         match self.flaw {
             Flaw::FloorIgnored => swap.floor = None,
             Flaw::CutsDocuments => swap.document.truncate(MAX_DOCUMENT_BYTES),
@@ -245,7 +245,8 @@ impl Saboteur {
             let passed_over = match (self.flaw, state) {
                 (Flaw::EndsAnybody, Some(MemberState::Live { evicted, .. })) => !evicted,
                 (Flaw::EvictionIsAnEnd, Some(MemberState::Live { evicted, .. })) => evicted,
-                (Flaw::BuriesNobody, Some(MemberState::Due)) | (Flaw::AbsenceIsAnEnd, None) => true,
+                (Flaw::MakesNoTombstones, Some(MemberState::Due))
+                | (Flaw::AbsenceIsAnEnd, None) => true,
                 _ => false,
             };
             if !passed_over {
@@ -256,25 +257,30 @@ impl Saboteur {
         swap
     }
 
-    async fn state(&self, group: &Group, id: &MemberId, life: Incarnation) -> Option<MemberState> {
+    async fn state(
+        &self,
+        group: &Group,
+        id: &MemberId,
+        member_life: Incarnation,
+    ) -> Option<MemberState> {
         let snapshot = self.members.snapshot(group).await.ok()?;
-        snapshot.get(id, life).map(|record| record.state)
+        snapshot.get(id, member_life).map(|record| record.state)
     }
 
     /// Ends the due incarnations of a swap, whether or not the swap succeeds.
-    async fn bury(&self, swap: &Swap) {
+    async fn make_tombstones(&self, swap: &Swap) {
         for (id, incarnation) in &swap.ended {
             if self.state(&swap.group, id, *incarnation).await == Some(MemberState::Due) {
                 let aside = self.notes.burials.fetch_add(1, Ordering::SeqCst);
                 let keyspace = Keyspace::new(format!("aside-{aside}"));
-                let mut burial = Swap::new(
+                let mut tombstone_swap = Swap::new(
                     swap.group.clone(),
                     keyspace,
                     FencingToken::new(1),
                     Bytes::new(),
                 );
-                burial.ended = vec![(id.clone(), *incarnation)];
-                let _buried = self.inner.swap(&burial).await;
+                tombstone_swap.ended = vec![(id.clone(), *incarnation)];
+                let _buried = self.inner.swap(&tombstone_swap).await;
             }
         }
     }
@@ -298,9 +304,9 @@ impl AssignmentStore for Saboteur {
         group: &Group,
         keyspace: &Keyspace,
     ) -> Result<Option<StoredDocument>, AssignmentError> {
-        let keyspace = &self.bend_keyspace(keyspace);
+        let keyspace = &self.distort_keyspace(keyspace);
         let stored = self.inner.load(group, keyspace).await?;
-        Ok(stored.map(|stored| self.tell(group, keyspace, stored)))
+        Ok(stored.map(|stored| self.report(group, keyspace, stored)))
     }
 
     async fn lead(
@@ -309,7 +315,7 @@ impl AssignmentStore for Saboteur {
         keyspace: &Keyspace,
         token: FencingToken,
     ) -> Result<PlannerFence, AssignmentError> {
-        let keyspace = &self.bend_keyspace(keyspace);
+        let keyspace = &self.distort_keyspace(keyspace);
         if self.flaw == Flaw::LeadingStamps {
             let led = self.inner.lead(group, keyspace, token).await?;
             if let PlannerFence::Led(Some(stored)) = led {
@@ -322,18 +328,18 @@ impl AssignmentStore for Saboteur {
         }
         match self
             .inner
-            .lead(group, keyspace, self.bend_token(token))
+            .lead(group, keyspace, self.distort_token(token))
             .await?
         {
             PlannerFence::Led(stored) => Ok(PlannerFence::Led(
-                stored.map(|stored| self.tell(group, keyspace, stored)),
+                stored.map(|stored| self.report(group, keyspace, stored)),
             )),
             fenced @ PlannerFence::Fenced { .. } => Ok(fenced),
         }
     }
 
-    async fn swap(&self, told: &Swap) -> Result<Swapped, AssignmentError> {
-        let mut swap = self.bend(told).await;
+    async fn swap(&self, reported: &Swap) -> Result<Swapped, AssignmentError> {
+        let mut swap = self.distort(reported).await;
         if self.flaw == Flaw::DistrustsTombstones {
             for (id, incarnation) in &swap.ended {
                 let state = self.state(&swap.group, id, *incarnation).await;
@@ -342,8 +348,8 @@ impl AssignmentStore for Saboteur {
                 }
             }
         }
-        if self.flaw == Flaw::BuriesFirst {
-            self.bury(&swap).await;
+        if self.flaw == Flaw::MakesTombstonesFirst {
+            self.make_tombstones(&swap).await;
         }
         let (swapped, raced) = self.notes.overlap.race(self.inner.swap(&swap)).await;
         match (swapped?, self.flaw) {
@@ -354,7 +360,7 @@ impl AssignmentStore for Saboteur {
             (Swapped::Conflict { found: Some(found) }, Flaw::SwapsInARace) if raced => {
                 Ok(Swapped::Stored(Epoch::new(found.get() + 1)))
             }
-            (swapped, _) => Ok(self.tell_swapped(&swap, swapped)),
+            (swapped, _) => Ok(self.report_swapped(&swap, swapped)),
         }
     }
 
@@ -364,7 +370,7 @@ impl AssignmentStore for Saboteur {
         keyspace: &Keyspace,
         known: Option<Epoch>,
     ) -> Result<(), AssignmentError> {
-        let keyspace = &self.bend_keyspace(keyspace);
+        let keyspace = &self.distort_keyspace(keyspace);
         if self.flaw == Flaw::HintsAreChanges {
             self.stamp(group, keyspace).await?;
         }

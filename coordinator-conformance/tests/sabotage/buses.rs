@@ -13,7 +13,7 @@ use coordinator_core::{
 };
 use tokio::time::sleep;
 
-use crate::support::{Harm, Stores};
+use crate::support::{Defects, Stores};
 
 crate::saboteurs! {
     "bus":
@@ -174,9 +174,9 @@ impl Flaw {
 }
 
 fn sabotaged(flaw: Flaw) -> (Fixture<dyn ClusterBus>, Stores) {
-    let stores = Stores::harmed(Harm {
+    let stores = Stores::defective(Defects {
         one_namespace: flaw == Flaw::OneNamespace,
-        ..Harm::default()
+        ..Defects::default()
     });
     let (connections, logs) = (stores.clone(), Mutex::new(BTreeMap::new()));
     let fixture: Fixture<dyn ClusterBus> = Fixture::shared(async move |namespace: &str| {
@@ -221,16 +221,16 @@ struct Saboteur {
 const BACKLOG: usize = 500;
 
 impl Saboteur {
-    fn bend_topic(&self, topic: &Topic) -> Topic {
+    fn distort_topic(&self, topic: &Topic) -> Topic {
         match self.flaw {
             Flaw::TopicsFold if !topic.is_channel() => Topic::named(topic.name().to_lowercase()),
             _ => topic.clone(),
         }
     }
 
-    fn bend(&self, frame: &Frame) -> Frame {
+    fn distort(&self, frame: &Frame) -> Frame {
         let mut frame = frame.clone();
-        frame.topic = self.bend_topic(&frame.topic);
+        frame.topic = self.distort_topic(&frame.topic);
         match self.flaw {
             Flaw::ChannelsAreTopics => frame.topic = Topic::named(frame.topic.name()),
             Flaw::LosesAge => frame.age = Duration::ZERO,
@@ -287,7 +287,7 @@ impl ClusterBus for Saboteur {
                 return Err(BusError::unavailable("publish", &first.topic, "poisoned"));
             }
         }
-        let mut sent: Vec<Frame> = batch.iter().map(|frame| self.bend(frame)).collect();
+        let mut sent: Vec<Frame> = batch.iter().map(|frame| self.distort(frame)).collect();
         match self.flaw {
             Flaw::Reverses => sent.reverse(),
             Flaw::SmallFirst => sent.sort_by_key(|frame| frame.payload.len() > 8_000),
@@ -313,7 +313,10 @@ impl ClusterBus for Saboteur {
     }
 
     async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
-        let mut asked: Vec<Topic> = topics.iter().map(|topic| self.bend_topic(topic)).collect();
+        let mut asked: Vec<Topic> = topics
+            .iter()
+            .map(|topic| self.distort_topic(topic))
+            .collect();
         if self.flaw == Flaw::Leaks {
             asked.push(Topic::named("stray"));
         }
@@ -338,7 +341,7 @@ impl ClusterBus for Saboteur {
             .lock()
             .unwrap()
             .push(Arc::clone(&backlog));
-        Ok(Box::new(BentFeed {
+        Ok(Box::new(DistortedFeed {
             flaw: self.flaw,
             bus: Arc::clone(&self.inner),
             inner,
@@ -362,7 +365,7 @@ impl ClusterBus for Saboteur {
     }
 }
 
-struct BentFeed {
+struct DistortedFeed {
     flaw: Flaw,
     bus: Arc<dyn ClusterBus>,
     inner: Option<Box<dyn Feed>>,
@@ -376,7 +379,7 @@ struct BentFeed {
     count: usize,
 }
 
-impl Drop for BentFeed {
+impl Drop for DistortedFeed {
     fn drop(&mut self) {
         self.backlog.store(0, Ordering::SeqCst);
         self.shared
@@ -390,7 +393,7 @@ impl Drop for BentFeed {
     }
 }
 
-impl BentFeed {
+impl DistortedFeed {
     /// The next frame of the log, if it is there.
     fn logged(&mut self) -> Option<FeedEvent> {
         let log = self.shared.log.lock().unwrap();
@@ -407,7 +410,7 @@ impl BentFeed {
         None
     }
 
-    async fn ring(&mut self) -> Option<FeedEvent> {
+    async fn next_event(&mut self) -> Option<FeedEvent> {
         if self.inner.is_none() {
             self.inner = self.bus.subscribe(&self.topics, Start::Now).await.ok();
         }
@@ -436,14 +439,14 @@ impl BentFeed {
 }
 
 #[async_trait]
-impl Feed for BentFeed {
+impl Feed for DistortedFeed {
     async fn next(&mut self) -> Option<FeedEvent> {
         if self.flaw.is_log() {
             loop {
                 if let Some(event) = self.logged() {
                     return Some(event);
                 }
-                match self.ring().await? {
+                match self.next_event().await? {
                     // This is only a notification. Delivered frames come from the log.
                     FeedEvent::Frame { .. } => {}
                     other => return Some(other),
@@ -454,7 +457,7 @@ impl Feed for BentFeed {
             return Some(event);
         }
         loop {
-            let event = self.ring().await?;
+            let event = self.next_event().await?;
             if self.flaw == Flaw::DropLoses {
                 tokio::task::yield_now().await;
             }

@@ -14,7 +14,7 @@ use coordinator_core::{
 use tokio::time::Instant;
 
 use crate::harness::Overlap;
-use crate::support::{Harm, Stores};
+use crate::support::{Defects, Stores};
 
 crate::saboteurs! {
     "checkpoints":
@@ -102,10 +102,10 @@ crate::saboteurs! {
 }
 
 fn sabotaged(flaw: Flaw) -> (Fixture<dyn CheckpointStore>, Stores) {
-    let stores = Stores::harmed(Harm {
+    let stores = Stores::defective(Defects {
         forgets_in_restarts: flaw == Flaw::RestartForgets,
         one_namespace: flaw == Flaw::OneNamespace,
-        ..Harm::default()
+        ..Defects::default()
     });
     let (connections, notes) = (stores.clone(), Mutex::new(BTreeMap::new()));
     let fixture: Fixture<dyn CheckpointStore> = Fixture::shared(async move |namespace: &str| {
@@ -122,14 +122,14 @@ fn sabotaged(flaw: Flaw) -> (Fixture<dyn CheckpointStore>, Stores) {
     (fixture, stores)
 }
 
-type Place = (Group, Keyspace, ShardId);
+type ShardKey = (Group, Keyspace, ShardId);
 
 /// The state that the saboteurs of one namespace share.
 #[derive(Debug, Default)]
 struct Notes {
     connections: AtomicU64,
     overlap: Overlap,
-    places: Mutex<BTreeMap<Place, Note>>,
+    places: Mutex<BTreeMap<ShardKey, Note>>,
 }
 
 /// The saboteurs' state of one shard.
@@ -154,26 +154,26 @@ struct Saboteur {
 }
 
 impl Saboteur {
-    fn note(&self, place: &Place) -> Note {
+    fn note(&self, shard_key: &ShardKey) -> Note {
         let places = self.notes.places.lock().unwrap();
-        places.get(place).cloned().unwrap_or_default()
+        places.get(shard_key).cloned().unwrap_or_default()
     }
 
-    fn change(&self, place: &Place, change: impl FnOnce(&mut Note)) {
+    fn change(&self, shard_key: &ShardKey, change: impl FnOnce(&mut Note)) {
         let mut places = self.notes.places.lock().unwrap();
-        change(places.entry(place.clone()).or_default());
+        change(places.entry(shard_key.clone()).or_default());
     }
 
-    fn bend_shard(&self, shard: ShardId) -> ShardId {
+    fn distort_shard(&self, shard: ShardId) -> ShardId {
         match self.flaw {
             Flaw::ShardsWrap => ShardId::new(shard.get() % 256),
             _ => shard,
         }
     }
 
-    fn bend(&self, checkpoint: &Checkpoint) -> Checkpoint {
+    fn distort(&self, checkpoint: &Checkpoint) -> Checkpoint {
         let mut checkpoint = checkpoint.clone();
-        checkpoint.shard = self.bend_shard(checkpoint.shard);
+        checkpoint.shard = self.distort_shard(checkpoint.shard);
         let text = checkpoint.position.as_str();
         checkpoint.position = match self.flaw {
             Flaw::Trims => Position::new(text.trim()),
@@ -190,8 +190,13 @@ impl Saboteur {
     }
 
     /// Alters the answer to a save that the store refused.
-    fn bend_refusal(&self, place: &Place, checkpoint: &Checkpoint, refusal: Save) -> Save {
-        let (note, token) = (self.note(place), checkpoint.token);
+    fn distort_refusal(
+        &self,
+        shard_key: &ShardKey,
+        checkpoint: &Checkpoint,
+        refusal: Save,
+    ) -> Save {
+        let (note, token) = (self.note(shard_key), checkpoint.token);
         let fenced_by = match refusal {
             Save::Fenced { by } => by,
             Save::Saved | Save::Superseded => None,
@@ -212,7 +217,7 @@ impl Saboteur {
         let keeps = taken || self.flaw == Flaw::KeepsRefused && fenced_by.is_some();
         if keeps {
             let position = checkpoint.position.clone();
-            self.change(place, |note| note.instead = Some(position));
+            self.change(shard_key, |note| note.instead = Some(position));
         }
         if taken { Save::Saved } else { refusal }
     }
@@ -227,11 +232,11 @@ impl CheckpointStore for Saboteur {
         shard: ShardId,
         token: FencingToken,
     ) -> Result<Load, CheckpointError> {
-        let place = (group.clone(), keyspace.clone(), self.bend_shard(shard));
-        let asked = self.inner.load(group, keyspace, place.2, token);
+        let shard_key = (group.clone(), keyspace.clone(), self.distort_shard(shard));
+        let asked = self.inner.load(group, keyspace, shard_key.2, token);
         let (loaded, raced) = self.notes.overlap.race(asked).await;
-        let note = self.note(&place);
-        self.change(&place, |note| {
+        let note = self.note(&shard_key);
+        self.change(&shard_key, |note| {
             note.loaded = note.loaded.max(Some(token));
             note.raced |= raced;
             if self.flaw == Flaw::LoadForgetsNumber {
@@ -253,10 +258,10 @@ impl CheckpointStore for Saboteur {
     }
 
     async fn save(&self, checkpoint: &Checkpoint) -> Result<Save, CheckpointError> {
-        let checkpoint = &self.bend(checkpoint);
+        let checkpoint = &self.distort(checkpoint);
         let (group, keyspace) = (checkpoint.group.clone(), checkpoint.keyspace.clone());
-        let place = (group, keyspace, checkpoint.shard);
-        let note = self.note(&place);
+        let shard_key = (group, keyspace, checkpoint.shard);
+        let note = self.note(&shard_key);
         if self.flaw == Flaw::NumbersOutlive
             && note.saved.is_some_and(|saved| saved < checkpoint.token)
             && checkpoint.number <= note.number
@@ -272,9 +277,9 @@ impl CheckpointStore for Saboteur {
             saved = self.inner.save(checkpoint).await?;
         }
         if saved != Save::Saved {
-            return Ok(self.bend_refusal(&place, checkpoint, saved));
+            return Ok(self.distort_refusal(&shard_key, checkpoint, saved));
         }
-        self.change(&place, |note| {
+        self.change(&shard_key, |note| {
             note.first
                 .get_or_insert_with(|| checkpoint.position.clone());
             note.instead = None;

@@ -15,7 +15,7 @@ use coordinator_core::{
 use tokio::time::{Instant, sleep};
 
 use crate::harness::{Overlap, percent, whole_tenths};
-use crate::support::{Harm, Stores};
+use crate::support::{Defects, Stores};
 
 crate::saboteurs! {
     "lock":
@@ -315,7 +315,7 @@ crate::in_real_time! {
 }
 
 fn sabotaged(flaw: Flaw) -> (Fixture<dyn LockBackend>, Stores) {
-    let stores = Stores::harmed(Harm {
+    let stores = Stores::defective(Defects {
         trusts_empty: flaw == Flaw::NoQuarantine,
         forgets_in_restarts: flaw == Flaw::RestartForgets,
         one_namespace: flaw == Flaw::OneNamespace,
@@ -356,7 +356,7 @@ struct Note {
     /// The last grant: its claim, and its real token.
     grant: Option<(Claim, FencingToken)>,
     /// The token that was reported for it.
-    told: Option<FencingToken>,
+    reported: Option<FencingToken>,
     released: bool,
     losses: usize,
     kept: Option<(MemberId, Instant)>,
@@ -391,9 +391,9 @@ impl Drop for Ends {
 }
 
 /// Leaves the key locked if the call is dropped.
-struct Strand<'a>(&'a Saboteur, Option<Key>);
+struct LockLeak<'a>(&'a Saboteur, Option<Key>);
 
-impl Drop for Strand<'_> {
+impl Drop for LockLeak<'_> {
     fn drop(&mut self) {
         if let Some(key) = self.1.take() {
             self.0.notes.stuck.lock().unwrap().insert(key);
@@ -418,7 +418,7 @@ impl Saboteur {
     }
 
     /// Alters the request before it is forwarded.
-    fn bend(&self, claim: &Claim) -> Claim {
+    fn distort(&self, claim: &Claim) -> Claim {
         let mut claim = claim.clone();
         let allowed = (MIN_TTL..=MAX_TTL).contains(&claim.ttl);
         match self.flaw {
@@ -428,11 +428,11 @@ impl Saboteur {
             Flaw::FloorIgnored => claim.floor = None,
             _ => {}
         }
-        claim.key = self.bend_key(&claim.key);
+        claim.key = self.distort_key(&claim.key);
         claim
     }
 
-    fn bend_key(&self, key: &Key) -> Key {
+    fn distort_key(&self, key: &Key) -> Key {
         match self.flaw {
             Flaw::KeysFold => Key::new(key.as_str().to_lowercase()),
             Flaw::TakesAnyKey => {
@@ -448,7 +448,7 @@ impl Saboteur {
     }
 
     /// Converts a real token to the reported one.
-    fn tell(&self, claim: &Claim, token: FencingToken) -> FencingToken {
+    fn report(&self, claim: &Claim, token: FencingToken) -> FencingToken {
         let losses = self.stores.losses(&self.namespace);
         let before = self.note(&claim.key);
         let same = before
@@ -462,8 +462,8 @@ impl Saboteur {
             _ => false,
         };
         let floor = claim.floor.filter(|_| self.flaw == Flaw::FloorBelieved);
-        let told = match before.told {
-            Some(told) if same || repeats => told,
+        let reported = match before.reported {
+            Some(reported) if same || repeats => reported,
             last if self.flaw == Flaw::TokensCount => {
                 let floor = claim.floor.filter(|floor| *floor < token);
                 FencingToken::new(last.max(floor).map_or(0, FencingToken::get) + 1)
@@ -472,28 +472,28 @@ impl Saboteur {
         };
         self.change(&claim.key, |note| {
             note.grant = Some((claim.clone(), token));
-            note.told = Some(told);
+            note.reported = Some(reported);
             note.released = false;
             note.losses = losses;
         });
-        told
+        reported
     }
 
     /// Converts a reported token to the real one.
-    fn truth(&self, key: &Key, told: FencingToken) -> FencingToken {
+    fn truth(&self, key: &Key, reported: FencingToken) -> FencingToken {
         let note = self.note(key);
         match note.grant {
-            Some((_, token)) if note.told == Some(told) => token,
-            _ => told,
+            Some((_, token)) if note.reported == Some(reported) => token,
+            _ => reported,
         }
     }
 
-    fn tell_holder(&self, key: &Key, mut holder: Holder) -> Holder {
+    fn report_holder(&self, key: &Key, mut holder: Holder) -> Holder {
         let note = self.note(key);
-        if let (Some((_, token)), Some(told)) = (note.grant, note.told)
+        if let (Some((_, token)), Some(reported)) = (note.grant, note.reported)
             && token == holder.token
         {
-            holder.token = told;
+            holder.token = reported;
         }
         if self.flaw == Flaw::FreeInTooLong {
             holder.free_in = holder.free_in.map(|span| span * 2);
@@ -509,7 +509,7 @@ impl Saboteur {
     }
 
     /// Alters the answer to a claim that the store refused.
-    async fn bend_refusal(&self, claim: &Claim, holder: Holder, raced: bool) -> Acquisition {
+    async fn distort_refusal(&self, claim: &Claim, holder: Holder, raced: bool) -> Acquisition {
         let own = holder.instance == claim.instance;
         let note = self.note(&claim.key);
         let first = note.grant.map(|(first, _)| (first.owner, first.id));
@@ -525,11 +525,11 @@ impl Saboteur {
                 sleep(holder.free_in.unwrap_or_default() * 9 / 10).await;
                 Acquisition::HeldBy(holder)
             }
-            _ => Acquisition::HeldBy(self.tell_holder(&claim.key, holder)),
+            _ => Acquisition::HeldBy(self.report_holder(&claim.key, holder)),
         }
     }
 
-    async fn bend_grant(&self, claim: &Claim, token: FencingToken) -> FencingToken {
+    async fn distort_grant(&self, claim: &Claim, token: FencingToken) -> FencingToken {
         let known = self
             .note(&claim.key)
             .grant
@@ -542,15 +542,15 @@ impl Saboteur {
                 let _released = self.inner.release(claim, token, None).await;
                 let again = self.inner.acquire(&Self::anew(claim)).await;
                 if let Ok(Acquisition::Granted(token)) = again {
-                    return self.tell(claim, token);
+                    return self.report(claim, token);
                 }
             }
             _ => {}
         }
-        self.tell(claim, token)
+        self.report(claim, token)
     }
 
-    async fn bend_loss(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, LockError> {
+    async fn distort_loss(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, LockError> {
         let holder = self.inner.holder(&claim.key).await?;
         let note = self.note(&claim.key);
         let forgot = self.stores.losses(&self.namespace) > 0;
@@ -570,7 +570,7 @@ impl Saboteur {
 #[async_trait]
 impl LockBackend for Saboteur {
     async fn acquire(&self, claim: &Claim) -> Result<Acquisition, LockError> {
-        let mut claim = self.bend(claim);
+        let mut claim = self.distort(claim);
         match self.flaw {
             Flaw::Grant10Short => claim.ttl = percent(claim.ttl, 90),
             Flaw::Grant15Short => claim.ttl = percent(claim.ttl, 85),
@@ -607,12 +607,12 @@ impl LockBackend for Saboteur {
         if let Some((dead, token)) = ended {
             self.inner.release(&dead, token, None).await?;
         }
-        let mut strand = Strand(self, None);
+        let mut leak = LockLeak(self, None);
         if self.flaw == Flaw::StrandsDropped {
-            strand.1 = Some(claim.key.clone());
+            leak.1 = Some(claim.key.clone());
         }
         let (answer, raced) = self.notes.overlap.race(self.inner.acquire(claim)).await;
-        strand.1 = None;
+        leak.1 = None;
         match answer {
             Ok(Acquisition::Granted(token)) => {
                 if self.flaw == Flaw::EndsWithRuntime {
@@ -627,9 +627,9 @@ impl LockBackend for Saboteur {
                         std::future::pending::<()>().await;
                     });
                 }
-                Ok(Acquisition::Granted(self.bend_grant(claim, token).await))
+                Ok(Acquisition::Granted(self.distort_grant(claim, token).await))
             }
-            Ok(Acquisition::HeldBy(holder)) => Ok(self.bend_refusal(claim, holder, raced).await),
+            Ok(Acquisition::HeldBy(holder)) => Ok(self.distort_refusal(claim, holder, raced).await),
             Err(LockError::Rejected { .. }) if self.flaw == Flaw::ReleasedComesBack => {
                 self.inner.acquire(&Self::anew(claim)).await
             }
@@ -650,7 +650,7 @@ impl LockBackend for Saboteur {
     }
 
     async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, LockError> {
-        let mut claim = self.bend(claim);
+        let mut claim = self.distort(claim);
         let token = self.truth(&claim.key, token);
         match self.flaw {
             Flaw::Renewal10Short => claim.ttl = percent(claim.ttl, 90),
@@ -670,7 +670,7 @@ impl LockBackend for Saboteur {
         }
         match self.inner.renew(&claim, token).await? {
             Renewal::Renewed => Ok(Renewal::Renewed),
-            Renewal::Lost => self.bend_loss(&claim, token).await,
+            Renewal::Lost => self.distort_loss(&claim, token).await,
         }
     }
 
@@ -680,7 +680,7 @@ impl LockBackend for Saboteur {
         token: FencingToken,
         next: Option<&MemberId>,
     ) -> Result<Release, LockError> {
-        let claim = self.bend(claim);
+        let claim = self.distort(claim);
         let token = self.truth(&claim.key, token);
         if self.flaw == Flaw::LostRelease {
             let held = self.inner.holder(&claim.key).await?;
@@ -722,7 +722,7 @@ impl LockBackend for Saboteur {
     }
 
     async fn holder(&self, key: &Key) -> Result<Option<Holder>, LockError> {
-        let key = &self.bend_key(key);
+        let key = &self.distort_key(key);
         let holder = self.inner.holder(key).await?;
         if self.flaw == Flaw::GuessesHolder && self.note(key).grant.is_none() {
             let instance = coordinator_core::Instance::from_random(7);
@@ -732,11 +732,11 @@ impl LockBackend for Saboteur {
                 FencingToken::new(1),
             )));
         }
-        Ok(holder.map(|holder| self.tell_holder(key, holder)))
+        Ok(holder.map(|holder| self.report_holder(key, holder)))
     }
 
     async fn wait_turn(&self, claim: &Claim) -> Result<(), LockError> {
-        let claim = self.bend(claim);
+        let claim = self.distort(claim);
         match self.flaw {
             Flaw::NeverWakes => std::future::pending().await,
             Flaw::LatestFirst => {
@@ -761,7 +761,7 @@ impl LockBackend for Saboteur {
     }
 
     async fn changed(&self, key: &Key) -> Result<(), LockError> {
-        self.inner.changed(&self.bend_key(key)).await
+        self.inner.changed(&self.distort_key(key)).await
     }
 
     fn capabilities(&self) -> LockCapabilities {

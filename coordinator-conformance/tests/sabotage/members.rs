@@ -15,7 +15,7 @@ use coordinator_core::{
 };
 
 use crate::harness::{Overlap, percent, whole_tenths};
-use crate::support::{Harm, Stores};
+use crate::support::{Defects, Stores};
 
 crate::saboteurs! {
     "members":
@@ -34,7 +34,7 @@ crate::saboteurs! {
         random_calls_match_the_model,
     ];
     /// Extends a membership by less than a TTL.
-    heartbeats_prolong_too_little = BeatsForLess => [
+    heartbeats_prolong_too_little = ShortHeartbeats => [
         a_heartbeat_prolongs_to_a_whole_ttl,
         a_life_outlives_the_runtime_of_its_member,
         a_ttl_out_of_bounds_is_rejected,
@@ -98,7 +98,7 @@ crate::saboteurs! {
     /// Loses its members when it restarts.
     a_restart_forgets = RestartForgets => [incarnations_rise_over_a_restart];
     /// Begins a new incarnation at each join.
-    each_join_is_a_life = EachJoinIsALife => [
+    each_join_is_a_life = EachJoinIsNew => [
         joining_twice_is_one_life,
         random_calls_match_the_model,
     ];
@@ -113,7 +113,7 @@ crate::saboteurs! {
         random_calls_match_the_model,
     ];
     /// Keeps no tombstones.
-    tombstones_are_forgotten = BuriesNobody => [
+    tombstones_are_forgotten = MakesNoTombstones => [
         a_due_name_is_free_and_leaves_a_tombstone,
         an_evicted_member_is_refused_and_lives_out_its_ttl,
         an_expired_member_is_never_revived,
@@ -123,7 +123,7 @@ crate::saboteurs! {
         tombstones_are_kept,
     ];
     /// Treats late heartbeats as new ones.
-    old_heartbeats_count = OldBeatsCount => [
+    old_heartbeats_count = OldHeartbeatsCount => [
         an_old_heartbeat_changes_nothing,
         draining_is_taken_from_the_newest_heartbeat,
         random_calls_match_the_model,
@@ -171,7 +171,7 @@ crate::saboteurs! {
         versions_grow_with_each_change,
     ];
     /// Makes a new version at each heartbeat.
-    each_heartbeat_is_a_change = BeatsAreChanges => [
+    each_heartbeat_is_a_change = HeartbeatsAreChanges => [
         a_live_name_is_taken,
         news_comes_when_there_is_news,
         reports_have_a_version_of_their_own,
@@ -183,9 +183,9 @@ crate::saboteurs! {
         reports_have_a_version_of_their_own,
     ];
     /// Sends everything in each answer.
-    everything_is_news = AlwaysNews => [news_comes_when_there_is_news];
+    everything_is_news = AlwaysChanged => [news_comes_when_there_is_news];
     /// Sends nothing in any answer.
-    nothing_is_news = NeverNews => [news_comes_when_there_is_news];
+    nothing_is_news = NeverChanged => [news_comes_when_there_is_news];
     /// Keeps tombstones for ten minutes only.
     tombstones_are_swept_early = SweepsEarly => [
         expiries_are_counted,
@@ -292,7 +292,7 @@ crate::in_real_time! {
 }
 
 fn sabotaged(flaw: Flaw) -> (Fixture<dyn MembershipStore>, Stores) {
-    let stores = Stores::harmed(Harm {
+    let stores = Stores::defective(Defects {
         trusts_empty: flaw == Flaw::NoQuarantine,
         forgets_in_restarts: flaw == Flaw::RestartForgets,
         one_namespace: flaw == Flaw::OneNamespace,
@@ -332,8 +332,8 @@ struct Ends(Arc<Notes>, MemberId, Incarnation);
 
 impl Drop for Ends {
     fn drop(&mut self) {
-        let life = (self.1.clone(), self.2);
-        self.0.ended.lock().unwrap().push(life);
+        let member_life = (self.1.clone(), self.2);
+        self.0.ended.lock().unwrap().push(member_life);
     }
 }
 
@@ -350,7 +350,7 @@ const CEILING: u64 = 1 << 52;
 impl Saboteur {
     /// Converts a real incarnation to the reported one.
     fn number(&self, id: &MemberId, incarnation: Incarnation) -> Incarnation {
-        let told = match self.flaw {
+        let reported = match self.flaw {
             Flaw::IncarnationsFall => CEILING.abs_diff(incarnation.get()),
             // All incarnations within a minute get the same number.
             Flaw::IncarnationsRepeat => incarnation.get() - incarnation.get() % 60_000,
@@ -363,21 +363,24 @@ impl Saboteur {
             }
             _ => return incarnation,
         };
-        let told = Incarnation::new(told);
+        let reported = Incarnation::new(reported);
         let mut numbers = self.notes.numbers.lock().unwrap();
-        let newest = numbers.entry((id.clone(), told)).or_insert(incarnation);
+        let newest = numbers.entry((id.clone(), reported)).or_insert(incarnation);
         *newest = incarnation.max(*newest);
-        told
+        reported
     }
 
     /// Converts a reported incarnation to the real one: the newest, if several match.
-    fn truth(&self, id: &MemberId, told: Incarnation) -> Incarnation {
+    fn truth(&self, id: &MemberId, reported: Incarnation) -> Incarnation {
         let numbers = self.notes.numbers.lock().unwrap();
-        numbers.get(&(id.clone(), told)).copied().unwrap_or(told)
+        numbers
+            .get(&(id.clone(), reported))
+            .copied()
+            .unwrap_or(reported)
     }
 
-    fn tell_member(&self, mut member: Member) -> Member {
-        let life = (member.id.clone(), member.incarnation);
+    fn report_member(&self, mut member: Member) -> Member {
+        let member_life = (member.id.clone(), member.incarnation);
         member.incarnation = self.number(&member.id, member.incarnation);
         match (self.flaw, &mut member.state) {
             (Flaw::NeverExpires, state @ MemberState::Due) => {
@@ -388,7 +391,7 @@ impl Saboteur {
             }
             (Flaw::CountsNothing, MemberState::Ended { flaps, .. }) => *flaps = 0,
             (Flaw::LastReportWins, _) => {
-                if let Some(last) = self.notes.reports.lock().unwrap().get(&life) {
+                if let Some(last) = self.notes.reports.lock().unwrap().get(&member_life) {
                     member.report = last.clone();
                 }
             }
@@ -397,9 +400,9 @@ impl Saboteur {
         member
     }
 
-    fn tell(&self, mut snapshot: Snapshot) -> Snapshot {
+    fn report(&self, mut snapshot: Snapshot) -> Snapshot {
         let kept = |member: &Member| match (self.flaw, member.state) {
-            (Flaw::BuriesNobody, MemberState::Ended { .. }) => false,
+            (Flaw::MakesNoTombstones, MemberState::Ended { .. }) => false,
             (Flaw::SweepsEarly, MemberState::Ended { ago, .. }) => ago < Duration::from_mins(10),
             _ => true,
         };
@@ -407,18 +410,18 @@ impl Saboteur {
         snapshot.members = snapshot
             .members
             .into_iter()
-            .map(|member| self.tell_member(member))
+            .map(|member| self.report_member(member))
             .collect();
-        snapshot.versions = self.tell_versions(snapshot.versions);
+        snapshot.versions = self.report_versions(snapshot.versions);
         snapshot
     }
 
-    fn tell_versions(&self, mut versions: Versions) -> Versions {
+    fn report_versions(&self, mut versions: Versions) -> Versions {
         let more = match self.flaw {
             Flaw::VersionsStandStill => {
                 return *self.notes.first.lock().unwrap().get_or_insert(versions);
             }
-            Flaw::BeatsAreChanges => self.notes.beats.load(Ordering::SeqCst),
+            Flaw::HeartbeatsAreChanges => self.notes.beats.load(Ordering::SeqCst),
             Flaw::HintsAreChanges => self.notes.waits.load(Ordering::SeqCst),
             Flaw::ReportsAreChanges => versions.reports.get(),
             _ => 0,
@@ -427,14 +430,14 @@ impl Saboteur {
         versions
     }
 
-    fn bend_ttl(&self, ttl: Duration) -> Duration {
+    fn distort_ttl(&self, ttl: Duration) -> Duration {
         match self.flaw {
             Flaw::TakesAnyTtl => ttl.clamp(MIN_TTL, MAX_TTL),
             _ => ttl,
         }
     }
 
-    fn bend_group(&self, group: &Group) -> Group {
+    fn distort_group(&self, group: &Group) -> Group {
         match self.flaw {
             Flaw::GroupsFold => Group::new(group.as_str().to_lowercase()),
             Flaw::TakesAnyName => Group::new(short(group.as_str())),
@@ -442,25 +445,25 @@ impl Saboteur {
         }
     }
 
-    fn bend_profile(&self, profile: &Profile) -> Profile {
-        let mut bent = profile.clone();
-        let size: usize = bent
+    fn distort_profile(&self, profile: &Profile) -> Profile {
+        let mut distorted = profile.clone();
+        let size: usize = distorted
             .metadata
             .iter()
             .map(|(key, value)| key.len() + value.len())
             .sum();
         let too_much = size > coordinator_core::MAX_METADATA_BYTES;
         if self.flaw == Flaw::LosesProfiles || self.flaw == Flaw::TakesAnyMetadata && too_much {
-            bent.metadata.clear();
+            distorted.metadata.clear();
         }
-        bent
+        distorted
     }
 
-    fn bend_join(&self, join: &Join) -> Join {
+    fn distort_join(&self, join: &Join) -> Join {
         let mut join = join.clone();
-        join.ttl = self.bend_ttl(join.ttl);
-        join.group = self.bend_group(&join.group);
-        join.profile = self.bend_profile(&join.profile);
+        join.ttl = self.distort_ttl(join.ttl);
+        join.group = self.distort_group(&join.group);
+        join.profile = self.distort_profile(&join.profile);
         match self.flaw {
             Flaw::EndsEarly => join.ttl = join.ttl * 7 / 10,
             Flaw::Join10Short => join.ttl = percent(join.ttl, 90),
@@ -473,7 +476,7 @@ impl Saboteur {
         join
     }
 
-    fn told(&self, id: &MemberId, joined: Joined) -> Joined {
+    fn reported(&self, id: &MemberId, joined: Joined) -> Joined {
         match joined {
             Joined::Member {
                 incarnation,
@@ -482,9 +485,9 @@ impl Saboteur {
             } => Joined::Member {
                 incarnation: self.number(id, incarnation),
                 memory: self.name_memory(memory),
-                snapshot: self.tell(snapshot),
+                snapshot: self.report(snapshot),
             },
-            Joined::Taken(member) => Joined::Taken(Box::new(self.tell_member(*member))),
+            Joined::Taken(member) => Joined::Taken(Box::new(self.report_member(*member))),
         }
     }
 
@@ -505,9 +508,15 @@ impl Saboteur {
         }
     }
 
-    async fn state(&self, group: &Group, life: (&MemberId, Incarnation)) -> Option<MemberState> {
+    async fn state(
+        &self,
+        group: &Group,
+        member_life: (&MemberId, Incarnation),
+    ) -> Option<MemberState> {
         let snapshot = self.inner.snapshot(group).await.ok()?;
-        snapshot.get(life.0, life.1).map(|record| record.state)
+        snapshot
+            .get(member_life.0, member_life.1)
+            .map(|record| record.state)
     }
 }
 
@@ -524,7 +533,7 @@ fn short(name: &str) -> String {
 #[async_trait]
 impl MembershipStore for Saboteur {
     async fn join(&self, join: &Join) -> Result<Joined, MembershipError> {
-        let join = &self.bend_join(join);
+        let join = &self.distort_join(join);
         let (joined, raced) = self.notes.overlap.race(self.inner.join(join)).await;
         let joined = match joined {
             Err(MembershipError::Rejected { .. }) if self.flaw == Flaw::TakesEverybody => {
@@ -577,7 +586,7 @@ impl MembershipStore for Saboteur {
                     snapshot,
                     ..
                 },
-                Flaw::EachJoinIsALife,
+                Flaw::EachJoinIsNew,
             ) => {
                 let live = snapshot.get(&join.id, *incarnation);
                 let old = live.is_some_and(|record| {
@@ -596,32 +605,32 @@ impl MembershipStore for Saboteur {
                     .await?;
                 self.inner.join(join).await
             }
-            _ => Ok(self.told(&join.id, joined)),
+            _ => Ok(self.reported(&join.id, joined)),
         }
     }
 
     async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, MembershipError> {
         let mut beat = heartbeat.clone();
-        beat.group = self.bend_group(&beat.group);
-        beat.ttl = self.bend_ttl(beat.ttl);
+        beat.group = self.distort_group(&beat.group);
+        beat.ttl = self.distort_ttl(beat.ttl);
         beat.incarnation = self.truth(&beat.id, beat.incarnation);
         beat.profile = beat
             .profile
             .as_ref()
-            .map(|profile| self.bend_profile(profile));
+            .map(|profile| self.distort_profile(profile));
         self.notes.beats.fetch_add(1, Ordering::SeqCst);
         match self.flaw {
-            Flaw::BeatsForLess => beat.ttl = beat.ttl * 7 / 10,
+            Flaw::ShortHeartbeats => beat.ttl = beat.ttl * 7 / 10,
             Flaw::Heartbeat10Short => beat.ttl = percent(beat.ttl, 90),
             Flaw::Heartbeat15Short => beat.ttl = percent(beat.ttl, 85),
             Flaw::HeartbeatInTenths => beat.ttl = whole_tenths(beat.ttl),
             _ => {}
         }
-        let life = (beat.id.clone(), beat.incarnation);
-        if self.flaw == Flaw::OldBeatsCount {
+        let member_life = (beat.id.clone(), beat.incarnation);
+        if self.flaw == Flaw::OldHeartbeatsCount {
             let mut newest = self.notes.newest.lock().unwrap();
             let newest = newest
-                .entry((beat.group.clone(), life.0.clone(), life.1))
+                .entry((beat.group.clone(), member_life.0.clone(), member_life.1))
                 .or_default();
             beat.beat = beat.beat.max(*newest + 1);
             *newest = beat.beat;
@@ -630,14 +639,14 @@ impl MembershipStore for Saboteur {
             .reports
             .lock()
             .unwrap()
-            .insert(life.clone(), beat.report.clone());
+            .insert(member_life.clone(), beat.report.clone());
         match self.flaw {
-            Flaw::AlwaysNews => beat.known = Versions::default(),
-            Flaw::BeatsAreChanges | Flaw::ReportsAreChanges | Flaw::VersionsStandStill
+            Flaw::AlwaysChanged => beat.known = Versions::default(),
+            Flaw::HeartbeatsAreChanges | Flaw::ReportsAreChanges | Flaw::VersionsStandStill
                 if beat.known != Versions::default() =>
             {
                 let snapshot = self.inner.snapshot(&beat.group).await?;
-                if self.tell_versions(snapshot.versions) == beat.known {
+                if self.report_versions(snapshot.versions) == beat.known {
                     beat.known = snapshot.versions;
                 }
             }
@@ -647,11 +656,13 @@ impl MembershipStore for Saboteur {
             HeartbeatOutcome::Alive { memory, news } => Ok(HeartbeatOutcome::Alive {
                 memory: self.name_memory(memory),
                 news: news
-                    .filter(|_| self.flaw != Flaw::NeverNews)
-                    .map(|news| self.tell(news)),
+                    .filter(|_| self.flaw != Flaw::NeverChanged)
+                    .map(|news| self.report(news)),
             }),
             HeartbeatOutcome::Expired if self.flaw == Flaw::Revives => {
-                let state = self.state(&beat.group, (&life.0, life.1)).await;
+                let state = self
+                    .state(&beat.group, (&member_life.0, member_life.1))
+                    .await;
                 Ok(if state == Some(MemberState::Due) {
                     HeartbeatOutcome::Alive {
                         memory: MemoryId::new("none"),
@@ -661,12 +672,15 @@ impl MembershipStore for Saboteur {
                     HeartbeatOutcome::Expired
                 })
             }
-            HeartbeatOutcome::Evicted if self.flaw == Flaw::DueHidesEviction => {
-                Ok(match self.state(&beat.group, (&life.0, life.1)).await {
+            HeartbeatOutcome::Evicted if self.flaw == Flaw::DueHidesEviction => Ok(
+                match self
+                    .state(&beat.group, (&member_life.0, member_life.1))
+                    .await
+                {
                     Some(MemberState::Due) => HeartbeatOutcome::Expired,
                     _ => HeartbeatOutcome::Evicted,
-                })
-            }
+                },
+            ),
             ended @ (HeartbeatOutcome::Expired | HeartbeatOutcome::Evicted) => Ok(ended),
         }
     }
@@ -677,7 +691,7 @@ impl MembershipStore for Saboteur {
         id: &MemberId,
         incarnation: Incarnation,
     ) -> Result<Leave, MembershipError> {
-        let (group, incarnation) = (&self.bend_group(group), self.truth(id, incarnation));
+        let (group, incarnation) = (&self.distort_group(group), self.truth(id, incarnation));
         if self.flaw == Flaw::LosesLeaves {
             let state = self.state(group, (id, incarnation)).await;
             let live = matches!(state, Some(MemberState::Live { .. }));
@@ -704,7 +718,7 @@ impl MembershipStore for Saboteur {
         id: &MemberId,
         incarnation: Incarnation,
     ) -> Result<Eviction, MembershipError> {
-        let (group, incarnation) = (&self.bend_group(group), self.truth(id, incarnation));
+        let (group, incarnation) = (&self.distort_group(group), self.truth(id, incarnation));
         if self.flaw == Flaw::TakesEverybody {
             // A snapshot for each of thousands of evictions would take long.
             return self.inner.evict(group, id, incarnation).await;
@@ -726,12 +740,12 @@ impl MembershipStore for Saboteur {
         for (id, incarnation) in ended {
             self.inner.leave(group, &id, incarnation).await?;
         }
-        Ok(self.tell(self.inner.snapshot(&self.bend_group(group)).await?))
+        Ok(self.report(self.inner.snapshot(&self.distort_group(group)).await?))
     }
 
     async fn changed(&self, group: &Group, known: Versions) -> Result<(), MembershipError> {
         self.notes.waits.fetch_add(1, Ordering::SeqCst);
-        self.inner.changed(&self.bend_group(group), known).await
+        self.inner.changed(&self.distort_group(group), known).await
     }
 
     fn store(&self) -> StoreId {

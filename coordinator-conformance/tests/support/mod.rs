@@ -14,12 +14,12 @@ const PAYLOAD_LIMIT: usize = 300_000;
 #[derive(Clone, Default)]
 pub(crate) struct Stores {
     places: Arc<Mutex<BTreeMap<String, Place>>>,
-    harm: Harm,
+    defects: Defects,
 }
 
 /// Contract violations that a test can enable.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Harm {
+pub(crate) struct Defects {
     /// A store that lost its data grants without a quarantine.
     pub(crate) trusts_empty: bool,
     /// A restart loses everything.
@@ -37,16 +37,16 @@ struct Place {
 
 impl Stores {
     #[allow(dead_code, reason = "the memory backend's own tests do no harm")]
-    pub(crate) fn harmed(harm: Harm) -> Self {
+    pub(crate) fn defective(defects: Defects) -> Self {
         Self {
-            harm,
+            defects,
             ..Self::default()
         }
     }
 
     fn with<T>(&self, namespace: &str, act: impl FnOnce(&mut Place) -> T) -> T {
         let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
-        let namespace = if self.harm.one_namespace {
+        let namespace = if self.defects.one_namespace {
             namespace.trim_end_matches("_b")
         } else {
             namespace
@@ -55,7 +55,7 @@ impl Stores {
             store: MemoryStore::builder()
                 .name(format!("memory/{namespace}"))
                 .payload_limit(PAYLOAD_LIMIT)
-                .trust_empty_store(self.harm.trusts_empty)
+                .trust_empty_store(self.defects.trusts_empty)
                 .build(),
             connections: 0,
             mark: None,
@@ -102,7 +102,7 @@ impl Faults for Stores {
 
     async fn restart(&self, namespace: &str) -> Fault {
         self.with(namespace, |place| {
-            if self.harm.forgets_in_restarts {
+            if self.defects.forgets_in_restarts {
                 place.store.forget_everything();
             } else {
                 place.store.restart();

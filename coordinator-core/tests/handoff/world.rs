@@ -57,7 +57,7 @@ struct Node {
 }
 
 /// An answer in flight to a planner.
-struct Letter {
+struct InFlight {
     at: Moment,
     to: usize,
     /// The number of crashes. An answer to an earlier process is lost.
@@ -73,7 +73,7 @@ pub(crate) struct World {
     store: Store,
     nodes: Vec<Node>,
     generations: Vec<u64>,
-    letters: Vec<Letter>,
+    packets: Vec<InFlight>,
     leader: Option<usize>,
     tokens: u64,
     faults: bool,
@@ -92,7 +92,7 @@ impl World {
             store: Store::default(),
             nodes,
             generations: vec![0; NODES],
-            letters: Vec::new(),
+            packets: Vec::new(),
             leader: None,
             tokens: 0,
             faults: true,
@@ -138,7 +138,7 @@ impl World {
         self.faults = faults;
         self.millis += self.random.random_range(1..40);
         if faults {
-            self.misfortune();
+            self.inject_fault();
         }
         self.elect();
         for at in 0..NODES {
@@ -159,7 +159,7 @@ impl World {
     }
 
     /// Causes a random fault, now and then.
-    fn misfortune(&mut self) {
+    fn inject_fault(&mut self) {
         let now = self.now();
         let at = self.random.random_range(0..NODES);
         let long = Duration::from_millis(self.random.random_range(100..4_000));
@@ -235,8 +235,8 @@ impl World {
         }
         let at = candidates[self.random.random_range(0..candidates.len())];
         for other in 0..NODES {
-            let told = !self.faults || self.random.random_bool(0.5);
-            if other != at && self.is_awake(other) && told {
+            let reported = !self.faults || self.random.random_bool(0.5);
+            if other != at && self.is_awake(other) && reported {
                 self.plan(other, PlannerEvent::Lost);
             }
         }
@@ -340,8 +340,8 @@ impl World {
                 }
                 ShardRunnerAction::Cancel { shard, token, .. } => {
                     // Blocking code ignores a cancellation for a while, too.
-                    let deaf = if self.nodes[at].stubborn { 3_000 } else { 50 };
-                    let takes = Duration::from_millis(self.random.random_range(0..deaf));
+                    let reaction_time = if self.nodes[at].stubborn { 3_000 } else { 50 };
+                    let takes = Duration::from_millis(self.random.random_range(0..reaction_time));
                     self.nodes[at].stop(shard, token, now + takes, true);
                 }
                 ShardRunnerAction::Report(_) => self.nodes[at].beat_at = now,
@@ -425,7 +425,7 @@ impl World {
             }
         };
         let takes = Duration::from_millis(self.random.random_range(0..60));
-        self.letters.push(Letter {
+        self.packets.push(InFlight {
             at: now + takes,
             to: at,
             generation: self.generations[at],
@@ -435,16 +435,16 @@ impl World {
 
     fn deliver(&mut self) {
         let now = self.now();
-        let due = self.letters.extract_if(.., |letter| letter.at <= now);
-        let due: Vec<Letter> = due.collect();
-        for letter in due {
-            if letter.generation != self.generations[letter.to] {
+        let due = self.packets.extract_if(.., |packet| packet.at <= now);
+        let due: Vec<InFlight> = due.collect();
+        for packet in due {
+            if packet.generation != self.generations[packet.to] {
                 continue;
             }
-            if self.is_awake(letter.to) {
-                self.plan(letter.to, letter.event);
+            if self.is_awake(packet.to) {
+                self.plan(packet.to, packet.event);
             } else {
-                self.letters.push(letter);
+                self.packets.push(packet);
             }
         }
     }

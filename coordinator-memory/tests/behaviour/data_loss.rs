@@ -118,26 +118,26 @@ async fn a_fail_over_that_loses_writes_waits_and_then_grants_higher_tokens() {
 async fn members_see_the_new_store_identity_and_join_anew_in_quarantine() {
     let store = MemoryStore::new();
     let a = store.connect("a");
-    let life = joined(&a, "a", 1).await;
+    let incarnation = joined(&a, "a", 1).await;
     let memory = |beat| match beat {
         HeartbeatOutcome::Alive { memory, .. } => memory,
         other => panic!("{other:?}"),
     };
     let before = members(&a)
-        .heartbeat(&heartbeat("a", life, 1))
+        .heartbeat(&heartbeat("a", incarnation, 1))
         .await
         .unwrap();
     let replica = store.replica();
     store.fail_over(replica);
     let after = members(&a)
-        .heartbeat(&heartbeat("a", life, 2))
+        .heartbeat(&heartbeat("a", incarnation, 2))
         .await
         .unwrap();
     assert_ne!(memory(before), memory(after));
     store.forget_everything();
-    let beat = members(&a).heartbeat(&heartbeat("a", life, 3)).await;
+    let beat = members(&a).heartbeat(&heartbeat("a", incarnation, 3)).await;
     assert_eq!(beat.unwrap(), HeartbeatOutcome::Expired);
-    assert!(joined(&a, "a", 1).await > life);
+    assert!(joined(&a, "a", 1).await > incarnation);
 }
 
 /// After a fail-over, old versions must not look new, nor new ones old.
@@ -145,13 +145,13 @@ async fn members_see_the_new_store_identity_and_join_anew_in_quarantine() {
 async fn after_a_fail_over_every_member_gets_an_update() {
     let store = MemoryStore::new();
     let a = store.connect("a");
-    let life = joined(&a, "a", 1).await;
+    let incarnation = joined(&a, "a", 1).await;
     let replica = store.replica();
     joined(&a, "lost", 2).await;
     let known = members(&a).snapshot(&group()).await.unwrap().versions;
     store.fail_over(replica);
     joined(&a, "other", 3).await;
-    let mut beat = heartbeat("a", life, 1);
+    let mut beat = heartbeat("a", incarnation, 1);
     beat.known = known;
     let HeartbeatOutcome::Alive {
         news: Some(news), ..
@@ -183,17 +183,17 @@ async fn a_store_that_came_back_empty_repeats_no_version() {
 async fn an_erased_member_is_not_ended_until_it_was_evicted_and_could_not_trust_any_more() {
     let store = MemoryStore::new();
     let a = store.connect("a");
-    let life = joined(&a, "a", 1).await;
+    let incarnation = joined(&a, "a", 1).await;
     assert_eq!(store.erase_member("fleet", "a"), 1);
-    let beat = members(&a).heartbeat(&heartbeat("a", life, 1)).await;
+    let beat = members(&a).heartbeat(&heartbeat("a", incarnation, 1)).await;
     assert_eq!(beat.unwrap(), HeartbeatOutcome::Expired);
     let assignments = a.assignments.clone().expect("it has assignments");
     let document = Bytes::from_static(b"x");
     let mut swap = Swap::new(group(), "orders".into(), FencingToken::new(1), document);
-    swap.ended = vec![("a".into(), life)];
+    swap.ended = vec![("a".into(), incarnation)];
     let refused = assignments.swap(&swap).await.unwrap();
     assert_eq!(refused, Swapped::NotEnded(swap.ended.clone()));
-    let eviction = members(&a).evict(&group(), &"a".into(), life).await;
+    let eviction = members(&a).evict(&group(), &"a".into(), incarnation).await;
     assert_eq!(eviction.unwrap(), Eviction::Entered);
     sleep(seconds(29)).await;
     let refused = assignments.swap(&swap).await.unwrap();

@@ -42,17 +42,17 @@ fn note(observed: &Observed<'_>) -> String {
 #[tokio::test(start_paused = true)]
 async fn an_observer_sees_each_operation_at_its_moment() {
     let notes = Notes::default();
-    let told = notes.clone();
+    let reported = notes.clone();
     let store = MemoryStore::builder()
-        .observer(move |observed| told.lock().unwrap().push(note(observed)))
+        .observer(move |observed| reported.lock().unwrap().push(note(observed)))
         .build();
     let a = store.connect("a");
     granted(&a, &claim("a", 1, 1)).await;
-    let life = joined(&a, "a", 1).await;
+    let incarnation = joined(&a, "a", 1).await;
     tokio::time::advance(seconds(2)).await;
     // A repeated join finds the same incarnation.
-    assert_eq!(joined(&a, "a", 1).await, life);
-    let beat = members(&a).heartbeat(&heartbeat("a", life, 1)).await;
+    assert_eq!(joined(&a, "a", 1).await, incarnation);
+    let beat = members(&a).heartbeat(&heartbeat("a", incarnation, 1)).await;
     assert!(
         matches!(beat, Ok(HeartbeatOutcome::Alive { .. })),
         "{beat:?}"
@@ -60,7 +60,7 @@ async fn an_observer_sees_each_operation_at_its_moment() {
     tokio::time::advance(TTL).await;
     let document = Bytes::from_static(b"plan");
     let mut swap = Swap::new(group(), "orders".into(), FencingToken::new(1), document);
-    swap.ended = vec![("a".into(), life)];
+    swap.ended = vec![("a".into(), incarnation)];
     let assignments = a.assignments.clone().expect("it has assignments");
     let swapped = assignments.swap(&swap).await;
     assert!(matches!(swapped, Ok(Swapped::Stored(_))), "{swapped:?}");

@@ -73,7 +73,7 @@ pub(crate) async fn node(store: &MemoryStore, name: &str) -> Node {
 
 /// The state that a test assigns to one shard.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Say {
+pub(crate) enum Planned {
     Free,
     Owned(&'static str),
     /// Keeps the epoch of the earlier grant.
@@ -119,19 +119,19 @@ impl Plan {
     }
 
     /// The current incarnation of a member.
-    pub(crate) async fn life(&self, name: &str) -> Incarnation {
+    pub(crate) async fn incarnation(&self, name: &str) -> Incarnation {
         let lives = self.lives().await;
         let found = lives.iter().find(|(id, _)| id.as_str() == name);
         found.expect("it lives").1
     }
 
     /// Stores a document. `ended` lists the incarnations that count as ended.
-    pub(crate) async fn swap(&mut self, said: &[Say], ended: Vec<MemberLife>) -> Swapped {
+    pub(crate) async fn swap(&mut self, said: &[Planned], ended: Vec<MemberLife>) -> Swapped {
         let mut document = Document::new(FencingToken::new(1), self.layout, Routing::Fnv1a64);
         document.members = self.lives().await;
         document.slots = said
             .iter()
-            .map(|say| slot(&document.members, *say))
+            .map(|store_plan| slot(&document.members, *store_plan))
             .collect();
         let bytes = document.encode().expect("a legal document");
         let mut swap = Swap::new(
@@ -149,7 +149,7 @@ impl Plan {
     }
 
     /// Stores a document, which must succeed.
-    pub(crate) async fn say(&mut self, said: &[Say]) -> Epoch {
+    pub(crate) async fn store_plan(&mut self, said: &[Planned]) -> Epoch {
         match self.swap(said, Vec::new()).await {
             Swapped::Stored(epoch) => {
                 self.epoch = Some(epoch);
@@ -184,22 +184,22 @@ impl Plan {
     }
 }
 
-fn slot(members: &[MemberLife], say: Say) -> Slot {
+fn slot(members: &[MemberLife], store_plan: Planned) -> Slot {
     let index = |name: &str| {
         let found = members.iter().position(|(id, _)| id.as_str() == name);
         MemberIndex::try_from(found.expect("it lives")).expect("few members")
     };
-    match say {
-        Say::Free => Slot::Free { reserved: None },
-        Say::Owned(name) => Slot::Owned {
+    match store_plan {
+        Planned::Free => Slot::Free { reserved: None },
+        Planned::Owned(name) => Slot::Owned {
             member: index(name),
             token: Epoch::new(0),
         },
-        Say::Still(name, token) => Slot::Owned {
+        Planned::Still(name, token) => Slot::Owned {
             member: index(name),
             token,
         },
-        Say::Revoking(name, token) => Slot::Revoking {
+        Planned::Revoking(name, token) => Slot::Revoking {
             member: index(name),
             token,
             since: Epoch::new(0),
@@ -210,18 +210,18 @@ fn slot(members: &[MemberLife], say: Say) -> Slot {
 
 /// One period of work on a shard, by the virtual clock.
 #[derive(Debug, Clone)]
-pub(crate) struct Stint {
+pub(crate) struct Ownership {
     pub(crate) member: MemberId,
     pub(crate) shard: u16,
     pub(crate) token: u64,
     pub(crate) from: Instant,
     pub(crate) to: Option<Instant>,
-    /// The trust deadline that the work last saw. A frozen process does no work, although its stint only ends when it
+    /// The trust deadline that the work last saw. A frozen process does no work, although its ownership only ends when it
     /// resumes.
     pub(crate) trusted: Instant,
 }
 
-impl Stint {
+impl Ownership {
     /// The latest time at which the work can have had an effect.
     fn end(&self) -> Instant {
         self.to.map_or(self.trusted, |to| to.min(self.trusted))
@@ -230,9 +230,9 @@ impl Stint {
 
 /// Records which member worked on which shard.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Log(Arc<Mutex<Vec<Stint>>>);
+pub(crate) struct Log(Arc<Mutex<Vec<Ownership>>>);
 
-/// Records the end of a stint when it is dropped with the work.
+/// Records the end of an ownership when it is dropped with the work.
 pub(crate) struct Working {
     log: Log,
     at: usize,
@@ -241,8 +241,8 @@ pub(crate) struct Working {
 impl Log {
     pub(crate) fn begin(&self, node: &MemberId, shard: &impl ShardGuard) -> Working {
         let token = shard.lease().expect("just granted").token.get();
-        let mut stints = self.0.lock().expect("no panic under the lock");
-        stints.push(Stint {
+        let mut ownerships = self.0.lock().expect("no panic under the lock");
+        ownerships.push(Ownership {
             member: node.clone(),
             shard: shard.shard().get(),
             token,
@@ -252,30 +252,30 @@ impl Log {
         });
         Working {
             log: self.clone(),
-            at: stints.len() - 1,
+            at: ownerships.len() - 1,
         }
     }
 
-    pub(crate) fn stints(&self) -> Vec<Stint> {
+    pub(crate) fn ownerships(&self) -> Vec<Ownership> {
         self.0.lock().expect("no panic under the lock").clone()
     }
 
     /// The shards that a member works on now, in ascending order.
     pub(crate) fn held_by(&self, name: &str) -> Vec<u16> {
-        let stints = self.stints();
-        let open = stints
+        let ownerships = self.ownerships();
+        let open = ownerships
             .iter()
-            .filter(|stint| stint.member.as_str() == name && stint.to.is_none());
-        let mut shards: Vec<u16> = open.map(|stint| stint.shard).collect();
+            .filter(|ownership| ownership.member.as_str() == name && ownership.to.is_none());
+        let mut shards: Vec<u16> = open.map(|ownership| ownership.shard).collect();
         shards.sort_unstable();
         shards
     }
 
-    /// ONE-OWNER: no two stints of one shard overlap, and their tokens rise from owner to owner.
+    /// ONE-OWNER: no two ownerships of one shard overlap, and their tokens rise from owner to owner.
     pub(crate) fn check_one_owner(&self) {
-        let mut stints = self.stints();
-        stints.sort_by_key(|stint| (stint.shard, stint.from));
-        for pair in stints.windows(2) {
+        let mut ownerships = self.ownerships();
+        ownerships.sort_by_key(|ownership| (ownership.shard, ownership.from));
+        for pair in ownerships.windows(2) {
             let [before, after] = pair else { continue };
             if before.shard == after.shard {
                 let ended = before.end() <= after.from;
@@ -287,9 +287,9 @@ impl Log {
 
     /// ONE-OWNER of a dense keyspace: no two cuts overlap.
     pub(crate) fn check_one_cut(&self) {
-        let stints = self.stints();
-        for one in &stints {
-            for other in stints.iter().filter(|other| other.token > one.token) {
+        let ownerships = self.ownerships();
+        for one in &ownerships {
+            for other in ownerships.iter().filter(|other| other.token > one.token) {
                 assert!(one.end() <= other.from, "{one:?} and {other:?}");
             }
         }
@@ -298,8 +298,8 @@ impl Log {
 
 impl Working {
     fn sees(&self, trust_left: Duration) {
-        let mut stints = self.log.0.lock().expect("no panic under the lock");
-        stints[self.at].trusted = Instant::now() + trust_left;
+        let mut ownerships = self.log.0.lock().expect("no panic under the lock");
+        ownerships[self.at].trusted = Instant::now() + trust_left;
     }
 }
 
@@ -321,8 +321,8 @@ pub(crate) async fn work_on(view: LeaseView, working: Working, drain: Duration) 
 
 impl Drop for Working {
     fn drop(&mut self) {
-        if let Ok(mut stints) = self.log.0.lock() {
-            stints[self.at].to = Some(Instant::now());
+        if let Ok(mut ownerships) = self.log.0.lock() {
+            ownerships[self.at].to = Some(Instant::now());
         }
     }
 }

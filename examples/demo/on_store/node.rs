@@ -13,8 +13,8 @@ use coordinator_node::{Backend, Lost, Node, OwnedShard, ShardConfig, WorkResult}
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use super::reporter::{Reporter, Tenure};
-use super::said::{What, machine_time};
+use super::report::{ReportKind, machine_time};
+use super::reporter::{Ownership, Reporter};
 use super::{DRAIN, SPAN, TTL};
 use crate::fleet::{GROUP, KEYSPACE};
 use crate::options::{Options, Place};
@@ -48,16 +48,16 @@ pub(crate) struct Tools {
 
 impl Tools {
     /// Reports that work on a shard begins.
-    pub(crate) fn begin(&self, shard: &OwnedShard) -> Result<Tenure, Lost> {
-        Tenure::begin(shard, &self.reporter)
+    pub(crate) fn begin(&self, shard: &OwnedShard) -> Result<Ownership, Lost> {
+        Ownership::begin(shard, &self.reporter)
     }
 }
 
 /// Simulates the time that it takes to fold a batch.
-pub(crate) async fn take_effort(batch: &[Timed], tenure: &Tenure) {
+pub(crate) async fn take_effort(batch: &[Timed], ownership: &Ownership) {
     for _ in batch {
         sleep(EFFORT).await;
-        tenure.folded();
+        ownership.folded();
     }
 }
 
@@ -69,13 +69,13 @@ pub(crate) struct Setup {
     /// The start of the run, by the machine's clock.
     pub(super) began: Duration,
     /// The name of the run's schema or namespace.
-    pub(crate) ground: String,
+    pub(crate) sandbox: String,
     pub(crate) url: String,
 }
 
 impl fmt::Display for Setup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} {}", self.began.as_nanos(), self.ground, self.url)
+        write!(f, "{} {} {}", self.began.as_nanos(), self.sandbox, self.url)
     }
 }
 
@@ -91,7 +91,7 @@ impl FromStr for Setup {
         };
         Ok(Self {
             began: Duration::from_nanos(word()?.parse()?),
-            ground: word()?.to_owned(),
+            sandbox: word()?.to_owned(),
             url: word()?.to_owned(),
         })
     }
@@ -102,15 +102,15 @@ pub(crate) fn be_node(name: &str, options: &Options) -> ExitCode {
     let reporter = Reporter::default();
     let panicked = reporter.clone();
     std::panic::set_hook(Box::new(move |panic| {
-        panicked.say(What::Failed(panic.to_string()));
+        panicked.send_report(ReportKind::Failed(panic.to_string()));
     }));
     match live(name, options, &reporter) {
         Ok(()) => {
-            reporter.say(What::Left);
+            reporter.send_report(ReportKind::Left);
             ExitCode::SUCCESS
         }
         Err(error) => {
-            reporter.say(What::Failed(format!("{error:#}")));
+            reporter.send_report(ReportKind::Failed(format!("{error:#}")));
             ExitCode::FAILURE
         }
     }
@@ -126,7 +126,7 @@ fn live(name: &str, options: &Options, reporter: &Reporter) -> anyhow::Result<()
         .enable_all()
         .build()?;
     runtime.block_on(async {
-        tokio::spawn(reporter.clone().keep_telling());
+        tokio::spawn(reporter.clone().keep_reporting());
         match Place::at(&setup.url)? {
             Place::Redis(_) => serve::<redis::Projector>(name, run, setup, reporter).await,
             Place::Postgres(_) => serve::<postgres::Projector>(name, run, setup, reporter).await,
@@ -167,26 +167,26 @@ async fn serve<D: Projector>(
         .shutdown_on(end_of_input())
         .start()
         .await?;
-    reporter.say(What::Live);
+    reporter.send_report(ReportKind::Live);
     let shards = ShardConfig::new(KEYSPACE, run.shards.get()).drain_timeout(DRAIN);
     let projector = Arc::new(projector);
     node.run_shards(shards, move |shard| {
-        project_and_tell(shard, projector.clone())
+        project_and_report(shard, projector.clone())
     })
     .await?;
     Ok(node.shutdown().await?)
 }
 
 /// Projects a shard, and reports any failure other than losing the shard. Failed work is retried.
-async fn project_and_tell<D: Projector>(shard: OwnedShard, projector: Arc<D>) -> WorkResult {
+async fn project_and_report<D: Projector>(shard: OwnedShard, projector: Arc<D>) -> WorkResult {
     let (view, index) = (shard.view(), usize::from(shard.id().get()));
     let done = projector.project(shard).await;
     if let Err(error) = &done
         && view.token().is_ok()
     {
         let why = error.to_string();
-        let stumbled = What::Stumbled { shard: index, why };
-        projector.tools().reporter.say(stumbled);
+        let failed = ReportKind::WorkFailed { shard: index, why };
+        projector.tools().reporter.send_report(failed);
     }
     done
 }
@@ -218,7 +218,7 @@ mod tests {
     fn a_node_gets_its_setup_in_one_line() {
         let setup = Setup {
             began: Duration::new(5, 7),
-            ground: "demo".into(),
+            sandbox: "demo".into(),
             url: "postgres://u:p w@h/d".into(),
         };
         assert_eq!(format!("{setup}\n").parse::<Setup>().unwrap(), setup);

@@ -26,7 +26,7 @@ use crate::world::World;
 const LEAVING: Duration = Duration::from_secs(30);
 
 /// The interval between checks whether all nodes have left.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The nodes of a run, each a process. Dropping this ends them all.
 pub(super) struct Processes {
@@ -86,7 +86,7 @@ impl Processes {
             .process_group(0)
             .spawn()?;
         let mut stay = child.stdin.take();
-        let told = stay.as_mut().map(|stay| writeln!(stay, "{}", self.setup));
+        let reported = stay.as_mut().map(|stay| writeln!(stay, "{}", self.setup));
         let id = self.recorder.started(name);
         if let Some(output) = child.stdout.take() {
             let recorder = self.recorder.clone();
@@ -99,7 +99,7 @@ impl Processes {
             child,
             stay,
         };
-        match told {
+        match reported {
             Some(Err(error)) => Err(error),
             Some(Ok(())) | None => Ok(process),
         }
@@ -128,7 +128,7 @@ impl Processes {
 fn listen(recorder: &Recorder, id: SourceId, output: impl BufRead) {
     // Treat a read error as the end of the process.
     for line in output.lines().map_while(Result::ok) {
-        recorder.hears(id, &line);
+        recorder.on_line(id, &line);
     }
     recorder.ended(id);
 }
@@ -179,7 +179,7 @@ impl Fleet for Processes {
         }
     }
 
-    fn mend(&mut self, name: &str, fault: Fault) {
+    fn repair_all(&mut self, name: &str, fault: Fault) {
         match fault {
             Fault::Join | Fault::Leave | Fault::Cut => {}
             Fault::Crash => self.start(name),
@@ -199,7 +199,7 @@ impl Fleet for Processes {
         }
         let deadline = Instant::now() + LEAVING;
         while !self.have_left() && Instant::now() < deadline {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         for process in &self.leaving {
             let what = format!("{} did not end in {LEAVING:?}", process.name);

@@ -8,13 +8,13 @@ use std::time::Duration;
 use coordinator_node::{LeaseView, Lost, OwnedShard};
 use tokio::time::sleep;
 
-use super::said::{Said, What, machine_time};
+use super::report::{Report, ReportKind, machine_time};
 
 /// The interval at which a node reports its trust deadlines, and that it is alive.
 const TICK: Duration = Duration::from_millis(20);
 
 /// Smaller extensions of a trust deadline are not reported, because readings vary by this much.
-const WORTH_TELLING: Duration = Duration::from_millis(1);
+const WORTH_REPORTING: Duration = Duration::from_millis(1);
 
 /// Reports to the process that started this node. Cheap to clone.
 #[derive(Clone, Default)]
@@ -23,45 +23,45 @@ pub(super) struct Reporter(Arc<Mutex<Reports>>);
 /// The state of the reports sent so far.
 #[derive(Default)]
 struct Reports {
-    /// How many tenures have begun.
+    /// How many ownerships have begun.
     begun: u64,
-    /// The tenures that have not ended.
+    /// The ownerships that have not ended.
     open: BTreeMap<u64, Open>,
 }
 
 struct Open {
     view: LeaseView,
-    told: Duration,
+    reported: Duration,
 }
 
 impl Reporter {
     /// Reports an event. The line is written before this returns, so it precedes the event's
     /// effects on other nodes.
-    pub(super) fn say(&self, what: What) {
-        tell(&self.reports(), what);
+    pub(super) fn send_report(&self, what: ReportKind) {
+        write_line(&self.reports(), what);
     }
 
     /// Periodically reports the trust deadline of each shard.
-    pub(super) async fn keep_telling(self) {
+    pub(super) async fn keep_reporting(self) {
         loop {
             sleep(TICK).await;
             let mut reports = self.reports();
             let mut news = Vec::new();
-            for (tenure, open) in &mut reports.open {
+            for (ownership, open) in &mut reports.open {
                 let until = trusted_until(&open.view);
                 if let Some(until) = until
-                    && until > open.told + WORTH_TELLING
+                    && until > open.reported + WORTH_REPORTING
                 {
-                    open.told = until;
-                    news.push(What::Trusts {
-                        tenure: *tenure,
+                    open.reported = until;
+                    news.push(ReportKind::Trusts {
+                        ownership: *ownership,
                         until,
                     });
                 }
             }
-            news.push(What::Tick);
+            news.push(ReportKind::Tick);
             for what in news {
-                tell(&reports, what);
+                write_line(&reports, what);
             }
         }
     }
@@ -72,9 +72,9 @@ impl Reporter {
 }
 
 /// Writes one report. Requiring the lock ensures that timestamps rise from line to line.
-fn tell(_: &MutexGuard<'_, Reports>, what: What) {
+fn write_line(_: &MutexGuard<'_, Reports>, what: ReportKind) {
     let at = machine_time();
-    let line = format!("{}\n", Said { at, what });
+    let line = format!("{}\n", Report { at, what });
     if io::stdout().write_all(line.as_bytes()).is_err() {
         // The parent process is gone.
         std::process::exit(1);
@@ -90,27 +90,27 @@ fn trusted_until(view: &LeaseView) -> Option<Duration> {
 }
 
 /// Reports the work on one shard, including its end, whatever the cause.
-pub(crate) struct Tenure {
+pub(crate) struct Ownership {
     reporter: Reporter,
     id: u64,
 }
 
-impl Tenure {
+impl Ownership {
     pub(super) fn begin(shard: &OwnedShard, reporter: &Reporter) -> Result<Self, Lost> {
         let view = shard.view();
         let token = shard.token()?.get();
-        let told = trusted_until(&view).unwrap_or_default();
+        let reported = trusted_until(&view).unwrap_or_default();
         let mut reports = reporter.reports();
         reports.begun += 1;
         let id = reports.begun;
-        reports.open.insert(id, Open { view, told });
-        let begins = What::Begins {
-            tenure: id,
+        reports.open.insert(id, Open { view, reported });
+        let begins = ReportKind::Begins {
+            ownership: id,
             shard: usize::from(shard.id().get()),
             token,
-            trusted_until: told,
+            trusted_until: reported,
         };
-        tell(&reports, begins);
+        write_line(&reports, begins);
         drop(reports);
         Ok(Self {
             reporter: reporter.clone(),
@@ -119,18 +119,20 @@ impl Tenure {
     }
 
     pub(crate) fn claimed(&self, place: usize) {
-        let tenure = self.id;
-        self.reporter.say(What::Claimed { tenure, place });
+        let ownership = self.id;
+        self.reporter
+            .send_report(ReportKind::Claimed { ownership, place });
     }
 
     pub(super) fn folded(&self) {
-        let tenure = self.id;
-        self.reporter.say(What::Folded { tenure });
+        let ownership = self.id;
+        self.reporter.send_report(ReportKind::Folded { ownership });
     }
 
     pub(crate) fn saved(&self, place: usize) {
-        let tenure = self.id;
-        self.reporter.say(What::Saved { tenure, place });
+        let ownership = self.id;
+        self.reporter
+            .send_report(ReportKind::Saved { ownership, place });
     }
 
     pub(crate) fn drained(&self) {
@@ -138,15 +140,15 @@ impl Tenure {
     }
 
     fn end(&self, drained: bool) {
-        let tenure = self.id;
+        let ownership = self.id;
         let mut reports = self.reporter.reports();
-        if reports.open.remove(&tenure).is_some() {
-            tell(&reports, What::Ended { tenure, drained });
+        if reports.open.remove(&ownership).is_some() {
+            write_line(&reports, ReportKind::Ended { ownership, drained });
         }
     }
 }
 
-impl Drop for Tenure {
+impl Drop for Ownership {
     fn drop(&mut self) {
         self.end(false);
     }

@@ -6,7 +6,7 @@ use coordinator_node::{Backend, OwnedShard, WorkResult};
 use coordinator_postgres::{PostgresBackend, SaveIn};
 use sqlx::PgPool;
 
-use super::books;
+use super::stored_data;
 use crate::on_store::{self, Setup, Tools, take_effort};
 
 /// The state that the workers of all shards share.
@@ -17,7 +17,7 @@ pub(crate) struct Projector {
 
 impl on_store::Projector for Projector {
     async fn open(setup: &Setup, name: &str, tools: Tools) -> anyhow::Result<(Self, Backend)> {
-        let scratch = Scratch::named(&setup.url, setup.ground.as_str())?;
+        let scratch = Scratch::named(&setup.url, setup.sandbox.as_str())?;
         let config = scratch
             .config()?
             .migrate(false)
@@ -34,25 +34,25 @@ impl on_store::Projector for Projector {
     /// One transaction writes the rows and the position, and the database rejects it from a former
     /// owner. So each event counts exactly once, whatever happens to the nodes.
     async fn project(&self, shard: OwnedShard) -> WorkResult {
-        let tenure = self.tools.begin(&shard)?;
+        let ownership = self.tools.begin(&shard)?;
         let index = usize::from(shard.id().get());
         let mut tx = self.pool.begin().await?;
         let mut place: usize = shard.load_in(&mut tx).await?.unwrap_or(0);
         tx.commit().await?;
-        tenure.claimed(place);
+        ownership.claimed(place);
         while let Some(batch) = shard
             .until_drain(self.tools.source.next_batch(index, place))
             .await
         {
-            take_effort(batch, &tenure).await;
+            take_effort(batch, &ownership).await;
             let mut tx = self.pool.begin().await?;
-            books::enter(&mut tx, index, place, batch).await?;
+            stored_data::enter(&mut tx, index, place, batch).await?;
             place += batch.len();
             shard.save_in(&mut tx, place).await?;
             tx.commit().await?;
-            tenure.saved(place);
+            ownership.saved(place);
         }
-        tenure.drained();
+        ownership.drained();
         Ok(())
     }
 }

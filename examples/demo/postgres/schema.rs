@@ -4,8 +4,8 @@ use anyhow::Context;
 use coordinator_examples::Scratch;
 use coordinator_postgres::PostgresBackend;
 
-use super::books::{self, Books};
-use crate::on_store::Ground;
+use super::stored_data::{self, StoredData};
+use crate::on_store::Sandbox;
 
 /// A schema that this process has created.
 pub(crate) struct Schema {
@@ -13,10 +13,10 @@ pub(crate) struct Schema {
     postgres: PostgresBackend,
 }
 
-impl Ground for Schema {
+impl Sandbox for Schema {
     const STORE: &'static str = "Postgres";
     const KIND: &'static str = "schema";
-    type Books = Books;
+    type StoredData = StoredData;
 
     /// Creates the schema, with the tables of the library and of the demo.
     async fn make(url: &str) -> anyhow::Result<Self> {
@@ -24,7 +24,7 @@ impl Ground for Schema {
         let config = scratch.config()?.application_name("coordinator demo");
         let postgres = PostgresBackend::connect(config).await?;
         let made = Self { scratch, postgres };
-        if let Err(error) = books::make(made.scratch.pool()).await {
+        if let Err(error) = stored_data::make(made.scratch.pool()).await {
             made.remove().await?;
             return Err(error).context("cannot make the tables of the demo");
         }
@@ -35,8 +35,8 @@ impl Ground for Schema {
         self.scratch.schema()
     }
 
-    fn books(&self) -> Books {
-        Books::new(&self.postgres, self.scratch.pool().clone())
+    fn stored_data(&self) -> StoredData {
+        StoredData::new(&self.postgres, self.scratch.pool().clone())
     }
 
     async fn remove(self) -> anyhow::Result<()> {

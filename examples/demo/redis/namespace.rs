@@ -3,8 +3,8 @@
 use coordinator_examples::Space;
 use coordinator_redis::RedisBackend;
 
-use super::books::Books;
-use crate::on_store::Ground;
+use super::stored_data::StoredData;
+use crate::on_store::Sandbox;
 
 /// A namespace that nobody else uses.
 pub(crate) struct Namespace {
@@ -12,10 +12,10 @@ pub(crate) struct Namespace {
     redis: RedisBackend,
 }
 
-impl Ground for Namespace {
+impl Sandbox for Namespace {
     const STORE: &'static str = "Redis";
     const KIND: &'static str = "namespace";
-    type Books = Books;
+    type StoredData = StoredData;
 
     async fn make(url: &str) -> anyhow::Result<Self> {
         let space = Space::new(url, "coordinator_demo")?;
@@ -27,8 +27,8 @@ impl Ground for Namespace {
         self.space.name()
     }
 
-    fn books(&self) -> Books {
-        Books::new(self.redis.clone(), self.space.client().clone())
+    fn stored_data(&self) -> StoredData {
+        StoredData::new(self.redis.clone(), self.space.client().clone())
     }
 
     async fn remove(self) -> anyhow::Result<()> {

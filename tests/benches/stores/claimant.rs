@@ -1,4 +1,4 @@
-//! One who takes the locks of a backend, without a node.
+//! A client that takes the locks of a backend, without a node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use coordinator_core::{
 
 pub(crate) const TTL: Duration = Duration::from_secs(10);
 
-/// One who takes a lock again and again.
+/// A client that takes one lock repeatedly.
 pub(crate) struct Claimant {
     pub(crate) locks: Arc<dyn LockBackend>,
     key: Key,
@@ -47,7 +47,7 @@ impl Claimant {
         Ok(())
     }
 
-    /// Takes it and gives it back, while nobody else wants it.
+    /// Acquires and releases the lock, without contention.
     pub(crate) async fn round_trip(&mut self) -> anyhow::Result<()> {
         let claim = self.claim();
         let token = self.acquire(&claim).await?;

@@ -1,4 +1,4 @@
-//! What a join costs the other members of a group, and how soon a large group is at rest.
+//! The cost of a join for the other members of a group, and the time until a large group settles.
 
 use std::time::{Duration, Instant};
 
@@ -14,11 +14,11 @@ use crate::figure::{Figure, Target, Unit};
 use crate::nodes::shut_down;
 use crate::run::Effort;
 
-/// The members, but for the one that is watched, share so many connections to the store.
+/// All members except the measured one share this many connections to the store.
 const HOSTS: usize = 100;
-/// So many of them start or end at a time.
+/// The number of members that start or stop concurrently.
 const AT_ONCE: usize = 16;
-/// Joins are counted, and what passes without any.
+/// The number of measured joins. The traffic without any join is measured too.
 const JOINS: usize = 10;
 const EVERY: Duration = Duration::from_secs(1);
 const SETTLED_WITHIN: Duration = Duration::from_secs(120);
@@ -28,7 +28,7 @@ struct Crowd {
     hosts: Vec<Backend>,
     ttl: Duration,
     nodes: Vec<Node>,
-    /// By a connection of its own, which is counted.
+    /// The measured member. It has its own connection, whose traffic is counted.
     watched: Node,
     sees: Members,
     way: Proxy,
@@ -62,7 +62,7 @@ pub(crate) async fn measure(
     ])
 }
 
-/// As many as a group may have.
+/// Measures a group of the maximum size.
 pub(crate) async fn fill(
     effort: Effort,
     url: String,
@@ -122,14 +122,15 @@ impl Crowd {
     async fn end(mut self) -> anyhow::Result<()> {
         while !self.nodes.is_empty() {
             let next = self.nodes.len().saturating_sub(AT_ONCE);
-            // All that stay are told of it, in this one process: a leave may be confirmed too late. Nothing here needs it.
+            // All remaining members are notified in this one process, so a leave may be confirmed too late. No figure
+            // depends on it.
             drop(shut_down(self.nodes.split_off(next)).await);
         }
         self.watched.shutdown().await?;
         Ok(())
     }
 
-    /// Until the watched member sees so many others.
+    /// Adds members until the measured member sees this many others.
     async fn grow(&mut self, to: usize) -> anyhow::Result<()> {
         while self.nodes.len() < to {
             let mut starting = JoinSet::new();
@@ -172,7 +173,7 @@ impl Crowd {
         Ok((busy - idle) / JOINS as f64)
     }
 
-    /// The most that were missing at any time.
+    /// The largest number of members that were missing at one time.
     async fn lost_in_three_ttls(&mut self) -> usize {
         let (until, all) = (Instant::now() + self.ttl * 3, self.nodes.len() + 1);
         let mut lost = 0;

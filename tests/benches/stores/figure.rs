@@ -1,9 +1,9 @@
-//! One figure: what it is, the raw one beside it, and whether it is as good as promised.
+//! One figure: our value, the raw value beside it, and whether it meets its target.
 
 use std::fmt;
 use std::time::Duration;
 
-/// What a figure counts.
+/// The unit of a figure.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Unit {
     PerSecond,
@@ -12,18 +12,18 @@ pub(crate) enum Unit {
     Count,
 }
 
-/// What is promised.
+/// The target of a figure.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Target {
-    /// Ours is at least so much of the raw one.
+    /// Our value is at least this multiple of the raw one.
     RatioAtLeast(f64),
-    /// Ours is at most so much of the raw one.
+    /// Our value is at most this multiple of the raw one.
     RatioAtMost(f64),
     /// At most this, in the figure's unit.
     AtMost(f64),
     /// At least this, in the figure's unit.
     AtLeast(f64),
-    /// Nothing: told for what it says beside the others.
+    /// No target: the figure is only informative.
     Nothing,
 }
 
@@ -36,8 +36,8 @@ pub(crate) struct Figure {
     ours: f64,
     ratio: Option<f64>,
     target: Target,
-    /// The value that is held against the target, where that is another than ours: the unfavourable
-    /// end of a confidence interval.
+    /// The value that is compared with the target, if it differs from ours: the unfavourable end of a confidence
+    /// interval.
     judged: Option<f64>,
 }
 
@@ -56,7 +56,7 @@ impl Figure {
         }
     }
 
-    /// One that has nothing beside it.
+    /// A figure without a raw value.
     pub(crate) fn alone(what: impl Into<String>, unit: Unit, ours: f64, target: Target) -> Self {
         Self {
             what: what.into(),
@@ -115,7 +115,7 @@ impl Figure {
     }
 }
 
-/// A value as it is read best.
+/// A value, formatted in its most readable unit.
 struct Shown(Unit, f64);
 
 impl fmt::Display for Shown {
@@ -145,7 +145,7 @@ pub(crate) fn table(figures: &[Figure]) -> String {
     lines.join("\n")
 }
 
-/// The middle one.
+/// The median.
 pub(crate) fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     let (below, above) = ((values.len().max(1) - 1) / 2, values.len() / 2);
@@ -155,12 +155,12 @@ pub(crate) fn median(mut values: Vec<f64>) -> f64 {
     }
 }
 
-/// The largest one.
+/// The maximum, in seconds.
 pub(crate) fn worst(spans: &[Duration]) -> f64 {
     spans.iter().max().map_or(f64::NAN, Duration::as_secs_f64)
 }
 
-/// The middle one, in seconds.
+/// The median, in seconds.
 pub(crate) fn middle(spans: &[Duration]) -> f64 {
     median(spans.iter().map(Duration::as_secs_f64).collect())
 }

@@ -1,5 +1,4 @@
-//! A leader and who wait for its place, each a process of its own. Every moment is read from the one
-//! clock of the machine.
+//! A leader and its waiting candidates, each in its own process. All times are read from the machine's one clock.
 
 use std::time::Duration;
 
@@ -11,13 +10,13 @@ use tokio::time::{sleep, timeout};
 use crate::figure::{Figure, Target, Unit, middle, worst};
 use crate::nodes::{PATIENCE, after, first_of, process};
 
-/// How often it is looked whether all candidates wait.
-const LOOK: Duration = Duration::from_millis(5);
+/// The interval for checking whether all candidates wait.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Sees who waits for the leader's place.
+/// Reads the queue of candidates.
 #[async_trait]
 pub(crate) trait Queue: Send + Sync {
-    /// How many wait, by the server's own account.
+    /// The number of waiting candidates, as the server counts them.
     async fn waiting(&self) -> anyhow::Result<usize>;
 }
 
@@ -38,7 +37,7 @@ impl Fleet {
         urls: Vec<String>,
         ttl: Duration,
     ) -> anyhow::Result<Self> {
-        // Nothing is told but who leads: acting costs time that is measured.
+        // The node reports only who leads, because other work would add to the measured time.
         let order = format!("lead e every=600000 ttl={}", ttl.as_millis());
         let mut programs = Vec::new();
         for url in &urls {
@@ -65,7 +64,7 @@ impl Fleet {
     async fn all_wait(&self) -> anyhow::Result<()> {
         let waiting = async {
             while self.queue.waiting().await? < self.programs.len() - 1 {
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
             anyhow::Ok(())
         };
@@ -74,21 +73,21 @@ impl Fleet {
             .context("the candidates do not wait")?
     }
 
-    /// Who leads next, in the leader's place, and how long after that moment.
+    /// Waits for the next leader. Returns it, and the time that has passed since `since`.
     pub(crate) async fn next(&mut self, since: Duration) -> anyhow::Result<(usize, Duration)> {
         let old = Some(self.leader);
         let (leader, elected) = first_of(&mut self.programs, old, "elected e ").await?;
         Ok((leader, after(&elected, since)?))
     }
 
-    /// Puts a new process in the place of one.
+    /// Replaces one process by a new one.
     pub(crate) async fn replace(&mut self, which: usize, leader: usize) -> anyhow::Result<()> {
         self.programs[which] = process(&self.urls[which], self.ttl, &[&self.order])?;
         self.leader = leader;
         self.all_wait().await
     }
 
-    /// Kills the leader so often, as `kill -9` does: how long nobody led.
+    /// Kills the leader `rounds` times, as `kill -9` does. Returns the times without a leader.
     pub(crate) async fn kill(&mut self, rounds: usize) -> anyhow::Result<Vec<Duration>> {
         let mut spans = Vec::new();
         for _ in 0..rounds {
@@ -100,11 +99,12 @@ impl Fleet {
         Ok(spans)
     }
 
-    /// Lets the leader resign so often: how long from the end of its work to its successor's beginning.
+    /// Makes the leader resign `rounds` times. Returns the times from the end of its work to the start of its
+    /// successor's.
     pub(crate) async fn resign(&mut self, rounds: usize) -> anyhow::Result<Vec<Duration>> {
         let mut spans = Vec::new();
         for _ in 0..rounds {
-            self.leader().tell("resign e")?;
+            self.leader().send("resign e")?;
             let stopped = self.leader().until("stopped e ", PATIENCE).await?;
             let old = self.leader;
             let (leader, span) = self.next(stopped.at).await?;
@@ -112,14 +112,14 @@ impl Fleet {
             self.leader = leader;
             self.programs[old].until("resigned e", PATIENCE).await?;
             let order = self.order.clone();
-            self.programs[old].tell(&order)?;
+            self.programs[old].send(&order)?;
             self.all_wait().await?;
         }
         Ok(spans)
     }
 }
 
-/// The middle of some spans, and the worst.
+/// The median and the maximum of some durations.
 pub(crate) fn middle_and_worst(
     what: &str,
     spans: &[Duration],

@@ -1,4 +1,4 @@
-//! Messages through nodes, as many as pass: our side of each measurement of throughput.
+//! Publishes through nodes as fast as possible: our side of each throughput measurement.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use crate::nodes::PATIENCE;
 /// How long each round publishes.
 pub(crate) const ROUND: Duration = Duration::from_millis(1500);
 pub(crate) const BYTES: usize = 100;
-/// How far a publisher may be ahead of the slowest subscriber: no more than its queue in the backend
-/// holds, for a gap is not what is measured.
+/// How far a publisher may be ahead of the slowest subscriber. It must fit the backend's queue, or gaps would distort
+/// the measurement.
 pub(crate) const AHEAD: usize = 4 * 1024;
 
-/// What a listener that was written by hand has received, and who waits for it.
+/// Counts the messages that a raw listener has received, and wakes the task that waits for them.
 #[derive(Default)]
 pub(crate) struct Received {
     count: AtomicU64,
@@ -37,7 +37,7 @@ impl Received {
         self.count.load(Ordering::Acquire)
     }
 
-    /// Waits until it has so many.
+    /// Waits until `count` messages have arrived.
     pub(crate) async fn reaches(&self, count: u64) -> anyhow::Result<()> {
         let reached = async {
             while self.count() < count {
@@ -51,9 +51,9 @@ impl Received {
 /// How a round publishes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Flow {
-    /// So many messages are under way at most.
+    /// The maximum number of messages in flight.
     pub(crate) under_way: usize,
-    /// Subscribers give room back in steps of so many.
+    /// Subscribers return credit in steps of this many messages.
     pub(crate) step: u32,
 }
 
@@ -156,7 +156,7 @@ pub(crate) async fn writers(nodes: &[Node], topic: &Topic<String>) -> anyhow::Re
     total(writing, began).await
 }
 
-/// What all of them have written, in a second.
+/// The total rate of all writers, per second.
 pub(crate) async fn total(
     mut writing: JoinSet<anyhow::Result<u64>>,
     began: Instant,

@@ -1,4 +1,4 @@
-//! What a node pays for how much there is already: locks, topics, shards.
+//! How a node's costs grow with the number of its locks, topics and shards.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,10 +15,10 @@ use crate::figure::{Figure, Target, Unit, median};
 use crate::nodes::PATIENCE;
 use crate::run::Effort;
 
-/// So many things are asked for at a time.
+/// The number of concurrent requests.
 const AT_ONCE: usize = 64;
 
-/// How often few and many are measured.
+/// How often the small and the large case are measured.
 const TURNS: usize = 7;
 
 pub(crate) async fn measure(
@@ -33,8 +33,8 @@ pub(crate) async fn measure(
     let node = node.start().await?;
     let mut figures = Vec::new();
 
-    // In turns: one series takes a fraction of a second, and the machine's speed changes by more
-    // than the growth does.
+    // The cases alternate: one series takes a fraction of a second, and the machine's speed varies by more than the
+    // measured growth.
     let held = hold(&node, 0, few).await?;
     let mut pairs = Vec::new();
     for _ in 0..TURNS {
@@ -49,15 +49,15 @@ pub(crate) async fn measure(
         &pairs,
     ));
 
-    let heard = subscribe(&node, 0, few).await?;
+    let received = subscribe(&node, 0, few).await?;
     let mut pairs = Vec::new();
     for _ in 0..TURNS {
-        // So many that the median lies after the end of the last turn's subscriptions.
+        // Enough rounds that the median lies after the end of the previous turn's subscriptions.
         let beside_few = publish(&node, 10 * rounds).await?;
         let _more = subscribe(&node, few, many).await?;
         pairs.push((beside_few, publish(&node, 10 * rounds).await?));
     }
-    drop(heard);
+    drop(received);
     figures.push(grown(
         &format!("published and heard: beside {few} topics that are heard (raw), beside {many}"),
         &pairs,
@@ -117,23 +117,23 @@ async fn lock(node: &Node, rounds: usize) -> anyhow::Result<f64> {
 }
 
 async fn subscribe(node: &Node, from: usize, to: usize) -> anyhow::Result<Vec<impl Sized + use<>>> {
-    let mut heard = Vec::with_capacity(to - from);
+    let mut received = Vec::with_capacity(to - from);
     for number in from..to {
         let topic = Topic::<String>::named(format!("heard-{number}"));
-        heard.push(node.bus().subscribe(&topic).await?);
+        received.push(node.bus().subscribe(&topic).await?);
     }
-    Ok(heard)
+    Ok(received)
 }
 
 /// The median.
 async fn publish(node: &Node, rounds: usize) -> anyhow::Result<f64> {
     const NEWS: Topic<String> = Topic::new("news");
-    let mut heard = node.bus().subscribe(&NEWS).await?;
+    let mut received = node.bus().subscribe(&NEWS).await?;
     let mut spans = Vec::with_capacity(rounds);
     for number in 0..rounds {
         let began = Instant::now();
         node.bus().publish(&NEWS, &number.to_string()).await?;
-        let next = timeout(PATIENCE, heard.next()).await?;
+        let next = timeout(PATIENCE, received.next()).await?;
         let Some(Incoming::Message(_)) = next else {
             bail!("a message came, and not {next:?}");
         };
@@ -147,13 +147,13 @@ async fn serve(backend: &Backend, turn: usize, shards: u16) -> anyhow::Result<f6
     let node = Node::builder(format!("serve-{turn}-{shards}")).backend(backend.clone());
     let node = node.start().await?;
     let (begun, all) = (Arc::new(AtomicUsize::new(0)), Arc::new(Notify::new()));
-    let (server, told) = (node.clone(), all.clone());
+    let (server, reported) = (node.clone(), all.clone());
     let config = ShardConfig::new(format!("of-{shards}"), shards);
     let began = Instant::now();
     tokio::spawn(async move {
         let work = move |shard: coordinator_node::OwnedShard| {
             if begun.fetch_add(1, Ordering::Relaxed) + 1 == usize::from(shards) {
-                told.notify_one();
+                reported.notify_one();
             }
             async move {
                 shard.draining().await;

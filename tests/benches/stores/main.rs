@@ -1,8 +1,8 @@
-//! `cargo xtask bench postgres`, `cargo xtask bench redis`: what a backend costs, beside the best that
-//! can be written by hand against the same server for the same job.
+//! `cargo xtask bench postgres`, `cargo xtask bench redis`: the cost of a backend, compared with the best
+//! hand-written ("raw") code for the same job on the same server.
 //!
-//! The raw figure and ours alternate within one run, round by round, so that both meet the same
-//! weather; the ratio is the median of the rounds' ratios. The server is a private one.
+//! The raw side and ours alternate round by round within one run, so that both meet the same noise. The ratio is the
+//! median of the rounds' ratios. The server is a private one.
 #![allow(
     clippy::print_stdout,
     clippy::print_stderr,

@@ -1,8 +1,8 @@
-//! Messages that are sent to be counted.
+//! Numbered messages for measurements.
 
 use std::time::Duration;
 
-/// A message of so many bytes that begins with its number.
+/// A message of `bytes` bytes that begins with its number.
 pub(crate) fn message(number: u64, bytes: usize) -> String {
     format!(
         "{number:016}{:.<width$}",

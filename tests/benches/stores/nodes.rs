@@ -11,7 +11,7 @@ use coordinator_tests::servers::process::Event;
 use futures_util::future::select_all;
 use tokio::task::JoinSet;
 
-/// Enough for anything that works.
+/// A timeout that no working operation reaches.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Ends all of them at once.
@@ -34,7 +34,7 @@ pub(crate) fn process(url: &str, ttl: Duration, orders: &[&str]) -> anyhow::Resu
     started.context("start a node as a process")
 }
 
-/// Waits until one of them, but not that one, says something that begins so, and returns which.
+/// Waits until one of the processes, except the excluded one, prints a line with this prefix. Returns its index.
 pub(crate) async fn first_of(
     programs: &mut [Program],
     but: Option<usize>,
@@ -51,7 +51,7 @@ pub(crate) async fn first_of(
     Ok((which, said?))
 }
 
-/// How long after `since` it was.
+/// The time from `since` to the event.
 pub(crate) fn after(event: &Event, since: Duration) -> io::Result<Duration> {
     let early = || io::Error::other(format!("`{}` came before its cause", event.text));
     event.at.checked_sub(since).ok_or_else(early)

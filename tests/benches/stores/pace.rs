@@ -1,7 +1,7 @@
-//! How long a message takes, at a steady rate that does not wait for answers.
+//! The latency of messages, at a steady rate that does not wait for answers.
 //!
-//! A message's time counts from when it was due, not from when it was sent: what is late delays no
-//! other's clock, and hides in no average.
+//! Latency counts from when a message was due, not from when it was sent. This avoids coordinated omission: a late
+//! message does not delay the start of the next one's measurement.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
@@ -17,15 +17,15 @@ use crate::figure::{Figure, Target, Unit};
 use crate::messages::{message, number};
 
 const PER_SECOND: u32 = 200;
-/// So many messages a round.
+/// The number of messages in a round.
 const MESSAGES: u64 = 400;
-/// What is still under way after the last has so long to arrive.
+/// The time that messages in flight get to arrive after the last one was sent.
 const REST: Duration = Duration::from_millis(300);
-/// The pace is kept by sleeping until so long before, and then by looking at the clock: a timer of
-/// the runtime is a millisecond late.
+/// The sender sleeps until this long before a message is due, and then spins, because a timer of the runtime is a
+/// millisecond late.
 const SPIN: Duration = Duration::from_micros(150);
 
-/// The middle and the 99th percentile of a round, in seconds.
+/// The median and the 99th percentile of a round, in seconds.
 pub(crate) type Round = (f64, f64);
 
 /// When each message is due, and how long each took.
@@ -49,7 +49,7 @@ impl Times {
         self.first + Duration::from_secs(1) / PER_SECOND * u32::try_from(number).unwrap_or(0)
     }
 
-    /// This message is there.
+    /// Records the arrival of a message.
     pub(crate) fn arrived(&self, message: &str) {
         if let Some(number) = number(message) {
             let took = Instant::now().saturating_duration_since(self.due(number));
@@ -89,7 +89,7 @@ impl Times {
         Ok(())
     }
 
-    /// How it went.
+    /// The latencies of the round.
     pub(crate) fn result(&self) -> anyhow::Result<Round> {
         let taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
         anyhow::ensure!(
@@ -102,7 +102,7 @@ impl Times {
     }
 }
 
-/// Messages of so many bytes from one node to another.
+/// Measures messages of a given size from one node to another.
 pub(crate) async fn through_nodes(
     publisher: &Node,
     subscriber: &Node,
@@ -128,7 +128,7 @@ pub(crate) async fn through_nodes(
     times.result()
 }
 
-/// Of rounds, each with what was measured by hand and ours.
+/// The figures of rounds, each with its raw result and ours.
 pub(crate) fn figures(what: &str, rounds: &[(Round, Round)], target: Target) -> Vec<Figure> {
     let middle: Vec<_> = rounds.iter().map(|(raw, ours)| (raw.0, ours.0)).collect();
     let late: Vec<_> = rounds.iter().map(|(raw, ours)| (raw.1, ours.1)).collect();

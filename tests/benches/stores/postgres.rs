@@ -21,7 +21,7 @@ use coordinator_tests::servers::Postgres;
 use crate::run::{Effort, Group};
 use crate::{crowd, growth};
 
-/// As in production, but for the number of sessions, and what idle figures are counted by.
+/// Production settings, except for the number of sessions and the statistics that the idle figures need.
 const SETTINGS: &[(&str, &str)] = &[
     ("fsync", "on"),
     ("shared_buffers", "128MB"),
@@ -29,7 +29,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("shared_preload_libraries", "pg_stat_statements"),
 ];
 
-/// What all measurements need.
+/// The state that all measurements share.
 pub(crate) struct Bench {
     server: Postgres,
     effort: Effort,

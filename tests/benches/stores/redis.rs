@@ -1,4 +1,4 @@
-//! The Redis backend. The server keeps all in memory: what the disk costs, both sides pay alike.
+//! The Redis backend. The server keeps everything in memory: a disk would cost both sides the same.
 
 mod durable;
 mod failover;
@@ -16,7 +16,7 @@ use coordinator_tests::servers::Redis;
 use crate::run::{Effort, Group};
 use crate::{crowd, growth};
 
-/// What all measurements need.
+/// The state that all measurements share.
 pub(crate) struct Bench {
     server: Redis,
     effort: Effort,
@@ -37,7 +37,7 @@ impl Bench {
         self.effort.rounds(full)
     }
 
-    /// How a namespace of its own is reached. The server is new.
+    /// The configuration for a separate namespace. The server is new.
     fn config(&self, namespace: &str) -> RedisConfig {
         RedisConfig::new(self.url())
             .namespace(namespace)

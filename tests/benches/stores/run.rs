@@ -11,14 +11,14 @@ use tokio::time::timeout;
 use crate::figure::{Figure, table};
 use crate::{postgres, redis, sqlite};
 
-/// No group of figures takes longer: one that hangs is a failure, not a wait.
+/// The time limit for a group of figures, so that a hang becomes a failure.
 const LIMIT: Duration = Duration::from_mins(4);
 
 /// Measures a backend beside what can be written by hand.
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask bench")]
 struct Options {
-    /// On which server.
+    /// The store to measure.
     store: Store,
     /// Only groups of figures whose name contains one of these.
     filter: Vec<String>,
@@ -33,7 +33,7 @@ struct Options {
     bench: bool,
 }
 
-/// The servers there are.
+/// The stores that can be measured.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Store {
     Postgres,
@@ -41,7 +41,7 @@ enum Store {
     Sqlite,
 }
 
-/// So many rounds, or few if it is quick that is wanted.
+/// Chooses the number of rounds, which is small in a quick run.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Effort {
     pub(crate) is_quick: bool,
@@ -96,7 +96,7 @@ async fn measure<'a, B: 'a>(
     let mut failed = Vec::new();
     for (name, group) in chosen {
         let began = Instant::now();
-        // One that cannot be measured leaves the others to be.
+        // A group that fails does not stop the others.
         match timeout(LIMIT, group(bench)).await {
             Ok(Ok(measured)) => {
                 eprintln!("{name}: {:.1} s", began.elapsed().as_secs_f64());

@@ -33,10 +33,10 @@ pub(crate) struct Bench {
 }
 
 /// Waiters leave no trace in the file, so they get time to begin their wait.
-struct Unseen;
+struct BlindQueue;
 
 #[async_trait]
-impl Queue for Unseen {
+impl Queue for BlindQueue {
     async fn waiting(&self) -> Result<usize> {
         tokio::time::sleep(Duration::from_millis(100)).await;
         Ok(usize::MAX)
@@ -86,7 +86,7 @@ impl Bench {
 
     async fn resigned(&self) -> Result<Vec<Figure>> {
         let mut fleet = Fleet::start(
-            Unseen,
+            BlindQueue,
             vec![self.url("resigned"); 3],
             Duration::from_secs(10),
         )
@@ -101,7 +101,7 @@ impl Bench {
 
     async fn killed(&self) -> Result<Vec<Figure>> {
         let mut fleet = Fleet::start(
-            Unseen,
+            BlindQueue,
             vec![self.url("killed"); 3],
             Duration::from_millis(500),
         )
@@ -145,7 +145,7 @@ impl Bench {
     }
 }
 
-/// Rows in a second, so many in each transaction. Nobody reads them.
+/// Rows per second, with `batch` rows in each transaction. Nobody reads them.
 fn inserts(raw: &Connection, batch: usize) -> Result<f64> {
     let mut insert = raw.prepare("INSERT INTO message VALUES (?)")?;
     let (began, mut count) = (Instant::now(), 0);

@@ -58,7 +58,7 @@ pub fn is_root() -> Result<bool, Error> {
 }
 
 fn number(which: &str, name: Option<&str>) -> Result<u32, Error> {
-    let said = programs::run(Command::new("id").arg(which).args(name))?;
-    let read = said.parse();
-    read.map_err(|_| Error::failed("ask for an account's number", said))
+    let output = programs::run(Command::new("id").arg(which).args(name))?;
+    let read = output.parse();
+    read.map_err(|_| Error::failed("ask for an account's number", output))
 }

@@ -69,14 +69,14 @@ impl Binaries {
                 )));
             }
         }
-        let said = programs::run(Command::new(directory.join("postgres")).arg("--version"))?;
-        match major(&said) {
+        let output = programs::run(Command::new(directory.join("postgres")).arg("--version"))?;
+        match major(&output) {
             Some(major) if major >= OLDEST => Ok(Self {
                 directory: directory.to_path_buf(),
                 major,
             }),
             _ => Err(Error::Missing(format!(
-                "{place} has `{said}`; version {OLDEST} or later is needed"
+                "{place} has `{output}`; version {OLDEST} or later is needed"
             ))),
         }
     }
@@ -118,8 +118,8 @@ fn installed() -> Vec<PathBuf> {
 }
 
 /// Parses the major version from the server's `--version` output.
-fn major(said: &str) -> Option<u32> {
-    let version = said.strip_prefix("postgres (PostgreSQL) ")?;
+fn major(output: &str) -> Option<u32> {
+    let version = output.strip_prefix("postgres (PostgreSQL) ")?;
     let digits = version.find(|letter: char| !letter.is_ascii_digit());
     version[..digits.unwrap_or(version.len())].parse().ok()
 }

@@ -91,13 +91,13 @@ impl Cleaner {
 
 impl Drop for Cleaner {
     fn drop(&mut self) {
-        let told = self
+        let reported = self
             .shell
             .stdin
             .take()
             .map(|mut pipe| pipe.write_all(b"done\n"));
         // The write fails if the shell is already gone, which is fine.
-        drop(told);
+        drop(reported);
         drop(self.shell.wait());
     }
 }

@@ -22,7 +22,7 @@ pub enum Error {
         /// The operation that failed.
         doing: String,
         /// The output of the program or server.
-        said: String,
+        output: String,
     },
 }
 
@@ -37,9 +37,9 @@ impl Error {
         Self::io(format!("{verb} {}", path.display()))
     }
 
-    pub(crate) fn failed(doing: impl Into<String>, said: impl Into<String>) -> Self {
-        let (doing, said) = (doing.into(), said.into());
-        Self::Failed { doing, said }
+    pub(crate) fn failed(doing: impl Into<String>, output: impl Into<String>) -> Self {
+        let (doing, output) = (doing.into(), output.into());
+        Self::Failed { doing, output }
     }
 }
 
@@ -48,7 +48,7 @@ impl fmt::Display for Error {
         match self {
             Self::Missing(text) => f.write_str(text),
             Self::Io { doing, source } => write!(f, "cannot {doing}: {source}"),
-            Self::Failed { doing, said } => write!(f, "cannot {doing}: {}", said.trim()),
+            Self::Failed { doing, output } => write!(f, "cannot {doing}: {}", output.trim()),
         }
     }
 }

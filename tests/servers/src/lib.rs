@@ -34,8 +34,8 @@ pub use postgres::{Postgres, Stop};
 pub use probe::accepts;
 pub use programs::find as find_program;
 pub use redis::{
-    OLDEST as OLDEST_REDIS, Redis, RedisProgram, Reply, SENTINEL_NAME, Talk, in_a_cluster,
-    replica_in_a_cluster, sentinel, slots,
+    OLDEST as OLDEST_REDIS, Redis, RedisConnection, RedisProgram, Reply, SENTINEL_NAME,
+    in_a_cluster, replica_in_a_cluster, sentinel, slots,
 };
 pub use template::Template;
 

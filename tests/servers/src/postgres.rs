@@ -18,9 +18,9 @@ use crate::programs::{self, await_end, children, signal};
 use crate::template::Template;
 
 /// How long a server may take to start, to stop, or to be promoted.
-const PATIENCE: Duration = Duration::from_secs(60);
+const MAX_WAIT: Duration = Duration::from_secs(60);
 /// The polling interval while a server starts.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How many ports are tried, because another program may take a port in the meantime.
 const PORTS: usize = 5;
 
@@ -202,12 +202,12 @@ impl Postgres {
         })?;
         let ended = match &mut self.process {
             None => return Ok(()),
-            Some(process) => await_end(process, PATIENCE)?,
+            Some(process) => await_end(process, MAX_WAIT)?,
         };
         if !ended {
-            let said = self.last_words();
+            let output = self.last_words();
             self.crash()?;
-            return Err(Error::failed(format!("stop the server ({how:?})"), said));
+            return Err(Error::failed(format!("stop the server ({how:?})"), output));
         }
         self.process = None;
         Ok(())
@@ -313,7 +313,7 @@ impl Postgres {
             self.port = self.reserved.insert(Port::free()?).number();
             self.set(&[("port", &self.port.to_string())])?;
             match self.start_again() {
-                Err(Error::Failed { said, .. }) if port_was_taken(&said) => (),
+                Err(Error::Failed { output, .. }) if port_was_taken(&output) => (),
                 result => return result,
             }
         }
@@ -344,11 +344,11 @@ impl Postgres {
             let ended = process
                 .try_wait()
                 .map_err(Error::io("look at the server"))?;
-            if ended.is_some() || began.elapsed() >= PATIENCE {
+            if ended.is_some() || began.elapsed() >= MAX_WAIT {
                 let doing = "start a server that takes clients";
                 return Err(Error::failed(doing, self.last_words()));
             }
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -422,8 +422,8 @@ fn memory_segment(text: &str) -> Option<&str> {
     text.lines().nth(6)?.split_whitespace().nth(1)
 }
 
-fn port_was_taken(said: &str) -> bool {
-    said.contains("could not bind") || said.contains("could not create any TCP/IP sockets")
+fn port_was_taken(output: &str) -> bool {
+    output.contains("could not bind") || output.contains("could not create any TCP/IP sockets")
 }
 
 /// Settings as lines of `postgresql.conf`.

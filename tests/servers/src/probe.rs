@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 /// The timeout of a probe.
-const PATIENCE: Duration = Duration::from_secs(2);
+const MAX_WAIT: Duration = Duration::from_secs(2);
 
 /// The startup message: its length, the protocol version, the user and the database.
 const HELLO: &[u8] = b"\x00\x00\x00\x29\x00\x03\x00\x00user\0postgres\0database\0postgres\0\0";
@@ -17,8 +17,8 @@ pub fn accepts(address: SocketAddr) -> bool {
 }
 
 fn first_word(address: SocketAddr) -> io::Result<u8> {
-    let mut stream = TcpStream::connect_timeout(&address, PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    let mut stream = TcpStream::connect_timeout(&address, MAX_WAIT)?;
+    stream.set_read_timeout(Some(MAX_WAIT))?;
     stream.write_all(HELLO)?;
     let mut word = [0];
     stream.read_exact(&mut word)?;
@@ -45,8 +45,8 @@ mod tests {
 
     #[test]
     fn the_stated_length_is_that_of_the_message() {
-        let said = u32::from_be_bytes(HELLO[..4].try_into().unwrap());
-        assert_eq!(usize::try_from(said).unwrap(), HELLO.len());
+        let output = u32::from_be_bytes(HELLO[..4].try_into().unwrap());
+        assert_eq!(usize::try_from(output).unwrap(), HELLO.len());
     }
 
     #[test]

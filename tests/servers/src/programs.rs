@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use crate::error::Error;
 
 /// The polling interval while waiting for a process to exit.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Finds a program on the search path, or else in one of `places`.
 pub fn find(name: &str, places: &[&str]) -> Option<PathBuf> {
@@ -33,7 +33,7 @@ pub(crate) fn run(command: &mut Command) -> Result<String, Error> {
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     Err(Error::failed(
         format!("run `{program}` ({})", output.status),
-        said: stderr,
+        stderr,
     ))
 }
 
@@ -84,7 +84,7 @@ pub(crate) fn await_end(process: &mut Child, limit: Duration) -> Result<bool, Er
         if began.elapsed() >= limit {
             return Ok(false);
         }
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 

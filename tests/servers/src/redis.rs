@@ -1,10 +1,10 @@
 //! One private Redis or Valkey server: alone, a replica, a Sentinel, or a node of a cluster.
 
 mod cluster;
+mod connection;
 mod program;
 mod reply;
 mod sentinel;
-mod talk;
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
@@ -15,10 +15,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 pub use cluster::{in_a_cluster, replica_in_a_cluster, slots};
+pub use connection::RedisConnection;
 pub use program::{OLDEST, RedisProgram};
 pub use reply::Reply;
 pub use sentinel::{SENTINEL_NAME, sentinel};
-pub use talk::Talk;
 
 use crate::error::Error;
 use crate::folder::Folder;
@@ -28,9 +28,9 @@ use crate::programs::{await_end, children, signal};
 use crate::random;
 
 /// How long a server may take to start, to stop, or to follow another.
-const PATIENCE: Duration = Duration::from_secs(60);
+const MAX_WAIT: Duration = Duration::from_secs(60);
 /// The polling interval while a server starts.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How many ports are tried, because another program may take a port in the meantime.
 const PORTS: usize = 5;
 
@@ -94,8 +94,11 @@ impl Redis {
         let mut server = Self::prepare(&primary.program, Kind::Store, password)?;
         let of = format!("127.0.0.1 {port}");
         server.first_start(&[&[("replicaof", of.as_str())], settings].concat())?;
-        server.until("follow its primary", |talk| {
-            Ok(talk.info("replication", "master_link_status")?.as_deref() == Some("up"))
+        server.until("follow its primary", |connection| {
+            Ok(connection
+                .info("replication", "master_link_status")?
+                .as_deref()
+                == Some("up"))
         })?;
         Ok(server)
     }
@@ -176,13 +179,13 @@ impl Redis {
     }
 
     /// Connects as the unrestricted user.
-    pub fn talk(&self) -> Result<Talk, Error> {
-        Talk::to(&self.url())
+    pub fn connection(&self) -> Result<RedisConnection, Error> {
+        RedisConnection::to(&self.url())
     }
 
     /// Runs one command, which must succeed.
     pub fn ask(&self, command: &[&str]) -> Result<Reply, Error> {
-        self.talk()?.ask(command)
+        self.connection()?.ask(command)
     }
 
     /// Stops it as a service manager does, and waits for its end. Does nothing if it is not running.
@@ -192,10 +195,10 @@ impl Redis {
             return Ok(());
         };
         signal("TERM", &[process.id()])?;
-        if !await_end(process, PATIENCE)? {
-            let said = self.last_words();
+        if !await_end(process, MAX_WAIT)? {
+            let output = self.last_words();
             self.crash()?;
-            return Err(Error::failed("stop the server", said));
+            return Err(Error::failed("stop the server", output));
         }
         self.process = None;
         Ok(())
@@ -264,15 +267,15 @@ impl Redis {
     pub fn until(
         &self,
         what: &str,
-        mut is_so: impl FnMut(&mut Talk) -> Result<bool, Error>,
+        mut is_so: impl FnMut(&mut RedisConnection) -> Result<bool, Error>,
     ) -> Result<(), Error> {
         let began = Instant::now();
-        let mut talk = self.talk()?;
-        while !is_so(&mut talk)? {
-            if began.elapsed() >= PATIENCE {
+        let mut connection = self.connection()?;
+        while !is_so(&mut connection)? {
+            if began.elapsed() >= MAX_WAIT {
                 return Err(Error::failed(what, self.last_words()));
             }
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }
@@ -294,7 +297,7 @@ impl Redis {
         for _ in 1..PORTS {
             self.choose_ports(speaks_tls)?;
             match self.start_again() {
-                Err(Error::Failed { said, .. }) if port_was_taken(&said) => (),
+                Err(Error::Failed { output, .. }) if port_was_taken(&output) => (),
                 result => return result,
             }
         }
@@ -349,23 +352,23 @@ impl Redis {
             let ended = process
                 .try_wait()
                 .map_err(Error::io("look at the server"))?;
-            if ended.is_some() || began.elapsed() >= PATIENCE {
+            if ended.is_some() || began.elapsed() >= MAX_WAIT {
                 return Err(Error::failed(doing, self.last_words()));
             }
             // Another server at this port would have a different password.
             if self.ask(&["PING"]).is_ok() && self.is_of(process.id()) {
                 return Ok(());
             }
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
     /// Whether the server that answers at our port is `process`.
     fn is_of(&self, process: u32) -> bool {
-        let said = self
-            .talk()
-            .and_then(|mut talk| talk.info("server", "process_id"));
-        said.is_ok_and(|said| said == Some(process.to_string()))
+        let output = self
+            .connection()
+            .and_then(|mut connection| connection.info("server", "process_id"));
+        output.is_ok_and(|output| output == Some(process.to_string()))
     }
 
     fn settings_file(&self) -> PathBuf {
@@ -392,8 +395,8 @@ impl Drop for Redis {
     }
 }
 
-fn port_was_taken(said: &str) -> bool {
-    said.contains("Address already in use") || said.contains("Failed listening on port")
+fn port_was_taken(output: &str) -> bool {
+    output.contains("Address already in use") || output.contains("Failed listening on port")
 }
 
 /// Settings as lines of `redis.conf`. A value of several words is several arguments, and an empty one

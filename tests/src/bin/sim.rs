@@ -14,7 +14,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use clap::Parser;
 use coordinator_tests::sim::faults::Class;
 use coordinator_tests::sim::many::{Failure, Job, Progress, Result, SAMPLE, compare, run_all};
-use coordinator_tests::sim::report::{Least, Story, Summary, command_of_all, progress_line};
+use coordinator_tests::sim::report::{
+    FailureReport, ShrunkReport, Summary, command_of_all, progress_line,
+};
 use coordinator_tests::sim::run::{Plan, run};
 use coordinator_tests::sim::shrink::shrink;
 use coordinator_tests::sim::trace::Keep;
@@ -126,9 +128,9 @@ fn one(options: &Options, seed: u64) -> Outcome {
         keep: options.keep.clone(),
         trace: if options.trace { Keep::All } else { Keep::Last },
     };
-    let testimony = run(&plan)?;
-    if options.trace && !options.quiet && testimony.violation.is_none() {
-        for line in &testimony.history.lines {
+    let result = run(&plan)?;
+    if options.trace && !options.quiet && result.violation.is_none() {
+        for line in &result.history.lines {
             println!("{line}");
         }
     }
@@ -137,11 +139,11 @@ fn one(options: &Options, seed: u64) -> Outcome {
             "world `{}`, {} faults, {} lines, trace {:016x}",
             plan.kind(),
             plan.schedule().len(),
-            testimony.history.count,
-            testimony.history.digest.unwrap_or(0)
+            result.history.count,
+            result.history.digest.unwrap_or(0)
         );
     }
-    let violation = match testimony.violation {
+    let violation = match result.violation {
         Some(violation) => violation,
         None => match compare(&plan)? {
             Some(difference) => difference,
@@ -149,7 +151,7 @@ fn one(options: &Options, seed: u64) -> Outcome {
         },
     };
     let failure = Failure { seed, violation };
-    tell(options, &plan, &failure)?;
+    print_report(options, &plan, &failure)?;
     Ok((Some(failure), 1))
 }
 
@@ -198,7 +200,7 @@ fn all(options: &Options) -> Outcome {
         only: options.only,
         ..Plan::new(failure.seed)
     };
-    tell(options, &plan, &failure)?;
+    print_report(options, &plan, &failure)?;
     Ok((Some(failure), result.tried))
 }
 
@@ -242,7 +244,7 @@ fn show(progress: &Progress, done: &AtomicBool, seeds: Option<u64>, began: Insta
 }
 
 /// Prints the report of a failure, and shrinks its schedule.
-fn tell(options: &Options, plan: &Plan, failure: &Failure) -> io::Result<()> {
+fn print_report(options: &Options, plan: &Plan, failure: &Failure) -> io::Result<()> {
     if options.quiet {
         return Ok(());
     }
@@ -254,7 +256,7 @@ fn tell(options: &Options, plan: &Plan, failure: &Failure) -> io::Result<()> {
     let history = run(&plan)?.history;
     println!(
         "{}",
-        Story {
+        FailureReport {
             plan: &plan,
             failure,
             history: &history
@@ -270,7 +272,7 @@ fn tell(options: &Options, plan: &Plan, failure: &Failure) -> io::Result<()> {
     let shrunk = shrink(&unwritten, &failure.violation, SHRINK_FOR)?;
     println!(
         "{}",
-        Least {
+        ShrunkReport {
             plan: &unwritten,
             shrunk: &shrunk
         }

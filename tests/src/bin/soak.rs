@@ -51,7 +51,7 @@ mod unix {
 
     pub(super) fn main() -> ExitCode {
         match soak(&Options::parse()) {
-            Ok(verdict) => told(&verdict),
+            Ok(verdict) => print_verdict(&verdict),
             Err(error) => {
                 eprintln!("soak: {error}");
                 ExitCode::from(2)
@@ -83,7 +83,7 @@ mod unix {
         age.map_or(0, |age| u64::from(age.subsec_micros()))
     }
 
-    fn told(verdict: &Verdict) -> ExitCode {
+    fn print_verdict(verdict: &Verdict) -> ExitCode {
         for line in &verdict.findings {
             println!("  {line}");
         }

@@ -39,7 +39,7 @@ pub trait Model {
     fn passes(&self, action: &Self::Action) -> u16;
 
     /// Formats an action as a trace line.
-    fn tell(&self, _state: &Self::State, action: &Self::Action) -> String {
+    fn describe(&self, _state: &Self::State, action: &Self::Action) -> String {
         format!("{action:?}")
     }
 }
@@ -208,7 +208,7 @@ impl Graph {
             let Some(action) = actions.get(usize::from(number)) else {
                 break;
             };
-            trace.push(model.tell(&state, action));
+            trace.push(model.describe(&state, action));
             if model.act(&mut state, action).is_err() {
                 break;
             }

@@ -31,7 +31,7 @@ use coordinator_core::{FencingToken, Keyspace, Slot};
 use super::clock::moment;
 use super::explore::Model;
 use super::outline::Outlined;
-use node::{Ask, Node, Process, RELATIVE, Run};
+use node::{Node, Process, RELATIVE, Run, StoreRequest};
 use store::Store;
 
 const MEMBERS: usize = 3;
@@ -47,7 +47,7 @@ const DRAIN: u32 = 2;
 /// The longest time a late request stays in the network, in units.
 const LINGER: u32 = TTL;
 /// The longest time for which no member can reach the store, in units.
-const DARK: u8 = 3;
+const MAX_OUTAGE: u8 = 3;
 
 fn keyspace() -> Keyspace {
     Keyspace::from("orders")
@@ -67,7 +67,7 @@ pub struct Faults {
     /// Swaps that arrive long after they timed out.
     pub delays: u8,
     /// Planners that are replaced without knowing it.
-    pub coups: u8,
+    pub replacements: u8,
     /// Data losses in the store.
     pub forgets: u8,
 }
@@ -80,7 +80,7 @@ impl Faults {
         cuts: 0,
         losses: 0,
         delays: 0,
-        coups: 0,
+        replacements: 0,
         forgets: 0,
     };
 
@@ -115,8 +115,8 @@ impl Faults {
     }
 
     /// Sets the budget for this fault.
-    pub const fn coups(mut self, coups: u8) -> Self {
-        self.coups = coups;
+    pub const fn replacements(mut self, replacements: u8) -> Self {
+        self.replacements = replacements;
         self
     }
 
@@ -135,7 +135,7 @@ pub enum Defect {
     /// An ack applies to everything that was revoked by then (S3).
     UntiedAck,
     /// A member expires before its own trust ends (T1).
-    ShortLife,
+    ShortTtl,
     /// Members never expire.
     NeverDue,
 }
@@ -152,7 +152,7 @@ pub struct Handoff {
 /// A swap whose planner has stopped waiting.
 #[derive(Debug, Clone)]
 struct Late {
-    ask: Ask,
+    ask: StoreRequest,
     since: u32,
 }
 
@@ -168,7 +168,7 @@ pub struct State {
     leader: Option<usize>,
     token: u64,
     /// For how many units no member could reach the store.
-    dark: u8,
+    outage: u8,
 }
 
 /// A step of the model.
@@ -194,11 +194,11 @@ pub enum Action {
     /// A member gets the planners' lease.
     Elect { node: usize },
     /// A planner learns that it has lost the lease.
-    Tell { node: usize },
+    NotifyLoss { node: usize },
     /// The planner lease becomes free without its holder knowing.
-    Coup,
+    Replace,
     /// The answer to the next heartbeat gets lost.
-    Deafen { node: usize },
+    LoseHeartbeatAnswer { node: usize },
     /// A process crashes.
     Crash { node: usize },
     /// A process starts.
@@ -230,7 +230,7 @@ impl Model for Handoff {
             faults: self.faults,
             leader: None,
             token: 0,
-            dark: 0,
+            outage: 0,
         };
         let settled = state.settle();
         debug_assert_eq!(settled, Ok(()), "a member can join");
@@ -241,17 +241,17 @@ impl Model for Handoff {
         let mut actions = state.prompt();
         let quiet = actions.is_empty();
         if quiet {
-            let must_return = state.dark >= DARK && state.is_dark();
+            let must_return = state.outage >= MAX_OUTAGE && state.is_outage();
             if !must_return {
                 actions.push(Action::Time);
             }
             state.idle(&mut actions);
         }
         for node in &state.nodes {
-            state.fates(node, &mut actions);
+            state.process_actions(node, &mut actions);
         }
-        if state.faults.coups > 0 && state.leader.is_some() {
-            actions.push(Action::Coup);
+        if state.faults.replacements > 0 && state.leader.is_some() {
+            actions.push(Action::Replace);
         }
         if state.faults.forgets > 0 {
             actions.push(Action::Forget);
@@ -368,16 +368,16 @@ impl State {
             };
             let leads = process.planner.machine().is_leading();
             if leads && !process.asleep && self.leader != Some(node) {
-                actions.push(Action::Tell { node });
+                actions.push(Action::NotifyLoss { node });
             }
-            if self.faults.losses > 0 && !it.deaf && !it.cut && !process.asleep {
-                actions.push(Action::Deafen { node });
+            if self.faults.losses > 0 && !it.loses_answer && !it.cut && !process.asleep {
+                actions.push(Action::LoseHeartbeatAnswer { node });
             }
         }
     }
 
     /// Adds the actions that can happen to a member at any time.
-    fn fates(&self, it: &Node, actions: &mut Vec<Action>) {
+    fn process_actions(&self, it: &Node, actions: &mut Vec<Action>) {
         let (node, faults) = (it.at, &self.faults);
         let Some(process) = &it.process else { return };
         if faults.crashes > 0 {
@@ -428,14 +428,14 @@ impl State {
                 let token = FencingToken::new(self.token);
                 self.plan(node, PlannerEvent::Leading { token });
             }
-            Action::Tell { node } => self.plan(node, PlannerEvent::Lost),
-            Action::Coup => {
-                self.faults.coups -= 1;
+            Action::NotifyLoss { node } => self.plan(node, PlannerEvent::Lost),
+            Action::Replace => {
+                self.faults.replacements -= 1;
                 self.leader = None;
             }
-            Action::Deafen { node } => {
+            Action::LoseHeartbeatAnswer { node } => {
                 self.faults.losses -= 1;
-                self.nodes[node].deaf = true;
+                self.nodes[node].loses_answer = true;
             }
             Action::Crash { node } => {
                 self.faults.crashes -= 1;
@@ -467,8 +467,8 @@ impl State {
     }
 
     fn pass(&mut self) {
-        self.dark = if self.is_dark() {
-            DARK.min(self.dark + 1)
+        self.outage = if self.is_outage() {
+            MAX_OUTAGE.min(self.outage + 1)
         } else {
             0
         };
@@ -497,7 +497,7 @@ impl State {
         }
     }
 
-    fn is_dark(&self) -> bool {
+    fn is_outage(&self) -> bool {
         !self.nodes.iter().any(Node::is_connected)
     }
 

@@ -22,8 +22,8 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::clock::{UNIT, moment, span};
 use super::explore::Model;
-use super::outline::{Look, Outline, Scale};
-use node::{Call, Elected, Node, Place, Process, RELATIVE};
+use super::outline::{Outline, Scale, Viewpoint};
+use node::{Call, Elected, Node, Process, RELATIVE, Stage};
 use store::{NEVER, Store};
 
 /// In units.
@@ -201,7 +201,7 @@ impl Model for Election {
         }
         for (node, it) in state.nodes.iter().enumerate() {
             state.calls(node, it, &mut actions);
-            state.fates(node, it, &mut actions);
+            state.process_actions(node, it, &mut actions);
         }
         if state.faults.forgets > 0 {
             actions.push(Action::Forget);
@@ -255,23 +255,23 @@ impl Election {
             Action::LoseAnswer { node, call } => {
                 let _ = self.serve(state, node, call);
                 state.faults.losses -= 1;
-                state.nodes[node].calls[call].place = Place::Lost;
+                state.nodes[node].calls[call].stage = Stage::Lost;
             }
             Action::DelayAnswer { node, call } => {
                 let event = self.serve(state, node, call);
                 state.faults.delays -= 1;
-                state.nodes[node].calls[call].place = Place::Back(event);
+                state.nodes[node].calls[call].stage = Stage::Back(event);
             }
             Action::Lose { node, call } => {
                 state.faults.losses -= 1;
-                state.nodes[node].calls[call].place = Place::Lost;
+                state.nodes[node].calls[call].stage = Stage::Lost;
             }
             Action::Delay { node, call } => {
                 state.faults.delays -= 1;
-                state.nodes[node].calls[call].place = Place::Slow;
+                state.nodes[node].calls[call].stage = Stage::Slow;
             }
             Action::Answer { node, call } => {
-                if let Place::Back(event) = state.nodes[node].calls[call].place.clone() {
+                if let Stage::Back(event) = state.nodes[node].calls[call].stage.clone() {
                     return state.nodes[node].answer(now, call, event, defect, elected);
                 }
             }
@@ -296,7 +296,7 @@ impl Election {
                 }
                 let (within, next) = (span(DRAIN), None);
                 let event = Event::Drain { within, next };
-                return state.nodes[node].tell(now, event, defect, elected);
+                return state.nodes[node].feed(now, event, defect, elected);
             }
             Action::StopWork { node } => return state.stop_work(node, defect, elected),
         }
@@ -320,8 +320,8 @@ impl State {
     /// Adds the actions for requests in flight.
     fn calls(&self, node: usize, it: &Node, actions: &mut Vec<Action>) {
         for (call, sent) in it.calls.iter().enumerate() {
-            match sent.place {
-                Place::Prompt => {
+            match sent.stage {
+                Stage::Prompt => {
                     actions.push(Action::Serve { node, call });
                     if self.faults.losses > 0 {
                         actions.push(Action::Lose { node, call });
@@ -332,17 +332,17 @@ impl State {
                         actions.push(Action::DelayAnswer { node, call });
                     }
                 }
-                Place::Slow => actions.push(Action::Serve { node, call }),
-                Place::Back(_) if it.awake().is_some() => {
+                Stage::Slow => actions.push(Action::Serve { node, call }),
+                Stage::Back(_) if it.awake().is_some() => {
                     actions.push(Action::Answer { node, call });
                 }
-                Place::Back(_) | Place::Lost => {}
+                Stage::Back(_) | Stage::Lost => {}
             }
         }
     }
 
     /// Adds the actions for a process.
-    fn fates(&self, node: usize, it: &Node, actions: &mut Vec<Action>) {
+    fn process_actions(&self, node: usize, it: &Node, actions: &mut Vec<Action>) {
         let Some(process) = &it.process else {
             return actions.push(Action::Start { node });
         };
@@ -378,7 +378,7 @@ impl State {
         if let Some(process) = &mut self.nodes[node].process {
             process.works = false;
         }
-        self.nodes[node].tell(self.now, Event::WorkStopped, defect, elected)
+        self.nodes[node].feed(self.now, Event::WorkStopped, defect, elected)
     }
 
     fn check(&mut self, elected: &[FencingToken], backed: bool) -> Result<(), String> {
@@ -463,7 +463,7 @@ impl State {
         let newest = node.process.as_ref().map_or(0, |process| process.asked);
         let asked = Scale::Behind(newest);
         let last = self.store.last.get();
-        let look = Look {
+        let look = Viewpoint {
             now: moment(self.now),
             grain: UNIT,
             past: u128::from(2 * TTL),
@@ -476,8 +476,8 @@ impl State {
             let current = call.attempt == node.attempt && node.process.is_some();
             let request = current.then(|| newest - call.request);
             let age = self.now - call.since;
-            let told = (back(call.attempt), request, age, call.deadline);
-            write(&(told, call.ask, &call.place));
+            let reported = (back(call.attempt), request, age, call.deadline);
+            write(&(reported, call.ask, &call.stage));
         }
         if let Some(process) = &node.process {
             let Process {

@@ -35,7 +35,7 @@ pub(super) struct Outline {
 
 /// The reference point from which an outline is viewed.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Look<'a> {
+pub(super) struct Viewpoint<'a> {
     /// The present.
     pub(super) now: Moment,
     /// The length of a time step. Deadlines within the same step are equal.
@@ -114,7 +114,7 @@ impl Outline {
     }
 
     /// Appends the normalised outline to `out`.
-    pub(super) fn write(&self, look: Look<'_>, out: &mut Vec<u8>) {
+    pub(super) fn write(&self, look: Viewpoint<'_>, out: &mut Vec<u8>) {
         out.extend(self.plain.to_le_bytes());
         for mark in &self.marks {
             match *mark {
@@ -136,7 +136,7 @@ impl Outline {
     }
 }
 
-impl Look<'_> {
+impl Viewpoint<'_> {
     /// Writes the distance from now in grains. It is rounded up, because a deadline fires with the
     /// grain that contains it.
     fn moment(&self, nanos: u128, out: &mut Vec<u8>) {
@@ -228,7 +228,7 @@ fn span(bytes: &[u8], from: usize) -> (u128, usize) {
         at = end;
     }
     let rest = &bytes[at..];
-    let (unit, letters) = match rest {
+    let (unit, packets) = match rest {
         [b's', ..] => (9, 1),
         [b'm', b's', ..] => (6, 2),
         [b'n', b's', ..] => (0, 2),
@@ -237,7 +237,7 @@ fn span(bytes: &[u8], from: usize) -> (u128, usize) {
     };
     let power = |exponent: usize| 10_u128.pow(u32::try_from(exponent).unwrap_or(0));
     let nanos = whole * power(unit) + fraction * power(unit) / power(places);
-    (nanos, at + letters)
+    (nanos, at + packets)
 }
 
 #[cfg(test)]
@@ -246,7 +246,7 @@ mod tests {
 
     fn look(seconds: u64, value: &impl Debug) -> Vec<u8> {
         let mut out = Vec::new();
-        let look = Look {
+        let look = Viewpoint {
             now: Moment::since_origin(Duration::from_secs(seconds)),
             grain: Duration::from_secs(2),
             past: 3,

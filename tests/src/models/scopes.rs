@@ -129,7 +129,7 @@ fn planted() -> Vec<Scope> {
             vote::Faults::NONE.crashes(1).cuts(1).losses(1),
             "ONE-LEADER",
         ),
-        handoff(handoff::Defect::ShortLife, shards.cuts(1), "ONE-OWNER"),
+        handoff(handoff::Defect::ShortTtl, shards.cuts(1), "ONE-OWNER"),
         handoff(
             handoff::Defect::NeverDue,
             shards.crashes(1),
@@ -181,7 +181,7 @@ pub fn all() -> Vec<Scope> {
         Scope::handoff(handoff.cuts(1)),
         Scope::handoff(handoff.crashes(1)),
         Scope::handoff(handoff.forgets(1).losses(1)),
-        Scope::handoff(handoff.coups(1).delays(1)),
+        Scope::handoff(handoff.replacements(1).delays(1)),
         Scope::vote(vote.crashes(1).losses(1).cuts(1)),
         Scope::vote(vote.crashes(1).sleeps(1)),
         Scope::vote(vote.crashes(1).delays(1)),

@@ -122,7 +122,7 @@ impl Model for TakeOver {
         u16::from(*action == Action::Time)
     }
 
-    fn tell(&self, state: &State, action: &Action) -> String {
+    fn describe(&self, state: &State, action: &Action) -> String {
         let Action::Of(process, event) = action else {
             return format!("{action:?}");
         };

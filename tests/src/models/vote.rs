@@ -18,7 +18,7 @@ mod node;
 use coordinator_core::machine::vote::{Event, Message};
 
 use super::explore::Model;
-use node::{Letter, Node, Sent, name};
+use node::{InFlight, Node, Sent, name};
 
 const MEMBERS: usize = 3;
 /// `E`, in units.
@@ -30,7 +30,7 @@ const RENEW: u32 = 2;
 /// The longest time a message stays in the network, in units.
 const LINGER: u32 = WINDOW + 2;
 /// The longest time for which no quorum can communicate, in units.
-const DARK: u8 = 3;
+const MAX_OUTAGE: u8 = 3;
 /// The size of a clock jump, in units.
 const JUMP: u32 = WINDOW;
 
@@ -146,12 +146,12 @@ pub struct Election {
 pub struct State {
     now: u32,
     nodes: Vec<Node>,
-    letters: Vec<Letter>,
+    packets: Vec<InFlight>,
     faults: Faults,
     /// The highest term trusted so far, with its member and that member's start count.
     led: (u64, usize, u32),
     /// For how many units no quorum could communicate.
-    dark: u8,
+    outage: u8,
     /// The link that is cut: which of the three members it leaves out.
     cut: Option<usize>,
 }
@@ -163,13 +163,13 @@ pub enum Action {
     /// A unit of time passes.
     Time,
     /// A message arrives.
-    Deliver { letter: usize },
+    Deliver { packet: usize },
     /// A message gets lost.
-    Lose { letter: usize },
+    Lose { packet: usize },
     /// A message is delayed.
-    Delay { letter: usize },
+    Delay { packet: usize },
     /// A message arrives, and will arrive again.
-    Copy { letter: usize },
+    Copy { packet: usize },
     /// A process crashes.
     Crash { node: usize },
     /// A process restarts.
@@ -202,10 +202,10 @@ impl Model for Election {
         State {
             now: 0,
             nodes,
-            letters: Vec::new(),
+            packets: Vec::new(),
             faults: self.faults,
             led: (0, 0, 0),
-            dark: 0,
+            outage: 0,
             cut: None,
         }
     }
@@ -213,13 +213,13 @@ impl Model for Election {
     fn actions(&self, state: &State) -> Vec<Action> {
         let mut actions = Vec::new();
         let returns = self.defect != Some(Defect::NoReturn);
-        let must_return = returns && state.dark >= DARK && state.is_dark();
+        let must_return = returns && state.outage >= MAX_OUTAGE && state.is_outage();
         if state.turn().is_none() && !must_return {
             actions.push(Action::Time);
         }
         state.deliveries(&mut actions);
         for node in &state.nodes {
-            self.fates(state, node, &mut actions);
+            self.process_actions(state, node, &mut actions);
         }
         match state.cut {
             Some(_) => actions.push(Action::Heal),
@@ -237,7 +237,7 @@ impl Model for Election {
         let round = state.turn().map_or(0, |(round, _)| round + 1);
         self.happen(state, action, &mut sent)?;
         if *action == Action::Time {
-            state.letters.retain(|it| state.now < it.since + LINGER);
+            state.packets.retain(|it| state.now < it.since + LINGER);
             for node in &mut state.nodes {
                 node.settle(state.now, self.defect, &mut sent)?;
             }
@@ -263,13 +263,13 @@ impl Model for Election {
         u16::from(*action == Action::Time)
     }
 
-    fn tell(&self, state: &State, action: &Action) -> String {
-        let letter = |it: usize| state.letters[it].to_string();
+    fn describe(&self, state: &State, action: &Action) -> String {
+        let packet = |it: usize| state.packets[it].to_string();
         match *action {
-            Action::Deliver { letter: it } => letter(it),
-            Action::Lose { letter: it } => format!("lost: {}", letter(it)),
-            Action::Delay { letter: it } => format!("late: {}", letter(it)),
-            Action::Copy { letter: it } => format!("once, and later again: {}", letter(it)),
+            Action::Deliver { packet: it } => packet(it),
+            Action::Lose { packet: it } => format!("lost: {}", packet(it)),
+            Action::Delay { packet: it } => format!("late: {}", packet(it)),
+            Action::Copy { packet: it } => format!("once, and later again: {}", packet(it)),
             Action::Time
             | Action::Crash { .. }
             | Action::Start { .. }
@@ -284,7 +284,7 @@ impl Model for Election {
 }
 
 impl Election {
-    fn fates(&self, state: &State, it: &Node, actions: &mut Vec<Action>) {
+    fn process_actions(&self, state: &State, it: &Node, actions: &mut Vec<Action>) {
         let (node, faults) = (it.at, &state.faults);
         let Some(process) = &it.process else {
             if self.defect != Some(Defect::NoReturn) {
@@ -305,9 +305,11 @@ impl Election {
             actions.push(Action::Jump { node });
         }
         if faults.resigns > 0 && process.trusts(state.now).is_some() {
-            let heirs = (0..MEMBERS).filter(|heir| *heir != node).map(Some);
+            let successors = (0..MEMBERS)
+                .filter(|successor| *successor != node)
+                .map(Some);
             let resign = |next| Action::Resign { node, next };
-            actions.extend(heirs.chain([None]).map(resign));
+            actions.extend(successors.chain([None]).map(resign));
         }
     }
 
@@ -316,36 +318,36 @@ impl Election {
         match *action {
             Action::Time => {
                 state.now += 1;
-                state.dark = if state.is_dark() {
-                    DARK.min(state.dark + 1)
+                state.outage = if state.is_outage() {
+                    MAX_OUTAGE.min(state.outage + 1)
                 } else {
                     0
                 };
             }
-            Action::Deliver { letter } => {
-                let letter = state.letters.remove(letter);
-                return state.deliver(&letter, defect, sent);
+            Action::Deliver { packet } => {
+                let packet = state.packets.remove(packet);
+                return state.deliver(&packet, defect, sent);
             }
-            Action::Copy { letter } => {
+            Action::Copy { packet } => {
                 state.faults.copies -= 1;
-                let letter = &mut state.letters[letter];
-                let first = letter.clone();
-                letter.slow = true;
+                let packet = &mut state.packets[packet];
+                let first = packet.clone();
+                packet.slow = true;
                 return state.deliver(&first, defect, sent);
             }
-            Action::Lose { letter } => {
+            Action::Lose { packet } => {
                 state.faults.losses -= 1;
-                state.letters.remove(letter);
+                state.packets.remove(packet);
             }
-            Action::Delay { letter } => {
+            Action::Delay { packet } => {
                 state.faults.delays -= 1;
-                state.letters[letter].slow = true;
+                state.packets[packet].slow = true;
             }
             Action::Crash { node } => {
                 state.faults.crashes -= 1;
                 state.nodes[node].process = None;
-                let lost = |it: &Letter| it.to == node && (!it.slow || it.addressee.is_some());
-                state.letters.retain(|it| !lost(it));
+                let lost = |it: &InFlight| it.to == node && (!it.slow || it.addressee.is_some());
+                state.packets.retain(|it| !lost(it));
             }
             Action::Start { node } => state.nodes[node].start(now, defect),
             Action::Sleep { node } => {
@@ -354,7 +356,7 @@ impl Election {
             }
             Action::Wake { node } => {
                 state.set_asleep(node, false);
-                state.hear_all(node);
+                state.deliver_backlog(node);
                 return state.nodes[node].settle(now, defect, sent);
             }
             Action::Jump { node } => {
@@ -380,7 +382,7 @@ impl Election {
 
 impl State {
     /// Whether no quorum, which is two members, can communicate.
-    fn is_dark(&self) -> bool {
+    fn is_outage(&self) -> bool {
         let awake: Vec<usize> = (self.nodes.iter())
             .filter(|node| node.awake().is_some())
             .map(|node| node.at)
@@ -392,82 +394,82 @@ impl State {
     }
 
     /// Whether a message arrives before time passes.
-    fn is_urgent(&self, letter: &Letter) -> bool {
-        !letter.slow && self.nodes[letter.to].awake().is_some()
+    fn is_urgent(&self, packet: &InFlight) -> bool {
+        !packet.slow && self.nodes[packet.to].awake().is_some()
     }
 
     /// The current round, and the member whose turn it is. The deliveries to different members in
     /// one round are independent, so members take them in a fixed order.
     fn turn(&self) -> Option<(u32, usize)> {
-        let urgent = self.letters.iter().filter(|letter| self.is_urgent(letter));
-        urgent.map(|letter| (letter.round, letter.to)).min()
+        let urgent = self.packets.iter().filter(|packet| self.is_urgent(packet));
+        urgent.map(|packet| (packet.round, packet.to)).min()
     }
 
     /// Adds the actions for messages in flight.
     fn deliveries(&self, actions: &mut Vec<Action>) {
         let turn = self.turn();
-        for (letter, it) in self.letters.iter().enumerate() {
+        for (packet, it) in self.packets.iter().enumerate() {
             if it.slow && self.nodes[it.to].awake().is_some() {
-                actions.push(Action::Deliver { letter });
+                actions.push(Action::Deliver { packet });
             }
             if !self.is_urgent(it) || turn != Some((it.round, it.to)) {
                 continue;
             }
-            let link = |it: &Letter| (it.from, it.to, it.slow, it.round);
-            if self.letters[..letter]
+            let link = |it: &InFlight| (it.from, it.to, it.slow, it.round);
+            if self.packets[..packet]
                 .iter()
                 .any(|other| link(other) == link(it))
             {
                 continue;
             }
-            actions.push(Action::Deliver { letter });
+            actions.push(Action::Deliver { packet });
             if self.faults.losses > 0 {
-                actions.push(Action::Lose { letter });
+                actions.push(Action::Lose { packet });
             }
             if self.faults.delays > 0 {
-                actions.push(Action::Delay { letter });
+                actions.push(Action::Delay { packet });
             }
             if self.faults.copies > 0 {
-                actions.push(Action::Copy { letter });
+                actions.push(Action::Copy { packet });
             }
         }
     }
 
     fn deliver(
         &mut self,
-        letter: &Letter,
+        packet: &InFlight,
         defect: Option<Defect>,
         sent: &mut Sent,
     ) -> Result<(), String> {
-        let node = &mut self.nodes[letter.to];
-        if letter.addressee.is_some_and(|it| it != node.instance()) {
+        let node = &mut self.nodes[packet.to];
+        if packet.addressee.is_some_and(|it| it != node.instance()) {
             return Ok(());
         }
-        let event = Event::Received(Message::clone(&letter.message));
-        node.tell(self.now, event, defect, sent)
+        let event = Event::Received(Message::clone(&packet.message));
+        node.feed(self.now, event, defect, sent)
     }
 
     /// Sends messages. Those to a crashed member or over a cut link are lost.
     fn post(&mut self, sent: Sent, round: u32) {
-        for letter in sent {
+        for packet in sent {
             let is_cut = self
                 .cut
-                .is_some_and(|it| it != letter.from && it != letter.to);
-            if self.nodes[letter.to].process.is_some() && !is_cut {
-                self.letters.push(Letter { round, ..letter });
+                .is_some_and(|it| it != packet.from && it != packet.to);
+            if self.nodes[packet.to].process.is_some() && !is_cut {
+                self.packets.push(InFlight { round, ..packet });
             }
         }
         // Rounds are numbered relative to the current one.
         let first = self.turn().map_or(0, |(round, _)| round);
-        for letter in &mut self.letters {
-            letter.round = letter.round.saturating_sub(first);
+        for packet in &mut self.packets {
+            packet.round = packet.round.saturating_sub(first);
         }
     }
 
     /// Makes the messages that arrived while it slept the first to be delivered.
-    fn hear_all(&mut self, node: usize) {
-        for letter in self.letters.iter_mut().filter(|letter| letter.to == node) {
-            letter.round = 0;
+    fn deliver_backlog(&mut self, node: usize) {
+        for packet in self.packets.iter_mut().filter(|packet| packet.to == node) {
+            packet.round = 0;
         }
     }
 
@@ -489,7 +491,7 @@ impl State {
             return Ok(());
         };
         let next = next.map(name);
-        self.nodes[node].tell(self.now, Event::Resign { term, next }, defect, sent)
+        self.nodes[node].feed(self.now, Event::Resign { term, next }, defect, sent)
     }
 
     fn check(&mut self) -> Result<(), String> {
@@ -498,11 +500,11 @@ impl State {
             let term = node.process.as_ref().and_then(|it| it.trusts(self.now));
             let Some(term) = term else { continue };
             leaders += 1;
-            let reign = (term, node.at, node.starts);
-            if reign != self.led && term <= self.led.0 {
+            let leader_id = (term, node.at, node.starts);
+            if leader_id != self.led && term <= self.led.0 {
                 return Err("TOKENS-RISE: a leader's term is no higher than one before".to_owned());
             }
-            self.led = reign;
+            self.led = leader_id;
         }
         if leaders > 1 {
             return Err("ONE-LEADER: two members trust at once".to_owned());

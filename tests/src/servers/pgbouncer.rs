@@ -18,9 +18,9 @@ use super::blocking::blocking;
 use super::skip;
 
 /// How long it may take to accept clients.
-const PATIENCE: Duration = Duration::from_secs(30);
+const MAX_WAIT: Duration = Duration::from_secs(30);
 /// The polling interval.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How many ports are tried, because another program may take a port in the meantime.
 const PORTS: usize = 5;
 
@@ -74,7 +74,7 @@ impl PgBouncer {
         let (server, settings) = (Server::of(url)?, lines(settings));
         for _ in 1..PORTS {
             match Self::start_once(&program, &server, pooling, &settings).await {
-                Err(Error::Failed { said, .. }) if said.contains("ddress already in use") => (),
+                Err(Error::Failed { output, .. }) if output.contains("ddress already in use") => (),
                 result => return result.map(Some),
             }
         }
@@ -170,14 +170,14 @@ impl PgBouncer {
                 .process
                 .try_wait()
                 .map_err(Error::io("look at PgBouncer"))?;
-            if ended.is_some() || began.elapsed() >= PATIENCE {
+            if ended.is_some() || began.elapsed() >= MAX_WAIT {
                 let doing = "start PgBouncer".to_owned();
                 return Err(Error::Failed {
                     doing,
-                    said: self.log(),
+                    output: self.log(),
                 });
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }

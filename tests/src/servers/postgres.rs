@@ -117,17 +117,17 @@ impl Postgres {
 
     /// The URL of the superuser `postgres`, for the database `postgres`, over TCP.
     pub fn url(&self) -> String {
-        self.look(local::Postgres::url)
+        self.inspect(local::Postgres::url)
     }
 
     /// The URL through another port of 127.0.0.1, such as a proxy's.
     pub fn url_at(&self, port: u16) -> String {
-        self.look(|server| server.url_at(port))
+        self.inspect(|server| server.url_at(port))
     }
 
     /// The URL over the Unix socket.
     pub fn socket_url(&self) -> String {
-        self.look(local::Postgres::socket_url)
+        self.inspect(local::Postgres::socket_url)
     }
 
     /// Its port on 127.0.0.1, which never changes.
@@ -137,12 +137,12 @@ impl Postgres {
 
     /// Where it listens.
     pub fn address(&self) -> SocketAddr {
-        self.look(local::Postgres::address)
+        self.inspect(local::Postgres::address)
     }
 
     /// The whole log.
     pub fn log(&self) -> String {
-        self.look(local::Postgres::log)
+        self.inspect(local::Postgres::log)
     }
 
     /// Adds settings, as in `postgresql.conf`, and reloads them. Some take effect only at the next
@@ -181,7 +181,7 @@ impl Postgres {
     /// Writes a file into the data directory: a certificate, a key, or `pg_hba.conf`. It is read at
     /// the next [`Postgres::set`] or start.
     pub fn write(&self, name: &str, text: &str) -> Result<(), Error> {
-        self.look(|server| server.write(name, text))
+        self.inspect(|server| server.write(name, text))
     }
 
     /// Stops it, and waits for its end.
@@ -251,8 +251,8 @@ impl Postgres {
         blocking(work).await
     }
 
-    fn look<T>(&self, look: impl FnOnce(&local::Postgres) -> T) -> T {
-        look(&self.server.lock().unwrap_or_else(PoisonError::into_inner))
+    fn inspect<T>(&self, inspect: impl FnOnce(&local::Postgres) -> T) -> T {
+        inspect(&self.server.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 

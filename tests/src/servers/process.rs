@@ -140,7 +140,7 @@ impl Program {
     ///
     /// # Errors
     /// When it has closed its input.
-    pub fn tell(&mut self, line: &str) -> io::Result<()> {
+    pub fn send(&mut self, line: &str) -> io::Result<()> {
         let gone = || io::Error::from(io::ErrorKind::BrokenPipe);
         let input = self.child.stdin.as_mut().ok_or_else(gone)?;
         input.write_all(format!("{line}\n").as_bytes())
@@ -191,8 +191,8 @@ impl Program {
                 } else {
                     "it has not come"
                 };
-                let said: Vec<_> = self.passed_over.iter().map(|event| &event.text).collect();
-                let text = format!("no `{beginning}` within {limit:?}, {why}; said: {said:?}");
+                let output: Vec<_> = self.passed_over.iter().map(|event| &event.text).collect();
+                let text = format!("no `{beginning}` within {limit:?}, {why}; said: {output:?}");
                 Err(io::Error::other(text))
             }
         }

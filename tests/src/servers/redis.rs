@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use coordinator_servers as local;
-use coordinator_servers::{Error, REDIS_URL, RedisProgram, Reply, Talk};
+use coordinator_servers::{Error, REDIS_URL, RedisConnection, RedisProgram, Reply};
 use tokio::task;
 use tokio::time::sleep;
 
@@ -25,9 +25,9 @@ pub use sentinels::{SENTINEL_NAME, Sentinels};
 pub use space::{Space, fresh_space};
 
 /// How long a server may take to come to a state.
-const PATIENCE: Duration = Duration::from_secs(60);
+const MAX_WAIT: Duration = Duration::from_secs(60);
 /// The polling interval.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The URL of the server that the tests of this run share: the one that `cargo xtask test` or the
 /// user has named, or one that this process starts at the first call, and that ends with it.
@@ -150,17 +150,17 @@ impl Redis {
 
     /// The URL of the unrestricted user, over TCP.
     pub fn url(&self) -> String {
-        self.look(local::Redis::url)
+        self.inspect(local::Redis::url)
     }
 
     /// The URL through another port of 127.0.0.1, such as a proxy's.
     pub fn url_at(&self, port: u16) -> String {
-        self.look(|server| server.url_at(port))
+        self.inspect(|server| server.url_at(port))
     }
 
     /// The password of the unrestricted user.
     pub fn password(&self) -> String {
-        self.look(|server| server.password().to_owned())
+        self.inspect(|server| server.password().to_owned())
     }
 
     /// Its port on 127.0.0.1, which never changes.
@@ -170,31 +170,35 @@ impl Redis {
 
     /// The port where it speaks TLS, if it has a certificate.
     pub fn tls_port(&self) -> u16 {
-        self.look(local::Redis::tls_port)
+        self.inspect(local::Redis::tls_port)
     }
 
     /// Where it listens.
     pub fn address(&self) -> SocketAddr {
-        self.look(local::Redis::address)
+        self.inspect(local::Redis::address)
     }
 
     /// The whole log.
     pub fn log(&self) -> String {
-        self.look(local::Redis::log)
+        self.inspect(local::Redis::log)
     }
 
     /// Runs one command as the unrestricted user. It must succeed.
     pub async fn ask(&self, command: &[&str]) -> Result<Reply, Error> {
         let command: Vec<String> = command.iter().map(|&word| word.to_owned()).collect();
-        self.talk(move |talk| talk.ask(&command.iter().map(String::as_str).collect::<Vec<_>>()))
-            .await
+        self.connection(move |connection| {
+            connection.ask(&command.iter().map(String::as_str).collect::<Vec<_>>())
+        })
+        .await
     }
 
     /// The value of one field of `INFO`.
     pub async fn info(&self, section: &str, name: &str) -> Result<String, Error> {
         let (section, name) = (section.to_owned(), name.to_owned());
-        let said = self.talk(move |talk| talk.info(&section, &name)).await;
-        said.map(Option::unwrap_or_default)
+        let output = self
+            .connection(move |connection| connection.info(&section, &name))
+            .await;
+        output.map(Option::unwrap_or_default)
     }
 
     /// Waits until this replica has caught up with its primary's current offset. `WAIT` is not
@@ -209,7 +213,7 @@ impl Redis {
         self.until_info("replication", "master_link_status", "up")
             .await?;
         while offset(self).await? < wanted {
-            if began.elapsed() >= PATIENCE {
+            if began.elapsed() >= MAX_WAIT {
                 return Err(Error::Missing("the replica lags behind".to_owned()));
             }
             sleep(Duration::from_millis(5)).await;
@@ -223,17 +227,17 @@ impl Redis {
         let began = Instant::now();
         loop {
             let asked = self.info(section, name).await;
-            if asked.as_ref().is_ok_and(|said| said == value) {
+            if asked.as_ref().is_ok_and(|output| output == value) {
                 return Ok(());
             }
-            if began.elapsed() >= PATIENCE {
-                let (said, log) = (asked?, self.log());
+            if began.elapsed() >= MAX_WAIT {
+                let (output, log) = (asked?, self.log());
                 let log: Vec<_> = log.lines().rev().take(10).collect();
                 return Err(Error::Missing(format!(
-                    "{name} is still {said}, not {value}; it said last, newest first: {log:#?}"
+                    "{name} is still {output}, not {value}; it said last, newest first: {log:#?}"
                 )));
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -241,14 +245,14 @@ impl Redis {
     pub async fn until_cluster(&self, line: &str) -> Result<(), Error> {
         let began = Instant::now();
         loop {
-            let said = self.ask(&["CLUSTER", "INFO"]).await?.text();
-            if said.lines().any(|said| said == line) {
+            let output = self.ask(&["CLUSTER", "INFO"]).await?.text();
+            if output.lines().any(|output| output == line) {
                 return Ok(());
             }
-            if began.elapsed() >= PATIENCE {
-                return Err(Error::Missing(format!("there is no `{line}` in {said}")));
+            if began.elapsed() >= MAX_WAIT {
+                return Err(Error::Missing(format!("there is no `{line}` in {output}")));
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -301,12 +305,12 @@ impl Redis {
     }
 
     /// Runs commands without holding the lock, so that others can suspend or stop it meanwhile.
-    async fn talk<T: Send + 'static>(
+    async fn connection<T: Send + 'static>(
         &self,
-        talk: impl FnOnce(&mut Talk) -> Result<T, Error> + Send + 'static,
+        connection: impl FnOnce(&mut RedisConnection) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let url = self.url();
-        blocking(move || talk(&mut Talk::to(&url)?)).await
+        blocking(move || connection(&mut RedisConnection::to(&url)?)).await
     }
 
     /// Runs `work` on a blocking thread. If the caller is dropped, the work still completes.
@@ -319,8 +323,8 @@ impl Redis {
         blocking(work).await
     }
 
-    fn look<T>(&self, look: impl FnOnce(&local::Redis) -> T) -> T {
-        look(&self.server.lock().unwrap_or_else(PoisonError::into_inner))
+    fn inspect<T>(&self, inspect: impl FnOnce(&local::Redis) -> T) -> T {
+        inspect(&self.server.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 

@@ -13,7 +13,7 @@ use super::names::fresh_name;
 use super::postgres::shared;
 
 /// How long dropping a schema may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+const MAX_WAIT: Duration = Duration::from_secs(60);
 
 /// Terminates the sessions that hold a lock in the schema. The test is over, so they are leftovers.
 const END_HOLDERS: &str = "\
@@ -104,10 +104,10 @@ impl Drop for Schema {
             let removed = scope.spawn(|| {
                 let runtime = Builder::new_current_thread().enable_all().build();
                 let runtime = runtime.map_err(|error| error.to_string())?;
-                let removed = runtime.block_on(async { timeout(PATIENCE, self.remove()).await });
+                let removed = runtime.block_on(async { timeout(MAX_WAIT, self.remove()).await });
                 match removed {
-                    Ok(removed) => removed.map_err(|error| said(&error)),
-                    Err(_) => Err(format!("no answer within {PATIENCE:?}")),
+                    Ok(removed) => removed.map_err(|error| output(&error)),
+                    Err(_) => Err(format!("no answer within {MAX_WAIT:?}")),
                 }
             });
             removed.join().unwrap_or_else(|_| Err("a panic".to_owned()))
@@ -136,7 +136,7 @@ fn is_locked(dropped: &Result<(), tokio_postgres::Error>) -> bool {
 }
 
 /// The server's message, rather than "db error".
-fn said(error: &tokio_postgres::Error) -> String {
+fn output(error: &tokio_postgres::Error) -> String {
     error
         .as_db_error()
         .map_or_else(|| error.to_string(), ToString::to_string)

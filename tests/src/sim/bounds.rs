@@ -7,7 +7,7 @@ use std::time::Duration;
 use coordinator_node::core::trust::{LeaseTiming, RATE};
 
 /// The interval at which the state of the world is sampled.
-pub const LOOK: Duration = Duration::from_millis(250);
+pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 /// The delay before the supervisor restarts a process.
 pub const SUPERVISOR: Duration = Duration::from_secs(1);
 /// The pause before campaigning again after a loss. This is an election's default.
@@ -25,11 +25,11 @@ const BEACON: Duration = Duration::from_secs(5);
 /// The most split votes in a row that are tolerated.
 const SPLIT_VOTES: u32 = 6;
 /// Messages that are still unsent after this time are dropped (U2).
-const PATIENCE: Duration = Duration::from_secs(5);
+const MAX_WAIT: Duration = Duration::from_secs(5);
 
 /// The timing parameters and the size of a world.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Terms {
+pub struct Timing {
     /// The ttl of every lease and membership.
     pub ttl: Duration,
     /// The longest ttl in the namespace, and the length of the quarantine after data loss.
@@ -62,7 +62,7 @@ pub struct Terms {
     pub restless: bool,
 }
 
-impl Default for Terms {
+impl Default for Timing {
     fn default() -> Self {
         Self {
             ttl: Duration::from_secs(10),
@@ -111,7 +111,7 @@ impl Bound {
     /// The total, with an allowance for clock drift.
     pub fn total(&self) -> Duration {
         let sum: Duration = self.0.iter().map(|(_, span)| *span).sum();
-        sum + sum * 2 / RATE + LOOK
+        sum + sum * 2 / RATE + SAMPLE_INTERVAL
     }
 }
 
@@ -126,7 +126,7 @@ impl fmt::Display for Bound {
     }
 }
 
-impl Terms {
+impl Timing {
     /// The budget shared by a forward step of the store's wall clock and the scheduling delay of a
     /// running process (A-STEP, A-SCHED).
     pub fn slack(&self) -> Duration {
@@ -234,11 +234,11 @@ impl Terms {
     }
 
     /// From the last message until its loss must have been reported.
-    pub fn told_within(&self) -> Bound {
+    pub fn reported_within(&self) -> Bound {
         Bound::new()
-            .and("sending", PATIENCE)
+            .and("sending", MAX_WAIT)
             .and("beacon (U3)", BEACON)
-            .and("a delayed beacon", PATIENCE)
+            .and("a delayed beacon", MAX_WAIT)
             .and("delay", self.delay * 2)
     }
 }
@@ -259,9 +259,9 @@ mod tests {
 
     #[test]
     fn bounds_grow_from_one_to_the_next() {
-        let terms = Terms::default();
-        assert!(terms.led_within().total() < terms.owned_within().total());
-        assert!(terms.owned_within().total() < terms.balanced_within().total());
-        assert_eq!(terms.slack(), Duration::from_millis(980));
+        let timing = Timing::default();
+        assert!(timing.led_within().total() < timing.owned_within().total());
+        assert!(timing.owned_within().total() < timing.balanced_within().total());
+        assert_eq!(timing.slack(), Duration::from_millis(980));
     }
 }

@@ -8,11 +8,11 @@ use std::time::Duration;
 use coordinator_memory::{Delay, Replica};
 use coordinator_node::core::{Checkpoint, CheckpointStore, FencingToken, Position, ShardId};
 
-use super::bounds::Terms;
+use super::bounds::Timing;
 use super::faults::{Class, Fault, set_back};
-use super::fleet::{Fleet, Mood};
-use super::scene::Sort;
-use super::seen::Seen;
+use super::fleet::{Fleet, Misbehaviour};
+use super::observation::Observation;
+use super::state::HoldKind;
 
 /// The pause between two members in a rolling restart.
 const ROLLING: Duration = Duration::from_secs(2);
@@ -21,7 +21,7 @@ const HOUR: Duration = Duration::from_hours(1);
 
 /// The faults of one run.
 pub struct Chaos {
-    terms: Terms,
+    timing: Timing,
     /// How long every message takes without any fault.
     latency: Duration,
     active: Vec<Fault>,
@@ -73,9 +73,9 @@ impl Cut {
 
 impl Chaos {
     /// Starts with no active fault.
-    pub fn new(terms: Terms, latency: Duration, fleet: &Fleet) -> Self {
+    pub fn new(timing: Timing, latency: Duration, fleet: &Fleet) -> Self {
         let mut chaos = Self {
-            terms,
+            timing,
             latency,
             active: Vec::new(),
             replicas: BTreeMap::new(),
@@ -85,7 +85,7 @@ impl Chaos {
             ghost: fleet.store.connect("ghost").checkpoints,
         };
         if !latency.is_zero() {
-            (0..fleet.len()).for_each(|seat| chaos.set_link(fleet, seat));
+            (0..fleet.len()).for_each(|host| chaos.set_link(fleet, host));
         }
         chaos
     }
@@ -102,8 +102,8 @@ impl Chaos {
     pub fn begin(&mut self, fleet: &mut Fleet, fault: Fault) {
         self.active.push(fault);
         if self.act(fleet, fault) {
-            let seat = fault.class.has_seat().then_some(fault.seat);
-            fleet.witness.see(Seen::Fault(fault.class, seat));
+            let host = fault.class.has_host().then_some(fault.host);
+            fleet.observer.see(Observation::Fault(fault.class, host));
         } else {
             self.active.retain(|active| active.number != fault.number);
         }
@@ -117,9 +117,9 @@ impl Chaos {
             self.end(fleet, fault);
         }
         if now >= self.next_roll
-            && let Some(seat) = self.rolling.pop_front()
+            && let Some(host) = self.rolling.pop_front()
         {
-            fleet.ask(seat);
+            fleet.ask(host);
             self.next_roll = now + ROLLING;
         }
     }
@@ -131,19 +131,19 @@ impl Chaos {
             self.end(fleet, fault);
         }
         self.latency = Duration::ZERO;
-        for seat in 0..fleet.len() {
-            fleet.thaw(seat);
-            fleet.link(seat).clear();
-            fleet.link(seat).clock_rate(1.0);
-            let regular = fleet.regulars().contains(&seat);
-            fleet.want(seat, regular);
+        for host in 0..fleet.len() {
+            fleet.thaw(host);
+            fleet.link(host).clear();
+            fleet.link(host).clock_rate(1.0);
+            let regular = fleet.permanent().contains(&host);
+            fleet.want(host, regular);
         }
     }
 
     /// Whether another fault of this class is active on this member.
-    fn is_on(&self, class: Class, seat: usize) -> bool {
+    fn is_on(&self, class: Class, host: usize) -> bool {
         let mut active = self.active.iter();
-        active.any(|fault| fault.class == class && (!class.has_seat() || fault.seat == seat))
+        active.any(|fault| fault.class == class && (!class.has_host() || fault.host == host))
     }
 
     /// Applies a fault. Returns whether it had any effect.
@@ -152,22 +152,22 @@ impl Chaos {
             at,
             lasting,
             class,
-            seat,
+            host,
             degree,
             ..
         } = fault;
         match class {
-            Class::Crash => fleet.crash(seat, at + lasting),
+            Class::Crash => fleet.crash(host, at + lasting),
             Class::RestartSameId | Class::RestartNewId => {
-                fleet.rename(seat, class == Class::RestartSameId);
-                fleet.crash(seat, Duration::ZERO)
+                fleet.rename(host, class == Class::RestartSameId);
+                fleet.crash(host, Duration::ZERO)
             }
             Class::Leave => {
-                let running = fleet.is_running(seat);
-                fleet.want(seat, false);
+                let running = fleet.is_running(host);
+                fleet.want(host, false);
                 running
             }
-            Class::Pause => fleet.freeze(seat),
+            Class::Pause => fleet.freeze(host),
             Class::SlowMember
             | Class::Delay
             | Class::Loss
@@ -179,45 +179,45 @@ impl Chaos {
             | Class::HalfOpen
             | Class::BusCut
             | Class::ReplyLost => {
-                self.set_link(fleet, seat);
+                self.set_link(fleet, host);
                 true
             }
             Class::ClockRate => {
-                fleet.link(seat).clock_rate(0.999 + degree * 0.002);
+                fleet.link(host).clock_rate(0.999 + degree * 0.002);
                 true
             }
             Class::ClockJump => {
-                let ahead = self.terms.ttl.mul_f64(degree * degree * 3.0);
-                fleet.link(seat).clock_jump(ahead);
+                let ahead = self.timing.ttl.mul_f64(degree * degree * 3.0);
+                fleet.link(host).clock_jump(ahead);
                 true
             }
             Class::MemberWall => {
-                fleet.link(seat).wall_step(self.wall_off(degree));
+                fleet.link(host).wall_step(self.wall_off(degree));
                 true
             }
             Class::MassJoin => all(fleet, &fleet.reserves(), true),
             Class::MassLeave => {
-                let some = half(&fleet.regulars(), degree);
+                let some = half(&fleet.permanent(), degree);
                 all(fleet, &some, false)
             }
             Class::RollingRestart => {
-                self.rolling = fleet.regulars().into();
+                self.rolling = fleet.permanent().into();
                 true
             }
             Class::WedgedWork | Class::SlowDrain | Class::FailingWork | Class::CancelledCall => {
-                let mood = fleet.mood(seat);
-                mood.want(feeling(mood, class), true);
+                let misbehaviour = fleet.misbehaviour(host);
+                misbehaviour.want(counter_of(misbehaviour, class), true);
                 true
             }
             Class::Transfer => {
-                fleet.mood(seat).transfer.notify_one();
+                fleet.misbehaviour(host).transfer.notify_one();
                 true
             }
             Class::LateWrite => self.write_late(fleet, degree),
             Class::BusSplit
             | Class::StoreOutage
             | Class::StoreRestart
-            | Class::StoreAmnesia
+            | Class::StoreDataLoss
             | Class::FailOver
             | Class::RecordDeleted
             | Class::WallForward
@@ -236,40 +236,40 @@ impl Chaos {
                 let all: Vec<usize> = (0..fleet.len()).collect();
                 let some = half(&all, fault.degree);
                 let (one, other): (Vec<usize>, Vec<usize>) =
-                    all.into_iter().partition(|seat| some.contains(seat));
-                let names = |seats: &[usize]| -> Vec<String> {
-                    seats
+                    all.into_iter().partition(|host| some.contains(host));
+                let names = |hosts: &[usize]| -> Vec<String> {
+                    hosts
                         .iter()
-                        .map(|seat| fleet.name(*seat).to_owned())
+                        .map(|host| fleet.name(*host).to_owned())
                         .collect()
                 };
                 store.partition(&names(&one), &names(&other));
             }
             Class::StoreOutage => store.stop(),
             // A store that is down cannot restart.
-            Class::StoreRestart | Class::StoreAmnesia if down => return false,
+            Class::StoreRestart | Class::StoreDataLoss if down => return false,
             Class::StoreRestart => store.restart(),
-            Class::StoreAmnesia => store.forget_everything(),
+            Class::StoreDataLoss => store.forget_everything(),
             Class::FailOver => {
                 self.replicas.insert(fault.number, store.replica());
             }
             Class::RecordDeleted => {
-                let Some(id) = fleet.id(fault.seat) else {
+                let Some(id) = fleet.id(fault.host) else {
                     return false;
                 };
-                return store.erase_member(fleet.group(fault.seat).clone(), id) > 0;
+                return store.erase_member(fleet.group(fault.host).clone(), id) > 0;
             }
             Class::WallForward => {
-                let span = self.terms.slack().mul_f64(0.5 * fault.degree);
+                let span = self.timing.slack().mul_f64(0.5 * fault.degree);
                 let millis = i64::try_from(span.as_millis()).unwrap_or(0);
                 store.step_forward(Duration::from_millis(millis.unsigned_abs()));
-                fleet.witness.see(Seen::WallSet(millis));
+                fleet.observer.see(Observation::WallSet(millis));
             }
             Class::WallBack => {
-                let span = set_back(&fault, &self.terms);
+                let span = set_back(&fault, &self.timing);
                 let millis = i64::try_from(span.as_millis()).unwrap_or(0);
                 store.step_back(Duration::from_millis(millis.unsigned_abs()));
-                fleet.witness.see(Seen::WallSet(-millis));
+                fleet.observer.see(Observation::WallSet(-millis));
             }
             _ => return false,
         }
@@ -278,14 +278,14 @@ impl Chaos {
 
     fn end(&mut self, fleet: &mut Fleet, fault: Fault) {
         self.active.retain(|active| active.number != fault.number);
-        let Fault { class, seat, .. } = fault;
+        let Fault { class, host, .. } = fault;
         match class {
-            Class::Leave if !self.is_on(class, seat) => fleet.want(seat, true),
-            Class::Pause if !self.is_on(class, seat) => fleet.thaw(seat),
-            Class::ClockRate if !self.is_on(class, seat) => fleet.link(seat).clock_rate(1.0),
-            Class::MemberWall => fleet.link(seat).wall_step(-self.wall_off(fault.degree)),
-            Class::BusSplit if !self.is_on(class, seat) => fleet.store.heal_partitions(),
-            Class::StoreOutage if !self.is_on(class, seat) => fleet.store.start(),
+            Class::Leave if !self.is_on(class, host) => fleet.want(host, true),
+            Class::Pause if !self.is_on(class, host) => fleet.thaw(host),
+            Class::ClockRate if !self.is_on(class, host) => fleet.link(host).clock_rate(1.0),
+            Class::MemberWall => fleet.link(host).wall_step(-self.wall_off(fault.degree)),
+            Class::BusSplit if !self.is_on(class, host) => fleet.store.heal_partitions(),
+            Class::StoreOutage if !self.is_on(class, host) => fleet.store.start(),
             Class::FailOver => {
                 let replica = self.replicas.remove(&fault.number);
                 if let Some(replica) = replica.filter(|_| !self.is_on(Class::StoreOutage, 0)) {
@@ -297,12 +297,12 @@ impl Chaos {
                 all(fleet, &all_of, false);
             }
             Class::MassLeave => {
-                let all_of = fleet.regulars();
+                let all_of = fleet.permanent();
                 all(fleet, &all_of, true);
             }
             Class::WedgedWork | Class::SlowDrain | Class::FailingWork | Class::CancelledCall => {
-                let mood = fleet.mood(seat);
-                mood.want(feeling(mood, class), false);
+                let misbehaviour = fleet.misbehaviour(host);
+                misbehaviour.want(counter_of(misbehaviour, class), false);
             }
             Class::SlowMember
             | Class::Delay
@@ -314,21 +314,21 @@ impl Chaos {
             | Class::Partition
             | Class::HalfOpen
             | Class::BusCut
-            | Class::ReplyLost => self.set_link(fleet, seat),
+            | Class::ReplyLost => self.set_link(fleet, host),
             _ => {}
         }
-        let seat = class.has_seat().then_some(seat);
-        fleet.witness.see(Seen::Mended(class, seat));
+        let host = class.has_host().then_some(host);
+        fleet.observer.see(Observation::Healed(class, host));
     }
 
     /// Applies the combined effect of all active faults to a member's link.
-    fn set_link(&mut self, fleet: &Fleet, seat: usize) {
-        let link = fleet.link(seat);
-        let on = |class| self.is_on(class, seat);
+    fn set_link(&mut self, fleet: &Fleet, host: usize) {
+        let link = fleet.link(host);
+        let on = |class| self.is_on(class, host);
         let worst = |class| {
             let faults = self.active.iter();
             let degrees = faults
-                .filter(|fault| fault.class == class && fault.seat == seat)
+                .filter(|fault| fault.class == class && fault.host == host)
                 .map(|fault| fault.degree);
             degrees.fold(0.0, f64::max)
         };
@@ -341,7 +341,7 @@ impl Chaos {
         link.bus_loss(worst(Class::Loss) * 0.5);
         link.duplicate(worst(Class::Duplication));
         link.reorder(on(Class::Reordering));
-        let now = std::mem::replace(&mut self.cut[seat], cut);
+        let now = std::mem::replace(&mut self.cut[host], cut);
         if now == cut {
             return;
         }
@@ -366,39 +366,39 @@ impl Chaos {
     /// faults together still keep all voters' clocks within a window of each other (V5). Elsewhere
     /// a member's wall clock must not matter, so it is off by an hour.
     fn wall_off(&self, degree: f64) -> i64 {
-        let off = self.terms.window.map_or(HOUR, |window| window / 8);
+        let off = self.timing.window.map_or(HOUR, |window| window / 8);
         let most = i64::try_from(off.as_millis()).unwrap_or(0);
         if degree < 0.5 { -most } else { most }
     }
 
     fn delay(&self, slow: f64, jitter: f64) -> Duration {
-        let slow = self.terms.delay.mul_f64(slow);
-        let jitter = self.terms.delay.mul_f64(jitter * 0.15);
+        let slow = self.timing.delay.mul_f64(slow);
+        let jitter = self.timing.delay.mul_f64(jitter * 0.15);
         slow.max(jitter).max(self.latency)
     }
 
     /// A former owner of a shard writes, as if it had been paused.
     fn write_late(&self, fleet: &Fleet, degree: f64) -> bool {
-        let letter = fleet.witness.ask(|scene| {
+        let late_write = fleet.observer.ask(|state| {
             let former = |id: &usize| {
-                let hold = &scene.holds[*id];
-                let later = &scene.holds[id + 1..];
-                matches!(hold.sort, Sort::Shard { .. })
+                let hold = &state.holds[*id];
+                let later = &state.holds[id + 1..];
+                matches!(hold.kind, HoldKind::Shard { .. })
                     && hold.lost.is_some()
                     && later
                         .iter()
                         .any(|it| it.what == hold.what && it.token > hold.token && it.claimed)
             };
-            let former: Vec<usize> = (0..scene.holds.len())
+            let former: Vec<usize> = (0..state.holds.len())
                 .rev()
                 .take(40)
                 .filter(former)
                 .collect();
             let id = former.get(place(former.len(), degree))?;
-            let hold = &scene.holds[*id];
+            let hold = &state.holds[*id];
             Some((hold.what.clone(), hold.token))
         });
-        let (Some((what, token)), Some(ghost)) = (letter, self.ghost.clone()) else {
+        let (Some((what, token)), Some(ghost)) = (late_write, self.ghost.clone()) else {
             return false;
         };
         let mut parts = what.split('/');
@@ -452,28 +452,28 @@ fn cut(on: impl Fn(Class) -> bool) -> Cut {
     cut
 }
 
-fn feeling(mood: &Mood, class: Class) -> &AtomicU32 {
+fn counter_of(misbehaviour: &Misbehaviour, class: Class) -> &AtomicU32 {
     match class {
-        Class::WedgedWork => &mood.wedged,
-        Class::SlowDrain => &mood.slow,
-        Class::FailingWork => &mood.fails,
-        _ => &mood.cancels,
+        Class::WedgedWork => &misbehaviour.wedged,
+        Class::SlowDrain => &misbehaviour.slow,
+        Class::FailingWork => &misbehaviour.fails,
+        _ => &misbehaviour.cancels,
     }
 }
 
-fn all(fleet: &mut Fleet, seats: &[usize], wanted: bool) -> bool {
-    for seat in seats {
-        fleet.want(*seat, wanted);
+fn all(fleet: &mut Fleet, hosts: &[usize], wanted: bool) -> bool {
+    for host in hosts {
+        fleet.want(*host, wanted);
     }
-    !seats.is_empty()
+    !hosts.is_empty()
 }
 
 /// Picks about half of the members, never all. `degree` selects which.
-fn half(seats: &[usize], degree: f64) -> Vec<usize> {
-    let many = (seats.len() / 2).max(1).min(seats.len().saturating_sub(1));
-    let from = place(seats.len(), degree);
+fn half(hosts: &[usize], degree: f64) -> Vec<usize> {
+    let many = (hosts.len() / 2).max(1).min(hosts.len().saturating_sub(1));
+    let from = place(hosts.len(), degree);
     (0..many)
-        .map(|at| seats[(from + at) % seats.len()])
+        .map(|at| hosts[(from + at) % hosts.len()])
         .collect()
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::bounds::Terms;
+use super::bounds::Timing;
 
 /// The kinds of faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,7 +51,7 @@ pub enum Class {
     /// The store restarts with its data.
     StoreRestart,
     /// The store restarts without its data.
-    StoreAmnesia,
+    StoreDataLoss,
     /// A replica takes over without the latest writes.
     FailOver,
     /// A member's record is deleted.
@@ -108,7 +108,7 @@ impl Class {
         Self::ReplyLost,
         Self::StoreOutage,
         Self::StoreRestart,
-        Self::StoreAmnesia,
+        Self::StoreDataLoss,
         Self::FailOver,
         Self::RecordDeleted,
         Self::CancelledCall,
@@ -149,7 +149,7 @@ impl Class {
             Self::ReplyLost => "effect applied, reply lost",
             Self::StoreOutage => "store outage",
             Self::StoreRestart => "store restart with memory",
-            Self::StoreAmnesia => "store restart without memory",
+            Self::StoreDataLoss => "store restart without memory",
             Self::FailOver => "store fail-over, last writes lost",
             Self::RecordDeleted => "record deleted",
             Self::CancelledCall => "cancelled call",
@@ -170,13 +170,13 @@ impl Class {
     }
 
     /// Whether the fault affects a single member.
-    pub fn has_seat(self) -> bool {
+    pub fn has_host(self) -> bool {
         !matches!(
             self,
             Self::BusSplit
                 | Self::StoreOutage
                 | Self::StoreRestart
-                | Self::StoreAmnesia
+                | Self::StoreDataLoss
                 | Self::FailOver
                 | Self::WallForward
                 | Self::WallBack
@@ -242,7 +242,7 @@ pub struct Fault {
     /// The kind of fault.
     pub class: Class,
     /// The affected member, if the class affects a single one.
-    pub seat: usize,
+    pub host: usize,
     /// The severity, from 0 to 1. Its meaning depends on the class.
     pub degree: f64,
 }
@@ -254,12 +254,12 @@ impl fmt::Display for Fault {
             at,
             lasting,
             class,
-            seat,
+            host,
             degree,
         } = self;
         write!(f, "{number:>3}  {:>8.3}  {class}", at.as_secs_f64())?;
-        if class.has_seat() {
-            write!(f, " of m{seat}")?;
+        if class.has_host() {
+            write!(f, " of m{host}")?;
         }
         write!(
             f,
@@ -276,22 +276,22 @@ const PACE: Duration = Duration::from_secs(7);
 /// and until `span` is over.
 pub fn schedule(
     seed: u64,
-    terms: &Terms,
-    seats: usize,
+    timing: &Timing,
+    hosts: usize,
     span: Duration,
     classes: &[(Class, u32)],
 ) -> Vec<Fault> {
     let mut random = StdRng::seed_from_u64(seed ^ 0x5eed_fa17);
     let mut faults = Vec::new();
     // Scale by the shorter period: a fault that is short for a lease is long for a vote.
-    let scale = terms
+    let scale = timing
         .window
-        .map_or(terms.ttl, |window| window.min(terms.ttl));
+        .map_or(timing.ttl, |window| window.min(timing.ttl));
     // The fault rate varies from run to run.
     let pace = scale.min(PACE);
     let mean = pace.mul_f64(random.random_range(0.3..2.5));
     let mut at = scale.mul_f64(random.random_range(0.05..1.0));
-    let mut calm = Calm::default();
+    let mut budget = FaultBudget::default();
     while at < span {
         let class = pick(&mut random, classes);
         let lasting = scale.mul_f64(random.random_range(class.lasting()));
@@ -300,10 +300,10 @@ pub fn schedule(
             at,
             lasting,
             class,
-            seat: random.random_range(0..seats),
+            host: random.random_range(0..hosts),
             degree: random.random_range(0.0..1.0),
         };
-        if calm.allows(&fault, terms) {
+        if budget.allows(&fault, timing) {
             // A failing link may be slow before it breaks.
             if class.breaks() && random.random_bool(0.4) {
                 faults.push(Fault {
@@ -330,22 +330,22 @@ pub fn schedule(
 
 /// Tracks the faults whose rate or total is limited.
 #[derive(Default)]
-struct Calm {
+struct FaultBudget {
     stepped: Option<Duration>,
     set_back: Duration,
     rolling_until: Duration,
     failing_over_until: Duration,
 }
 
-impl Calm {
+impl FaultBudget {
     /// Whether the assumptions of the protocols allow this fault now.
-    fn allows(&mut self, fault: &Fault, terms: &Terms) -> bool {
+    fn allows(&mut self, fault: &Fault, timing: &Timing) -> bool {
         match fault.class {
             // A-STEP limits the sum of all steps within one ttl.
             Class::WallForward => {
                 let allowed = self
                     .stepped
-                    .is_none_or(|last| fault.at > last + terms.max_ttl * 2);
+                    .is_none_or(|last| fault.at > last + timing.max_ttl * 2);
                 if allowed {
                     self.stepped = Some(fault.at);
                 }
@@ -353,8 +353,8 @@ impl Calm {
             }
             // A-SKEW limits the sum of all backward steps.
             Class::WallBack => {
-                let back = set_back(fault, terms);
-                let allowed = self.set_back + back <= terms.set_back;
+                let back = set_back(fault, timing);
+                let allowed = self.set_back + back <= timing.set_back;
                 if allowed {
                     self.set_back += back;
                 }
@@ -363,7 +363,7 @@ impl Calm {
             Class::RollingRestart | Class::MassLeave | Class::MassJoin => {
                 let allowed = fault.at > self.rolling_until;
                 if allowed {
-                    self.rolling_until = fault.at + terms.ttl * 3;
+                    self.rolling_until = fault.at + timing.ttl * 3;
                 }
                 allowed
             }
@@ -380,8 +380,8 @@ impl Calm {
 }
 
 /// By how much a fault of this class sets the store's clock back.
-pub fn set_back(fault: &Fault, terms: &Terms) -> Duration {
-    terms.set_back.mul_f64(0.2 + fault.degree * 0.5)
+pub fn set_back(fault: &Fault, timing: &Timing) -> Duration {
+    timing.set_back.mul_f64(0.2 + fault.degree * 0.5)
 }
 
 fn pick(random: &mut StdRng, classes: &[(Class, u32)]) -> Class {
@@ -406,8 +406,8 @@ mod tests {
 
     #[test]
     fn the_same_seed_gives_the_same_faults_and_another_seed_others() {
-        let terms = Terms::default();
-        let draw = |seed| schedule(seed, &terms, 3, Duration::from_mins(4), &all());
+        let timing = Timing::default();
+        let draw = |seed| schedule(seed, &timing, 3, Duration::from_mins(4), &all());
         assert_eq!(draw(7), draw(7));
         assert_ne!(draw(7), draw(8));
     }
@@ -415,30 +415,30 @@ mod tests {
     /// A-STEP, A-SKEW.
     #[test]
     fn the_stores_clock_is_set_no_more_than_is_assumed() {
-        let terms = Terms::default();
+        let timing = Timing::default();
         for seed in 0..200 {
-            let faults = schedule(seed, &terms, 3, Duration::from_mins(4), &all());
+            let faults = schedule(seed, &timing, 3, Duration::from_mins(4), &all());
             let steps: Vec<Duration> = faults
                 .iter()
                 .filter(|fault| fault.class == Class::WallForward)
                 .map(|fault| fault.at)
                 .collect();
-            assert!(steps.windows(2).all(|two| two[1] > two[0] + terms.max_ttl));
+            assert!(steps.windows(2).all(|two| two[1] > two[0] + timing.max_ttl));
             let back: Duration = faults
                 .iter()
                 .filter(|fault| fault.class == Class::WallBack)
-                .map(|fault| set_back(fault, &terms))
+                .map(|fault| set_back(fault, &timing))
                 .sum();
-            assert!(back <= terms.set_back);
+            assert!(back <= timing.set_back);
         }
     }
 
     #[test]
     fn every_class_comes_up_and_has_a_name_of_its_own() {
-        let terms = Terms::default();
+        let timing = Timing::default();
         let mut seen = std::collections::BTreeSet::new();
         for seed in 0..200 {
-            let faults = schedule(seed, &terms, 3, Duration::from_mins(4), &all());
+            let faults = schedule(seed, &timing, 3, Duration::from_mins(4), &all());
             seen.extend(faults.iter().map(|fault| fault.class));
         }
         assert_eq!(seen.len(), Class::ALL.len());

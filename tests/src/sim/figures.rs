@@ -6,8 +6,8 @@ use std::time::Duration;
 use coordinator_node::core::Slot;
 
 use super::faults::Class;
-use super::scene::{Phase, Scene, Sort, What};
-use super::seen::Seen;
+use super::observation::Observation;
+use super::state::{HeldName, HoldKind, Phase, WorldState};
 
 /// The statistics of one run or of many.
 #[derive(Debug, Clone, Default)]
@@ -36,8 +36,8 @@ pub struct Figures {
     pub unowned: Longest,
     /// From the end of all faults until everything served.
     pub settled_within: Duration,
-    idle: BTreeMap<What, Duration>,
-    ever: BTreeSet<What>,
+    idle: BTreeMap<HeldName, Duration>,
+    ever: BTreeSet<HeldName>,
 }
 
 /// The longest of some durations, overall and after the last fault.
@@ -62,19 +62,19 @@ impl Longest {
 
 impl Figures {
     /// Counts an event.
-    pub fn take(&mut self, scene: &Scene, seen: &Seen) {
+    pub fn take(&mut self, state: &WorldState, seen: &Observation) {
         match seen {
-            Seen::Fault(class, _) => *self.faults.entry(*class).or_default() += 1,
-            Seen::Started(_) => self.starts += 1,
-            Seen::Begins(id) => {
-                let hold = &scene.holds[*id];
-                let leads = matches!(hold.sort, Sort::Lease(_) | Sort::Vote);
+            Observation::Fault(class, _) => *self.faults.entry(*class).or_default() += 1,
+            Observation::Started(_) => self.starts += 1,
+            Observation::Begins(id) => {
+                let hold = &state.holds[*id];
+                let leads = matches!(hold.kind, HoldKind::Lease(_) | HoldKind::Vote);
                 self.elections += u64::from(leads);
             }
-            Seen::Handles(..) => self.handled += 1,
-            Seen::Receives(..) => self.received += 1,
-            Seen::Misses(..) => self.gaps += 1,
-            Seen::Swapped(swap) => {
+            Observation::Handles(..) => self.handled += 1,
+            Observation::Receives(..) => self.received += 1,
+            Observation::Misses(..) => self.gaps += 1,
+            Observation::Swapped(swap) => {
                 let Some(previous) = &swap.previous else {
                     return;
                 };
@@ -84,20 +84,22 @@ impl Figures {
                     pairs.filter(|(from, to)| token(to).is_some() && token(to) != token(from));
                 self.moved += u64::try_from(moved.count()).unwrap_or(u64::MAX);
             }
-            Seen::Settles => self.settled_within = scene.since(scene.healed.unwrap_or(scene.now)),
-            Seen::Look => self.look(scene),
+            Observation::Settles => {
+                self.settled_within = state.since(state.healed.unwrap_or(state.now));
+            }
+            Observation::Sample => self.sample(state),
             _ => {}
         }
-        self.simulated = scene.now;
+        self.simulated = state.now;
     }
 
     /// Measures the time without service. The time before the first holder does not count.
-    fn look(&mut self, scene: &Scene) {
-        if matches!(scene.phase, Phase::Closing | Phase::Over) {
+    fn sample(&mut self, state: &WorldState) {
+        if matches!(state.phase, Phase::Closing | Phase::Over) {
             return;
         }
-        for what in &scene.wanted {
-            if scene.is_served(what) {
+        for what in &state.wanted {
+            if state.is_served(what) {
                 self.idle.remove(what);
                 self.ever.insert(what.clone());
                 continue;
@@ -105,11 +107,11 @@ impl Figures {
             if !self.ever.contains(what) {
                 continue;
             }
-            let since = *self.idle.entry(what.clone()).or_insert(scene.now);
-            let span = scene.since(since);
-            let healed = match scene.phase {
-                Phase::Wild => Duration::ZERO,
-                Phase::Healed => scene.since(since.max(scene.phase_began)),
+            let since = *self.idle.entry(what.clone()).or_insert(state.now);
+            let span = state.since(since);
+            let healed = match state.phase {
+                Phase::Faulty => Duration::ZERO,
+                Phase::Healed => state.since(since.max(state.phase_began)),
                 Phase::Settled | Phase::Closing | Phase::Over => span,
             };
             if is_led(what) {

@@ -13,15 +13,15 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use super::bounds::SUPERVISOR;
-use super::scene::Process;
-use super::seen::Seen;
-use super::witness::Witness;
-use super::worlds::{Life, SeatPlan, World};
+use super::observation::Observation;
+use super::observer::Observer;
+use super::state::Process;
+use super::worlds::{HostPlan, ProcessContext, World};
 
 /// The current misbehaviour of one member's work. Each counter is the number of active faults that
 /// cause it.
 #[derive(Debug, Default)]
-pub struct Mood {
+pub struct Misbehaviour {
     /// Calls are dropped before they return.
     pub cancels: AtomicU32,
     /// Work is stuck.
@@ -36,7 +36,7 @@ pub struct Mood {
     pub transfer: Notify,
 }
 
-impl Mood {
+impl Misbehaviour {
     /// Whether any active fault causes this behaviour.
     pub fn is(&self, what: &AtomicU32) -> bool {
         what.load(Ordering::Relaxed) > 0
@@ -53,19 +53,19 @@ impl Mood {
     }
 }
 
-/// One member.
-struct Seat {
-    plan: SeatPlan,
+/// The machine of one member, on which its processes run one after the other.
+struct Host {
+    plan: HostPlan,
     /// The name of its machine, which is also its member id if that is static.
     name: String,
-    life: u32,
+    generation: u32,
     running: Option<Running>,
     wanted: bool,
     not_before: Duration,
     /// Whether its next start uses the static id. `None` follows the plan.
     fixed: Option<bool>,
     frozen: bool,
-    mood: Arc<Mood>,
+    misbehaviour: Arc<Misbehaviour>,
 }
 
 struct Running {
@@ -79,174 +79,186 @@ pub struct Fleet {
     /// The store that they share.
     pub store: MemoryStore,
     /// The observer of the run.
-    pub witness: Witness,
+    pub observer: Observer,
     world: Arc<dyn World>,
-    seats: Vec<Seat>,
+    hosts: Vec<Host>,
     seed: u64,
 }
 
 impl std::fmt::Debug for Fleet {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Fleet")
-            .field("seats", &self.seats.len())
+            .field("seats", &self.hosts.len())
             .finish_non_exhaustive()
     }
 }
 
 impl Fleet {
     /// Creates the fleet without starting any process.
-    pub fn new(seed: u64, world: Arc<dyn World>, store: MemoryStore, witness: Witness) -> Self {
-        let seat = |(at, plan): (usize, SeatPlan)| Seat {
+    pub fn new(seed: u64, world: Arc<dyn World>, store: MemoryStore, observer: Observer) -> Self {
+        let host = |(at, plan): (usize, HostPlan)| Host {
             wanted: !plan.reserve,
             plan,
             name: format!("m{at}"),
-            life: 0,
+            generation: 0,
             running: None,
             not_before: Duration::ZERO,
             fixed: None,
             frozen: false,
-            mood: Arc::default(),
+            misbehaviour: Arc::default(),
         };
-        let seats: Vec<Seat> = world.seats().into_iter().enumerate().map(seat).collect();
-        for (at, seat) in seats.iter().enumerate().filter(|(_, seat)| seat.wanted) {
-            drop(seat.mood.clone());
-            witness.see(Seen::Returns(at));
+        let hosts: Vec<Host> = world.hosts().into_iter().enumerate().map(host).collect();
+        for (at, host) in hosts.iter().enumerate().filter(|(_, host)| host.wanted) {
+            drop(host.misbehaviour.clone());
+            observer.see(Observation::Returns(at));
         }
         Self {
             store,
-            witness,
+            observer,
             world,
-            seats,
+            hosts,
             seed,
         }
     }
 
     /// The number of members, including temporary ones.
     pub fn len(&self) -> usize {
-        self.seats.len()
+        self.hosts.len()
     }
 
     /// Whether the fleet has no members.
     pub fn is_empty(&self) -> bool {
-        self.seats.is_empty()
+        self.hosts.is_empty()
     }
 
     /// The name of a member's machine.
-    pub fn name(&self, seat: usize) -> &str {
-        &self.seats[seat].name
+    pub fn name(&self, host: usize) -> &str {
+        &self.hosts[host].name
     }
 
     /// The group of a member.
-    pub fn group(&self, seat: usize) -> &Group {
-        &self.seats[seat].plan.group
+    pub fn group(&self, host: usize) -> &Group {
+        &self.hosts[host].plan.group
     }
 
     /// The link of a member's machine.
-    pub fn link(&self, seat: usize) -> Link {
-        self.store.link(self.name(seat))
+    pub fn link(&self, host: usize) -> Link {
+        self.store.link(self.name(host))
     }
 
     /// The current misbehaviour of a member's work.
-    pub fn mood(&self, seat: usize) -> &Mood {
-        &self.seats[seat].mood
+    pub fn misbehaviour(&self, host: usize) -> &Misbehaviour {
+        &self.hosts[host].misbehaviour
     }
 
     /// The temporary members.
     pub fn reserves(&self) -> Vec<usize> {
-        self.numbers(|seat| seat.plan.reserve)
+        self.numbers(|host| host.plan.reserve)
     }
 
     /// The permanent members.
-    pub fn regulars(&self) -> Vec<usize> {
-        self.numbers(|seat| !seat.plan.reserve)
+    pub fn permanent(&self) -> Vec<usize> {
+        self.numbers(|host| !host.plan.reserve)
     }
 
-    fn numbers(&self, which: impl Fn(&Seat) -> bool) -> Vec<usize> {
-        let seats = self.seats.iter().enumerate();
-        seats
-            .filter(|(_, seat)| which(seat))
+    fn numbers(&self, which: impl Fn(&Host) -> bool) -> Vec<usize> {
+        let hosts = self.hosts.iter().enumerate();
+        hosts
+            .filter(|(_, host)| which(host))
             .map(|(at, _)| at)
             .collect()
     }
 
     /// The member id of a member's current process, as that process reported it.
-    pub fn id(&self, seat: usize) -> Option<MemberId> {
-        let life = self.seats[seat].life;
-        self.witness
-            .ask(|scene| scene.seats[seat].names.get(&life).cloned())
+    pub fn id(&self, host: usize) -> Option<MemberId> {
+        let generation = self.hosts[host].generation;
+        self.observer
+            .ask(|state| state.hosts[host].names.get(&generation).cloned())
     }
 
     /// Whether a process of this member runs.
-    pub fn is_running(&self, seat: usize) -> bool {
-        let running = self.seats[seat].running.as_ref();
+    pub fn is_running(&self, host: usize) -> bool {
+        let running = self.hosts[host].running.as_ref();
         running.is_some_and(|running| !running.task.is_finished())
     }
 
     /// Starts every member that should be running and is not, as a supervisor does.
     pub fn tend(&mut self, now: Duration) {
-        for at in 0..self.seats.len() {
-            let finished = self.seats[at].running.is_some() && !self.is_running(at);
-            let seat = &mut self.seats[at];
+        for at in 0..self.hosts.len() {
+            let finished = self.hosts[at].running.is_some() && !self.is_running(at);
+            let host = &mut self.hosts[at];
             if finished {
-                seat.running = None;
-                seat.not_before = seat.not_before.max(now + SUPERVISOR);
+                host.running = None;
+                host.not_before = host.not_before.max(now + SUPERVISOR);
             }
-            if seat.wanted && seat.running.is_none() && now >= seat.not_before {
+            if host.wanted && host.running.is_none() && now >= host.not_before {
                 self.start(at);
             }
         }
     }
 
     fn start(&mut self, at: usize) {
-        let seat = &mut self.seats[at];
-        seat.life += 1;
+        let host = &mut self.hosts[at];
+        host.generation += 1;
         let process = Process {
-            seat: at,
-            life: seat.life,
+            host: at,
+            generation: host.generation,
         };
-        let fixed = seat.fixed.take().unwrap_or(seat.plan.fixed);
+        let fixed = host.fixed.take().unwrap_or(host.plan.fixed);
         let stop = Arc::new(Notify::new());
-        let backend = self.world.backend(self.store.connect(seat.name.as_str()));
-        let link = self.store.link(seat.name.as_str());
-        let terms = self.world.terms();
-        let mut builder = Node::builder(seat.plan.group.clone())
+        let backend = self.world.backend(self.store.connect(host.name.as_str()));
+        let link = self.store.link(host.name.as_str());
+        let timing = self.world.timing();
+        let mut builder = Node::builder(host.plan.group.clone())
             .backend(backend)
-            .ttl(terms.ttl)
-            .drain_timeout(terms.drain)
-            .weight(seat.plan.weight);
-        if let Some(zone) = seat.plan.zone {
+            .ttl(timing.ttl)
+            .drain_timeout(timing.drain)
+            .weight(host.plan.weight);
+        if let Some(zone) = host.plan.zone {
             builder = builder.zone(zone);
         }
         if fixed {
-            builder = builder.member(seat.name.as_str());
+            builder = builder.member(host.name.as_str());
         }
-        let (world, witness, mood) = (self.world.clone(), self.witness.clone(), seat.mood.clone());
-        let seed =
-            self.seed ^ (u64::from(seat.life) << 32) ^ (at as u64 + 1).wrapping_mul(0x9e37_79b9);
-        let (stopped, group) = (stop.clone(), seat.plan.group.clone());
-        witness.see(Seen::Started(process));
-        let told = witness.clone();
+        let (world, observer, misbehaviour) = (
+            self.world.clone(),
+            self.observer.clone(),
+            host.misbehaviour.clone(),
+        );
+        let seed = self.seed
+            ^ (u64::from(host.generation) << 32)
+            ^ (at as u64 + 1).wrapping_mul(0x9e37_79b9);
+        let (stopped, group) = (stop.clone(), host.plan.group.clone());
+        observer.see(Observation::Started(process));
+        let observer_of_task = observer.clone();
         let whole = async move {
             // One attempt is enough: the supervisor restarts a process that fails to start.
             let Ok(node) = builder.start().await else {
                 return;
             };
-            witness.see(Seen::Named(process, group.clone(), node.id().clone()));
-            let life = Life {
+            observer.see(Observation::Named(
+                process,
+                group.clone(),
+                node.id().clone(),
+            ));
+            let generation = ProcessContext {
                 node: node.clone(),
                 process,
                 group,
-                witness: witness.clone(),
-                mood,
+                observer: observer.clone(),
+                misbehaviour,
                 random: StdRng::seed_from_u64(seed),
             };
-            tokio::join!(world.live(life), shut_down(node, process, stopped, witness));
+            tokio::join!(
+                world.live(generation),
+                shut_down(node, process, stopped, observer)
+            );
         };
         let task = tokio::spawn(async move {
             link.run(Box::pin(whole)).await;
-            told.see(Seen::Ended(process));
+            observer_of_task.see(Observation::Ended(process));
         });
-        seat.running = Some(Running {
+        host.running = Some(Running {
             task,
             stop,
             process,
@@ -257,31 +269,31 @@ impl Fleet {
     pub fn crash(&mut self, at: usize, back: Duration) -> bool {
         let was_running = self.is_running(at);
         self.thaw(at);
-        let seat = &mut self.seats[at];
-        seat.not_before = seat.not_before.max(back);
-        if let Some(running) = seat.running.take() {
-            self.store.link(seat.name.as_str()).crash();
-            self.witness.see(Seen::Crashed(running.process));
+        let host = &mut self.hosts[at];
+        host.not_before = host.not_before.max(back);
+        if let Some(running) = host.running.take() {
+            self.store.link(host.name.as_str()).crash();
+            self.observer.see(Observation::Crashed(running.process));
         }
         was_running
     }
 
     /// Sets whether a member's next start uses its static id or a fresh one.
     pub fn rename(&mut self, at: usize, fixed: bool) {
-        self.seats[at].fixed = Some(fixed);
+        self.hosts[at].fixed = Some(fixed);
     }
 
     /// Sets whether a member should run. If not, its process is asked to shut down.
     pub fn want(&mut self, at: usize, wanted: bool) {
-        let seat = &mut self.seats[at];
-        if seat.wanted == wanted {
+        let host = &mut self.hosts[at];
+        if host.wanted == wanted {
             return;
         }
-        seat.wanted = wanted;
-        self.witness.see(if wanted {
-            Seen::Returns(at)
+        host.wanted = wanted;
+        self.observer.see(if wanted {
+            Observation::Returns(at)
         } else {
-            Seen::Leaves(at)
+            Observation::Leaves(at)
         });
         if !wanted {
             self.ask(at);
@@ -290,7 +302,7 @@ impl Fleet {
 
     /// Asks a member's process to shut down. If the member is wanted, it is started again.
     pub fn ask(&self, at: usize) -> bool {
-        let running = self.seats[at].running.as_ref();
+        let running = self.hosts[at].running.as_ref();
         running.is_some_and(|running| {
             running.stop.notify_one();
             true
@@ -303,24 +315,24 @@ impl Fleet {
             return false;
         }
         self.link(at).pause();
-        self.seats[at].frozen = true;
-        self.witness.see(Seen::Frozen(at));
+        self.hosts[at].frozen = true;
+        self.observer.see(Observation::Frozen(at));
         true
     }
 
     /// Lets a member run again.
     pub fn thaw(&mut self, at: usize) {
-        if std::mem::take(&mut self.seats[at].frozen) {
+        if std::mem::take(&mut self.hosts[at].frozen) {
             self.link(at).resume();
-            self.witness.see(Seen::Thawed(at));
+            self.observer.see(Observation::Thawed(at));
         }
     }
 
     /// Asks all members to shut down, and restarts none.
     pub fn close(&mut self) {
-        for seat in &mut self.seats {
-            seat.wanted = false;
-            if let Some(running) = &seat.running {
+        for host in &mut self.hosts {
+            host.wanted = false;
+            if let Some(running) = &host.running {
                 running.stop.notify_one();
             }
         }
@@ -328,15 +340,15 @@ impl Fleet {
 
     /// Whether nothing runs any more.
     pub fn is_down(&self) -> bool {
-        (0..self.seats.len()).all(|at| !self.is_running(at))
+        (0..self.hosts.len()).all(|at| !self.is_running(at))
     }
 }
 
 /// Waits for the request to stop, and stops.
-async fn shut_down(node: Node, process: Process, stop: Arc<Notify>, witness: Witness) {
+async fn shut_down(node: Node, process: Process, stop: Arc<Notify>, observer: Observer) {
     stop.notified().await;
-    witness.see(Seen::Asked(process));
+    observer.see(Observation::Asked(process));
     let ended = node.shutdown().await;
     let clean = !matches!(ended, Err(ShutdownError::Overran { .. }));
-    witness.see(Seen::ShutDown(process, clean));
+    observer.see(Observation::ShutDown(process, clean));
 }

@@ -1,6 +1,6 @@
 //! The invariants that must hold at every step, one per file.
 //!
-//! An invariant receives every event in order, together with the whole scene, and reports any
+//! An invariant receives every event in order, together with the whole world state, and reports any
 //! violation. A violation prints the invariant's name.
 
 #[cfg(test)]
@@ -32,14 +32,14 @@ invariants! {
     least_moved::LeastMoved,
     legal_step::LegalStep,
     lost_to_somebody::LostToSomebody,
-    mercy_kept::MercyKept,
+    outage_grace::OutageGrace,
     no_false_gap::NoFalseGap,
     no_orphan_lease::NoOrphanLease,
     no_revival::NoRevival,
     no_silent_loss::NoSilentLoss,
     no_stray_error::NoStrayError,
     no_work_after_stop::NoWorkAfterStop,
-    one_bearer::OneBearer,
+    one_per_name::OnePerName,
     one_grant::OneGrant,
     one_leader::OneLeader,
     one_lost_per_term::OneLostPerTerm,
@@ -57,8 +57,8 @@ invariants! {
     trusted_not_refused::TrustedNotRefused,
 }
 
-use super::scene::Scene;
-use super::seen::Seen;
+use super::observation::Observation;
+use super::state::WorldState;
 
 /// The result of a check. The error describes the violation.
 pub type Verdict = Result<(), String>;
@@ -68,11 +68,11 @@ pub trait Invariant: Send {
     /// The name that a violation prints.
     fn name(&self) -> &'static str;
 
-    /// Checks an event. `scene` is the state right after it.
+    /// Checks an event. `state` is the state right after it.
     ///
     /// # Errors
     /// A sentence that describes the violation.
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict;
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict;
 }
 
 /// Fails with the given message unless `holds` is true.
@@ -90,8 +90,8 @@ mod tests {
         let names: BTreeSet<_> = all.iter().map(|it| it.name()).collect();
         assert_eq!(names.len(), all.len());
         for name in names {
-            let shouted = |c: char| c.is_ascii_uppercase() || c == '-';
-            assert!(name.chars().all(shouted), "{name}");
+            let is_upper_case = |c: char| c.is_ascii_uppercase() || c == '-';
+            assert!(name.chars().all(is_upper_case), "{name}");
         }
     }
 }

@@ -8,9 +8,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::figures::Figures;
+use super::observer::Violation;
 use super::run::{Plan, run};
 use super::trace::{History, Keep};
-use super::witness::Violation;
 use super::worlds::Kind;
 
 /// One seed in this many is run twice more with a trace. The two traces must be equal.
@@ -120,11 +120,11 @@ fn work(shared: &Shared<'_>) -> io::Result<()> {
             only: shared.job.only,
             ..Plan::new(seed)
         };
-        let testimony = run(&plan)?;
-        let mut violation = testimony.violation;
-        figures.add(&testimony.figures);
+        let result = run(&plan)?;
+        let mut violation = result.violation;
+        figures.add(&result.figures);
         shared.progress.tried.fetch_add(1, Ordering::Relaxed);
-        let millis = u64::try_from(testimony.figures.simulated.as_millis()).unwrap_or(0);
+        let millis = u64::try_from(result.figures.simulated.as_millis()).unwrap_or(0);
         shared
             .progress
             .simulated
@@ -167,7 +167,7 @@ pub fn compare(plan: &Plan) -> io::Result<Option<Violation>> {
             trace: keep,
             ..plan.clone()
         };
-        run(&plan).map(|testimony| testimony.history)
+        run(&plan).map(|result| result.history)
     };
     let (one, other) = (traced(Keep::Last)?, traced(Keep::Last)?);
     if one.digest == other.digest {

@@ -41,6 +41,6 @@ pub(super) fn seen() -> Option<String> {
 }
 
 /// Panics of this thread are printed again.
-pub(super) fn look_away() {
+pub(super) fn stop_capturing() {
     SEEN.with_borrow_mut(|seen| *seen = None);
 }

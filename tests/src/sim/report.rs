@@ -123,7 +123,7 @@ pub fn command(plan: &Plan) -> String {
 
 /// The report of a failed run.
 #[derive(Debug)]
-pub struct Story<'a> {
+pub struct FailureReport<'a> {
     /// The plan of the run.
     pub plan: &'a Plan,
     /// The failure.
@@ -132,7 +132,7 @@ pub struct Story<'a> {
     pub history: &'a History,
 }
 
-impl fmt::Display for Story<'_> {
+impl fmt::Display for FailureReport<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             plan,
@@ -151,14 +151,14 @@ impl fmt::Display for Story<'_> {
 
 /// The report of a shrunk schedule.
 #[derive(Debug)]
-pub struct Least<'a> {
+pub struct ShrunkReport<'a> {
     /// The original plan.
     pub plan: &'a Plan,
     /// The result of shrinking.
     pub shrunk: &'a Shrunk,
 }
 
-impl fmt::Display for Least<'_> {
+impl fmt::Display for ShrunkReport<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { plan, shrunk } = self;
         let all = plan.schedule();

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::scene::What;
-use super::seen::Seen;
-use super::witness::{Tenure, Witness};
+use super::observation::Observation;
+use super::observer::{HoldReporter, Observer};
+use super::state::HeldName;
 
 /// All resources of a world, by what is held. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct Resources(Arc<Mutex<BTreeMap<What, Row>>>);
+pub struct Resources(Arc<Mutex<BTreeMap<HeldName, Row>>>);
 
 #[derive(Debug, Default)]
 struct Row {
@@ -34,11 +34,11 @@ impl std::error::Error for Refused {}
 #[derive(Debug, Clone, Copy)]
 pub struct Actor<'a> {
     /// The observer of the run.
-    pub witness: &'a Witness,
-    /// The tenure under which it writes.
-    pub tenure: &'a Tenure,
+    pub observer: &'a Observer,
+    /// The hold under which it writes.
+    pub reporter: &'a HoldReporter,
     /// The resource that it writes to.
-    pub what: &'a What,
+    pub what: &'a HeldName,
     /// The token it acts with.
     pub token: u64,
     /// Whether its guard says that it is trusted.
@@ -46,7 +46,7 @@ pub struct Actor<'a> {
 }
 
 impl Resources {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<What, Row>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<HeldName, Row>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -62,8 +62,8 @@ impl Resources {
             row.highest = highest.max(actor.token);
             (highest, row.handled)
         };
-        actor.witness.see(Seen::Acts {
-            hold: actor.tenure.hold(),
+        actor.observer.see(Observation::Acts {
+            hold: actor.reporter.hold(),
             trusted: actor.trusted,
             highest,
         });
@@ -83,8 +83,8 @@ impl Resources {
             row.handled += 1;
         }
         actor
-            .witness
-            .see(Seen::Handles(actor.tenure.hold(), event, known));
+            .observer
+            .see(Observation::Handles(actor.reporter.hold(), event, known));
         Ok(())
     }
 }

@@ -8,22 +8,22 @@ use coordinator_memory::MemoryStore;
 use tokio::runtime::{Builder, Handle};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::bounds::{LOOK, Terms};
+use super::bounds::{SAMPLE_INTERVAL, Timing};
 use super::chaos::Chaos;
 use super::faults::{Class, Fault, schedule};
 use super::fleet::Fleet;
 use super::invariants::{self, Invariant};
+use super::observation::Observation;
+use super::observer::{Observer, RunResult};
 use super::panics;
-use super::scene::{Phase, Scene};
-use super::seen::Seen;
+use super::state::{Phase, WorldState};
 use super::trace::Keep;
-use super::witness::{Testimony, Witness};
-use super::worlds::{Encore, Kind, World};
+use super::worlds::{FinalDisturbance, Kind, World};
 
 /// The shortest run, in simulated time.
 pub const AT_LEAST: Duration = Duration::from_secs(200);
 /// The shortest and the longest fault phase, in seconds.
-const WILD: (u64, u64) = (90, 130);
+const FAULT_PHASE: (u64, u64) = (90, 130);
 /// The fleet counts as settled once everything has been served for this long.
 const STEADY: Duration = Duration::from_secs(3);
 /// Tasks are counted once in this many samples.
@@ -72,12 +72,12 @@ impl Plan {
     }
 
     fn schedule_of(&self, world: &dyn World) -> Vec<Fault> {
-        let (terms, seats) = (world.terms(), world.seats().len());
+        let (timing, hosts) = (world.timing(), world.hosts().len());
         let classes = self.classes_of(world);
         if classes.is_empty() {
             return Vec::new();
         }
-        let mut faults = schedule(self.seed, &terms, seats, wild(self.seed), &classes);
+        let mut faults = schedule(self.seed, &timing, hosts, fault_phase(self.seed), &classes);
         if let Some((least, most)) = self.lasting {
             for fault in &mut faults {
                 fault.lasting = fault.lasting.clamp(least, most);
@@ -107,8 +107,8 @@ impl Plan {
     }
 }
 
-fn wild(seed: u64) -> Duration {
-    let (least, most) = WILD;
+fn fault_phase(seed: u64) -> Duration {
+    let (least, most) = FAULT_PHASE;
     Duration::from_secs(least + seed.wrapping_mul(0x9e37_79b9) % (most - least))
 }
 
@@ -116,7 +116,7 @@ fn wild(seed: u64) -> Duration {
 ///
 /// # Errors
 /// The runtime could not be made.
-pub fn run(plan: &Plan) -> io::Result<Testimony> {
+pub fn run(plan: &Plan) -> io::Result<RunResult> {
     run_with(plan, Vec::new())
 }
 
@@ -124,30 +124,30 @@ pub fn run(plan: &Plan) -> io::Result<Testimony> {
 ///
 /// # Errors
 /// The runtime could not be made.
-pub fn run_with(plan: &Plan, more: Vec<Box<dyn Invariant>>) -> io::Result<Testimony> {
+pub fn run_with(plan: &Plan, more: Vec<Box<dyn Invariant>>) -> io::Result<RunResult> {
     let runtime = Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
         .build()?;
     panics::watch();
-    let testimony = runtime.block_on(async {
+    let result = runtime.block_on(async {
         let mut stage = Stage::new(plan, more);
         stage.play().await;
-        stage.fleet.witness.testify()
+        stage.fleet.observer.finish()
     });
     drop(runtime);
-    panics::look_away();
-    Ok(testimony)
+    panics::stop_capturing();
+    Ok(result)
 }
 
 /// Checks that exactly the wanted members are running, and that they have joined.
-fn all_are_there(scene: &Scene) -> Result<(), String> {
-    for (at, seat) in scene.seats.iter().enumerate() {
-        let joined = seat.alive && seat.names.contains_key(&seat.life);
-        if seat.wanted && !joined {
+fn all_are_there(state: &WorldState) -> Result<(), String> {
+    for (at, host) in state.hosts.iter().enumerate() {
+        let joined = host.alive && host.names.contains_key(&host.generation);
+        if host.wanted && !joined {
             return Err(format!("m{at} is away"));
         }
-        if !seat.wanted && seat.alive {
+        if !host.wanted && host.alive {
             return Err(format!("m{at} is still there"));
         }
     }
@@ -157,85 +157,85 @@ fn all_are_there(scene: &Scene) -> Result<(), String> {
 /// The state of one run.
 struct Stage {
     world: Arc<dyn World>,
-    terms: Terms,
+    timing: Timing,
     fleet: Fleet,
     chaos: Chaos,
     began: Instant,
     faults: std::vec::IntoIter<Fault>,
-    wild: Duration,
+    fault_phase: Duration,
     looks: u32,
 }
 
 impl Stage {
     fn new(plan: &Plan, more: Vec<Box<dyn Invariant>>) -> Self {
         let world = plan.kind().world(plan.seed);
-        let (terms, seats) = (world.terms(), world.seats().len());
-        let scene = Scene::new(terms.clone(), seats, world.wanted());
+        let (timing, hosts) = (world.timing(), world.hosts().len());
+        let state = WorldState::new(timing.clone(), hosts, world.wanted());
         let all = invariants::all().into_iter().chain(more).collect();
-        let witness = Witness::new(scene, all, plan.trace);
-        let observer = witness.clone();
+        let observer = Observer::new(state, all, plan.trace);
+        let store_observer = observer.clone();
         let store = MemoryStore::builder()
             .seed(plan.seed)
-            .max_ttl(terms.max_ttl)
-            .request_timeout(terms.request)
+            .max_ttl(timing.max_ttl)
+            .request_timeout(timing.request)
             .history(0)
-            .observer(move |observed| observer.observe(observed))
+            .observer(move |observed| store_observer.observe(observed))
             .build();
         let faults = plan.schedule_of(&*world);
-        let fleet = Fleet::new(plan.seed, world.clone(), store, witness);
-        let chaos = Chaos::new(terms.clone(), world.latency(), &fleet);
+        let fleet = Fleet::new(plan.seed, world.clone(), store, observer);
+        let chaos = Chaos::new(timing.clone(), world.latency(), &fleet);
         Self {
             world,
-            terms,
+            timing,
             fleet,
             chaos,
             began: Instant::now(),
             faults: faults.into_iter(),
-            wild: wild(plan.seed),
+            fault_phase: fault_phase(plan.seed),
             looks: 0,
         }
     }
 
     async fn play(&mut self) {
-        self.be_wild().await;
+        self.inject_faults().await;
         self.chaos.heal(&mut self.fleet);
-        self.fleet.witness.see(Seen::Heals);
+        self.fleet.observer.see(Observation::Heals);
         // The effects of the store's last data loss show within a ttl.
-        self.settle(self.terms.ttl + STEADY).await;
-        self.fleet.witness.see(Seen::Settles);
+        self.settle(self.timing.ttl + STEADY).await;
+        self.fleet.observer.see(Observation::Settles);
         let rest = AT_LEAST.saturating_sub(self.began.elapsed());
-        self.pass(self.world.calm().max(rest)).await;
-        self.encore().await;
+        self.pass(self.world.quiet_period().max(rest)).await;
+        self.disturbance().await;
         self.close().await;
-        self.fleet.witness.see(Seen::Over);
+        self.fleet.observer.see(Observation::Over);
     }
 
     fn is_over(&self) -> bool {
-        self.fleet.witness.is_violated()
+        self.fleet.observer.is_violated()
     }
 
     /// Runs the fault phase: begins and ends each fault on schedule.
-    async fn be_wild(&mut self) {
+    async fn inject_faults(&mut self) {
         let mut next = self.faults.next();
-        let mut look = Duration::ZERO;
-        while self.began.elapsed() < self.wild && !self.is_over() {
+        let mut sample = Duration::ZERO;
+        while self.began.elapsed() < self.fault_phase && !self.is_over() {
             let now = self.began.elapsed();
             while let Some(fault) = next.filter(|fault| fault.at <= now) {
                 self.chaos.begin(&mut self.fleet, fault);
                 next = self.faults.next();
             }
             self.chaos.go_on(&mut self.fleet, now);
-            if now >= look {
-                self.look();
-                look = now + LOOK;
+            if now >= sample {
+                self.sample();
+                sample = now + SAMPLE_INTERVAL;
             }
             self.fleet.tend(now);
             let due = [
                 next.map(|fault| fault.at),
                 self.chaos.next_end(),
-                Some(look),
+                Some(sample),
             ];
-            let due = due.into_iter().flatten().min().unwrap_or(look);
+            let due = due.into_iter().flatten().min().unwrap_or(sample);
             // Let newly started processes run before the next fault.
             sleep_until(self.began + due.max(now + Duration::from_millis(1))).await;
         }
@@ -245,20 +245,20 @@ impl Stage {
     async fn step(&mut self) {
         let now = self.began.elapsed();
         self.fleet.tend(now);
-        sleep(LOOK).await;
-        self.look();
+        sleep(SAMPLE_INTERVAL).await;
+        self.sample();
     }
 
-    fn look(&mut self) {
-        let witness = &self.fleet.witness;
-        witness.look();
+    fn sample(&mut self) {
+        let observer = &self.fleet.observer;
+        observer.sample();
         if self.looks.is_multiple_of(COUNT_EVERY) {
             let tasks = Handle::current().metrics().num_alive_tasks();
-            witness.see(Seen::Tasks(tasks));
+            observer.see(Observation::Tasks(tasks));
         }
         self.looks += 1;
         if let Some(message) = panics::seen() {
-            witness.see(Seen::Panics(message));
+            observer.see(Observation::Panics(message));
         }
     }
 
@@ -274,36 +274,36 @@ impl Stage {
         let mut since = Instant::now();
         while since.elapsed() < span && !self.is_over() {
             self.step().await;
-            let settled = self.fleet.witness.ask(|scene| {
-                all_are_there(scene)?;
-                self.world.settled(scene)
+            let settled = self.fleet.observer.ask(|state| {
+                all_are_there(state)?;
+                self.world.settled(state)
             });
             if let Err(why) = settled {
                 since = Instant::now();
-                self.fleet.witness.see(Seen::Waits(why));
+                self.fleet.observer.see(Observation::Waits(why));
             }
         }
     }
 
-    async fn encore(&mut self) {
-        let Some(last) = self.fleet.regulars().last().copied() else {
+    async fn disturbance(&mut self) {
+        let Some(last) = self.fleet.permanent().last().copied() else {
             return;
         };
-        match self.world.encore() {
-            Encore::None => {}
-            Encore::LeaveAndReturn => {
+        match self.world.disturbance() {
+            FinalDisturbance::None => {}
+            FinalDisturbance::LeaveAndReturn => {
                 for wanted in [false, true] {
                     self.fleet.want(last, wanted);
-                    self.pass(self.terms.drain + self.terms.ttl).await;
+                    self.pass(self.timing.drain + self.timing.ttl).await;
                     self.settle(STEADY).await;
                 }
             }
-            Encore::Rolling => {
+            FinalDisturbance::Rolling => {
                 // A few members are enough.
-                for seat in self.fleet.regulars().into_iter().take(3) {
-                    self.fleet.witness.see(Seen::Rolls(seat));
-                    self.fleet.ask(seat);
-                    self.pass(self.terms.drain + self.terms.ttl / 2).await;
+                for host in self.fleet.permanent().into_iter().take(3) {
+                    self.fleet.observer.see(Observation::Rolls(host));
+                    self.fleet.ask(host);
+                    self.pass(self.timing.drain + self.timing.ttl / 2).await;
                     self.settle(STEADY).await;
                 }
             }
@@ -312,18 +312,18 @@ impl Stage {
 
     /// Shuts all members down, and checks that no task is left.
     async fn close(&mut self) {
-        self.fleet.witness.see(Seen::Closes);
+        self.fleet.observer.see(Observation::Closes);
         self.fleet.close();
         while !self.fleet.is_down() && !self.is_over() {
-            sleep(LOOK).await;
-            self.look();
+            sleep(SAMPLE_INTERVAL).await;
+            self.sample();
         }
         // Requests of ended processes may still be in flight.
-        let rest = self.terms.request + self.terms.max_ttl + self.terms.delay * 2;
+        let rest = self.timing.request + self.timing.max_ttl + self.timing.delay * 2;
         sleep(rest).await;
-        if self.fleet.witness.ask(|scene| scene.phase) == Phase::Closing {
+        if self.fleet.observer.ask(|state| state.phase) == Phase::Closing {
             self.looks = 0;
-            self.look();
+            self.sample();
         }
     }
 }

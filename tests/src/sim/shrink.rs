@@ -4,8 +4,8 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use super::invariants::Invariant;
+use super::observer::Violation;
 use super::run::{Plan, run_with};
-use super::witness::Violation;
 
 /// A schedule from which no part can be removed, or none was found within the time limit.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -21,16 +21,16 @@ use coordinator_node::core::{Backend, Group};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use super::bounds::Terms;
+use super::bounds::Timing;
 use super::faults::Class;
-use super::fleet::Mood;
-use super::scene::{Process, Scene, What};
-use super::seen::Seen;
-use super::witness::{Tenure, Witness};
+use super::fleet::Misbehaviour;
+use super::observation::Observation;
+use super::observer::{HoldReporter, Observer};
+use super::state::{HeldName, Process, WorldState};
 use draw::Draw;
 
 /// A task that ends when its node has shut down.
-pub type Living = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub type ProcessTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// One kind of world.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -118,7 +118,7 @@ impl Kind {
             Self::Dense => Arc::new(shards::Shards::dense(&mut draw)),
             Self::Static => Arc::new(shards::Shards::with_names(&mut draw)),
             Self::TwoGroups => Arc::new(shards::Shards::two_groups(&mut draw)),
-            Self::Bus => Arc::new(bus::Talk::draw(&mut draw)),
+            Self::Bus => Arc::new(bus::Messaging::draw(&mut draw)),
             Self::Votes => Arc::new(votes::Votes::fixed(&mut draw)),
             Self::Live => Arc::new(votes::Votes::live(&mut draw)),
             Self::Weighted => Arc::new(shards::Shards::weighted(&mut draw)),
@@ -146,7 +146,7 @@ impl std::str::FromStr for Kind {
 
 /// The configuration of one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SeatPlan {
+pub struct HostPlan {
     /// Which fleet it belongs to.
     pub group: Group,
     /// Whether it has a static name.
@@ -159,7 +159,7 @@ pub struct SeatPlan {
     pub zone: Option<&'static str>,
 }
 
-impl SeatPlan {
+impl HostPlan {
     /// A member with a static name and default settings.
     fn named(group: impl Into<Group>, reserve: bool) -> Self {
         Self {
@@ -174,7 +174,7 @@ impl SeatPlan {
 
 /// A final disturbance that is applied to the settled fleet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Encore {
+pub enum FinalDisturbance {
     /// Nothing.
     None,
     /// One member leaves and comes back.
@@ -186,13 +186,13 @@ pub enum Encore {
 /// A kind of fleet, with the settings drawn from its seed.
 pub trait World: Send + Sync + 'static {
     /// Its timing parameters.
-    fn terms(&self) -> Terms;
+    fn timing(&self) -> Timing;
 
     /// Its members, by number.
-    fn seats(&self) -> Vec<SeatPlan>;
+    fn hosts(&self) -> Vec<HostPlan>;
 
     /// The elections and shards that a healthy fleet must serve.
-    fn wanted(&self) -> BTreeSet<What>;
+    fn wanted(&self) -> BTreeSet<HeldName>;
 
     /// The fault classes that apply, with their weights.
     fn faults(&self) -> Vec<(Class, u32)>;
@@ -206,28 +206,28 @@ pub trait World: Send + Sync + 'static {
     }
 
     /// The workload of one process, which runs until its node shuts down.
-    fn live(&self, life: Life) -> Living;
+    fn live(&self, context: ProcessContext) -> ProcessTask;
 
     /// Checks whether the fleet has settled.
     ///
     /// # Errors
     /// The reason why it has not.
-    fn settled(&self, scene: &Scene) -> Result<(), String>;
+    fn settled(&self, state: &WorldState) -> Result<(), String>;
 
     /// How long the settled fleet is left alone. It must not change in that time.
-    fn calm(&self) -> Duration {
+    fn quiet_period(&self) -> Duration {
         Duration::from_secs(20)
     }
 
     /// The disturbance that follows the calm period.
-    fn encore(&self) -> Encore {
-        Encore::None
+    fn disturbance(&self) -> FinalDisturbance {
+        FinalDisturbance::None
     }
 }
 
 /// One process of a world.
 #[derive(Debug)]
-pub struct Life {
+pub struct ProcessContext {
     /// Its node.
     pub node: Node,
     /// Its identity.
@@ -235,14 +235,14 @@ pub struct Life {
     /// Its group.
     pub group: Group,
     /// The observer of the run.
-    pub witness: Witness,
+    pub observer: Observer,
     /// The current misbehaviour of its work.
-    pub mood: Arc<Mood>,
+    pub misbehaviour: Arc<Misbehaviour>,
     /// Its random number generator.
     pub random: StdRng,
 }
 
-impl Life {
+impl ProcessContext {
     /// A copy for another task of the same process, with its own random number generator.
     fn fork(&mut self) -> Self {
         use rand::SeedableRng;
@@ -250,13 +250,13 @@ impl Life {
             node: self.node.clone(),
             process: self.process,
             group: self.group.clone(),
-            witness: self.witness.clone(),
-            mood: self.mood.clone(),
+            observer: self.observer.clone(),
+            misbehaviour: self.misbehaviour.clone(),
             random: StdRng::seed_from_u64(self.random.random()),
         }
     }
 
-    fn what(&self, name: impl fmt::Display) -> What {
+    fn what(&self, name: impl fmt::Display) -> HeldName {
         format!("{}/{name}", self.group).into()
     }
 
@@ -267,39 +267,40 @@ impl Life {
     /// Completes when a call should be cancelled: at a random moment while that fault is active.
     async fn cancelled(&mut self) {
         loop {
-            let changed = self.mood.changed.notified();
-            if !self.mood.is(&self.mood.cancels) {
+            let changed = self.misbehaviour.changed.notified();
+            if !self.misbehaviour.is(&self.misbehaviour.cancels) {
                 changed.await;
                 continue;
             }
             drop(changed);
             let span = self.span(Duration::from_secs(3));
             tokio::time::sleep(span).await;
-            if self.mood.is(&self.mood.cancels) {
+            if self.misbehaviour.is(&self.misbehaviour.cancels) {
                 return;
             }
         }
     }
 
     /// Waits while a fault keeps the work stuck.
-    async fn while_wedged(&self, tenure: &Tenure) {
-        if !self.mood.is(&self.mood.wedged) {
+    async fn while_wedged(&self, reporter: &HoldReporter) {
+        if !self.misbehaviour.is(&self.misbehaviour.wedged) {
             return;
         }
-        self.witness.see(Seen::Stuck(tenure.hold(), true));
+        self.observer.see(Observation::Stuck(reporter.hold(), true));
         loop {
-            let changed = self.mood.changed.notified();
-            if !self.mood.is(&self.mood.wedged) {
+            let changed = self.misbehaviour.changed.notified();
+            if !self.misbehaviour.is(&self.misbehaviour.wedged) {
                 break;
             }
             changed.await;
         }
-        self.witness.see(Seen::Stuck(tenure.hold(), false));
+        self.observer
+            .see(Observation::Stuck(reporter.hold(), false));
     }
 
     /// Delays the end of the work if a slow-drain fault is active.
     async fn drain_slowly(&mut self, drain: Duration) {
-        if self.mood.is(&self.mood.slow) {
+        if self.misbehaviour.is(&self.misbehaviour.slow) {
             let span = self.span(drain * 2);
             tokio::time::sleep(span).await;
         }
@@ -307,13 +308,13 @@ impl Life {
 
     /// Whether the work should fail now.
     fn fails(&mut self) -> bool {
-        self.mood.is(&self.mood.fails) && self.random.random_bool(0.3)
+        self.misbehaviour.is(&self.misbehaviour.fails) && self.random.random_bool(0.3)
     }
 
     /// Reports an unexpected error.
-    fn complain(&self, error: impl fmt::Display) {
+    fn report_error(&self, error: impl fmt::Display) {
         let error = error.to_string();
-        self.witness.see(Seen::Errs(self.process, error));
+        self.observer.see(Observation::Errs(self.process, error));
     }
 }
 
@@ -340,7 +341,7 @@ mod tests {
         let mut sizes = Vec::new();
         for seed in 0..600 {
             let world = Kind::of(seed).world(seed);
-            let regular = world.seats().iter().filter(|seat| !seat.reserve).count();
+            let regular = world.hosts().iter().filter(|host| !host.reserve).count();
             sizes.push(regular);
         }
         assert!(sizes.iter().all(|size| (3..=25).contains(size)));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use super::fleet::MORTALS;
+use super::fleet::KILLABLE;
 
 /// One fault.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -32,13 +32,13 @@ pub(super) enum Fault {
 impl Fault {
     /// Draws a fault for a fleet of `nodes`. Only the `proxied` nodes can have network faults.
     pub(super) fn random(random: &mut StdRng, nodes: usize, proxied: &[usize]) -> Self {
-        let mortal = random.random_range(0..MORTALS);
+        let killable = random.random_range(0..KILLABLE);
         let any = random.random_range(0..nodes);
         let behind = proxied[random.random_range(0..proxied.len())];
         let short = Duration::from_millis(random.random_range(50..1_500));
         let long = Duration::from_millis(random.random_range(200..4_000));
         match random.random_range(0..100) {
-            0..22 => Self::Kill(mortal, short),
+            0..22 => Self::Kill(killable, short),
             22..44 => Self::Suspend(any, long),
             44..64 => Self::Terminate(random.random()),
             64..74 => Self::Hold(behind, long),

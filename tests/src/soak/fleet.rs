@@ -6,7 +6,7 @@ use std::process::Command;
 
 use futures_util::future::select_all;
 
-use super::messages::LIFE;
+use super::messages::NUMBERS_PER_PROCESS;
 use super::server::{Messages, Server};
 use crate::servers::process::Event;
 use crate::servers::{Program, Proxy};
@@ -93,13 +93,13 @@ const ROLES: &[Role] = &[
 ];
 
 /// The number of nodes that may be killed.
-pub(super) const MORTALS: usize = 5;
+pub(super) const KILLABLE: usize = 5;
 
 /// One node.
 pub(super) struct Node {
     role: &'static Role,
     index: usize,
-    lives: u64,
+    starts: u64,
     pub(super) proxy: Option<Proxy>,
     /// `None` between an exit and the restart.
     pub(super) program: Option<Program>,
@@ -110,8 +110,8 @@ pub(super) struct Node {
 
 impl Node {
     /// The name of its current process in the lease history.
-    pub(super) fn life(&self) -> String {
-        format!("{}/{}", self.index, self.lives)
+    pub(super) fn process_name(&self) -> String {
+        format!("{}/{}", self.index, self.starts)
     }
 
     /// Whether it only listens.
@@ -159,7 +159,7 @@ impl Fleet {
             fleet.nodes.push(Node {
                 role,
                 index,
-                lives: 0,
+                starts: 0,
                 proxy,
                 program: None,
                 suspended: false,
@@ -173,24 +173,24 @@ impl Fleet {
     /// Starts a new process for a node.
     pub(super) fn start_node(&mut self, index: usize) -> io::Result<()> {
         let node = &self.nodes[index];
-        let (role, lives) = (node.role, node.lives + 1);
+        let (role, starts) = (node.role, node.starts + 1);
         let port = node.proxy.as_ref().map(Proxy::port);
         let url = self.server.url_of_node(port, role.messages);
         let mut orders: Vec<String> = role.orders.iter().map(|&order| order.to_owned()).collect();
         if let Some((topic, settings)) = role.publishes {
-            let from = (index as u64 * 10_000 + lives) * LIFE + 1;
+            let from = (index as u64 * 10_000 + starts) * NUMBERS_PER_PROCESS + 1;
             orders.push(format!(
                 "publish {topic} {} from={from} {settings}",
-                LIFE - 1
+                NUMBERS_PER_PROCESS - 1
             ));
         }
         // Each restart switches the version, to cover all mixtures, upgrades and downgrades.
-        let is_beside = (index as u64 + lives).is_multiple_of(2);
+        let is_beside = (index as u64 + starts).is_multiple_of(2);
         let program = self.beside.as_ref().filter(|_| is_beside);
         let program = program.unwrap_or(&self.program);
         let program = node_program(program, &url, role.member, &orders)?;
         let node = &mut self.nodes[index];
-        node.lives = lives;
+        node.starts = starts;
         node.suspended = false;
         node.is_ending = false;
         node.program = Some(program);

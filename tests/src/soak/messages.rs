@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The size of the number range of each publisher process, so that no number is used twice.
-pub(super) const LIFE: u64 = 1_000_000;
+pub(super) const NUMBERS_PER_PROCESS: u64 = 1_000_000;
 
 /// The messages that one subscriber has received from each publisher process.
 #[derive(Debug, Default)]
-struct Heard {
+struct Received {
     /// The last number received from each process.
     last: BTreeMap<u64, u64>,
     /// Numbers that were skipped without a reported gap.
     silent: BTreeSet<u64>,
     /// The processes for which a gap was reported since their last message.
-    told: BTreeSet<u64>,
+    reported: BTreeSet<u64>,
     count: u64,
     gaps: u64,
     violations: Vec<String>,
@@ -24,7 +24,7 @@ struct Heard {
 pub(super) struct Messages {
     accepted: BTreeSet<u64>,
     failed: BTreeSet<u64>,
-    heard: Heard,
+    received: Received,
 }
 
 impl Messages {
@@ -39,26 +39,26 @@ impl Messages {
 
     /// Records a message that the subscriber received.
     pub(super) fn received(&mut self, number: u64) {
-        let heard = &mut self.heard;
-        let life = number / LIFE;
-        heard.count += 1;
-        let was_told = heard.told.remove(&life);
-        match heard.last.insert(life, number) {
+        let received = &mut self.received;
+        let generation = number / NUMBERS_PER_PROCESS;
+        received.count += 1;
+        let was_reported = received.reported.remove(&generation);
+        match received.last.insert(generation, number) {
             Some(last) if number <= last => {
-                heard.last.insert(life, last);
-                heard
+                received.last.insert(generation, last);
+                received
                     .violations
                     .push(format!("message {number} came after {last}"));
             }
-            Some(last) if !was_told => heard.silent.extend(last + 1..number),
+            Some(last) if !was_reported => received.silent.extend(last + 1..number),
             _ => (),
         }
     }
 
     /// Records a gap. It counts for all origins, because one origin may stand for several processes.
     pub(super) fn gap(&mut self) {
-        self.heard.gaps += 1;
-        self.heard.told.extend(self.heard.last.keys());
+        self.received.gaps += 1;
+        self.received.reported.extend(self.received.last.keys());
     }
 
     /// The numbers of accepted, failed and received messages, and of reported gaps.
@@ -67,14 +67,14 @@ impl Messages {
         [
             of(&self.accepted),
             of(&self.failed),
-            self.heard.count,
-            self.heard.gaps,
+            self.received.count,
+            self.received.gaps,
         ]
     }
 
     /// Everything accepted must have arrived, in order and once, and nothing may be missing.
     pub(super) fn lost_durably(&self, received: &BTreeSet<u64>) -> Vec<String> {
-        let mut found = self.heard.violations.clone();
+        let mut found = self.received.violations.clone();
         let missing: Vec<_> = self.accepted.difference(received).take(10).collect();
         if !missing.is_empty() {
             let count = self.accepted.difference(received).count();
@@ -87,7 +87,13 @@ impl Messages {
 
     /// Accepted messages that the subscriber, which was there all along, has not received yet.
     pub(super) fn outstanding(&self) -> usize {
-        let last = |number: &u64| self.heard.last.get(&(number / LIFE)).copied().unwrap_or(0);
+        let last = |number: &u64| {
+            self.received
+                .last
+                .get(&(number / NUMBERS_PER_PROCESS))
+                .copied()
+                .unwrap_or(0)
+        };
         self.accepted
             .iter()
             .filter(|number| **number > last(number))
@@ -96,8 +102,8 @@ impl Messages {
 
     /// Accepted messages that were skipped without a reported gap.
     pub(super) fn lost_silently(&self) -> Vec<String> {
-        let mut found = self.heard.violations.clone();
-        let lost: Vec<_> = self.heard.silent.difference(&self.failed).collect();
+        let mut found = self.received.violations.clone();
+        let lost: Vec<_> = self.received.silent.difference(&self.failed).collect();
         // The fate of a message is unknown if its publisher was killed before the reply.
         let lost: Vec<_> = lost
             .iter()

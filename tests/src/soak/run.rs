@@ -9,9 +9,9 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::books::Books;
 use super::faults::Fault;
 use super::fleet::{DURABLE, ELECTIONS, Fleet, NEWS, SHARDS};
+use super::hold_log::HoldLog;
 use super::messages::Messages;
 use super::server::{Server, Store};
 use crate::servers::process::{Event, now};
@@ -22,7 +22,7 @@ const AROUND: Duration = Duration::from_secs(22);
 /// The interval between progress lines.
 const LINE_EVERY: Duration = Duration::from_secs(10);
 /// The time limit for all nodes to start, or for the fleet to recover.
-const PATIENCE: Duration = Duration::from_secs(30);
+const MAX_WAIT: Duration = Duration::from_secs(30);
 /// How long the server may keep a session that was closed only on the node's side. A statement in
 /// it may wait for half a minute, and then the session is idle for a while.
 const HALF_CLOSED: Duration = Duration::from_secs(60);
@@ -61,20 +61,20 @@ pub struct Verdict {
     pub findings: Vec<String>,
 }
 
-/// Runs the soak test, and passes progress lines to `tell`.
+/// Runs the soak test, and passes progress lines to `report_progress`.
 ///
 /// # Errors
 /// When it cannot be run at all: no server, no program.
-pub async fn run(plan: &Plan, tell: impl FnMut(&str)) -> io::Result<Verdict> {
+pub async fn run(plan: &Plan, report_progress: impl FnMut(&str)) -> io::Result<Verdict> {
     let server = Server::start(plan.store).await?;
     let fleet = Fleet::start(&server, &plan.program, plan.beside.as_deref())?;
     let mut soak = Soak {
         plan,
         server,
         fleet,
-        tell,
+        report_progress,
         random: StdRng::seed_from_u64(plan.seed),
-        books: Books::default(),
+        hold_log: HoldLog::default(),
         topics: [DURABLE, NEWS]
             .map(|name| (name.to_owned(), Messages::default()))
             .into(),
@@ -102,9 +102,9 @@ struct Soak<'a, T> {
     plan: &'a Plan,
     server: Server,
     fleet: Fleet,
-    tell: T,
+    report_progress: T,
     random: StdRng,
-    books: Books,
+    hold_log: HoldLog,
     topics: BTreeMap<String, Messages>,
     /// When each lease was last reported as held.
     recent: BTreeMap<String, Duration>,
@@ -128,8 +128,8 @@ impl<T: FnMut(&str)> Soak<'_, T> {
         let sessions = self.sessions().await;
         let rest = self.plan.length.saturating_sub(AROUND);
         let memory = self.under_faults(Instant::now() + rest).await?;
-        self.calm(sessions, &memory).await?;
-        for line in self.books.violations() {
+        self.check_recovery(sessions, &memory).await?;
+        for line in self.hold_log.violations() {
             self.violated(&line);
         }
         self.leave().await
@@ -166,7 +166,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
         loop {
             let due = self.later.iter().map(|(at, _)| *at).min().unwrap_or(until);
             tokio::select! {
-                (index, event) = self.fleet.next() => self.hear(index, event),
+                (index, event) = self.fleet.next() => self.on_event(index, event),
                 () = sleep_until(due.min(until)) => {}
             }
             while let Some(at) = self.later.iter().position(|(at, _)| *at <= Instant::now()) {
@@ -181,7 +181,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
 
     /// Handles events until the condition holds. Returns `false` on timeout.
     async fn listen_until(&mut self, is_so: impl Fn(&Self) -> bool) -> io::Result<bool> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + MAX_WAIT;
         while !is_so(self) {
             if Instant::now() >= end {
                 return Ok(false);
@@ -192,15 +192,15 @@ impl<T: FnMut(&str)> Soak<'_, T> {
         Ok(true)
     }
 
-    fn hear(&mut self, index: usize, event: Option<Event>) {
+    fn on_event(&mut self, index: usize, event: Option<Event>) {
         let node = &mut self.fleet.nodes[index];
-        let life = node.life();
+        let process_name = node.process_name();
         let Some(event) = event else {
             let was_expected = node.is_ending;
             node.program = None;
             self.ready.remove(&index);
             if !was_expected {
-                self.violated(&format!("node {life} ended by itself"));
+                self.violated(&format!("node {process_name} ended by itself"));
                 self.later.push((Instant::now(), After::Start(index)));
             }
             return;
@@ -214,7 +214,8 @@ impl<T: FnMut(&str)> Soak<'_, T> {
         match (words.first().copied(), number(2), number(3)) {
             (Some("ready"), ..) => drop(self.ready.insert(index)),
             (Some("elected" | "acts"), Some(token), _) => {
-                self.books.trusted(&life, words[1], token, event.at);
+                self.hold_log
+                    .trusted(&process_name, words[1], token, event.at);
                 let recent = self.recent.entry(words[1].to_owned()).or_default();
                 *recent = event.at.max(*recent);
             }
@@ -223,7 +224,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
             (Some("got"), _, Some(number)) => topic(self, &|topic| topic.received(number)),
             (Some("gap"), ..) => {
                 topic(self, &Messages::gap);
-                if words.get(1) == Some(&DURABLE) && !self.server.may_tell(&event.text) {
+                if words.get(1) == Some(&DURABLE) && !self.server.may_report(&event.text) {
                     self.violated(&format!("a durable subscriber got a gap: {}", event.text));
                 }
             }
@@ -239,7 +240,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
                 self.later.push((again, After::Start(index)));
             }
             (Some("failed" | "error" | "malformed"), ..) => {
-                self.violated(&format!("node {life}: {}", event.text));
+                self.violated(&format!("node {process_name}: {}", event.text));
             }
             _ => (),
         }
@@ -261,7 +262,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
     async fn bring_about(&mut self, fault: Fault) -> io::Result<()> {
         if self.plan.trace {
             let line = format!("{:6.1} s: {fault}", self.began.elapsed().as_secs_f64());
-            (self.tell)(&line);
+            (self.report_progress)(&line);
         }
         if self.happens(fault).await? {
             *self.faults.entry(fault.kind()).or_default() += 1;
@@ -328,7 +329,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
                         Some(program) => program.next().await,
                         None => None,
                     };
-                    self.hear(index, event);
+                    self.on_event(index, event);
                 }
                 self.fleet.start_node(index)?;
             }
@@ -375,7 +376,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
     }
 
     /// Checks that the fleet returns to its initial state after the last fault.
-    async fn calm(&mut self, sessions: i64, memory: &[Option<f64>]) -> io::Result<()> {
+    async fn check_recovery(&mut self, sessions: i64, memory: &[Option<f64>]) -> io::Result<()> {
         while !self.later.is_empty() {
             let last = self.later.iter().map(|(at, _)| *at).max();
             self.listen(last.unwrap_or_else(Instant::now)).await?;
@@ -445,7 +446,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
             }
             node.is_ending = true;
             if let Some(program) = node.program.as_mut() {
-                program.tell("quit")?;
+                program.send("quit")?;
             }
         }
         let published = |soak: &Self| {
@@ -470,7 +471,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
         for node in &mut self.fleet.nodes {
             node.is_ending = true;
             if let Some(program) = node.program.as_mut() {
-                program.tell("quit")?;
+                program.send("quit")?;
             }
         }
         if !self
@@ -506,7 +507,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
             }
         };
         // Messages that are still missing after this are reported below.
-        drop(timeout(PATIENCE, reading).await);
+        drop(timeout(MAX_WAIT, reading).await);
         for line in self.topics[DURABLE].lost_durably(&received) {
             self.violated(&format!("durable: {line}"));
         }
@@ -514,8 +515,8 @@ impl<T: FnMut(&str)> Soak<'_, T> {
             "durable: {accepted} accepted, {} found in the log",
             received.len()
         ));
-        reader.tell("quit")?;
-        drop(timeout(PATIENCE, reader.end()).await);
+        reader.send("quit")?;
+        drop(timeout(MAX_WAIT, reader.end()).await);
         Ok(())
     }
 
@@ -557,7 +558,7 @@ impl<T: FnMut(&str)> Soak<'_, T> {
             .map(|(kind, count)| format!("{kind} {count}"))
             .collect();
         let [accepted, failed, received, _] = self.topics[DURABLE].counts();
-        let [news, refused, heard, gaps] = self.topics[NEWS].counts();
+        let [news, refused, got, gaps] = self.topics[NEWS].counts();
         let memory: Vec<_> = self
             .memory()
             .iter()
@@ -566,23 +567,23 @@ impl<T: FnMut(&str)> Soak<'_, T> {
             .collect();
         let line = format!(
             "{:4.0} s: faults: {}; terms {}, locks {}, shards {}; durable {accepted} accepted, {failed} \
-             failed, {received} received; news {news}, {refused}, {heard}, {gaps} gaps; {} sessions; {}; \
+             failed, {received} received; news {news}, {refused}, {got}, {gaps} gaps; {} sessions; {}; \
              {} violations",
             self.began.elapsed().as_secs_f64(),
             faults.join(", "),
-            self.books.count("a") + self.books.count("b"),
-            self.books.count("l"),
-            self.books.count("k/"),
+            self.hold_log.count("a") + self.hold_log.count("b"),
+            self.hold_log.count("l"),
+            self.hold_log.count("k/"),
             self.sessions().await,
             memory.join(", "),
-            self.verdict.violations.len() + self.books.violations().len(),
+            self.verdict.violations.len() + self.hold_log.violations().len(),
         );
-        (self.tell)(&line);
+        (self.report_progress)(&line);
     }
 
     fn violated(&mut self, what: &str) {
         let at = self.began.elapsed().as_secs_f64();
-        (self.tell)(&format!("{at:6.1} s: VIOLATION: {what}"));
+        (self.report_progress)(&format!("{at:6.1} s: VIOLATION: {what}"));
         self.verdict.violations.push(what.to_owned());
     }
 

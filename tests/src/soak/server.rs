@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::str::FromStr;
 
 use crate::servers::{Postgres, Redis, Stop};
-use postgres::Look;
+use postgres::Inspector;
 
 /// The name of the schema or namespace.
 const NAME: &str = "soak";
@@ -98,7 +98,7 @@ impl Server {
     /// How many connections the nodes have.
     pub(super) async fn sessions(&self) -> Result<i64, String> {
         match self {
-            Self::Postgres(server) => Look::at(&server.url()).await?.sessions().await,
+            Self::Postgres(server) => Inspector::at(&server.url()).await?.sessions().await,
             Self::Redis(server) => {
                 redis::answers(server).await?;
                 redis::sessions(server).await
@@ -109,7 +109,7 @@ impl Server {
     /// Terminates one of the nodes' connections. The fraction `which` selects it.
     pub(super) async fn terminate(&self, which: f64) -> Result<(), String> {
         match self {
-            Self::Postgres(server) => Look::at(&server.url()).await?.terminate(which).await,
+            Self::Postgres(server) => Inspector::at(&server.url()).await?.terminate(which).await,
             Self::Redis(server) => {
                 redis::answers(server).await?;
                 redis::terminate(server, which).await
@@ -120,7 +120,7 @@ impl Server {
     /// How many rows or elements there are of each kind.
     pub(super) async fn rows(&self) -> Result<BTreeMap<String, i64>, String> {
         match self {
-            Self::Postgres(server) => Look::at(&server.url()).await?.rows().await,
+            Self::Postgres(server) => Inspector::at(&server.url()).await?.rows().await,
             Self::Redis(server) => redis::rows(server).await,
         }
     }
@@ -143,7 +143,7 @@ impl Server {
 
     /// Whether a durable subscriber may get this gap after a restart. A restarted Redis server may
     /// have lost the tail of its log, and cannot know.
-    pub(super) fn may_tell(&self, gap: &str) -> bool {
+    pub(super) fn may_report(&self, gap: &str) -> bool {
         matches!(self, Self::Redis(_)) && gap.ends_with("LogReset")
     }
 }

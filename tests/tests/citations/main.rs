@@ -58,11 +58,11 @@ fn document(name: &str) -> Result<(PathBuf, String), Box<dyn Error>> {
     Ok((path, text))
 }
 
-fn no_complaints(complaints: &[String]) -> Checked {
-    if complaints.is_empty() {
+fn no_violations(violations: &[String]) -> Checked {
+    if violations.is_empty() {
         return Ok(());
     }
-    Err(format!("\n{}\n", complaints.join("\n")).into())
+    Err(format!("\n{}\n", violations.join("\n")).into())
 }
 
 /// The tests and conformance checks that cite an id.
@@ -82,13 +82,13 @@ fn every_id_that_a_source_cites_is_defined() -> Checked {
     let unknown = citations
         .iter()
         .filter(|cited| !known.contains(cited.id.as_str()));
-    let complain = |cited: &Citation| {
+    let violation = |cited: &Citation| {
         format!(
             "{}:{} cites {}, which no document defines",
             cited.file, cited.line, cited.id
         )
     };
-    no_complaints(&unknown.map(complain).collect::<Vec<_>>())
+    no_violations(&unknown.map(violation).collect::<Vec<_>>())
 }
 
 #[test]
@@ -117,8 +117,8 @@ fn every_simulated_scenario_is_shown_by_a_test_of_its_name_or_named_with_the_rea
         };
         !citations.iter().any(named)
     });
-    let complain = |scenario: &&Defined| format!("{}: no test is named after it", scenario.id);
-    no_complaints(&nameless.map(complain).collect::<Vec<_>>())
+    let violation = |scenario: &&Defined| format!("{}: no test is named after it", scenario.id);
+    no_violations(&nameless.map(violation).collect::<Vec<_>>())
 }
 
 #[test]
@@ -142,16 +142,16 @@ fn every_rule_is_shown_by_a_test_or_named_with_the_reason() -> Checked {
 fn complete(wanted: &[&Defined], below: &[&str], exceptions: &[(&str, &str)]) -> Checked {
     assert!(!wanted.is_empty(), "the document defines nothing");
     let citations = scan::citations(&root())?;
-    let mut complaints = Vec::new();
+    let mut violations = Vec::new();
     for defined in wanted {
         let tests = shown(&citations, &defined.id)
             .filter(|cited| below.iter().any(|below| cited.file.starts_with(below)))
             .count();
         let exception = exceptions.iter().find(|(id, _)| *id == defined.id);
         match (tests, exception) {
-            (0, None) => complaints.push(format!("{}: no test cites it", defined.id)),
+            (0, None) => violations.push(format!("{}: no test cites it", defined.id)),
             (0, Some(_)) | (1.., None) => {}
-            (1.., Some((id, reason))) => complaints.push(format!(
+            (1.., Some((id, reason))) => violations.push(format!(
                 "{id} is an exception (\"{reason}\"), but tests cite it: strike it from the list"
             )),
         }
@@ -160,11 +160,11 @@ fn complete(wanted: &[&Defined], below: &[&str], exceptions: &[(&str, &str)]) ->
         .iter()
         .filter(|(id, _)| wanted.iter().all(|one| one.id != *id))
     {
-        complaints.push(format!(
+        violations.push(format!(
             "{id} is an exception, but not among what must be shown"
         ));
     }
-    no_complaints(&complaints)
+    no_violations(&violations)
 }
 
 #[test]
@@ -196,15 +196,15 @@ fn truthful(name: &str, path: &Path, text: &str, now: &Index) -> Checked {
     }
     let written = Index::read(name, text)?;
     let false_entries = written.entries().filter(|entry| !now.has(entry));
-    let mut complaints: Vec<_> = false_entries
+    let mut violations: Vec<_> = false_entries
         .map(|(id, entry)| format!("{id}: not so any more: {entry}"))
         .collect();
     let missing = now
         .ids()
         .filter(|id| !written.ids().any(|written| written == *id));
-    complaints.extend(missing.map(|id| format!("{id}: has no row")));
-    if !complaints.is_empty() {
-        complaints.push("COORDINATOR_UPDATE_DOCS=1 cargo test -p coordinator-tests".to_owned());
+    violations.extend(missing.map(|id| format!("{id}: has no row")));
+    if !violations.is_empty() {
+        violations.push("COORDINATOR_UPDATE_DOCS=1 cargo test -p coordinator-tests".to_owned());
     }
-    no_complaints(&complaints)
+    no_violations(&violations)
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use coordinator_node::Node;
 
-use crate::kit::{Member, Place, Store as _, Tested};
+use crate::kit::{Member, Sandbox, Store as _, Tested};
 
 /// A ttl that is short enough for tests to wait out.
 pub(crate) const TTL: Duration = Duration::from_secs(1);
@@ -32,26 +32,26 @@ pub(crate) const AT_ONCE: Duration = Duration::from_secs(1);
 
 /// Starts members that campaign for `x` with [`TTL`], the first of them first, so that it leads, and
 /// waits until the others wait for its lease.
-pub(crate) async fn campaigning(place: &Place, names: &[&str]) -> Tested<Vec<Member>> {
+pub(crate) async fn campaigning(sandbox: &Sandbox, names: &[&str]) -> Tested<Vec<Member>> {
     let candidates: Vec<_> = names.iter().map(|name| (*name, TTL)).collect();
-    campaigning_with(place, &candidates).await
+    campaigning_with(sandbox, &candidates).await
 }
 
 /// The same, each with a ttl of its own.
 pub(crate) async fn campaigning_with(
-    place: &Place,
+    sandbox: &Sandbox,
     candidates: &[(&str, Duration)],
 ) -> Tested<Vec<Member>> {
     let mut members = Vec::new();
     for (number, (name, ttl)) in candidates.iter().enumerate() {
-        let mut member = candidate(name, &place.url(), *ttl)?;
+        let mut member = candidate(name, &sandbox.url(), *ttl)?;
         if number == 0 {
             member.until("elected x").await?;
         } else {
             member.until("ready").await?;
         }
         // One at a time, so that they wait in this order.
-        place.until_waiting(number).await?;
+        sandbox.until_waiting(number).await?;
         members.push(member);
     }
     Ok(members)
@@ -64,7 +64,7 @@ pub(crate) fn candidate(name: &str, url: &str, ttl: Duration) -> Tested<Member> 
 }
 
 /// Starts a node in this process, with a ttl that no test waits out.
-async fn node(place: &Place, name: &str) -> Tested<Node> {
-    let node = Node::builder("g").url(place.url()).member(name);
+async fn node(sandbox: &Sandbox, name: &str) -> Tested<Node> {
+    let node = Node::builder("g").url(sandbox.url()).member(name);
     Ok(node.ttl(Duration::from_secs(20)).start().await?)
 }

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::elections::KEPT_TTL;
 use crate::kit::{
-    LONG, Member, Place, Store as _, Tested, longest_overlap, ms, one_owner_each, reigns,
+    LONG, Member, Sandbox, Store as _, Tested, holds, longest_overlap, ms, one_owner_each,
 };
 
 const TTL: Duration = Duration::from_secs(1);
@@ -19,13 +19,13 @@ const TTL: Duration = Duration::from_secs(1);
 /// M3, G7: a running member's record is deleted. It rejoins, and none of its shards has two owners meanwhile.
 #[tokio::test]
 async fn m3_a_member_whose_record_is_deleted_joins_anew() -> Tested {
-    for place in Place::each() {
-        let place = place.with("max_ttl_seconds", "2");
+    for sandbox in Sandbox::each() {
+        let sandbox = sandbox.with("max_ttl_seconds", "2");
         let mut members = Vec::new();
         for name in ["a", "b"] {
             members.push(Member::start(
                 name,
-                &place.url(),
+                &sandbox.url(),
                 TTL,
                 &["shards k 4", "members"],
             )?);
@@ -34,7 +34,7 @@ async fn m3_a_member_whose_record_is_deleted_joins_anew() -> Tested {
         members[0].until("elected k/").await?;
         members[1].until("elected k/").await?;
         let since = now();
-        place.forget("a").await?;
+        sandbox.forget("a").await?;
         let lost = loop {
             let stopped = members[0].until("stopped k/").await?;
             if stopped.at > since {
@@ -43,7 +43,7 @@ async fn m3_a_member_whose_record_is_deleted_joins_anew() -> Tested {
         };
         let back = members[0].until("elected k/").await?;
         println!(
-            "M3 record deleted, to shards again, {place}: {:?}",
+            "M3 record deleted, to shards again, {sandbox}: {:?}",
             back.at.saturating_sub(lost.at)
         );
         for member in &mut members {
@@ -55,13 +55,13 @@ async fn m3_a_member_whose_record_is_deleted_joins_anew() -> Tested {
 }
 
 /// A clock with a wrong wall time, and with a different origin for its readings.
-struct Wrong {
+struct SkewedClock {
     ahead: bool,
 }
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-impl Clock for Wrong {
+impl Clock for SkewedClock {
     fn now(&self) -> Moment {
         self.steady()
     }
@@ -88,16 +88,16 @@ impl Clock for Wrong {
 /// more requests.
 #[tokio::test]
 async fn m4_a_clock_an_hour_off_makes_no_hot_loop_and_no_false_end() -> Tested {
-    for place in Place::each() {
+    for sandbox in Sandbox::each() {
         let mut nodes = Vec::new();
         for (name, clock) in [
             ("right", None),
             ("ahead", Some(true)),
             ("behind", Some(false)),
         ] {
-            let mut backend = connect(&place.url()).await?;
+            let mut backend = connect(&sandbox.url()).await?;
             if let Some(ahead) = clock {
-                backend.clock = Some(Arc::new(Wrong { ahead }));
+                backend.clock = Some(Arc::new(SkewedClock { ahead }));
             }
             let node = Node::builder("g")
                 .backend(backend)
@@ -107,7 +107,7 @@ async fn m4_a_clock_an_hour_off_makes_no_hot_loop_and_no_false_end() -> Tested {
                 .await?;
             nodes.push(node);
         }
-        let before = place.heartbeats().await?;
+        let before = sandbox.heartbeats().await?;
         // Each leads in turn, for longer than a ttl.
         for node in &nodes {
             let election = node.election(ElectionConfig::new("x").ttl(KEPT_TTL));
@@ -116,13 +116,13 @@ async fn m4_a_clock_an_hour_off_makes_no_hot_loop_and_no_false_end() -> Tested {
             assert!(leadership.token().is_ok(), "{} lost it", node.id());
             leadership.resign().await?;
         }
-        let after = place.heartbeats().await?;
+        let after = sandbox.heartbeats().await?;
         assert_eq!(before.len(), 3);
-        for (life, before) in &before {
+        for (incarnation, before) in &before {
             // The incarnation must be the same.
-            let made = after.get(life).context("it has ended")? - before;
-            println!("M4 heartbeats of `{life}` in 6.6 s, {place}: {made}");
-            assert!((5..=25).contains(&made), "{life}: {made} heartbeats");
+            let made = after.get(incarnation).context("it has ended")? - before;
+            println!("M4 heartbeats of `{incarnation}` in 6.6 s, {sandbox}: {made}");
+            assert!((5..=25).contains(&made), "{incarnation}: {made} heartbeats");
         }
         for node in &nodes {
             assert!(matches!(node.health().membership, Standing::Member { .. }));
@@ -136,12 +136,12 @@ async fn m4_a_clock_an_hour_off_makes_no_hot_loop_and_no_false_end() -> Tested {
 /// and there is no request storm.
 #[tokio::test]
 async fn m7_after_a_long_outage_all_come_back_without_a_storm() -> Tested {
-    for (server, place) in Place::each_alone().await? {
+    for (server, sandbox) in Sandbox::each_alone().await? {
         let mut members = Vec::new();
         for name in ["a", "b", "c", "d", "e"] {
             members.push(Member::start(
                 name,
-                &place.url(),
+                &sandbox.url(),
                 TTL,
                 &["shards k 10", "members"],
             )?);
@@ -163,20 +163,20 @@ async fn m7_after_a_long_outage_all_come_back_without_a_storm() -> Tested {
             member.until("elected k/").await?;
         }
         println!(
-            "M7 store back, to shards for all, {place}: {:?}",
+            "M7 store back, to shards for all, {sandbox}: {:?}",
             now().saturating_sub(up)
         );
-        let before = Place::requests(&server).await?;
+        let before = Sandbox::requests(&server).await?;
         for member in &mut members {
             member.listen(ms(400)).await;
         }
-        let after = Place::requests(&server).await?;
+        let after = Sandbox::requests(&server).await?;
         println!(
-            "M7 requests from the start to 2 s after all are back, {place}: {after} ({before} until then)"
+            "M7 requests from the start to 2 s after all are back, {sandbox}: {after} ({before} until then)"
         );
-        assert!(after < Place::STORM, "{after}");
+        assert!(after < Sandbox::STORM, "{after}");
         for shard in 0..10 {
-            let all = reigns(&mut members, &format!("k/{shard}")).await;
+            let all = holds(&mut members, &format!("k/{shard}")).await;
             let overlap = longest_overlap(&all);
             assert!(overlap.is_zero(), "shard {shard}: {all:#?}");
             // One grant before the outage and a few after it: the members that return first are not given all shards.

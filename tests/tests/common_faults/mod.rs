@@ -1,5 +1,5 @@
 //! Scenarios that are the same on all stores. Each store's test binary includes this module, and supplies the
-//! differences by implementing [`Store`](crate::kit::Store) for its `Place`.
+//! differences by implementing [`Store`](crate::kit::Store) for its `Sandbox`.
 
 pub(crate) mod bus;
 pub(crate) mod elections;

@@ -10,14 +10,14 @@ use coordinator_tests::servers::process::{Event, now};
 use futures_util::future::select_all;
 use tokio::time::{timeout, timeout_at};
 
-use super::{LONG, Place, Store as _, Tested};
+use super::{LONG, Sandbox, Store as _, Tested};
 
 /// A process that runs one node, and the events it has printed.
 pub(crate) struct Member {
     pub(crate) name: String,
     url: String,
     program: Program,
-    said: Vec<Event>,
+    output: Vec<Event>,
     /// The number of events that were consumed or skipped.
     read: usize,
     pub(crate) killed: Option<Duration>,
@@ -28,7 +28,7 @@ impl Member {
     pub(crate) fn start(name: &str, url: &str, ttl: Duration, orders: &[&str]) -> io::Result<Self> {
         let mut command = Command::new(env!("CARGO_BIN_EXE_pg_node"));
         command
-            .args(["--url", &Place::url_of(name, url)])
+            .args(["--url", &Sandbox::url_of(name, url)])
             .args(["--member", name])
             .args(["--ttl", &ttl.as_millis().to_string()])
             .args(orders);
@@ -36,14 +36,14 @@ impl Member {
             name: name.to_owned(),
             url: url.to_owned(),
             program: Program::start(&mut command)?,
-            said: Vec::new(),
+            output: Vec::new(),
             read: 0,
             killed: None,
         })
     }
 
-    pub(crate) fn tell(&mut self, order: &str) -> io::Result<()> {
-        self.program.tell(order)
+    pub(crate) fn send(&mut self, order: &str) -> io::Result<()> {
+        self.program.send(order)
     }
 
     /// Waits for the next unconsumed event with this prefix.
@@ -55,14 +55,14 @@ impl Member {
     pub(crate) async fn until_within(&mut self, beginning: &str, limit: Duration) -> Tested<Event> {
         let deadline = tokio::time::Instant::now() + limit;
         loop {
-            while let Some(event) = self.said.get(self.read) {
+            while let Some(event) = self.output.get(self.read) {
                 self.read += 1;
                 if event.text.starts_with(beginning) {
                     return Ok(event.clone());
                 }
             }
             match timeout_at(deadline, self.program.next()).await {
-                Ok(Some(event)) => self.said.push(event),
+                Ok(Some(event)) => self.output.push(event),
                 Ok(None) => bail!(
                     "{} has ended before `{beginning}`: {}",
                     self.name,
@@ -77,28 +77,29 @@ impl Member {
     pub(crate) async fn listen(&mut self, span: Duration) {
         let deadline = tokio::time::Instant::now() + span;
         while let Ok(Some(event)) = timeout_at(deadline, self.program.next()).await {
-            self.said.push(event);
+            self.output.push(event);
         }
     }
 
     /// Skips all events so far.
     pub(crate) async fn skip(&mut self) {
-        self.read = self.said().await.len();
+        self.read = self.output().await.len();
     }
 
     /// All events so far.
-    pub(crate) async fn said(&mut self) -> &[Event] {
+    pub(crate) async fn output(&mut self) -> &[Event] {
         self.program.catch_up();
         while let Ok(Some(event)) = timeout(Duration::ZERO, self.program.next()).await {
-            self.said.push(event);
+            self.output.push(event);
         }
-        &self.said
+        &self.output
     }
 
     /// The number of events with this prefix so far.
     pub(crate) async fn count(&mut self, beginning: &str) -> usize {
-        let said = self.said().await;
-        said.iter()
+        let output = self.output().await;
+        output
+            .iter()
             .filter(|event| event.text.starts_with(beginning))
             .count()
     }
@@ -110,7 +111,7 @@ impl Member {
     }
 
     pub(crate) fn suspend(&mut self) -> io::Result<Duration> {
-        Place::suspend(&mut self.program, &self.url)
+        Sandbox::suspend(&mut self.program, &self.url)
     }
 
     pub(crate) fn resume(&mut self) -> io::Result<Duration> {
@@ -119,7 +120,7 @@ impl Member {
 
     /// Asks it to shut down, and waits until it has.
     pub(crate) async fn quit(&mut self) -> Tested {
-        self.tell("quit")?;
+        self.send("quit")?;
         self.until("down").await?;
         let ended = timeout(LONG, self.program.end())
             .await
@@ -131,10 +132,10 @@ impl Member {
     /// Its events for an error message, without the periodic reports that it acts.
     fn words(&self) -> String {
         let words = self
-            .said
+            .output
             .iter()
             .filter(|event| !event.text.starts_with("acts"));
-        let began = self.said.first().map_or_else(now, |event| event.at);
+        let began = self.output.first().map_or_else(now, |event| event.at);
         let shown: Vec<_> = words
             .map(|event| format!("{:?} {}", event.at.saturating_sub(began), event.text))
             .collect();
@@ -147,12 +148,12 @@ pub(crate) async fn first_of(members: &mut [Member], beginning: &str) -> Tested<
     let waits = members
         .iter_mut()
         .map(|member| Box::pin(member.until(beginning)));
-    let (event, place, _) = select_all(waits).await;
+    let (event, sandbox, _) = select_all(waits).await;
     let words = || {
         format!(
             "all said: {:#?}",
             members.iter().map(Member::words).collect::<Vec<_>>()
         )
     };
-    Ok((place, event.with_context(words)?))
+    Ok((sandbox, event.with_context(words)?))
 }

@@ -7,8 +7,8 @@ use super::Member;
 /// The message numbers that a member received on a topic, in order of arrival.
 pub(crate) async fn got(member: &mut Member, topic: &str) -> Vec<u64> {
     let beginning = format!("got {topic} ");
-    let said = member.said().await;
-    let texts = said
+    let output = member.output().await;
+    let texts = output
         .iter()
         .filter_map(|event| event.text.strip_prefix(&beginning));
     // `ORIGIN NUMBER CURSOR`
@@ -20,7 +20,7 @@ pub(crate) async fn got(member: &mut Member, topic: &str) -> Vec<u64> {
 pub(crate) async fn gaps(member: &mut Member, topic: &str) -> BTreeMap<String, (u64, u64)> {
     let beginning = format!("gap {topic} ");
     let mut gaps = BTreeMap::new();
-    for event in member.said().await {
+    for event in member.output().await {
         let Some(text) = event.text.strip_prefix(&beginning) else {
             continue;
         };

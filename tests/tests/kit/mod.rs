@@ -2,12 +2,12 @@
 
 mod authority;
 mod fake;
+mod holds;
 mod member;
 mod messages;
 mod owners;
-mod place;
 mod refused;
-mod reigns;
+mod sandbox;
 mod store;
 
 use std::error::Error;
@@ -18,12 +18,12 @@ use tokio::time::{sleep, timeout};
 
 pub(crate) use authority::Authority;
 pub(crate) use fake::Fake;
+pub(crate) use holds::{Hold, holds, longest_overlap, one_at_a_time};
 pub(crate) use member::{Member, first_of};
 pub(crate) use messages::{gaps, got, rise};
 pub(crate) use owners::{SHARDS, all_served, one_owner_each, owned};
-pub(crate) use place::Place;
 pub(crate) use refused::{SECRET, refused, start_refusal};
-pub(crate) use reigns::{Reign, longest_overlap, one_at_a_time, reigns};
+pub(crate) use sandbox::Sandbox;
 pub(crate) use store::Store;
 
 pub(crate) type Tested<T = ()> = anyhow::Result<T>;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::bail;
 use coordinator_tests::servers::process::now;
 
-use super::{LONG, Member, Tested, longest_overlap, ms, reigns};
+use super::{LONG, Member, Tested, holds, longest_overlap, ms};
 
 /// The number of shards of the keyspace `k`.
 pub(crate) const SHARDS: usize = 6;
@@ -16,9 +16,9 @@ pub(crate) async fn all_served(members: &mut [Member]) -> Tested<Duration> {
     loop {
         let mut idle = Vec::new();
         for shard in 0..SHARDS {
-            let all = reigns(members.iter_mut(), &format!("k/{shard}")).await;
+            let all = holds(members.iter_mut(), &format!("k/{shard}")).await;
             let present = now();
-            if !all.iter().any(|reign| reign.to > present) {
+            if !all.iter().any(|hold| hold.to > present) {
                 idle.push(shard);
             }
         }
@@ -38,7 +38,7 @@ pub(crate) async fn all_served(members: &mut [Member]) -> Tested<Duration> {
 pub(crate) async fn one_owner_each(members: &mut [Member]) -> usize {
     let mut grants = 0;
     for shard in 0..SHARDS {
-        let all = reigns(members.iter_mut(), &format!("k/{shard}")).await;
+        let all = holds(members.iter_mut(), &format!("k/{shard}")).await;
         let overlap = longest_overlap(&all);
         assert!(overlap.is_zero(), "shard {shard}, {overlap:?}: {all:#?}");
         // If a renewal is answered after the trust window has ended, the owner resumes under the same grant.
@@ -56,8 +56,8 @@ pub(crate) async fn one_owner_each(members: &mut [Member]) -> usize {
 pub(crate) async fn owned(member: &mut Member) -> usize {
     let mut count = 0;
     for shard in 0..SHARDS {
-        let all = reigns([&mut *member], &format!("k/{shard}")).await;
-        count += usize::from(all.iter().any(|reign| reign.to > now()));
+        let all = holds([&mut *member], &format!("k/{shard}")).await;
+        count += usize::from(all.iter().any(|hold| hold.to > now()));
     }
     count
 }

@@ -16,29 +16,29 @@ pub(crate) struct Warnings(watch::Receiver<Vec<String>>);
 impl Warnings {
     pub(crate) fn listen() -> Self {
         static ONCE: Once = Once::new();
-        static HEARD: std::sync::Mutex<Option<watch::Receiver<Vec<String>>>> =
+        static RECEIVED: std::sync::Mutex<Option<watch::Receiver<Vec<String>>>> =
             std::sync::Mutex::new(None);
-        let heard = || HEARD.lock().unwrap_or_else(PoisonError::into_inner);
+        let received = || RECEIVED.lock().unwrap_or_else(PoisonError::into_inner);
         ONCE.call_once(|| {
-            let (tell, receiver) = watch::channel(Vec::new());
-            *heard() = Some(receiver);
-            tracing::subscriber::set_global_default(Listener(tell)).expect("nobody else listens");
+            let (send, receiver) = watch::channel(Vec::new());
+            *received() = Some(receiver);
+            tracing::subscriber::set_global_default(Listener(send)).expect("nobody else listens");
         });
-        let receiver = heard().clone();
+        let receiver = received().clone();
         Self(receiver.expect("it was made"))
     }
 
     /// Waits for a warning that contains all of these texts, and returns it.
-    pub(crate) async fn until(&mut self, said: &[&str], within: Duration) -> String {
+    pub(crate) async fn until(&mut self, output: &[&str], within: Duration) -> String {
         let texts = self.0.clone();
-        let is_it = |text: &&String| said.iter().all(|part| text.contains(part));
-        let heard = self
+        let is_it = |text: &&String| output.iter().all(|part| text.contains(part));
+        let received = self
             .0
             .wait_for(|texts| texts.iter().any(|text| is_it(&text)));
-        let Ok(heard) = timeout(within, heard).await else {
-            panic!("nothing says {said:?}, but: {:?}", *texts.borrow());
+        let Ok(received) = timeout(within, received).await else {
+            panic!("nothing says {output:?}, but: {:?}", *texts.borrow());
         };
-        let texts = heard.expect("it is kept");
+        let texts = received.expect("it is kept");
         texts.iter().find(is_it).cloned().unwrap_or_default()
     }
 }

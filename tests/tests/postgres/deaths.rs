@@ -43,7 +43,7 @@ struct Process {
     members: Arc<dyn MembershipStore>,
     locks: Arc<dyn LockBackend>,
     id: MemberId,
-    life: Incarnation,
+    incarnation: Incarnation,
     beat: u64,
     ttl: Duration,
     title: String,
@@ -60,14 +60,14 @@ impl Process {
         let backend = Backend::from(connect(schema, config).await);
         let members = backend.members.expect("members");
         let id = MemberId::from(name);
-        let life = begin(&members, name, instance_of(name))
+        let incarnation = begin(&members, name, instance_of(name))
             .await
             .expect("the name is free");
         Self {
             members,
             locks: backend.locks.expect("locks"),
             id,
-            life,
+            incarnation,
             beat: 0,
             ttl: TTL,
             title,
@@ -76,7 +76,13 @@ impl Process {
 
     async fn heartbeat(&mut self) -> HeartbeatOutcome {
         self.beat += 1;
-        let beat = Heartbeat::new(group(), self.id.clone(), self.life, self.beat, self.ttl);
+        let beat = Heartbeat::new(
+            group(),
+            self.id.clone(),
+            self.incarnation,
+            self.beat,
+            self.ttl,
+        );
         self.members.heartbeat(&beat).await.expect("an answer")
     }
 
@@ -89,7 +95,7 @@ impl Process {
     /// How this process sees another.
     async fn sees(&self, other: &Self) -> MemberState {
         let snapshot = self.members.snapshot(&group()).await.expect("an answer");
-        let seen = snapshot.get(&other.id, other.life);
+        let seen = snapshot.get(&other.id, other.incarnation);
         seen.expect("a record").state
     }
 
@@ -164,9 +170,9 @@ async fn says_direct(server: &Client, schema: &Schema, process: &Process) -> boo
         "select direct is not null from {}.member where name = $1 and incarnation = $2",
         schema.name()
     );
-    let life = i64::from(process.life);
+    let incarnation = i64::from(process.incarnation);
     let row = server
-        .query_one(&asked, &[&process.id.as_str(), &life])
+        .query_one(&asked, &[&process.id.as_str(), &incarnation])
         .await;
     row.expect("a record").get(0)
 }
@@ -235,8 +241,8 @@ async fn a_member_whose_sessions_have_all_ended_is_dead_before_it_expires() {
     until_watched(&server, &schema, 3).await;
     let known = b.members.snapshot(&group()).await.expect("an answer");
     a.die(&b);
-    let told = tokio::time::timeout(SOON, b.members.changed(&group(), known.versions)).await;
-    told.expect("the group is notified").expect("no error");
+    let reported = tokio::time::timeout(SOON, b.members.changed(&group(), known.versions)).await;
+    reported.expect("the group is notified").expect("no error");
     assert!(b.sees_dead_soon(&a).await);
     assert_eq!(a.heartbeat().await, HeartbeatOutcome::Expired);
     // The watcher moves on to the next process in the ring.
@@ -370,16 +376,16 @@ async fn the_name_of_a_dead_process_is_free_at_once() {
     assert!(begin(&members, "a", instance).await.is_none(), "a lives");
     (a.members, a.locks) = (members.clone(), locks);
     let deadline = Instant::now() + SOON;
-    let life = loop {
-        if let Some(life) = begin(&members, "a", instance).await {
-            break life;
+    let incarnation = loop {
+        if let Some(incarnation) = begin(&members, "a", instance).await {
+            break incarnation;
         }
         assert!(Instant::now() < deadline, "the name is free");
         sleep(Duration::from_millis(10)).await;
     };
-    assert!(life > a.life);
+    assert!(incarnation > a.incarnation);
     let snapshot = members.snapshot(&group()).await.expect("an answer");
-    let former = snapshot.get(&a.id, a.life).expect("a record").state;
+    let former = snapshot.get(&a.id, a.incarnation).expect("a record").state;
     assert!(is_dead(former), "{former:?}");
 }
 
@@ -406,20 +412,20 @@ async fn a_server_that_begins_anew_has_seen_nobody_die() {
     };
     for stays_up in [false, true] {
         let schema = Schema::at(server.url());
-        let look = client(schema.url()).await;
+        let inspector = client(schema.url()).await;
         let role = schema.name();
         let create = format!("create role {role} superuser login password '{role}'");
-        look.batch_execute(&create).await.expect("a role");
+        inspector.batch_execute(&create).await.expect("a role");
         let url = format!("postgres://{role}:{role}@{}/postgres", server.address());
         let mut a = Process::with(&schema, "a", PostgresConfig::new(url)).await;
         let mut b = Process::join(&schema, "b").await;
         let mut c = Process::join(&schema, "c").await;
         for process in [&mut a, &mut b, &mut c] {
-            recover(&look, &schema, process).await;
+            recover(&inspector, &schema, process).await;
         }
         // If `a` reconnected before it dies, the restarted server would see a real death.
         let refuse = format!("alter role {role} nologin");
-        look.batch_execute(&refuse).await.expect("refused");
+        inspector.batch_execute(&refuse).await.expect("refused");
         if stays_up {
             // The server's main process survives, so its start time stays the same.
             let victim = client(schema.url()).await;
@@ -432,16 +438,16 @@ async fn a_server_that_begins_anew_has_seen_nobody_die() {
         }
         // The server still accepts connections until it notices that it must restart.
         let deadline = Instant::now() + SOON * 4;
-        while !look.is_closed() {
+        while !inspector.is_closed() {
             assert!(Instant::now() < deadline, "the old run ends");
             sleep(Duration::from_millis(10)).await;
         }
-        let look = until_up(&server).await;
+        let inspector = until_up(&server).await;
         // It never reconnects, so nobody holds its locks after the restart.
         a.die(&b);
         for process in [&mut b, &mut c] {
-            until_back(&look, process).await;
-            recover(&look, &schema, process).await;
+            until_back(&inspector, process).await;
+            recover(&inspector, &schema, process).await;
         }
         sleep(A_WHILE).await;
         for other in [&a, &c] {
@@ -482,22 +488,22 @@ async fn a_listener_that_is_given_up_is_kept_until_the_store_knows() {
     };
     let mut a = Process::with(&schema, "a", patient()).await;
     let mut b = Process::with(&schema, "b", patient()).await;
-    let look = client(schema.url()).await;
+    let inspector = client(schema.url()).await;
     for process in [&mut a, &mut b] {
         process.ttl = LONG;
-        recover(&look, &schema, process).await;
+        recover(&inspector, &schema, process).await;
     }
-    until_watched(&look, &schema, 2).await;
+    until_watched(&inspector, &schema, 2).await;
     let (listener, control) = (
-        a.session(&look, LISTENER).await,
-        a.session(&look, CONTROL).await,
+        a.session(&inspector, LISTENER).await,
+        a.session(&inspector, CONTROL).await,
     );
-    let before = a.sessions(&look, ALL).await;
+    let before = a.sessions(&inspector, ALL).await;
     signal(listener, Signal::STOP);
     signal(control, Signal::STOP);
     let deadline = Instant::now() + SOON * 10;
     while a
-        .sessions(&look, ALL)
+        .sessions(&inspector, ALL)
         .await
         .iter()
         .all(|pid| before.contains(pid))
@@ -510,21 +516,23 @@ async fn a_listener_that_is_given_up_is_kept_until_the_store_knows() {
     let seen = b.sees(&a).await;
     assert!(matches!(seen, MemberState::Live { .. }), "{seen:?}");
     assert_eq!(
-        a.sessions(&look, &format!("pid = {listener}")).await.len(),
+        a.sessions(&inspector, &format!("pid = {listener}"))
+            .await
+            .len(),
         1
     );
 
     signal(control, Signal::CONT);
     let deadline = Instant::now() + SOON;
     while !a
-        .sessions(&look, &format!("pid = {listener}"))
+        .sessions(&inspector, &format!("pid = {listener}"))
         .await
         .is_empty()
     {
         assert!(Instant::now() < deadline, "the former listener is closed");
         sleep(Duration::from_millis(20)).await;
     }
-    recover(&look, &schema, &mut a).await;
+    recover(&inspector, &schema, &mut a).await;
     a.die(&b);
     assert!(b.sees_dead_soon(&a).await, "evidence is evidence again");
 }
@@ -541,9 +549,9 @@ async fn a_lease_that_a_lost_session_was_asked_for_is_not_granted_later() {
         Process::join(&schema, "a").await,
         Process::join(&schema, "b").await,
     );
-    let look = client(schema.url()).await;
-    recover(&look, &schema, &mut a).await;
-    let control = a.session(&look, CONTROL).await;
+    let inspector = client(schema.url()).await;
+    recover(&inspector, &schema, &mut a).await;
+    let control = a.session(&inspector, CONTROL).await;
     let claim = |of: &Process| {
         let instance = instance_of(of.id.as_str());
         Claim::new("k".into(), of.id.clone(), instance, ClaimId::new(7), TTL)
@@ -563,7 +571,7 @@ async fn a_lease_that_a_lost_session_was_asked_for_is_not_granted_later() {
     signal(control, Signal::CONT);
     let deadline = Instant::now() + SOON;
     let itself = format!("pid = {control}");
-    while !a.sessions(&look, &itself).await.is_empty() {
+    while !a.sessions(&inspector, &itself).await.is_empty() {
         assert!(Instant::now() < deadline, "that session ends");
         sleep(Duration::from_millis(20)).await;
     }

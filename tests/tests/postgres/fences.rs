@@ -47,13 +47,13 @@ impl ShardGuard for Guard {
 }
 
 /// A schema, its backend, and the application's pool.
-struct Place {
+struct Sandbox {
     backend: PostgresBackend,
     pool: PgPool,
     schema: Schema,
 }
 
-impl Place {
+impl Sandbox {
     async fn new() -> Option<Self> {
         let schema = fresh_schema()?;
         let backend = connect(&schema, PostgresConfig::new(schema.url())).await;
@@ -62,13 +62,15 @@ impl Place {
             .connect(schema.url())
             .await;
         let pool = pool.expect("a pool");
-        let place = Self {
+        let sandbox = Self {
             backend,
             pool,
             schema,
         };
-        place.run("create table {schema}.ledger (line text)").await;
-        Some(place)
+        sandbox
+            .run("create table {schema}.ledger (line text)")
+            .await;
+        Some(sandbox)
     }
 
     async fn run(&self, statement: &str) {
@@ -169,23 +171,23 @@ impl Place {
 /// F1, L5: the newest token passes; an older one is refused at every level, and its transaction cannot be committed.
 #[tokio::test]
 async fn an_old_token_is_refused_at_every_isolation_level() {
-    let Some(place) = Place::new().await else {
+    let Some(sandbox) = Sandbox::new().await else {
         return;
     };
-    place.grant(7).await;
+    sandbox.grant(7).await;
     for level in LEVELS {
-        let mut tx = place.begin(level).await;
-        place.write(&mut tx, level).await;
-        place
+        let mut tx = sandbox.begin(level).await;
+        sandbox.write(&mut tx, level).await;
+        sandbox
             .guard(KEY, 7)
             .fence(&mut tx)
             .await
             .expect("it is the newest");
         tx.commit().await.expect("a commit");
 
-        let mut tx = place.begin(level).await;
-        place.write(&mut tx, "of a zombie").await;
-        let refused = place.guard(KEY, 6).fence(&mut tx).await;
+        let mut tx = sandbox.begin(level).await;
+        sandbox.write(&mut tx, "of a zombie").await;
+        let refused = sandbox.guard(KEY, 6).fence(&mut tx).await;
         let by = FencingToken::new(7);
         assert!(
             matches!(&refused, Err(FenceError::Refused { higher, .. }) if *higher == by),
@@ -196,55 +198,55 @@ async fn an_old_token_is_refused_at_every_isolation_level() {
     }
     let mut lines = LEVELS.map(str::to_owned);
     lines.sort();
-    assert_eq!(place.lines().await, lines);
+    assert_eq!(sandbox.lines().await, lines);
 }
 
 /// F1: a snapshot from before the take-over does not hide it.
 #[tokio::test]
 async fn a_stale_snapshot_does_not_hide_a_take_over() {
-    let Some(place) = Place::new().await else {
+    let Some(sandbox) = Sandbox::new().await else {
         return;
     };
     for (number, level) in LEVELS.into_iter().enumerate() {
         let token = 10 * (number as u64 + 1);
-        place
+        sandbox
             .run("delete from {schema}.fence; delete from {schema}.closing")
             .await;
-        place.grant(token).await;
-        let mut tx = place.begin(level).await;
-        place.write(&mut tx, "of a zombie").await;
-        place.announce(token + 1).await;
-        place.raise(token + 1).await;
-        let refused = place.guard(KEY, token).fence(&mut tx).await;
-        let told = matches!(
+        sandbox.grant(token).await;
+        let mut tx = sandbox.begin(level).await;
+        sandbox.write(&mut tx, "of a zombie").await;
+        sandbox.announce(token + 1).await;
+        sandbox.raise(token + 1).await;
+        let refused = sandbox.guard(KEY, token).fence(&mut tx).await;
+        let reported = matches!(
             refused,
             Err(FenceError::Refused { .. } | FenceError::Conflict { .. })
         );
-        assert!(told, "{level}: {refused:?}");
+        assert!(reported, "{level}: {refused:?}");
         drop(tx.commit().await);
     }
-    assert_eq!(place.lines().await, Vec::<String>::new());
+    assert_eq!(sandbox.lines().await, Vec::<String>::new());
 }
 
 /// F1, F4: a take-over waits until the fenced transaction has ended.
 #[tokio::test]
 async fn a_take_over_waits_for_a_transaction_in_flight() {
-    let Some(place) = Place::new().await else {
+    let Some(sandbox) = Sandbox::new().await else {
         return;
     };
-    place.grant(7).await;
+    sandbox.grant(7).await;
     for level in LEVELS {
-        place
+        sandbox
             .run("update {schema}.fence set token = 7; delete from {schema}.closing")
             .await;
-        let mut tx = place.begin(level).await;
-        place
+        let mut tx = sandbox.begin(level).await;
+        sandbox
             .guard(KEY, 7)
             .fence(&mut tx)
             .await
             .expect("it is the newest");
-        place.announce(8).await;
-        let raise = place.raise(8);
+        sandbox.announce(8).await;
+        let raise = sandbox.raise(8);
         tokio::pin!(raise);
         assert!(
             timeout(Duration::from_millis(200), &mut raise)
@@ -252,23 +254,23 @@ async fn a_take_over_waits_for_a_transaction_in_flight() {
                 .is_err(),
             "{level}: it did not wait"
         );
-        place.write(&mut tx, level).await;
+        sandbox.write(&mut tx, level).await;
         tx.commit().await.expect("a commit before the take-over");
         raise.await;
     }
-    assert_eq!(place.lines().await.len(), LEVELS.len());
+    assert_eq!(sandbox.lines().await.len(), LEVELS.len());
 }
 
 /// F2: writers that follow one another closely do not hold a take-over up for longer than the one in flight.
 #[tokio::test]
 async fn short_writers_do_not_starve_a_take_over() {
     const HOLDS: Duration = Duration::from_millis(200);
-    let Some(place) = Place::new().await else {
+    let Some(sandbox) = Sandbox::new().await else {
         return;
     };
-    place.grant(7).await;
+    sandbox.grant(7).await;
     let writers = [0, 1].map(|number| {
-        let (pool, guard) = (place.pool.clone(), place.guard(KEY, 7));
+        let (pool, guard) = (sandbox.pool.clone(), sandbox.guard(KEY, 7));
         tokio::spawn(async move {
             sleep(HOLDS / 2 * number).await;
             let mut last_passed = None;
@@ -285,9 +287,9 @@ async fn short_writers_do_not_starve_a_take_over() {
         })
     });
     sleep(HOLDS * 2).await;
-    place.announce(8).await;
+    sandbox.announce(8).await;
     let announced = Instant::now();
-    let raised = timeout(SOON, place.raise(8)).await;
+    let raised = timeout(SOON, sandbox.raise(8)).await;
     raised.expect("the take-over is not starved");
     for writer in writers {
         let (refused, last_passed) = writer.await.expect("no panic");
@@ -302,37 +304,37 @@ async fn short_writers_do_not_starve_a_take_over() {
 /// A store does not fence leases that are not its own.
 #[tokio::test]
 async fn leases_of_other_stores_lost_ones_and_unknown_ones_are_distinguished() {
-    let Some(place) = Place::new().await else {
+    let Some(sandbox) = Sandbox::new().await else {
         return;
     };
-    place.grant(7).await;
-    let store = place.backend.store();
+    sandbox.grant(7).await;
+    let store = sandbox.backend.store();
     let elsewhere = [
         "redis:somewhere".to_owned(),
         store.as_str().replacen("postgres:", "postgres:9", 1),
         store
             .as_str()
-            .replace(place.schema.name(), "no_such_schema"),
+            .replace(sandbox.schema.name(), "no_such_schema"),
     ];
     for other in elsewhere {
-        let mut guard = place.guard(KEY, 7);
+        let mut guard = sandbox.guard(KEY, 7);
         guard.lease.as_mut().expect("held").store = StoreId::from(other.as_str());
-        let mut tx = place.begin(LEVELS[0]).await;
+        let mut tx = sandbox.begin(LEVELS[0]).await;
         let refused = guard.fence(&mut tx).await;
         assert!(
             matches!(refused, Err(FenceError::OtherStore { .. })),
             "{other}: {refused:?}"
         );
     }
-    let mut tx = place.begin(LEVELS[0]).await;
-    let unknown = place.guard("fleet/lock/another", 7).fence(&mut tx).await;
+    let mut tx = sandbox.begin(LEVELS[0]).await;
+    let unknown = sandbox.guard("fleet/lock/another", 7).fence(&mut tx).await;
     assert!(
         matches!(unknown, Err(FenceError::NoRow { .. })),
         "{unknown:?}"
     );
-    let mut lost = place.guard(KEY, 7);
+    let mut lost = sandbox.guard(KEY, 7);
     lost.lease = Err(Lost::new(Key::from(KEY), LostCause::Expired));
-    let mut tx = place.begin(LEVELS[0]).await;
+    let mut tx = sandbox.begin(LEVELS[0]).await;
     let refused = lost.fence(&mut tx).await;
     assert!(matches!(refused, Err(FenceError::Lost(_))), "{refused:?}");
 }
@@ -340,16 +342,16 @@ async fn leases_of_other_stores_lost_ones_and_unknown_ones_are_distinguished() {
 /// The same rule for other languages.
 #[tokio::test]
 async fn the_function_of_sql_fences_too() {
-    let Some(place) = Place::new().await else {
+    let Some(sandbox) = Sandbox::new().await else {
         return;
     };
-    place.grant(7).await;
-    let call = format!("select {}.fence($1, $2)", place.schema.name());
+    sandbox.grant(7).await;
+    let call = format!("select {}.fence($1, $2)", sandbox.schema.name());
     for (token, passes) in [(7_i64, true), (6, false), (8, true)] {
         let fenced = sqlx::query(AssertSqlSafe(call.clone()))
             .bind(KEY)
             .bind(token)
-            .execute(&place.pool)
+            .execute(&sandbox.pool)
             .await;
         assert_eq!(fenced.is_ok(), passes, "{token}: {fenced:?}");
     }
@@ -359,19 +361,19 @@ async fn the_function_of_sql_fences_too() {
 /// owner can commit no more.
 #[tokio::test]
 async fn a_position_commits_with_the_work_or_not_at_all() {
-    let Some(place) = Place::new().await else {
+    let Some(sandbox) = Sandbox::new().await else {
         return;
     };
-    let checkpoints = place.assign().await;
+    let checkpoints = sandbox.assign().await;
     for (number, level) in LEVELS.into_iter().enumerate() {
         let token = 10 * (number as u64 + 1);
-        let (owner, next) = (place.shard(token), place.shard(token + 1));
-        let mut tx = place.begin(level).await;
+        let (owner, next) = (sandbox.shard(token), sandbox.shard(token + 1));
+        let mut tx = sandbox.begin(level).await;
         let before = owner
             .load_in::<u64>(&mut tx)
             .await
             .expect("it is the newest");
-        place.write(&mut tx, level).await;
+        sandbox.write(&mut tx, level).await;
         owner
             .save_in(&mut tx, number)
             .await
@@ -379,31 +381,31 @@ async fn a_position_commits_with_the_work_or_not_at_all() {
         tx.commit().await.expect("a commit");
         assert_eq!(before, number.checked_sub(1).map(|number| number as u64));
 
-        let mut undone = place.begin(level).await;
+        let mut undone = sandbox.begin(level).await;
         owner
             .save_in(&mut undone, 99)
             .await
             .expect("it is the newest");
         undone.rollback().await.expect("a rollback");
 
-        let loaded = place.load(&checkpoints, token + 1).await;
+        let loaded = sandbox.load(&checkpoints, token + 1).await;
         assert_eq!(
             loaded,
             Load::Loaded(Some(Position::new(number.to_string())))
         );
-        let mut tx = place.begin(level).await;
+        let mut tx = sandbox.begin(level).await;
         let refused = owner.save_in(&mut tx, 77).await;
         assert!(
             matches!(refused, Err(FenceError::Refused { .. })),
             "{level}: {refused:?}"
         );
-        let mut tx = place.begin(level).await;
+        let mut tx = sandbox.begin(level).await;
         let refused = owner.fence(&mut tx).await;
         assert!(
             matches!(refused, Err(FenceError::Refused { .. })),
             "{level}: {refused:?}"
         );
-        let mut tx = place.begin(level).await;
+        let mut tx = sandbox.begin(level).await;
         next.fence(&mut tx).await.expect("it has claimed");
     }
 }
@@ -412,23 +414,23 @@ async fn a_position_commits_with_the_work_or_not_at_all() {
 /// nothing else.
 #[tokio::test]
 async fn a_claim_waits_for_a_transaction_and_holds_up_nothing_else() {
-    let Some(place) = Place::new().await else {
+    let Some(sandbox) = Sandbox::new().await else {
         return;
     };
-    let checkpoints = place.assign().await;
-    place.load(&checkpoints, 5).await;
-    let mut tx = place.begin(LEVELS[0]).await;
-    place
+    let checkpoints = sandbox.assign().await;
+    sandbox.load(&checkpoints, 5).await;
+    let mut tx = sandbox.begin(LEVELS[0]).await;
+    sandbox
         .shard(5)
         .save_in(&mut tx, "twelve")
         .await
         .expect("it is the newest");
-    let claim = place.load(&checkpoints, 6);
+    let claim = sandbox.load(&checkpoints, 6);
     tokio::pin!(claim);
     let announced = async {
-        let rows = format!("select from {}.claiming", place.schema.name());
-        let look = client(place.schema.url()).await;
-        while look.query(&rows, &[]).await.expect("rows").is_empty() {
+        let rows = format!("select from {}.claiming", sandbox.schema.name());
+        let inspector = client(sandbox.schema.url()).await;
+        while inspector.query(&rows, &[]).await.expect("rows").is_empty() {
             sleep(Duration::from_millis(10)).await;
         }
     };
@@ -442,15 +444,15 @@ async fn a_claim_waits_for_a_transaction_and_holds_up_nothing_else() {
             .is_err(),
         "it did not wait"
     );
-    let mut late = place.begin(LEVELS[0]).await;
-    let refused = place.shard(5).fence(&mut late).await;
+    let mut late = sandbox.begin(LEVELS[0]).await;
+    let refused = sandbox.shard(5).fence(&mut late).await;
     assert!(
         matches!(refused, Err(FenceError::Refused { .. })),
         "{refused:?}"
     );
     // Calls of the same backend go on meanwhile.
     let group = Group::from("fl/ee%t");
-    let members = Backend::from(place.backend.clone())
+    let members = Backend::from(sandbox.backend.clone())
         .members
         .expect("members");
     let answer = timeout(Duration::from_secs(2), members.snapshot(&group)).await;

@@ -14,7 +14,7 @@ use tokio_postgres::{Client, NoTls};
 pub(crate) const MAX_TTL: Duration = Duration::from_secs(20);
 
 /// The timeout of a call. It is long because, in a group of maximum size, each join returns all members.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// A plain client, for statements that bypass the backend.
 pub(crate) async fn client(url: &str) -> Client {
@@ -39,14 +39,14 @@ struct Schemas(Arc<Mutex<BTreeMap<String, Schema>>>);
 
 /// The role that connects.
 #[derive(Debug, Clone)]
-enum Who {
+enum Role {
     /// The role that creates and owns the schema.
     Owner,
     /// A role that is granted what `role_sql` prints, in the schemas of these namespaces.
     Guest(Arc<tokio::sync::Mutex<BTreeSet<String>>>),
 }
 
-impl Who {
+impl Role {
     /// Returns the configuration to connect with, after the owner has created the schema and granted the guest access.
     async fn config(
         &self,
@@ -112,15 +112,15 @@ impl Schemas {
 
 /// The fixture for the conformance checks, with a schema for each namespace.
 pub(crate) fn store(change: fn(PostgresConfig) -> PostgresConfig) -> Fixture<Backend> {
-    store_for(Who::Owner, change)
+    store_for(Role::Owner, change)
 }
 
 /// Like `store`, with a least-privilege role.
 pub(crate) fn store_of_guest(change: fn(PostgresConfig) -> PostgresConfig) -> Fixture<Backend> {
-    store_for(Who::Guest(Arc::default()), change)
+    store_for(Role::Guest(Arc::default()), change)
 }
 
-fn store_for(who: Who, change: fn(PostgresConfig) -> PostgresConfig) -> Fixture<Backend> {
+fn store_for(who: Role, change: fn(PostgresConfig) -> PostgresConfig) -> Fixture<Backend> {
     // This takes a moment if this process has to start the server.
     let has_server = inherited_address().or_else(shared).is_some();
     let of_bus: &[Skip] = match change(PostgresConfig::new("")).spill {
@@ -152,7 +152,7 @@ fn store_for(who: Who, change: fn(PostgresConfig) -> PostgresConfig) -> Fixture<
         .expect_skips(of_bus.iter().copied())
         .expect_skips((!has_server).then_some(Skip::NoPart))
         .max_ttl(MAX_TTL)
-        .patience(PATIENCE)
+        .patience(MAX_WAIT)
 }
 
 /// All tables except the migration history and the identity. Their rows are deleted, because nodes are running:

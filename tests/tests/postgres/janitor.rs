@@ -62,13 +62,13 @@ fn idle(schema: &Schema) -> PostgresConfig {
 }
 
 /// A schema, and a client beside the backend.
-struct Place {
+struct Sandbox {
     schema: Schema,
     client: Client,
     backend: Backend,
 }
 
-impl Place {
+impl Sandbox {
     async fn new() -> Option<Self> {
         let schema = fresh_schema()?;
         let backend = Backend::from(connect(&schema, idle(&schema)).await);
@@ -144,18 +144,24 @@ impl Place {
         }
     }
 
-    async fn leave(&self, group: &str, name: &str, life: Incarnation) {
+    async fn leave(&self, group: &str, name: &str, incarnation: Incarnation) {
         let members = self.backend.members.as_ref().expect("members");
         let (group, name) = (Group::from(group), MemberId::from(name));
-        let left = members.leave(&group, &name, life).await;
+        let left = members.leave(&group, &name, incarnation).await;
         left.expect("an answer");
     }
 
     /// Assigns a keyspace with a document that names one incarnation.
-    async fn assign(&self, group: &str, keyspace: &str, name: &str, life: Incarnation) -> Epoch {
+    async fn assign(
+        &self,
+        group: &str,
+        keyspace: &str,
+        name: &str,
+        incarnation: Incarnation,
+    ) -> Epoch {
         let token = FencingToken::new(1);
         let mut document = Document::new(token, Layout::Fixed { shards: 4 }, Routing::default());
-        document.members.push((MemberId::from(name), life));
+        document.members.push((MemberId::from(name), incarnation));
         let bytes: Bytes = document.encode().expect("a document");
         let swap = Swap::new(Group::from(group), Keyspace::from(keyspace), token, bytes);
         let assignments = self.backend.assignments.as_ref().expect("assignments");
@@ -214,13 +220,13 @@ async fn granted(locks: &Arc<dyn LockBackend>, claim: &Claim) -> FencingToken {
 /// the deleted ones.
 #[tokio::test]
 async fn tables_return_to_their_size() {
-    let Some(place) = Place::new().await else {
+    let Some(sandbox) = Sandbox::new().await else {
         return;
     };
-    let before = place.counts().await;
+    let before = sandbox.counts().await;
     let mut newest = FencingToken::new(0);
     for leases in ["Advisory", "Row"] {
-        let locks = place.locks().await;
+        let locks = sandbox.locks().await;
         for number in 0..20 {
             let claim = claim(&format!("{leases}/{number}"), 1);
             let token = granted(&locks, &claim).await;
@@ -232,49 +238,49 @@ async fn tables_return_to_their_size() {
             }
         }
     }
-    place.as_by_session_lock("Advisory/%").await;
-    place.many_fences("Row/0").await;
-    place
+    sandbox.as_by_session_lock("Advisory/%").await;
+    sandbox.many_fences("Row/0").await;
+    sandbox
         .run("insert into {schema}.pulse (id, at) select id, at from {schema}.beat limit 3")
         .await;
     for number in 0..25 {
         let group = format!("group {number}");
         let (leaves, expires) = (
-            place.join(&group, "leaves").await,
-            place.join(&group, "expires").await,
+            sandbox.join(&group, "leaves").await,
+            sandbox.join(&group, "expires").await,
         );
-        place.assign(&group, "orders", "leaves", leaves).await;
-        place.leave(&group, "leaves", leaves).await;
+        sandbox.assign(&group, "orders", "leaves", leaves).await;
+        sandbox.leave(&group, "leaves", leaves).await;
         assert!(leaves <= expires);
     }
-    let full = place.counts().await;
+    let full = sandbox.counts().await;
 
     // A day later, every number is still needed.
-    place.age(24).await;
-    place.sweep().await;
-    let later = place.counts().await;
+    sandbox.age(24).await;
+    sandbox.sweep().await;
+    let later = sandbox.counts().await;
     for ((table, was), (_, is)) in full.iter().zip(&later) {
         assert!(is == was || *table == "member", "{table}: {was}, {is}");
     }
     // Expired members were only marked dead in the last round, so another day must pass.
-    place.age(7 * 24).await;
-    let parts = place.sweep().await;
+    sandbox.age(7 * 24).await;
+    let parts = sandbox.sweep().await;
     assert!(parts > 2, "{MANY} rows went in {parts} parts");
-    place.age(24).await;
-    place.sweep().await;
-    assert_eq!(place.counts().await, before);
+    sandbox.age(24).await;
+    sandbox.sweep().await;
+    assert_eq!(sandbox.counts().await, before);
 
-    let locks = place.locks().await;
+    let locks = sandbox.locks().await;
     assert!(granted(&locks, &claim("Row/0", 2)).await > newest);
 }
 
 /// K3, G7, U14: live rows, numbers that are still needed, and user data are kept.
 #[tokio::test]
 async fn live_and_needed_rows_stay() {
-    let Some(place) = Place::new().await else {
+    let Some(sandbox) = Sandbox::new().await else {
         return;
     };
-    let rows = place.locks().await;
+    let rows = sandbox.locks().await;
     for key in ["s/long", "s/unheard", "s/announced"] {
         granted(&rows, &claim(key, 1)).await;
     }
@@ -284,20 +290,22 @@ async fn live_and_needed_rows_stay() {
         let released = rows.release(&claim, token, None).await;
         released.expect("an answer");
     }
-    place.as_by_session_lock("s/%").await;
+    sandbox.as_by_session_lock("s/%").await;
     for key in ["r/long", "r/released"] {
         granted(&rows, &claim(key, 1)).await;
     }
-    let life = place.join("living", "long").await;
-    let epoch = place.assign("living", "orders", "long", life).await;
-    let gone = place.join("dead", "gone").await;
-    let positions = place.assign("dead", "positions", "gone", gone).await;
-    place.leave("dead", "gone", gone).await;
-    place
+    let incarnation = sandbox.join("living", "long").await;
+    let epoch = sandbox
+        .assign("living", "orders", "long", incarnation)
+        .await;
+    let gone = sandbox.join("dead", "gone").await;
+    let positions = sandbox.assign("dead", "positions", "gone", gone).await;
+    sandbox.leave("dead", "gone", gone).await;
+    sandbox
         .claim_shard("dead", "positions", FencingToken::from(positions))
         .await;
-    place.age(9 * 24).await;
-    place
+    sandbox.age(9 * 24).await;
+    sandbox
         .run(
             // These are live: just renewed, with tokens that are nine days old.
             "update {schema}.beat set at = clock_timestamp()
@@ -326,13 +334,13 @@ async fn live_and_needed_rows_stay() {
              insert into {schema}.log_counter (topic, last) values (gen_random_uuid(), 7);",
         )
         .await;
-    let full = place.counts().await;
-    place.sweep().await;
-    assert_eq!(place.counts().await, full);
+    let full = sandbox.counts().await;
+    sandbox.sweep().await;
+    assert_eq!(sandbox.counts().await, full);
     for table in ["log_floor", "log_counter"] {
-        assert_eq!(place.count(table).await, 1, "{table}");
+        assert_eq!(sandbox.count(table).await, 1, "{table}");
     }
-    let assignments = place.backend.assignments.as_ref().expect("assignments");
+    let assignments = sandbox.backend.assignments.as_ref().expect("assignments");
     let stored = assignments
         .load(&Group::from("living"), &Keyspace::from("orders"))
         .await
@@ -343,39 +351,41 @@ async fn live_and_needed_rows_stay() {
 /// I6: nothing is deleted during a quarantine, because holders may return with their old leases.
 #[tokio::test]
 async fn nothing_is_forgotten_in_quarantine() {
-    let Some(place) = Place::new().await else {
+    let Some(sandbox) = Sandbox::new().await else {
         return;
     };
-    let rows = place.locks().await;
+    let rows = sandbox.locks().await;
     granted(&rows, &claim("r/x", 1)).await;
-    place.age(9 * 24).await;
-    place
+    sandbox.age(9 * 24).await;
+    sandbox
         .run("update {schema}.identity set memory = 'a server that is lost'")
         .await;
-    assert_eq!(sweep(&place.client, &place.schema, 0).await, (0, false));
-    place
+    assert_eq!(sweep(&sandbox.client, &sandbox.schema, 0).await, (0, false));
+    sandbox
         .run("update {schema}.identity set since = '-infinity'")
         .await;
-    let (gone, _) = sweep(&place.client, &place.schema, 0).await;
+    let (gone, _) = sweep(&sandbox.client, &sandbox.schema, 0).await;
     assert_eq!(gone, 2, "of row_lease and fence");
 }
 
 /// The announcement of a completed claim is deleted, however recent it is.
 #[tokio::test]
 async fn announced_claims_go_when_they_are_made() {
-    let Some(place) = Place::new().await else {
+    let Some(sandbox) = Sandbox::new().await else {
         return;
     };
-    let life = place.join("g", "m").await;
-    place.assign("g", "orders", "m", life).await;
-    place.claim_shard("g", "orders", FencingToken::new(7)).await;
+    let incarnation = sandbox.join("g", "m").await;
+    sandbox.assign("g", "orders", "m", incarnation).await;
+    sandbox
+        .claim_shard("g", "orders", FencingToken::new(7))
+        .await;
     for (announced, stays) in [(6, 0), (7, 0), (8, 1)] {
         let announce = format!(
             "select {{schema}}.announce_claim(keyspace_id, shard, {announced}) from {{schema}}.checkpoint"
         );
-        place.run(&announce).await;
-        place.sweep().await;
-        assert_eq!(place.count("claiming").await, stays, "{announced}");
+        sandbox.run(&announce).await;
+        sandbox.sweep().await;
+        assert_eq!(sandbox.count("claiming").await, stays, "{announced}");
     }
 }
 
@@ -383,28 +393,28 @@ async fn announced_claims_go_when_they_are_made() {
 /// per interval.
 #[tokio::test]
 async fn janitors_do_not_collide() {
-    let Some(place) = Place::new().await else {
+    let Some(sandbox) = Sandbox::new().await else {
         return;
     };
-    let rows = place.locks().await;
+    let rows = sandbox.locks().await;
     granted(&rows, &claim("r/x", 1)).await;
-    place.many_fences("r/x").await;
-    place.age(9 * 24).await;
+    sandbox.many_fences("r/x").await;
+    sandbox.age(9 * 24).await;
 
-    let mut first = client(place.schema.url()).await;
+    let mut first = client(sandbox.schema.url()).await;
     let open = first.transaction().await.expect("a transaction");
-    let part = format!("select gone from {}", sweep_of(&place.schema, "0"));
+    let part = format!("select gone from {}", sweep_of(&sandbox.schema, "0"));
     let row = open.query_one(&part, &[]).await.expect("a sweep");
     let gone: i64 = row.get(0);
     assert!(gone > 0);
-    let other = timeout(TTL, sweep(&place.client, &place.schema, 0)).await;
+    let other = timeout(TTL, sweep(&sandbox.client, &sandbox.schema, 0)).await;
     assert_eq!(other.expect("it does not wait"), (0, false));
     open.commit().await.expect("a commit");
 
     let mut total = gone;
     let mut others = Vec::new();
     for _ in 0..4 {
-        let client = client(place.schema.url()).await;
+        let client = client(sandbox.schema.url()).await;
         let part = part.clone();
         others.push(tokio::spawn(async move {
             let mut gone = 0;
@@ -418,70 +428,70 @@ async fn janitors_do_not_collide() {
     for other in others {
         total += other.await.expect("no panic");
     }
-    place.sweep().await;
-    assert_eq!(place.count("fence").await, 0);
+    sandbox.sweep().await;
+    assert_eq!(sandbox.count("fence").await, 0);
     // The fences, and the row of the first of them.
     assert!(total <= MANY + 2, "{total} rows are said to be gone");
 
     granted(&rows, &claim("r/x", 2)).await;
-    place.age(9 * 24).await;
+    sandbox.age(9 * 24).await;
     let span = 600_000;
-    assert_eq!(sweep(&place.client, &place.schema, span).await.0, 2);
+    assert_eq!(sweep(&sandbox.client, &sandbox.schema, span).await.0, 2);
     granted(&rows, &claim("r/y", 1)).await;
     let old = "update {schema}.fence set token = 1; update {schema}.row_lease \
         set token = 1, expires_at = expires_at - interval '9 days'; update {schema}.closing set token = 1;";
-    place.run(old).await;
-    assert_eq!(sweep(&place.client, &place.schema, span).await.0, 0);
+    sandbox.run(old).await;
+    assert_eq!(sweep(&sandbox.client, &sandbox.schema, span).await.0, 0);
     // The server's clock was set back.
-    place
+    sandbox
         .run("update {schema}.swept set at = clock_timestamp() + interval '1 hour'")
         .await;
-    assert_eq!(sweep(&place.client, &place.schema, span).await.0, 2);
+    assert_eq!(sweep(&sandbox.client, &sandbox.schema, span).await.0, 2);
 }
 
 /// F1: the janitor and a fenced transaction do not wait for each other.
 #[tokio::test]
 async fn a_row_that_a_transaction_holds_is_skipped() {
-    let Some(place) = Place::new().await else {
+    let Some(sandbox) = Sandbox::new().await else {
         return;
     };
-    let rows = place.locks().await;
+    let rows = sandbox.locks().await;
     for key in ["r/fenced", "r/free"] {
         granted(&rows, &claim(key, 1)).await;
     }
-    place.age(9 * 24).await;
-    let mut writer = client(place.schema.url()).await;
+    sandbox.age(9 * 24).await;
+    let mut writer = client(sandbox.schema.url()).await;
     let open = writer.transaction().await.expect("a transaction");
     let fence =
-        place.sql("select {schema}.fence(key, token) from {schema}.fence where key = 'r/fenced'");
+        sandbox.sql("select {schema}.fence(key, token) from {schema}.fence where key = 'r/fenced'");
     open.query_one(&fence, &[]).await.expect("it is the newest");
-    let swept = timeout(Duration::from_secs(5), place.sweep()).await;
+    let swept = timeout(Duration::from_secs(5), sandbox.sweep()).await;
     swept.expect("it does not wait");
-    let kept = place.sql("select key from {schema}.fence");
-    let kept = place.client.query(&kept, &[]).await.expect("rows");
+    let kept = sandbox.sql("select key from {schema}.fence");
+    let kept = sandbox.client.query(&kept, &[]).await.expect("rows");
     let kept: Vec<String> = kept.iter().map(|row| row.get(0)).collect();
     assert_eq!(kept, ["r/fenced"]);
     open.commit().await.expect("a commit");
-    place.sweep().await;
-    assert_eq!(place.count("fence").await, 0);
-    assert_eq!(place.count("closing").await, 0);
+    sandbox.sweep().await;
+    assert_eq!(sandbox.count("fence").await, 0);
+    assert_eq!(sandbox.count("closing").await, 0);
 }
 
 /// Every process runs the cleanup by itself, also for a group that nobody joins or leaves.
 #[tokio::test]
 async fn each_process_cleans_up() {
-    let Some(place) = Place::new().await else {
+    let Some(sandbox) = Sandbox::new().await else {
         return;
     };
-    let rows = place.locks().await;
+    let rows = sandbox.locks().await;
     granted(&rows, &claim("r/x", 1)).await;
-    place.join("g", "expires").await;
-    place.age(9 * 24).await;
-    let config = PostgresConfig::new(place.schema.url()).clean_every(Duration::from_millis(100));
-    let cleaner = connect(&place.schema, config).await;
+    sandbox.join("g", "expires").await;
+    sandbox.age(9 * 24).await;
+    let config = PostgresConfig::new(sandbox.schema.url()).clean_every(Duration::from_millis(100));
+    let cleaner = connect(&sandbox.schema, config).await;
     let limit = Instant::now() + Duration::from_secs(20);
-    while place.count("fence").await > 0 || dead(&place).await == 0 {
-        assert!(Instant::now() < limit, "{:?}", place.counts().await);
+    while sandbox.count("fence").await > 0 || dead(&sandbox).await == 0 {
+        assert!(Instant::now() < limit, "{:?}", sandbox.counts().await);
         sleep(Duration::from_millis(50)).await;
     }
     drop(cleaner);
@@ -490,20 +500,20 @@ async fn each_process_cleans_up() {
 /// Our own pool connects to whichever host in the URL accepted our sessions.
 #[tokio::test]
 async fn a_process_cleans_up_at_whichever_host_lets_it_in() {
-    let Some(place) = Place::new().await else {
+    let Some(sandbox) = Sandbox::new().await else {
         return;
     };
-    place.join("g", "expires").await;
-    place.age(9 * 24).await;
-    let url = place.schema.url();
+    sandbox.join("g", "expires").await;
+    sandbox.age(9 * 24).await;
+    let url = sandbox.schema.url();
     let at = url.rfind('@').map_or(0, |at| at + 1);
     // Nobody listens there.
     let url = format!("{}127.0.0.1:1,{}", &url[..at], &url[at..]);
     let config = PostgresConfig::new(url).clean_every(Duration::from_millis(100));
-    let cleaner = connect(&place.schema, config).await;
+    let cleaner = connect(&sandbox.schema, config).await;
     let limit = Instant::now() + Duration::from_secs(20);
-    while dead(&place).await == 0 {
-        assert!(Instant::now() < limit, "{:?}", place.counts().await);
+    while dead(&sandbox).await == 0 {
+        assert!(Instant::now() < limit, "{:?}", sandbox.counts().await);
         sleep(Duration::from_millis(50)).await;
     }
     drop(cleaner);
@@ -512,26 +522,26 @@ async fn a_process_cleans_up_at_whichever_host_lets_it_in() {
 /// Our own pool works although the pooler resets the session after each transaction.
 #[tokio::test]
 async fn a_process_cleans_up_through_a_pooler() {
-    let Some(place) = Place::new().await else {
+    let Some(sandbox) = Sandbox::new().await else {
         return;
     };
     let settings = [("server_reset_query_always", "1")];
-    let pooler = PgBouncer::start(place.schema.url(), Pooling::Transaction, &settings).await;
+    let pooler = PgBouncer::start(sandbox.schema.url(), Pooling::Transaction, &settings).await;
     let Some(pooler) = pooler.expect("a pooler that starts") else {
         return;
     };
-    place.join("g", "expires").await;
-    place.age(9 * 24).await;
+    sandbox.join("g", "expires").await;
+    sandbox.age(9 * 24).await;
     let config = PostgresConfig::new(pooler.url()).clean_every(Duration::from_millis(100));
-    let _cleaner = connect(&place.schema, config).await;
+    let _cleaner = connect(&sandbox.schema, config).await;
     let limit = Instant::now() + Duration::from_secs(20);
-    while dead(&place).await == 0 {
-        assert!(Instant::now() < limit, "{:?}", place.counts().await);
+    while dead(&sandbox).await == 0 {
+        assert!(Instant::now() < limit, "{:?}", sandbox.counts().await);
         sleep(Duration::from_millis(50)).await;
     }
 }
 
 /// The number of tombstones of members that expired long ago.
-async fn dead(place: &Place) -> i64 {
-    place.count("member where reason = 'expired'").await
+async fn dead(sandbox: &Sandbox) -> i64 {
+    sandbox.count("member where reason = 'expired'").await
 }

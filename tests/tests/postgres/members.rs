@@ -65,11 +65,11 @@ async fn a_notification_that_brings_nothing_new_is_no_hint() {
         feed = bus.subscribe(&topics, Start::Now) => feed.expect("a feed"),
         answer = &mut changed => panic!("nothing has changed: {answer:?}"),
     };
-    let ring = format!(
+    let notify = format!(
         "select {0}.ring('m', id) from {0}.member_group",
         schema.name()
     );
-    client.batch_execute(&ring).await.expect("ring");
+    client.batch_execute(&notify).await.expect("ring");
     // This frame follows the notification on the same channel.
     let instance = Instance::from_bytes([7; 16]);
     let frame = Frame::new(topic, MemberId::from("one"), instance, Bytes::new());
@@ -149,7 +149,7 @@ async fn a_join_costs_the_others_what_has_changed() {
     config.url = proxy.url(schema.url());
     let far = Backend::from(connect(&schema, config).await);
     let far = far.members.expect("members");
-    let life = join(&far, "far").await;
+    let incarnation = join(&far, "far").await;
     let mut cost = Vec::new();
     for size in [10, 1_000] {
         let fill = format!(
@@ -163,7 +163,7 @@ async fn a_join_costs_the_others_what_has_changed() {
         let known = far.snapshot(&group()).await.expect("an answer").versions;
         join(&members, &format!("one-more-{size}")).await;
         let before = proxy.passed(Direction::ToClient);
-        let mut beat = Heartbeat::new(group(), MemberId::from("far"), life, size, TTL);
+        let mut beat = Heartbeat::new(group(), MemberId::from("far"), incarnation, size, TTL);
         beat.known = known;
         let HeartbeatOutcome::Alive {
             news: Some(news), ..
@@ -200,14 +200,15 @@ async fn heartbeats_are_hot_updates() {
     const BEATS: i64 = 300;
     let Some(schema) = fresh_schema() else { return };
     let (backend, members, client) = backend(&schema).await;
-    let mut lives = Vec::new();
+    let mut incarnations = Vec::new();
     for name in ["a", "b", "c"] {
-        lives.push((name, join(&members, name).await));
+        incarnations.push((name, join(&members, name).await));
     }
     for beat in 1..=BEATS {
-        for (name, life) in &lives {
+        for (name, incarnation) in &incarnations {
             let number = u64::try_from(beat).expect("positive");
-            let heartbeat = Heartbeat::new(group(), MemberId::from(*name), *life, number, TTL);
+            let heartbeat =
+                Heartbeat::new(group(), MemberId::from(*name), *incarnation, number, TTL);
             let answer = members.heartbeat(&heartbeat).await.expect("an answer");
             assert!(
                 matches!(answer, HeartbeatOutcome::Alive { .. }),
@@ -241,9 +242,9 @@ async fn a_tombstone_stays_while_a_document_names_it() {
     let Swapped::Stored(epoch) = assignments.swap(&swap).await.expect("an answer") else {
         panic!("not stored");
     };
-    for (name, life) in [("named", named), ("unnamed", unnamed)] {
+    for (name, incarnation) in [("named", named), ("unnamed", unnamed)] {
         members
-            .leave(&group(), &MemberId::from(name), life)
+            .leave(&group(), &MemberId::from(name), incarnation)
             .await
             .expect("an answer");
     }
@@ -296,7 +297,7 @@ async fn a_join_and_a_swap_notify_other_processes() {
     let (there, others, _) = backend(&schema).await;
     join(&members, "a").await;
     let known = others.snapshot(&group()).await.expect("an answer").versions;
-    let heard = tokio::spawn({
+    let received = tokio::spawn({
         let others = others.clone();
         async move { others.changed(&group(), known).await }
     });
@@ -306,15 +307,15 @@ async fn a_join_and_a_swap_notify_other_processes() {
     });
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(
-        !heard.is_finished() && !assigned.is_finished(),
+        !received.is_finished() && !assigned.is_finished(),
         "nothing has changed"
     );
     join(&members, "b").await;
     let limit = Duration::from_secs(5);
-    let heard = tokio::time::timeout(limit, heard)
+    let received = tokio::time::timeout(limit, received)
         .await
         .expect("heard in time");
-    heard.expect("no panic").expect("an answer");
+    received.expect("no panic").expect("an answer");
     let swap = Swap::new(group(), "orders".into(), FencingToken::new(1), Bytes::new());
     let assignments = here.assignments.clone().expect("assignments");
     assignments.swap(&swap).await.expect("an answer");

@@ -131,9 +131,9 @@ async fn old_programs_and_new_ones_respect_each_others_leases() {
     let (waiting, waits) = (locks.clone(), second.clone());
     let turn = tokio::spawn(async move { waiting.wait_turn(&waits).await });
     let queued = format!("select count(*) from {}.lease_waiter", schema.name());
-    let look = client(schema.url()).await;
+    let inspector = client(schema.url()).await;
     let began = Instant::now();
-    while look
+    while inspector
         .query_one(&queued, &[])
         .await
         .expect("a count")

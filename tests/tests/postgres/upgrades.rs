@@ -167,10 +167,13 @@ async fn message(bus: &Arc<dyn ClusterBus>, name: &str) {
         let sent = bus.publish(std::slice::from_ref(&frame)).await;
         sent.expect("sent");
         let event = timeout(SOON, feed.next()).await.expect("an event in time");
-        let Some(FeedEvent::Frame { frame: heard, .. }) = event else {
+        let Some(FeedEvent::Frame {
+            frame: received, ..
+        }) = event
+        else {
             panic!("{name}: {event:?}");
         };
-        assert!(heard == frame, "{name}, {size} bytes");
+        assert!(received == frame, "{name}, {size} bytes");
     }
 }
 

@@ -1,16 +1,16 @@
 //! The parts of the common scenarios on servers that are particular to Postgres.
 
-use crate::kit::{Authority, ConnectError, Place, SECRET, Store as _, Tested};
+use crate::kit::{Authority, ConnectError, SECRET, Sandbox, Store as _, Tested};
 use crate::on_servers::ServerStore;
 use crate::tls;
 
-impl ServerStore for Place {
+impl ServerStore for Sandbox {
     const OVERSIZED_PAYLOAD: usize = 100_000;
 
     const REJECTION_LEAVES_A_GAP: bool = false;
 
     fn each_with_payload_limit() -> impl Iterator<Item = Self> {
-        Self::each().map(|place| place.with("spill", "never"))
+        Self::each().map(|sandbox| sandbox.with("spill", "never"))
     }
 
     fn urls(address: &str) -> Vec<String> {

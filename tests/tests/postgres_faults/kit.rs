@@ -1,7 +1,7 @@
 //! Postgres-specific test helpers: the server's statements and sessions.
 
-mod place;
 mod projection;
+mod sandbox;
 mod sessions;
 #[path = "../kit/mod.rs"]
 mod shared;

@@ -9,7 +9,7 @@ use sqlx::PgPool;
 use tokio::time::timeout;
 
 use crate::kit::{
-    LONG, Member, Place, Sessions, Store as _, Tested, connect, ms, one_at_a_time, reigns,
+    LONG, Member, Sandbox, Sessions, Store as _, Tested, connect, holds, ms, one_at_a_time,
     until_answer,
 };
 
@@ -17,14 +17,14 @@ use crate::kit::{
 /// after that transaction has committed. The old holder's later transactions are refused at every isolation level.
 #[tokio::test]
 async fn l5_a_take_over_waits_for_the_transaction_in_flight_and_refuses_the_next() -> Tested {
-    let Some(place) = Place::shared() else {
+    let Some(sandbox) = Sandbox::shared() else {
         return Ok(());
     };
     // Only the test closes connections on this path.
-    let place = place.with("direct", "true");
-    let proxy = Proxy::before(place.server()).await?;
+    let sandbox = sandbox.with("direct", "true");
+    let proxy = Proxy::before(sandbox.server()).await?;
     let node = async |name: &str, url: String| -> Tested<Node> {
-        let config = PostgresConfig::from_url(&url)?.application_name(place.sessions_of(name));
+        let config = PostgresConfig::from_url(&url)?.application_name(sandbox.sessions_of(name));
         let backend = PostgresBackend::connect(config).await?;
         Ok(Node::builder("g")
             .backend(backend)
@@ -34,16 +34,16 @@ async fn l5_a_take_over_waits_for_the_transaction_in_flight_and_refuses_the_next
             .await?)
     };
     let (a, b) = (
-        node("a", place.through(&proxy)).await?,
-        node("b", place.url()).await?,
+        node("a", sandbox.through(&proxy)).await?,
+        node("b", sandbox.url()).await?,
     );
-    let pool = PgPool::connect(place.server()).await?;
+    let pool = PgPool::connect(sandbox.server()).await?;
     sqlx::query(sqlx::AssertSqlSafe(
-        place.sql("create table {schema}.t_written (token bigint)"),
+        sandbox.sql("create table {schema}.t_written (token bigint)"),
     ))
     .execute(&pool)
     .await?;
-    let write = place.sql("insert into {schema}.t_written values ($1)");
+    let write = sandbox.sql("insert into {schema}.t_written values ($1)");
     let held = a.lock("l").acquire().await?;
     let (key, old) = (held.lease()?.key.clone(), i64::from(held.token()?));
     let mut tx = pool.begin().await?;
@@ -56,10 +56,10 @@ async fn l5_a_take_over_waits_for_the_transaction_in_flight_and_refuses_the_next
     // The grant may be held up for all of a's trust window, and must have trust left after that.
     let lock = b.lock(LockConfig::new("l").ttl(ms(10_000)));
     let mut next = Box::pin(lock.acquire());
-    let sessions = Sessions::of(&place).await?;
+    let sessions = Sessions::of(&sandbox).await?;
     tokio::select! {
         held = &mut next => anyhow::bail!("it has the lock: {held:?}"),
-        waits = place.until_waiting(1) => waits?,
+        waits = sandbox.until_waiting(1) => waits?,
     }
     sessions.proof("a").await?;
     proxy.refuse().await?;
@@ -81,7 +81,7 @@ async fn l5_a_take_over_waits_for_the_transaction_in_flight_and_refuses_the_next
     let new = i64::from(next.token()?);
     assert!(new > old);
 
-    let fence = place.sql("select {schema}.fence($1, $2)");
+    let fence = sandbox.sql("select {schema}.fence($1, $2)");
     for level in ["read committed", "repeatable read", "serializable"] {
         for (token, passes) in [(old, false), (new, true)] {
             let mut tx = pool.begin().await?;
@@ -108,18 +108,18 @@ async fn l5_a_take_over_waits_for_the_transaction_in_flight_and_refuses_the_next
 /// lock is left on the server.
 #[tokio::test]
 async fn l6_locks_work_behind_a_pooler_in_transaction_mode() -> Tested {
-    let Some(place) = Place::shared() else {
+    let Some(sandbox) = Sandbox::shared() else {
         return Ok(());
     };
     // The empty store can be trusted: no schema had this name before (I5).
-    let place = place.with("trust_empty_store", "true");
+    let sandbox = sandbox.with("trust_empty_store", "true");
     let settings = [
         ("default_pool_size", "2"),
         ("server_reset_query_always", "1"),
     ];
-    let pooler = PgBouncer::start(place.server(), Pooling::Transaction, &settings).await?;
+    let pooler = PgBouncer::start(sandbox.server(), Pooling::Transaction, &settings).await?;
     let Some(pooler) = pooler else { return Ok(()) };
-    let url = place.at(&pooler.url());
+    let url = sandbox.at(&pooler.url());
     let mut members = Vec::new();
     for name in ["a", "b", "c"] {
         let mut member = Member::start(name, &url, ms(1_000), &["lead x ttl=1000"])?;
@@ -130,10 +130,10 @@ async fn l6_locks_work_behind_a_pooler_in_transaction_mode() -> Tested {
     }
     members[0].kill()?;
     let (next, _) = crate::kit::first_of(&mut members[1..], "elected x").await?;
-    members[1 + next].tell("resign x")?;
+    members[1 + next].send("resign x")?;
     members[1 + next].until("resigned x").await?;
     members[2 - next].until("elected x").await?;
-    one_at_a_time(&reigns(&mut members, "x").await, 3);
+    one_at_a_time(&holds(&mut members, "x").await, 3);
 
     let node = Node::builder("g").url(&url).ttl(ms(2_000)).start().await?;
     let lock = node.lock(LockConfig::new("l"));
@@ -149,8 +149,8 @@ async fn l6_locks_work_behind_a_pooler_in_transaction_mode() -> Tested {
     node.shutdown().await?;
     let left = "select count(*) from pg_locks l join pg_stat_activity a using (pid) \
         where l.locktype = 'advisory' and a.application_name = any($1)";
-    let ours = ["a", "b", "c"].map(|name| place.sessions_of(name));
-    let count: i64 = connect(place.server())
+    let ours = ["a", "b", "c"].map(|name| sandbox.sessions_of(name));
+    let count: i64 = connect(sandbox.server())
         .await?
         .query_one(left, &[&ours.as_slice()])
         .await?
@@ -163,23 +163,33 @@ async fn l6_locks_work_behind_a_pooler_in_transaction_mode() -> Tested {
 /// when the job has dropped its guard or view, or when the ttl has passed, and never while the job trusts the lock.
 #[tokio::test]
 async fn p16_a_job_that_outlives_main_keeps_its_lock_until_it_has_ended_or_its_ttl_has() -> Tested {
-    for (lasts, ttl, holds) in [
+    for (lasts, ttl, ownership) in [
         (4_000, 10_000, "guard"),
         (9_000, 4_000, "guard"),
         (4_000, 10_000, "view"),
     ] {
-        let Some(place) = Place::shared() else {
+        let Some(sandbox) = Sandbox::shared() else {
             return Ok(());
         };
-        let job = format!("job l ttl={ttl} every=1 for={lasts} holds={holds}");
-        let mut members = vec![Member::start("a", &place.url(), ms(ttl), &[job.as_str()])?];
+        let job = format!("job l ttl={ttl} every=1 for={lasts} holds={ownership}");
+        let mut members = vec![Member::start(
+            "a",
+            &sandbox.url(),
+            ms(ttl),
+            &[job.as_str()],
+        )?];
         members[0].until("elected l").await?;
         let next = format!("hold l ttl={ttl}");
-        members.push(Member::start("b", &place.url(), ms(ttl), &[next.as_str()])?);
-        let sessions = Sessions::of(&place).await?;
-        place.until_waiting(1).await?;
+        members.push(Member::start(
+            "b",
+            &sandbox.url(),
+            ms(ttl),
+            &[next.as_str()],
+        )?);
+        let sessions = Sessions::of(&sandbox).await?;
+        sandbox.until_waiting(1).await?;
         sessions.proof("a").await?;
-        members[0].tell("return")?;
+        members[0].send("return")?;
         let returned = members[0].until("returned").await?.at;
         let elected = members[1].until("elected l").await?.at;
         let stopped = members[0].until("stopped l").await?.at;
@@ -193,7 +203,7 @@ async fn p16_a_job_that_outlives_main_keeps_its_lock_until_it_has_ended_or_its_t
             println!("P16 main returns to next, with a ttl of 4 s and a longer job: {took:?}");
             assert!(elected < stopped && took < ms(ttl + 1_500), "{took:?}");
         }
-        one_at_a_time(&reigns(&mut members, "l").await, 2);
+        one_at_a_time(&holds(&mut members, "l").await, 2);
     }
     Ok(())
 }

@@ -48,10 +48,10 @@ async fn works(url: &str) -> Tested {
     );
     bus.publish(&[frame]).await?;
     let mut feed = bus.subscribe(&[news], Start::Oldest).await?;
-    let heard = timeout(LONG, feed.next()).await?;
+    let received = timeout(LONG, feed.next()).await?;
     assert!(
-        matches!(&heard, Some(FeedEvent::Frame { frame, .. }) if frame.payload == "said"),
-        "{heard:?}"
+        matches!(&received, Some(FeedEvent::Frame { frame, .. }) if frame.payload == "said"),
+        "{received:?}"
     );
     node.shutdown().await?;
     Ok(())

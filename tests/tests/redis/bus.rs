@@ -8,7 +8,7 @@ use coordinator_core::{
 };
 use coordinator_node::{Incoming, Node};
 use coordinator_redis::{RedisBackend, RedisConfig};
-use coordinator_servers::Talk;
+use coordinator_servers::RedisConnection;
 use coordinator_tests::servers::redis::{Space, fresh_space};
 use coordinator_tests::servers::{Proxy, Redis};
 use tokio::time::timeout;
@@ -115,9 +115,11 @@ async fn a_lost_log_is_reported() {
         bus.publish(&[frame(1), frame(2)]).await.expect("published");
         let (_, cursor) = next_frame(&mut feed).await;
         assert_eq!(next_frame(&mut feed).await.0, 2);
-        let mut talk = Talk::to(space.url()).expect("a connection");
+        let mut connection = RedisConnection::to(space.url()).expect("a connection");
         let keys = ["log", "log-meta"].map(|kind| format!("{{{}:news}}:{kind}:", space.name()));
-        let deleted = talk.ask(&["DEL", &keys[0], &keys[1]]).expect("an answer");
+        let deleted = connection
+            .ask(&["DEL", &keys[0], &keys[1]])
+            .expect("an answer");
         assert_eq!(deleted.text(), "2");
         bus.publish(&[frame(3)]).await.expect("published");
         let mut late = bus
@@ -165,7 +167,7 @@ async fn a_silent_log_goes_when_its_last_message_is_too_old() {
     for client in CLIENTS {
         let Some(space) = fresh_space() else { return };
         let (hour, minute) = (Duration::from_hours(1), Duration::from_mins(1));
-        let mut talk = Talk::to(space.url()).expect("a connection");
+        let mut connection = RedisConnection::to(space.url()).expect("a connection");
         let keys = ["log", "log-meta"].map(|kind| format!("{{{}:news}}:{kind}:", space.name()));
         let mut sequence = 0;
         for (retention, least) in [(minute, minute), (hour, hour), (minute, hour), (hour, hour)] {
@@ -175,7 +177,7 @@ async fn a_silent_log_goes_when_its_last_message_is_too_old() {
                 bus.publish(&[frame(sequence)]).await.expect("published");
             }
             let mut lasts = |key: &str| {
-                let said = talk.ask(&["PTTL", key]).expect("an answer").text();
+                let said = connection.ask(&["PTTL", key]).expect("an answer").text();
                 Duration::from_millis(said.parse().expect("a time, for it goes by itself"))
             };
             let (log, numbers) = (lasts(&keys[0]), lasts(&keys[1]));
@@ -212,9 +214,11 @@ async fn another_number_of_entries_is_reported_with_the_first_message() {
         let (theirs, ours) = (61_000 + moment, 62_000 + moment);
         let bus = durable_of(client, &space, theirs).await;
         bus.publish(&[frame(1)]).await.expect("published");
-        let mut talk = Talk::to(space.url()).expect("a connection");
+        let mut connection = RedisConnection::to(space.url()).expect("a connection");
         let key = format!("{{{}:news}}:log-meta:", space.name());
-        let deleted = talk.ask(&["HDEL", &key, "entries"]).expect("an answer");
+        let deleted = connection
+            .ask(&["HDEL", &key, "entries"])
+            .expect("an answer");
         assert_eq!(deleted.text(), "1");
         bus.publish(&[frame(2)]).await.expect("published");
         let bus = durable_of(client, &space, ours).await;
@@ -261,12 +265,12 @@ async fn messages_stay_in_their_database() -> anyhow::Result<()> {
             let mut feed = mine.subscribe(&[TOPIC], Start::Now).await?;
             other.publish(&[frame(1)]).await?;
             mine.publish(&[frame(2)]).await?;
-            let heard = loop {
+            let received = loop {
                 if let FeedEvent::Frame { frame, .. } = next(&mut feed).await {
                     break frame.sequence;
                 }
             };
-            assert_eq!(heard, 2);
+            assert_eq!(received, 2);
         }
     }
     Ok(())
@@ -299,12 +303,12 @@ async fn best_effort_and_durable_processes_receive_each_others_messages() -> any
                 let sent = sent.sequence(sequence);
                 bus.publish(std::slice::from_ref(&sent)).await?;
                 for feed in &mut feeds {
-                    let heard = loop {
+                    let received = loop {
                         if let FeedEvent::Frame { frame, .. } = next(feed).await {
                             break frame;
                         }
                     };
-                    let place = (heard.instance, heard.sequence, heard.payload.len());
+                    let place = (received.instance, received.sequence, received.payload.len());
                     assert_eq!(place, (instance, sequence, size));
                 }
             }
@@ -327,25 +331,26 @@ async fn a_channel_of_the_server_can_be_listened_and_published_to() {
             let node = node.expect("it starts");
             let topic: Topic<String> = Topic::channel_named(format!("{} events", space.name()));
             let mut events = node.bus().subscribe(&topic).await.expect("subscribed");
-            let mut heard = async || match timeout(Duration::from_secs(20), events.next()).await {
+            let mut received = async || match timeout(Duration::from_secs(20), events.next()).await
+            {
                 Ok(Some(Incoming::Message(message))) => message.payload,
                 Ok(Some(Incoming::Gap(gap))) => gap.cause.to_string(),
                 other => panic!("{other:?}"),
             };
-            let mut talk = Talk::to(space.url()).expect("a connection");
+            let mut connection = RedisConnection::to(space.url()).expect("a connection");
             let mut say = |text: &str| {
-                let said = talk.ask(&["PUBLISH", topic.name(), text]);
+                let said = connection.ask(&["PUBLISH", topic.name(), text]);
                 said.expect("an answer");
             };
             say("refresh");
-            assert_eq!(heard().await, "refresh");
+            assert_eq!(received().await, "refresh");
             let published = node.bus().publish(&topic, &"ours".to_owned()).await;
             published.expect("published");
-            assert_eq!(heard().await, "ours");
+            assert_eq!(received().await, "ours");
             proxy.reset_all().await;
-            assert_eq!(heard().await, "disconnected");
+            assert_eq!(received().await, "disconnected");
             say("again");
-            assert_eq!(heard().await, "again");
+            assert_eq!(received().await, "again");
             node.shutdown().await.expect("it ends");
         }
     }

@@ -6,7 +6,7 @@ use coordinator_core::{
     ShardId, StoreId, Swap, Swapped,
 };
 use coordinator_redis::{FenceError, RedisBackend};
-use coordinator_servers::Talk;
+use coordinator_servers::RedisConnection;
 use coordinator_tests::servers::redis::{Space, fresh_space};
 use std::time::Duration;
 
@@ -53,15 +53,15 @@ fn ledger() -> Key {
 }
 
 /// A namespace, its backend, and a client of the application.
-struct Place {
+struct Sandbox {
     backend: RedisBackend,
     parts: Backend,
-    talk: Talk,
+    connection: RedisConnection,
     tag: String,
     _space: Space,
 }
 
-impl Place {
+impl Sandbox {
     async fn new(client: Change) -> Option<Self> {
         let space = fresh_space()?;
         let backend = connect(client, &space).await;
@@ -69,7 +69,7 @@ impl Place {
             tag: backend.hash_tag(&ledger()),
             parts: Backend::from(backend.clone()),
             backend,
-            talk: Talk::to(space.url()).expect("a connection"),
+            connection: RedisConnection::to(space.url()).expect("a connection"),
             _space: space,
         })
     }
@@ -79,7 +79,7 @@ impl Place {
     }
 
     fn ask(&mut self, command: &[&str]) -> String {
-        self.talk.ask(command).expect("an answer").text()
+        self.connection.ask(command).expect("an answer").text()
     }
 
     /// Grants the lease to another, and takes it back again.
@@ -125,12 +125,12 @@ impl Place {
 #[tokio::test]
 async fn only_the_newest_token_writes() {
     for client in CLIENTS {
-        let Some(mut place) = Place::new(client).await else {
+        let Some(mut sandbox) = Sandbox::new(client).await else {
             return;
         };
-        let (text, map, jobs) = (place.key("text"), place.key("map"), place.key("jobs"));
-        let old = place.grant(1).await;
-        let (backend, store) = (place.backend.clone(), place.backend.store());
+        let (text, map, jobs) = (sandbox.key("text"), sandbox.key("map"), sandbox.key("jobs"));
+        let old = sandbox.grant(1).await;
+        let (backend, store) = (sandbox.backend.clone(), sandbox.backend.store());
         let write = async |token, value: &str| {
             let writes = backend.fenced(&guard(ledger(), token, &store));
             let writes = writes
@@ -140,18 +140,18 @@ async fn only_the_newest_token_writes() {
         };
         let ids = write(old, "one").await.expect("it is the newest");
         assert_eq!(ids.len(), 1);
-        let new = place.grant(2).await;
+        let new = sandbox.grant(2).await;
         let refused = write(old, "late").await;
         assert!(
             matches!(&refused, Err(FenceError::Refused { token, higher, .. }) if (*token, *higher) == (old, new)),
             "{refused:?}"
         );
-        assert_eq!(place.ask(&["GET", &text]), "one");
-        assert_eq!(place.ask(&["HGET", &map, "a"]), "one");
-        assert_eq!(place.ask(&["XLEN", &jobs]), "1");
+        assert_eq!(sandbox.ask(&["GET", &text]), "one");
+        assert_eq!(sandbox.ask(&["HGET", &map, "a"]), "one");
+        assert_eq!(sandbox.ask(&["XLEN", &jobs]), "1");
         write(new, "two").await.expect("it is the newest");
-        assert_eq!(place.ask(&["GET", &text]), "two");
-        assert_eq!(place.ask(&["XLEN", &jobs]), "2");
+        assert_eq!(sandbox.ask(&["GET", &text]), "two");
+        assert_eq!(sandbox.ask(&["XLEN", &jobs]), "2");
     }
 }
 
@@ -160,14 +160,14 @@ async fn only_the_newest_token_writes() {
 #[tokio::test]
 async fn a_token_that_the_store_has_lost_refuses_older_ones_once_it_has_written() {
     for client in CLIENTS {
-        let Some(place) = Place::new(client).await else {
+        let Some(sandbox) = Sandbox::new(client).await else {
             return;
         };
-        let text = place.key("text");
-        let old = place.grant(1).await;
+        let text = sandbox.key("text");
+        let old = sandbox.grant(1).await;
         let lost = FencingToken::new(old.get() + 3_600_000);
         let write = async |token| {
-            let writes = place.backend.fenced(&place.guard(ledger(), token));
+            let writes = sandbox.backend.fenced(&sandbox.guard(ledger(), token));
             writes.set(&text, "x").apply().await
         };
         write(lost)
@@ -178,7 +178,7 @@ async fn a_token_that_the_store_has_lost_refuses_older_ones_once_it_has_written(
             matches!(refused, Err(FenceError::Refused { higher, .. }) if higher == lost),
             "{refused:?}"
         );
-        assert!(place.grant(2).await > lost);
+        assert!(sandbox.grant(2).await > lost);
     }
 }
 
@@ -186,19 +186,19 @@ async fn a_token_that_the_store_has_lost_refuses_older_ones_once_it_has_written(
 #[tokio::test]
 async fn a_lease_that_the_store_does_not_know_writes_nothing() {
     for client in CLIENTS {
-        let Some(mut place) = Place::new(client).await else {
+        let Some(mut sandbox) = Sandbox::new(client).await else {
             return;
         };
-        let text = place.key("text");
-        let guard = place.guard(ledger(), FencingToken::new(u64::from(u32::MAX)));
-        let refused = place.backend.fenced(&guard).set(&text, "x").apply().await;
+        let text = sandbox.key("text");
+        let guard = sandbox.guard(ledger(), FencingToken::new(u64::from(u32::MAX)));
+        let refused = sandbox.backend.fenced(&guard).set(&text, "x").apply().await;
         assert!(
             matches!(refused, Err(FenceError::NoRow { .. })),
             "{refused:?}"
         );
-        let refused = place
+        let refused = sandbox
             .backend
-            .fenced(&place.shard(9))
+            .fenced(&sandbox.shard(9))
             .set(&text, "x")
             .apply()
             .await;
@@ -206,7 +206,7 @@ async fn a_lease_that_the_store_does_not_know_writes_nothing() {
             matches!(refused, Err(FenceError::NoRow { .. })),
             "{refused:?}"
         );
-        assert_eq!(place.ask(&["EXISTS", &text]), "0");
+        assert_eq!(sandbox.ask(&["EXISTS", &text]), "0");
     }
 }
 
@@ -214,13 +214,13 @@ async fn a_lease_that_the_store_does_not_know_writes_nothing() {
 #[tokio::test]
 async fn a_key_of_another_type_stops_the_whole_batch() {
     for client in CLIENTS {
-        let Some(mut place) = Place::new(client).await else {
+        let Some(mut sandbox) = Sandbox::new(client).await else {
             return;
         };
-        let (text, list) = (place.key("text"), place.key("list"));
-        place.ask(&["RPUSH", &list, "x"]);
-        let token = place.grant(1).await;
-        let writes = place.backend.fenced(&place.guard(ledger(), token));
+        let (text, list) = (sandbox.key("text"), sandbox.key("list"));
+        sandbox.ask(&["RPUSH", &list, "x"]);
+        let token = sandbox.grant(1).await;
+        let writes = sandbox.backend.fenced(&sandbox.guard(ledger(), token));
         let refused = writes
             .set(&text, "x")
             .hset(&list, [("a", "b")])
@@ -230,7 +230,7 @@ async fn a_key_of_another_type_stops_the_whole_batch() {
             panic!("written: {refused:?}");
         };
         assert_eq!((written, found.as_str()), (list, "list"));
-        assert_eq!(place.ask(&["EXISTS", &text]), "0");
+        assert_eq!(sandbox.ask(&["EXISTS", &text]), "0");
     }
 }
 
@@ -238,12 +238,12 @@ async fn a_key_of_another_type_stops_the_whole_batch() {
 #[tokio::test]
 async fn a_batch_that_contradicts_itself_writes_nothing() {
     for client in CLIENTS {
-        let Some(mut place) = Place::new(client).await else {
+        let Some(mut sandbox) = Sandbox::new(client).await else {
             return;
         };
-        let (text, map) = (place.key("text"), place.key("map"));
-        let token = place.grant(1).await;
-        let writes = || place.backend.fenced(&place.guard(ledger(), token));
+        let (text, map) = (sandbox.key("text"), sandbox.key("map"));
+        let token = sandbox.grant(1).await;
+        let writes = || sandbox.backend.fenced(&sandbox.guard(ledger(), token));
         let nothing: [(&str, &str); 0] = [];
         let refused = writes().set(&text, "x").hset(&map, nothing).apply().await;
         let said = refused.expect_err("there is no such command").to_string();
@@ -254,7 +254,7 @@ async fn a_batch_that_contradicts_itself_writes_nothing() {
             matches!(&refused, Err(FenceError::WrongType { found, .. }) if found == "string"),
             "{refused:?}"
         );
-        assert_eq!(place.ask(&["EXISTS", &text]), "0");
+        assert_eq!(sandbox.ask(&["EXISTS", &text]), "0");
     }
 }
 
@@ -262,19 +262,19 @@ async fn a_batch_that_contradicts_itself_writes_nothing() {
 #[tokio::test]
 async fn a_shard_is_claimed_and_its_position_saved_with_the_writes() {
     for client in CLIENTS {
-        let Some(mut place) = Place::new(client).await else {
+        let Some(mut sandbox) = Sandbox::new(client).await else {
             return;
         };
-        place.plan().await;
-        let text = place.key("text");
-        let (old, new) = (place.shard(5), place.shard(8));
-        let backend = place.backend.clone();
+        sandbox.plan().await;
+        let text = sandbox.key("text");
+        let (old, new) = (sandbox.shard(5), sandbox.shard(8));
+        let backend = sandbox.backend.clone();
         let write = async |guard: &Guard, position: u64| {
             let writes = backend.fenced_with_position(guard, position);
             writes.set(&text, position.to_string()).apply().await
         };
         write(&old, 10).await.expect("nobody is newer");
-        let store = place.parts.checkpoints.clone().expect("checkpoints");
+        let store = sandbox.parts.checkpoints.clone().expect("checkpoints");
         let (keyspace, shard) = (Keyspace::from("orders/eu"), ShardId::new(3));
         let loaded = store
             .load(&group(), &keyspace, shard, FencingToken::new(7))
@@ -303,7 +303,7 @@ async fn a_shard_is_claimed_and_its_position_saved_with_the_writes() {
                 by: Some(FencingToken::new(8))
             }
         );
-        assert_eq!(place.ask(&["GET", &text]), "12");
+        assert_eq!(sandbox.ask(&["GET", &text]), "12");
     }
 }
 
@@ -311,13 +311,13 @@ async fn a_shard_is_claimed_and_its_position_saved_with_the_writes() {
 #[tokio::test]
 async fn a_lost_or_foreign_lease_writes_nothing() {
     for client in CLIENTS {
-        let Some(place) = Place::new(client).await else {
+        let Some(sandbox) = Sandbox::new(client).await else {
             return;
         };
-        let token = place.grant(1).await;
-        let mut guard = place.guard(ledger(), token);
+        let token = sandbox.grant(1).await;
+        let mut guard = sandbox.guard(ledger(), token);
         guard.lease = Err(Lost::new(ledger(), LostCause::Expired));
-        let refused = place.backend.fenced(&guard).set("x", "x").apply().await;
+        let refused = sandbox.backend.fenced(&guard).set("x", "x").apply().await;
         assert!(matches!(refused, Err(FenceError::Lost(_))), "{refused:?}");
         guard.lease = Ok(Lease::new(
             ledger(),
@@ -325,7 +325,7 @@ async fn a_lost_or_foreign_lease_writes_nothing() {
             token,
             StoreId::from("redis:other"),
         ));
-        let refused = place.backend.fenced(&guard).set("x", "x").apply().await;
+        let refused = sandbox.backend.fenced(&guard).set("x", "x").apply().await;
         assert!(
             matches!(refused, Err(FenceError::OtherStore { .. })),
             "{refused:?}"

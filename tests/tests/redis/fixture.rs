@@ -7,14 +7,14 @@ use std::time::Duration;
 use coordinator_conformance::{Fault, Faults, Fixture, Skip, inherited_address, max_ttl_for};
 use coordinator_core::{Backend, async_trait};
 use coordinator_redis::{ClientKind, RedisBackend, RedisConfig};
-use coordinator_servers::{Error, Talk};
+use coordinator_servers::{Error, RedisConnection};
 use coordinator_tests::servers::redis::{Space, fresh_space, shared};
 
 /// The maximum TTL in conformance namespaces. Checks that wait out a quarantine wait this long.
 const MAX_TTL: Duration = Duration::from_secs(20);
 
 /// The timeout of a call. It is long because, in a group of maximum size, each join returns all members.
-const PATIENCE: Duration = Duration::from_secs(30);
+const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// Adjusts the store's configuration.
 pub(crate) type Change = fn(RedisConfig) -> RedisConfig;
@@ -57,7 +57,7 @@ impl Spaces {
     fn fault(&self, namespace: &str, work: fn(&mut Keys) -> Result<(), Error>) -> Fault {
         let done = self.with(namespace, |space| {
             work(&mut Keys {
-                talk: Talk::to(space.url())?,
+                connection: RedisConnection::to(space.url())?,
                 space,
             })
         });
@@ -103,12 +103,12 @@ pub(crate) fn store(change: Change) -> Fixture<Backend> {
         }])
         .expect_skips((!has_server).then_some(Skip::NoPart))
         .max_ttl(MAX_TTL)
-        .patience(PATIENCE)
+        .patience(MAX_WAIT)
 }
 
 /// The keys of a namespace.
 struct Keys<'a> {
-    talk: Talk,
+    connection: RedisConnection,
     space: &'a Space,
 }
 
@@ -130,7 +130,7 @@ impl Keys<'_> {
     fn remove(&mut self) -> Result<(), Error> {
         for key in self.all(false)? {
             if !key.contains(IDENTITY) {
-                self.talk.ask(&["DEL", &key])?;
+                self.connection.ask(&["DEL", &key])?;
             }
         }
         Ok(())
@@ -139,10 +139,11 @@ impl Keys<'_> {
     /// Saves a copy of all keys.
     fn mark(&mut self) -> Result<(), Error> {
         for key in self.all(true)? {
-            self.talk.ask(&["DEL", &key])?;
+            self.connection.ask(&["DEL", &key])?;
         }
         for key in self.all(false)? {
-            self.talk.ask(&["COPY", &key, &format!("{MARK}{key}")])?;
+            self.connection
+                .ask(&["COPY", &key, &format!("{MARK}{key}")])?;
         }
         Ok(())
     }
@@ -151,7 +152,7 @@ impl Keys<'_> {
         for mark in self.all(true)? {
             let key = &mark[MARK.len()..];
             if !key.contains(IDENTITY) {
-                self.talk.ask(&["COPY", &mark, key, "REPLACE"])?;
+                self.connection.ask(&["COPY", &mark, key, "REPLACE"])?;
             }
         }
         Ok(())
@@ -159,16 +160,20 @@ impl Keys<'_> {
 
     /// Makes the store look as if it had just moved here from another server.
     fn move_to_another_server(&mut self) -> Result<(), Error> {
-        let here = self.talk.info("server", "run_id")?.unwrap_or_default();
+        let here = self
+            .connection
+            .info("server", "run_id")?
+            .unwrap_or_default();
         for key in self.all(false)? {
             if !key.contains(IDENTITY) {
                 continue;
             }
-            let fields = self.talk.ask(&["HGETALL", &key])?;
+            let fields = self.connection.ask(&["HGETALL", &key])?;
             for pair in fields.list().chunks_exact(2) {
                 if pair[1].text().contains(&here) {
                     let lost = pair[1].text().replace(&here, &"0".repeat(here.len()));
-                    self.talk.ask(&["HSET", &key, &pair[0].text(), &lost])?;
+                    self.connection
+                        .ask(&["HSET", &key, &pair[0].text(), &lost])?;
                 }
             }
         }

@@ -7,7 +7,7 @@ use coordinator_core::{
     Acquisition, Backend, Claim, ClaimId, Instance, Key, LockBackend, LockError,
 };
 use coordinator_redis::{RedisBackend, RedisConfig};
-use coordinator_servers::Talk;
+use coordinator_servers::RedisConnection;
 use coordinator_tests::servers::Redis;
 use coordinator_tests::servers::redis::{Space, fresh_space};
 use tokio::time::{sleep, timeout};
@@ -67,9 +67,9 @@ async fn a_group_that_is_new_in_a_known_namespace_starts_at_once_and_a_flush_mak
         let granted = acquire(locks, key).await.expect("no quarantine");
         assert!(matches!(granted, Acquisition::Granted(_)), "{granted:?}");
     }
-    let mut talk = Talk::to(space.url()).expect("a connection");
+    let mut connection = RedisConnection::to(space.url()).expect("a connection");
     for key in space.keys().expect("keys") {
-        talk.ask(&["DEL", &key]).expect("an answer");
+        connection.ask(&["DEL", &key]).expect("an answer");
     }
     for key in ["a/lock/x", "new/lock/x"] {
         assert!(quarantine(&here, key).await > Duration::ZERO);

@@ -7,7 +7,7 @@ use coordinator_core::{
     MemberId, ShardId, Swap,
 };
 use coordinator_redis::{RedisBackend, RedisConfig};
-use coordinator_servers::Talk;
+use coordinator_servers::RedisConnection;
 use coordinator_tests::servers::redis::{Space, fresh_space};
 use tokio::time::sleep;
 
@@ -28,15 +28,17 @@ async fn take(backend: &Backend, name: &str) {
 }
 
 /// Backdates the grant of a lease by this duration.
-fn age(space: &Space, talk: &mut Talk, name: &str, by: Duration) {
+fn age(space: &Space, connection: &mut RedisConnection, name: &str, by: Duration) {
     let now = SystemTime::UNIX_EPOCH.elapsed().expect("a clock");
     let at = now.checked_sub(by).expect("an old clock").as_millis();
     let (token, expires) = (at.to_string(), format!("{at}000"));
     let tag = format!("{{{}:g}}", space.name());
     let lease = format!("{tag}:lock:{name}");
-    talk.ask(&["HSET", &lease, "token", &token, "expires", &expires])
+    connection
+        .ask(&["HSET", &lease, "token", &token, "expires", &expires])
         .expect("an answer");
-    talk.ask(&["ZADD", &format!("{tag}:leases:"), &token, name])
+    connection
+        .ask(&["ZADD", &format!("{tag}:leases:"), &token, name])
         .expect("an answer");
 }
 
@@ -49,11 +51,11 @@ async fn only_leases_are_forgotten_whose_tokens_the_clock_alone_exceeds() {
         let config = config.clean_every(Duration::from_millis(100));
         let backend = RedisBackend::connect(client(config.trust_empty_store(true))).await;
         let backend = Backend::from(backend.expect("a server that runs takes connections"));
-        let mut talk = Talk::to(space.url()).expect("a connection");
+        let mut connection = RedisConnection::to(space.url()).expect("a connection");
         take(&backend, "g/lock/old").await;
         take(&backend, "g/lock/young").await;
-        age(&space, &mut talk, "g/lock/young", DAY * 6);
-        age(&space, &mut talk, "g/lock/old", DAY * 8);
+        age(&space, &mut connection, "g/lock/young", DAY * 6);
+        age(&space, &mut connection, "g/lock/old", DAY * 8);
         let began = Instant::now();
         let has = |name: &str| {
             let keys = space.keys().expect("keys");
@@ -68,14 +70,14 @@ async fn only_leases_are_forgotten_whose_tokens_the_clock_alone_exceeds() {
 }
 
 /// What a group leaves behind.
-struct Remains<'a> {
+struct Leftovers<'a> {
     space: &'a Space,
     parts: &'a Backend,
     group: Group,
     tag: String,
 }
 
-impl<'a> Remains<'a> {
+impl<'a> Leftovers<'a> {
     /// Creates a group whose member has planned a keyspace.
     async fn new(space: &'a Space, parts: &'a Backend, name: &str) -> Self {
         let (group, id) = (Group::from(name), MemberId::from("m"));
@@ -96,36 +98,42 @@ impl<'a> Remains<'a> {
     }
 
     /// Simulates that its member has left, and that the tombstone's one-hour retention has passed.
-    async fn bury(&self, talk: &mut Talk) {
-        let names = self.ask(talk, &["HGET", "names", "m"]);
+    async fn add_tombstones(&self, connection: &mut RedisConnection) {
+        let names = self.ask(connection, &["HGET", "names", "m"]);
         let incarnation = names.split(' ').next().and_then(|last| last.parse().ok());
         let incarnation = incarnation.expect("the last incarnation");
         let members = self.parts.members.as_ref().expect("members");
         let left = members.leave(&self.group, &"m".into(), incarnation).await;
         left.expect("an answer");
-        let life = format!("{incarnation}:m");
+        let field = format!("{incarnation}:m");
         let two_hours_ago = format!("{}000", before(Duration::from_hours(2)));
-        self.ask(talk, &["ZADD", "graves", &two_hours_ago, &life]);
-        self.ask(talk, &["HSET", "group", "swept", "0"]);
+        self.ask(connection, &["ZADD", "graves", &two_hours_ago, &field]);
+        self.ask(connection, &["HSET", "group", "swept", "0"]);
         until("the tombstone is kept", || !self.has("lives")).await;
     }
 
     /// Backdates all remaining data by this duration.
-    fn age(&self, talk: &mut Talk, by: Duration) {
+    fn age(&self, connection: &mut RedisConnection, by: Duration) {
         let at = before(by);
-        self.ask(talk, &["HSET", "names", "m", &format!("{at} ")]);
-        self.ask(talk, &["HSET", "group", "members", &at, "reports", &at]);
+        self.ask(connection, &["HSET", "names", "m", &format!("{at} ")]);
+        self.ask(
+            connection,
+            &["HSET", "group", "members", &at, "reports", &at],
+        );
         let changed = format!("{at}000");
         let document = ["epoch", at.as_str(), "changed", &changed];
-        self.ask(talk, &[&["HSET", "assignment"][..], &document].concat());
+        self.ask(
+            connection,
+            &[&["HSET", "assignment"][..], &document].concat(),
+        );
     }
 
     /// Runs a command on one of the group's keys, which the command's second word names.
-    fn ask(&self, talk: &mut Talk, command: &[&str]) -> String {
+    fn ask(&self, connection: &mut RedisConnection, command: &[&str]) -> String {
         let mut words: Vec<String> = command.iter().map(|&word| word.to_owned()).collect();
         words[1] = self.key(command[1]);
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        talk.ask(&words).expect("an answer").text()
+        connection.ask(&words).expect("an answer").text()
     }
 
     fn key(&self, kind: &str) -> String {
@@ -148,9 +156,9 @@ impl<'a> Remains<'a> {
     }
 
     /// When the janitor last visited the group.
-    fn looked_at(&self, talk: &mut Talk) -> String {
+    fn looked_at(&self, connection: &mut RedisConnection) -> String {
         let index = format!("{{{}:}}:tags:", self.space.name());
-        let score = talk.ask(&["ZSCORE", &index, &self.tag]);
+        let score = connection.ask(&["ZSCORE", &index, &self.tag]);
         score.expect("an answer").text()
     }
 }
@@ -179,33 +187,36 @@ async fn only_groups_are_forgotten_that_are_empty_old_and_without_positions() {
     let config = config.clean_every(Duration::from_millis(100));
     let backend = RedisBackend::connect(config.trust_empty_store(true)).await;
     let parts = Backend::from(backend.expect("a server that runs takes connections"));
-    let mut talk = Talk::to(space.url()).expect("a connection");
-    let old = Remains::new(&space, &parts, "old").await;
-    let young = Remains::new(&space, &parts, "young").await;
-    let placed = Remains::new(&space, &parts, "placed").await;
-    let living = Remains::new(&space, &parts, "living").await;
+    let mut connection = RedisConnection::to(space.url()).expect("a connection");
+    let old = Leftovers::new(&space, &parts, "old").await;
+    let young = Leftovers::new(&space, &parts, "young").await;
+    let placed = Leftovers::new(&space, &parts, "placed").await;
+    let living = Leftovers::new(&space, &parts, "living").await;
     let (keyspace, token) = ("k".into(), FencingToken::new(1));
     let checkpoints = parts.checkpoints.as_ref().expect("checkpoints");
     let load = checkpoints.load(&placed.group, &keyspace, ShardId::new(1), token);
     load.await.expect("an answer");
     for remains in [&old, &young, &placed] {
-        remains.bury(&mut talk).await;
+        remains.add_tombstones(&mut connection).await;
     }
-    young.age(&mut talk, DAY * 6);
-    placed.age(&mut talk, DAY * 8);
+    young.age(&mut connection, DAY * 6);
+    placed.age(&mut connection, DAY * 8);
     let document = before(DAY * 8);
-    living.ask(&mut talk, &["HSET", "assignment", "epoch", &document]);
-    old.age(&mut talk, DAY * 8);
+    living.ask(&mut connection, &["HSET", "assignment", "epoch", &document]);
+    old.age(&mut connection, DAY * 8);
     until("an old group is kept", || old.is_gone()).await;
     until("its hash tag is looked at for ever", || {
-        old.looked_at(&mut talk).is_empty()
+        old.looked_at(&mut connection).is_empty()
     })
     .await;
     // Waits for two more visits, so that the first of them has completed.
     for _ in 0..2 {
         for remains in [&young, &placed, &living] {
-            let last = remains.looked_at(&mut talk);
-            until("nobody looks", || remains.looked_at(&mut talk) != last).await;
+            let last = remains.looked_at(&mut connection);
+            until("nobody looks", || {
+                remains.looked_at(&mut connection) != last
+            })
+            .await;
         }
     }
     for kind in ["group", "names", "assignment"] {

@@ -7,7 +7,7 @@ use coordinator_core::{
     Acquisition, Backend, Claim, ClaimId, FencingToken, Instance, Key, LockBackend, MemberId,
     Release, Renewal,
 };
-use coordinator_servers::{Reply, Talk};
+use coordinator_servers::{RedisConnection, Reply};
 use coordinator_tests::servers::redis::{Space, fresh_space};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -57,7 +57,7 @@ fn take_in_turn(
 }
 
 /// Like `take_in_turn`, but returns once the store has queued the waiter.
-async fn stand_in_line(
+async fn enqueue(
     space: &Space,
     locks: &Arc<dyn LockBackend>,
     claim: &Claim,
@@ -70,11 +70,11 @@ async fn stand_in_line(
 
 /// Waits until a member is in the queue, or is not, as `wanted` says.
 async fn until_in_line(space: &Space, owner: &str, wanted: bool) {
-    let mut talk = Talk::to(space.url()).expect("a connection");
+    let mut connection = RedisConnection::to(space.url()).expect("a connection");
     let key = format!("{{{}:g}}:waiters:g/lock/x", space.name());
     let began = Instant::now();
     loop {
-        let places = talk.ask(&["HVALS", &key]).expect("an answer");
+        let places = connection.ask(&["HVALS", &key]).expect("an answer");
         // The owner is the last word of a queue entry.
         let is_its = |place: &Reply| place.text().rsplit(' ').next() == Some(owner);
         if places.list().iter().any(is_its) == wanted {
@@ -115,8 +115,8 @@ async fn a_release_wakes_the_first_remaining_waiter() {
         .join()
         .expect("a thread");
         let (first, second) = (claim("b", 1, TTL), claim("c", 1, TTL));
-        let first_waits = stand_in_line(&space, &there, &first).await;
-        let second_waits = stand_in_line(&space, &there, &second).await;
+        let first_waits = enqueue(&space, &there, &first).await;
+        let second_waits = enqueue(&space, &there, &second).await;
         sleep(Duration::from_secs(3)).await;
         let at = Instant::now();
         let released = here.release(&held, token, None).await.expect("an answer");
@@ -164,8 +164,8 @@ async fn a_dropped_wait_is_in_nobody_s_way() {
         let (here, there) = (locks(client, &space).await, locks(client, &space).await);
         let held = claim("a", 1, TTL);
         let token = granted(&here, &held).await;
-        let dropped = stand_in_line(&space, &there, &claim("b", 1, TTL)).await;
-        let waiter = stand_in_line(&space, &there, &claim("c", 1, TTL)).await;
+        let dropped = enqueue(&space, &there, &claim("b", 1, TTL)).await;
+        let waiter = enqueue(&space, &there, &claim("c", 1, TTL)).await;
         dropped.abort();
         until_in_line(&space, "b", false).await;
         here.release(&held, token, None).await.expect("an answer");
@@ -184,9 +184,9 @@ async fn a_hand_over_goes_to_the_named_member() {
         let (here, there) = (locks(client, &space).await, locks(client, &space).await);
         let held = claim("a", 1, TTL);
         let token = granted(&here, &held).await;
-        let first = stand_in_line(&space, &there, &claim("b", 1, TTL)).await;
+        let first = enqueue(&space, &there, &claim("b", 1, TTL)).await;
         let named = claim("c", 1, TTL);
-        let second = stand_in_line(&space, &there, &named).await;
+        let second = enqueue(&space, &there, &named).await;
         let next = MemberId::from("c");
         here.release(&held, token, Some(&next))
             .await
@@ -226,10 +226,11 @@ async fn a_holder_is_alarmed_by_another_grant_and_not_by_its_own() {
         sleep(BEGUN).await;
         assert!(!alarm.is_finished(), "nothing has happened");
         // Emulates a fail-over that has lost the grant.
-        let mut talk = Talk::to(space.url()).expect("a connection");
+        let mut connection = RedisConnection::to(space.url()).expect("a connection");
         for key in space.keys().expect("keys") {
             if key.contains(":lock:") {
-                talk.ask(&["HSET", &key, "released", "1"])
+                connection
+                    .ask(&["HSET", &key, "released", "1"])
                     .expect("an answer");
             }
         }

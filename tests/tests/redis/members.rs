@@ -8,7 +8,7 @@ use coordinator_core::{
     MAX_MEMBERS, MemberId, MemberState, MembershipStore,
 };
 use coordinator_redis::{RedisBackend, RedisConfig};
-use coordinator_servers::Talk;
+use coordinator_servers::RedisConnection;
 use coordinator_tests::servers::redis::{Space, fresh_space};
 use coordinator_tests::servers::{Direction, Proxy};
 
@@ -51,11 +51,12 @@ async fn dead_members_fill_no_group() {
         let members = members(&space, space.url(), client).await;
         join(&members, "first").await.expect("it is empty");
         let expiry = format!("{{{}:g}}:expiry:", space.name());
-        let mut talk = Talk::to(space.url()).expect("a connection");
+        let mut connection = RedisConnection::to(space.url()).expect("a connection");
         let fill = "for i = 1, ARGV[2] do redis.call('ZADD', KEYS[1], ARGV[1], i .. ':killed') end";
         let most = MAX_MEMBERS.to_string();
         for (expires, is_full) in [("9000000000000000", true), ("1000000", false)] {
-            talk.ask(&["EVAL", fill, "1", &expiry, expires, &most])
+            connection
+                .ask(&["EVAL", fill, "1", &expiry, expires, &most])
                 .expect("an answer");
             let joined = join(&members, "one-more").await;
             assert_eq!(joined.is_err(), is_full, "{joined:?}");
@@ -70,7 +71,7 @@ async fn a_member_due_for_a_minute_is_a_tombstone_and_old_ones_go() {
     let Some(space) = fresh_space() else { return };
     let members = members(&space, space.url(), by_redis).await;
     let killed = join(&members, "killed").await.expect("it is empty");
-    let mut talk = Talk::to(space.url()).expect("a connection");
+    let mut connection = RedisConnection::to(space.url()).expect("a connection");
     let key = |kind: &str| format!("{{{}:g}}:{kind}:", space.name());
     let later = "redis.call('HSET', KEYS[1], 'swept', '0')
         redis.call('ZADD', KEYS[2], ARGV[2] - 120000000, ARGV[1] .. ':killed')
@@ -88,7 +89,7 @@ async fn a_member_due_for_a_minute_is_a_tombstone_and_old_ones_go() {
     let mut words = vec!["EVAL", later, "6"];
     words.extend(keys.iter().map(String::as_str));
     words.extend([killed.as_str(), now.as_str()]);
-    talk.ask(&words).expect("an answer");
+    connection.ask(&words).expect("an answer");
     join(&members, "next").await.expect("there is room");
     let snapshot = members.snapshot(&Group::from("g")).await;
     let snapshot = snapshot.expect("an answer").members;
@@ -106,7 +107,10 @@ async fn a_member_due_for_a_minute_is_a_tombstone_and_old_ones_go() {
         ),
         "{state:?}"
     );
-    let kept = talk.ask(&["HLEN", &keys[3]]).expect("an answer").text();
+    let kept = connection
+        .ask(&["HLEN", &keys[3]])
+        .expect("an answer")
+        .text();
     assert_eq!(kept, "1102", "the two, and those that a document names");
 }
 
@@ -123,7 +127,7 @@ async fn a_join_costs_the_others_what_has_changed() {
         let near = members(&space, space.url(), client).await;
         let proxy = Proxy::before(space.url()).await.expect("a proxy");
         let far = members(&space, &proxy.url(space.url()), client).await;
-        let life = join(&far, "far").await.expect("it is empty");
+        let incarnation = join(&far, "far").await.expect("it is empty");
         let (mut cost, mut size) = (Vec::new(), 0);
         for most in [10, 500] {
             while size < most {
@@ -137,7 +141,13 @@ async fn a_join_costs_the_others_what_has_changed() {
                 .await
                 .expect("there is room");
             let before = proxy.passed(Direction::ToClient);
-            let mut beat = Heartbeat::new(Group::from("g"), MemberId::from("far"), life, size, TTL);
+            let mut beat = Heartbeat::new(
+                Group::from("g"),
+                MemberId::from("far"),
+                incarnation,
+                size,
+                TTL,
+            );
             beat.known = known.versions;
             let Ok(HeartbeatOutcome::Alive {
                 news: Some(news), ..

@@ -2,7 +2,7 @@
 
 use coordinator_node::{Incoming, Node, Topic};
 use coordinator_redis::{RedisBackend, RedisConfig};
-use coordinator_servers::{Reply, Talk};
+use coordinator_servers::{RedisConnection, Reply};
 use coordinator_tests::servers::redis::fresh_space;
 
 const PAGE: &str = include_str!("../../../docs/other-languages.md");
@@ -20,27 +20,34 @@ async fn the_page_shows_leaders_and_members_and_speaks_on_a_channel() {
     let events = node.bus().subscribe(&Topic::<String>::channel("my_events"));
     let mut events = events.await.expect("subscribed");
 
-    let mut talk = Talk::to(space.url()).expect("a connection");
+    let mut connection = RedisConnection::to(space.url()).expect("a connection");
     let commands = PAGE
         .lines()
         .filter_map(|line| line.strip_prefix("redis-cli "));
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for command in commands {
         let command = command.replace("{coordinator:", &format!("{{{}:", space.name()));
         // One argument may have spaces, between quotes.
         let (words, quoted) = command.split_once('\'').unwrap_or((&command, ""));
         let mut words: Vec<&str> = words.split_whitespace().collect();
         words.extend(Some(quoted.trim_end_matches('\'')).filter(|text| !text.is_empty()));
-        let answer = talk.ask(&words).expect("an answer");
+        let answer = connection.ask(&words).expect("an answer");
         let parts: Vec<String> = answer.list().iter().map(Reply::text).collect();
-        told.push(parts.join(" "));
+        reported.push(parts.join(" "));
     }
     let expected = ["ann", ":ann", ""];
-    assert_eq!(told.len(), expected.len(), "the page has other examples");
-    for (told, expected) in told.iter().zip(expected) {
-        assert!(told.contains(expected), "{expected} is not in {told}");
+    assert_eq!(
+        reported.len(),
+        expected.len(),
+        "the page has other examples"
+    );
+    for (reported, expected) in reported.iter().zip(expected) {
+        assert!(
+            reported.contains(expected),
+            "{expected} is not in {reported}"
+        );
     }
-    assert!(told[0].contains(&token), "{}", told[0]);
+    assert!(reported[0].contains(&token), "{}", reported[0]);
     let Some(Incoming::Message(event)) = events.next().await else {
         panic!("it is heard");
     };

@@ -8,8 +8,8 @@ use coordinator_tests::servers::redis::Cluster;
 
 use crate::common::elections::candidate;
 use crate::kit::{
-    Member, Place, RESTART_TTL, Tested, all_served, first_of, gaps, got, ms, one_at_a_time,
-    one_owner_each, reigns, rise, until_promoted, wanted_clients,
+    Member, RESTART_TTL, Sandbox, Tested, all_served, first_of, gaps, got, holds, ms,
+    one_at_a_time, one_owner_each, rise, until_promoted, wanted_clients,
 };
 
 /// A ttl that is short enough for tests to wait out, and the maximum ttl.
@@ -32,12 +32,12 @@ async fn cluster_of(key: &str) -> Tested<Option<(Cluster, Redis, Redis)>> {
     Ok(Some((cluster, primary, replica)))
 }
 
-fn place_in(client: &str, cluster: &Cluster) -> (Place, String) {
-    let place = Place::on(client, &cluster.nodes()[0])
+fn place_in(client: &str, cluster: &Cluster) -> (Sandbox, String) {
+    let sandbox = Sandbox::on(client, &cluster.nodes()[0])
         .with("max_ttl_seconds", "2")
         .with("trust_empty_store", "true");
-    let url = place.at(&cluster.url());
-    (place, url)
+    let url = sandbox.at(&cluster.url());
+    (sandbox, url)
 }
 
 /// E20, I1, I2, I7: the primary of a group fails, and its replica takes its place. Its leader steps down, nobody leads until
@@ -73,7 +73,7 @@ async fn e20_a_primary_of_a_cluster_fails_over_without_two_leaders_or_owners() -
         for member in &mut members {
             member.listen(ms(3_000)).await;
         }
-        one_at_a_time(&reigns(&mut members, "x").await, 2);
+        one_at_a_time(&holds(&mut members, "x").await, 2);
         one_owner_each(&mut members).await;
         primary.start_again().await?;
         primary.until_info("replication", "role", "slave").await?;
@@ -92,35 +92,35 @@ async fn b8_a_topic_of_a_cluster_loses_nothing_untold_in_a_fail_over() -> Tested
         let Some((cluster, primary, replica)) = cluster_of("{ours:g/topic/t}").await? else {
             return Ok(());
         };
-        let (place, _) = place_in(client, &cluster);
-        let url = place.with("durable", "true").at(&cluster.url());
+        let (sandbox, _) = place_in(client, &cluster);
+        let url = sandbox.with("durable", "true").at(&cluster.url());
         let mut members = [
             Member::start("p", &url, ms(TTL), &[])?,
             Member::start("s", &url, ms(TTL), &["subscribe t"])?,
         ];
         members[0].until("ready").await?;
         members[1].until("subscribed").await?;
-        members[0].tell("publish t 3000 every=2 each=1")?;
+        members[0].send("publish t 3000 every=2 each=1")?;
         members[0].listen(ms(1_000)).await;
         primary.crash().await?;
         replica.until_info("replication", "role", "master").await?;
         members[0].until("published t all").await?;
-        members[0].tell("publish t 1 from=3000")?;
+        members[0].send("publish t 1 from=3000")?;
         members[1].until("got t p 3000 ").await?;
         let numbers: BTreeSet<u64> = got(&mut members[1], "t").await.into_iter().collect();
-        let said = members[0].said().await;
-        let accepted = said
+        let output = members[0].output().await;
+        let accepted = output
             .iter()
             .filter_map(|event| event.text.strip_prefix("accepted t ")?.parse().ok());
         let accepted: BTreeSet<u64> = accepted.collect();
         let lost = accepted.difference(&numbers).count();
-        let told = gaps(&mut members[1], "t").await;
+        let reported = gaps(&mut members[1], "t").await;
         println!(
-            "B8 in a cluster, {client}: {} accepted, {lost} lost, gaps {told:?}",
+            "B8 in a cluster, {client}: {} accepted, {lost} lost, gaps {reported:?}",
             accepted.len()
         );
         assert!(
-            !told.is_empty(),
+            !reported.is_empty(),
             "the log belongs to another memory identity, which is reported"
         );
         assert!(accepted.len() > 500, "too few were published to tell");
@@ -150,12 +150,15 @@ async fn b8_a_live_topic_of_a_cluster_arrives_from_the_next_primary() -> Tested 
         } else {
             "CHANNELS"
         };
-        let heard_at = async |node: &Redis| -> Tested<bool> {
-            let heard = node.ask(&["PUBSUB", kind]).await?;
-            Ok(heard.list().iter().any(|heard| heard.text() == channel))
+        let received_at = async |node: &Redis| -> Tested<bool> {
+            let received = node.ask(&["PUBSUB", kind]).await?;
+            Ok(received
+                .list()
+                .iter()
+                .any(|received| received.text() == channel))
         };
-        assert!(heard_at(&primary).await?);
-        members[0].tell(&format!("publish t {COUNT} every=2"))?;
+        assert!(received_at(&primary).await?);
+        members[0].send(&format!("publish t {COUNT} every=2"))?;
         // Wait for a first message: a loss in a stream that was never received is a gap of unknown size.
         members[1].until("got t p ").await?;
         members[0].listen(ms(1_000)).await;
@@ -165,29 +168,29 @@ async fn b8_a_live_topic_of_a_cluster_arrives_from_the_next_primary() -> Tested 
         members[0].until("published t all").await?;
         // Messages that are published before the subscriber has reconnected are lost too.
         let mut last = COUNT;
-        let heard = loop {
-            members[0].tell(&format!("publish t 1 from={last}"))?;
+        let received = loop {
+            members[0].send(&format!("publish t 1 from={last}"))?;
             // Two commands that are read together run in any order.
             members[0].until("published t all").await?;
             let got = format!("got t p {last} ");
-            if let Ok(heard) = members[1].until_within(&got, ms(200)).await {
-                break heard;
+            if let Ok(received) = members[1].until_within(&got, ms(200)).await {
+                break received;
             }
             last += 1;
             anyhow::ensure!(last < COUNT + 50, "it is not heard again");
         };
-        assert!(heard_at(&replica).await?);
+        assert!(received_at(&replica).await?);
         let numbers = got(&mut members[1], "t").await;
         rise(&numbers);
-        let told = gaps(&mut members[1], "t").await;
-        let missing: u64 = told.values().map(|(_, sum)| sum).sum();
+        let reported = gaps(&mut members[1], "t").await;
+        let missing: u64 = reported.values().map(|(_, sum)| sum).sum();
         println!(
-            "B8 live in a cluster, {client}: {} of {}, gaps {told:?}; the last received {:?} after the promotion",
+            "B8 live in a cluster, {client}: {} of {}, gaps {reported:?}; the last received {:?} after the promotion",
             numbers.len(),
             last + 1,
-            heard.at.saturating_sub(promoted)
+            received.at.saturating_sub(promoted)
         );
-        assert_eq!(numbers.len() as u64 + missing, last + 1, "{told:?}");
+        assert_eq!(numbers.len() as u64 + missing, last + 1, "{reported:?}");
     }
     Ok(())
 }
@@ -202,7 +205,7 @@ async fn i1_a_slot_that_moves_is_a_new_memory_and_its_holder_leads_on() -> Teste
         let Some(cluster) = Cluster::start(3, &[]).await? else {
             return Ok(());
         };
-        let url = Place::on(client, &cluster.nodes()[0])
+        let url = Sandbox::on(client, &cluster.nodes()[0])
             .max_ttl(longest)
             .with("trust_empty_store", "true")
             .at(&cluster.url());
@@ -227,7 +230,7 @@ async fn i1_a_slot_that_moves_is_a_new_memory_and_its_holder_leads_on() -> Teste
             elected.at.saturating_sub(killed)
         );
         assert!(after >= longest + ms(NODE_TIMEOUT - 200), "{after:?}");
-        one_at_a_time(&reigns(&mut members, "x").await, 2);
+        one_at_a_time(&holds(&mut members, "x").await, 2);
         members[1].quit().await?;
     }
     Ok(())

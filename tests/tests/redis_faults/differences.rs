@@ -1,12 +1,12 @@
 //! The parts of the common scenarios on servers that are particular to Redis.
 
 use crate::kit::{
-    Authority, ConnectError, Place, SECRET, Store as _, Tested, wanted_clients, with_client,
+    Authority, ConnectError, SECRET, Sandbox, Store as _, Tested, wanted_clients, with_client,
 };
 use crate::on_servers::ServerStore;
 use crate::tls;
 
-impl ServerStore for Place {
+impl ServerStore for Sandbox {
     const OVERSIZED_PAYLOAD: usize = 257 * 1024 * 1024;
 
     const REJECTION_LEAVES_A_GAP: bool = true;

@@ -4,35 +4,35 @@ use std::time::{Duration, Instant};
 
 use coordinator_node::{LeaseGuard, LockConfig, Node};
 use coordinator_redis::{FenceError, RedisBackend, RedisConfig};
-use coordinator_servers::Talk;
+use coordinator_servers::RedisConnection;
 use coordinator_tests::servers::{Direction, Mode, Proxy};
 use tokio::time::timeout;
 
 use crate::kit::{
-    LONG, Member, Place, Store as _, Tested, ms, one_at_a_time, reigns, wanted_clients,
+    LONG, Member, Sandbox, Store as _, Tested, holds, ms, one_at_a_time, wanted_clients,
 };
 
 /// L4, D2: the wake-up is lost because the waiter receives nothing at that moment. It recovers by polling.
 #[tokio::test]
 async fn l4_a_wake_up_that_is_lost_is_made_up_for_by_a_poll() -> Tested {
-    for place in Place::each() {
-        let proxy = Proxy::before(place.server()).await?;
+    for sandbox in Sandbox::each() {
+        let proxy = Proxy::before(sandbox.server()).await?;
         let ttl = ms(3_000);
-        let mut a = Member::start("a", &place.url(), ttl, &["hold l ttl=3000"])?;
+        let mut a = Member::start("a", &sandbox.url(), ttl, &["hold l ttl=3000"])?;
         a.until("elected l").await?;
-        let mut b = Member::start("b", &place.through(&proxy), ttl, &["hold l ttl=3000"])?;
+        let mut b = Member::start("b", &sandbox.through(&proxy), ttl, &["hold l ttl=3000"])?;
         b.until("ready").await?;
-        place.until_waiting(1).await?;
+        sandbox.until_waiting(1).await?;
         proxy.set(Direction::ToClient, Mode::Lose);
-        a.tell("resign l")?;
+        a.send("resign l")?;
         let resigned = a.until("resigned l").await?;
         proxy.reset_all().await;
         proxy.set(Direction::ToClient, Mode::Pass);
         let held = b.until("elected l").await?;
         let took = held.at.saturating_sub(resigned.at);
-        println!("L4 a lost wake-up to the waiter, {place}: {took:?}");
+        println!("L4 a lost wake-up to the waiter, {sandbox}: {took:?}");
         assert!(took < ms(1_500 + 1_500), "{took:?}");
-        one_at_a_time(&reigns([&mut a, &mut b], "l").await, 2);
+        one_at_a_time(&holds([&mut a, &mut b], "l").await, 2);
     }
     Ok(())
 }
@@ -41,8 +41,8 @@ async fn l4_a_wake_up_that_is_lost_is_made_up_for_by_a_poll() -> Tested {
 /// they arrive, and the new holder's are applied.
 #[tokio::test]
 async fn l5_the_writes_of_a_superseded_holder_are_refused() -> Tested {
-    for place in Place::each() {
-        let (url, key) = (place.url(), format!("{}:written", place.name()));
+    for sandbox in Sandbox::each() {
+        let (url, key) = (sandbox.url(), format!("{}:written", sandbox.name()));
         let mut held = Vec::new();
         for name in ["a", "b"] {
             let backend = RedisBackend::connect(RedisConfig::from_url(&url)?).await?;
@@ -55,10 +55,10 @@ async fn l5_the_writes_of_a_superseded_holder_are_refused() -> Tested {
             if name == "a" {
                 // Expires the lease now without telling its holder, as an administrator would.
                 let lease = guard.lease()?.key.clone();
-                let mut talk = Talk::to(place.server())?;
-                for found in place.keys("lock")? {
+                let mut connection = RedisConnection::to(sandbox.server())?;
+                for found in sandbox.keys("lock")? {
                     if found.ends_with(lease.as_str()) {
-                        talk.ask(&["HSET", &found, "expires", "0"])?;
+                        connection.ask(&["HSET", &found, "expires", "0"])?;
                     }
                 }
             }
@@ -75,8 +75,8 @@ async fn l5_the_writes_of_a_superseded_holder_are_refused() -> Tested {
         );
         let (_, backend, new) = &held[1];
         backend.fenced(new).set(&key, "still by b").apply().await?;
-        let mut talk = Talk::to(place.server())?;
-        assert_eq!(talk.ask(&["GET", &key])?.text(), "still by b");
+        let mut connection = RedisConnection::to(sandbox.server())?;
+        assert_eq!(connection.ask(&["GET", &key])?.text(), "still by b");
         for (node, _, guard) in held {
             drop(guard);
             node.shutdown().await?;
@@ -89,18 +89,19 @@ async fn l5_the_writes_of_a_superseded_holder_are_refused() -> Tested {
 #[tokio::test]
 async fn l5_a_lease_guards_writes_that_reach_the_server_by_another_url() -> Tested {
     for client in wanted_clients() {
-        let (Some(place), Some(other)) = (Place::shared(client), Place::shared(client)) else {
+        let (Some(sandbox), Some(other)) = (Sandbox::shared(client), Sandbox::shared(client))
+        else {
             return Ok(());
         };
-        let proxy = Proxy::before(place.server()).await?;
-        let node = Node::builder("g").url(place.url()).start().await?;
+        let proxy = Proxy::before(sandbox.server()).await?;
+        let node = Node::builder("g").url(sandbox.url()).start().await?;
         let guard = timeout(LONG, node.lock("l").acquire()).await??;
-        let key = format!("{}:written", place.name());
-        let around = RedisConfig::from_url(&place.through(&proxy))?;
+        let key = format!("{}:written", sandbox.name());
+        let around = RedisConfig::from_url(&sandbox.through(&proxy))?;
         let around = RedisBackend::connect(around).await?;
         around.fenced(&guard).set(&key, "by a").apply().await?;
-        let mut talk = Talk::to(place.server())?;
-        assert_eq!(talk.ask(&["GET", &key])?.text(), "by a");
+        let mut connection = RedisConnection::to(sandbox.server())?;
+        assert_eq!(connection.ask(&["GET", &key])?.text(), "by a");
         let elsewhere = RedisBackend::connect(RedisConfig::from_url(&other.url())?).await?;
         let refused = elsewhere.fenced(&guard).set(&key, "no").apply().await;
         assert!(
@@ -116,10 +117,10 @@ async fn l5_a_lease_guards_writes_that_reach_the_server_by_another_url() -> Test
 /// L3: two members contend for a lock continuously, and each turn is short.
 #[tokio::test]
 async fn l3_a_lock_goes_to_and_fro_by_push() -> Tested {
-    for place in Place::each() {
+    for sandbox in Sandbox::each() {
         let mut nodes = Vec::new();
         for name in ["a", "b"] {
-            let node = Node::builder("g").url(place.url()).member(name);
+            let node = Node::builder("g").url(sandbox.url()).member(name);
             nodes.push(node.ttl(Duration::from_secs(20)).start().await?);
         }
         let lock = LockConfig::new("l").ttl(Duration::from_secs(20));
@@ -128,12 +129,12 @@ async fn l3_a_lock_goes_to_and_fro_by_push() -> Tested {
         for turn in 1..=20 {
             let next = nodes[turn % 2].lock(lock.clone());
             let next = tokio::spawn(async move { next.acquire().await });
-            place.until_waiting(1).await?;
+            sandbox.until_waiting(1).await?;
             held.release().await?;
             held = timeout(LONG, next).await???;
         }
         held.release().await?;
-        println!("L3 twenty turns, {place}: {:?}", began.elapsed());
+        println!("L3 twenty turns, {sandbox}: {:?}", began.elapsed());
         assert!(began.elapsed() < Duration::from_secs(10));
         for node in nodes {
             node.shutdown().await?;

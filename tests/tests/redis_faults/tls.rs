@@ -10,7 +10,7 @@ use coordinator_tests::servers::redis::Cluster;
 use tokio::time::timeout;
 
 use crate::errors::refusal;
-use crate::kit::{Authority, LONG, Place, Tested, wanted_clients};
+use crate::kit::{Authority, LONG, Sandbox, Tested, wanted_clients};
 
 const NEWS: Topic<String> = Topic::new("news");
 
@@ -63,8 +63,8 @@ fn text(path: &Path) -> &str {
 /// The URL of a node whose client trusts this authority.
 pub(crate) fn trusting(server: &Server, authority: &Authority, client: &str) -> String {
     let ca = format!("?ca={}", authority.ca().display());
-    let place = Place::on(client, &server.redis).with("trust_empty_store", "true");
-    place.at(&server.url("rediss", "localhost", &ca))
+    let sandbox = Sandbox::on(client, &server.redis).with("trust_empty_store", "true");
+    sandbox.at(&server.url("rediss", "localhost", &ca))
 }
 
 /// Leases and messages over TLS, also after the server has broken the connections off.
@@ -101,10 +101,10 @@ async fn a_node_of_a_cluster_is_reached_over_tls_alone() -> Tested {
     };
     let port = node.tls_port();
     for client in wanted_clients() {
-        let place = Place::on(client, node).with("trust_empty_store", "true");
+        let sandbox = Sandbox::on(client, node).with("trust_empty_store", "true");
         let (password, ca) = (node.password(), authority.ca().display());
         let url = format!("rediss-cluster://:{password}@localhost:{port}?ca={ca}");
-        works(&place.at(&url), node).await?;
+        works(&sandbox.at(&url), node).await?;
     }
     Ok(())
 }
@@ -117,7 +117,7 @@ async fn works(url: &str, server: &Redis) -> Tested {
         let lock = node.lock(LockConfig::new(round));
         timeout(LONG, lock.acquire()).await??.release().await?;
         // Messages are lost while the subscriber is disconnected, so publish until one arrives.
-        let heard = async {
+        let received = async {
             loop {
                 node.bus().publish(&NEWS, &round.to_owned()).await.ok();
                 let next = timeout(Duration::from_millis(200), news.next()).await;
@@ -126,7 +126,7 @@ async fn works(url: &str, server: &Redis) -> Tested {
                 }
             }
         };
-        timeout(LONG, heard).await??;
+        timeout(LONG, received).await??;
         for kind in ["normal", "pubsub"] {
             server.ask(&["CLIENT", "KILL", "TYPE", kind]).await?;
         }
@@ -157,15 +157,17 @@ async fn a_user_comes_over_tls_with_a_certificate_where_one_is_wanted() -> Teste
         .await?;
     let (certificate, key) = authority.certify("guest", &["guest"])?;
     for client in wanted_clients() {
-        let place = Place::on(client, &server.redis).with("trust_empty_store", "true");
+        let sandbox = Sandbox::on(client, &server.redis).with("trust_empty_store", "true");
         let ca = format!("?ca={}", authority.ca().display());
         let address = format!("rediss://guest:open-sesame@127.0.0.1:{}", server.port);
-        let (error, text) =
-            refusal(RedisConfig::from_url(&place.at(&format!("{address}{ca}")))?).await;
+        let (error, text) = refusal(RedisConfig::from_url(
+            &sandbox.at(&format!("{address}{ca}")),
+        )?)
+        .await;
         assert!(matches!(error, ConnectError::Tls { .. }), "{error:?}");
         assert!(text.contains("`cert=`"), "{text}");
         let ours = format!("&cert={}&key={}", certificate.display(), key.display());
-        let url = place.at(&format!("{address}{ca}{ours}"));
+        let url = sandbox.at(&format!("{address}{ca}{ours}"));
         let node = timeout(LONG, Node::builder("g").url(&url).start()).await??;
         node.lock("l").acquire().await?.release().await?;
         node.shutdown().await?;
@@ -186,7 +188,7 @@ async fn an_untrusted_server_is_rejected_with_advice() -> Tested {
     let alike_ca = format!("?ca={}", alike.ca().display());
     let right_ca = format!("?ca={}", authority.ca().display());
     for client in wanted_clients() {
-        let place = Place::on(client, &server.redis);
+        let sandbox = Sandbox::on(client, &server.redis);
         for (host, ca, advice) in [
             ("localhost", other_ca.as_str(), "`ca=`"),
             ("localhost", alike_ca.as_str(), "`ca=`"),
@@ -194,7 +196,7 @@ async fn an_untrusted_server_is_rejected_with_advice() -> Tested {
             ("localhost", "", "`ca=`"),
             ("127.0.0.1", right_ca.as_str(), "another name"),
         ] {
-            let url = place.at(&server.url("rediss", host, ca));
+            let url = sandbox.at(&server.url("rediss", host, ca));
             let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
             assert!(matches!(error, ConnectError::Tls { .. }), "{error:?}");
             assert!(!error.is_transient() && text.contains(advice), "{text}");
@@ -212,16 +214,16 @@ async fn a_port_of_the_other_kind_is_reported_and_nothing_hangs() -> Tested {
     };
     let plain = format!("rediss://localhost:{}", server.redis.port());
     for client in wanted_clients() {
-        let place = Place::on(client, &server.redis);
+        let sandbox = Sandbox::on(client, &server.redis);
         let began = Instant::now();
-        let url = place.at(&format!("{plain}?ca={}", authority.ca().display()));
+        let url = sandbox.at(&format!("{plain}?ca={}", authority.ca().display()));
         // Redis waits for a line ending that never comes.
         let within = Duration::from_secs(1);
         let config = RedisConfig::from_url(&url)?.connect_timeout(within);
         let (error, text) = refusal(config).await;
         assert!(error.is_transient(), "{error:?}");
         assert!(text.contains("write `redis` for `rediss`"), "{text}");
-        let url = place.at(&server.url("redis", "localhost", ""));
+        let url = sandbox.at(&server.url("redis", "localhost", ""));
         let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
         assert!(error.is_transient(), "{error:?}");
         assert!(text.contains("write `rediss` for `redis`"), "{text}");

@@ -64,13 +64,13 @@ async fn a_feed_begins_behind_all_that_was_published_before_it_on_every_node() {
                 .map(|topic| frame(topic, sequence, 1))
                 .collect();
             publisher.publish(&after).await.expect("published");
-            let mut heard = BTreeSet::new();
+            let mut received = BTreeSet::new();
             for _ in &topics {
                 let (topic, number) = next_message(&mut feed).await;
                 assert_eq!(number, sequence, "of {topic} in round {round}");
-                heard.insert(topic);
+                received.insert(topic);
             }
-            assert_eq!(heard.len(), TOPICS);
+            assert_eq!(received.len(), TOPICS);
         }
         drain.abort();
     }

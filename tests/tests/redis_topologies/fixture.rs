@@ -12,7 +12,7 @@ use coordinator_tests::servers::redis::wanted_clients;
 const MAX_TTL: Duration = Duration::from_secs(20);
 
 /// How long a call may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// Adjusts the store's configuration.
 pub(crate) type Change = fn(RedisConfig) -> RedisConfig;
@@ -42,7 +42,7 @@ pub(crate) fn store(
     };
     Fixture::shared(connect)
         .max_ttl(MAX_TTL)
-        .patience(PATIENCE)
+        .patience(MAX_WAIT)
         .expect_skips(Skip::NO_FAULTS)
         .expect_skips([if durable {
             Skip::Durable

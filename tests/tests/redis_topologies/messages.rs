@@ -66,7 +66,7 @@ pub(crate) async fn subscribe(bus: &dyn ClusterBus, topic: &Topic) -> Box<dyn Fe
 ///
 /// A frame may come before the feed is live again. That one does not count: a `Connected` that is left in the feed
 /// merges with the next `Disconnected`, and the next call would see no loss.
-pub(crate) async fn until_heard(
+pub(crate) async fn until_received(
     bus: &dyn ClusterBus,
     topic: &Topic,
     feed: &mut Box<dyn Feed>,

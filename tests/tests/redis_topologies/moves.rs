@@ -12,7 +12,7 @@ use coordinator_tests::servers::redis::Cluster;
 use tokio::time::{Instant, sleep};
 
 use crate::fixture::clients;
-use crate::messages::{bus, bus_of, config, subscribe, until_heard};
+use crate::messages::{bus, bus_of, config, subscribe, until_received};
 
 const ROUNDS: usize = 12;
 const TTL: Duration = Duration::from_secs(20);
@@ -46,7 +46,7 @@ async fn a_subscription_whose_slot_moves_meanwhile_is_refused_or_live() {
                 cluster.move_slot_of(&key(&topic)).await.expect("moved");
             };
             let (mut feed, ()) = tokio::join!(subscribe(subscriber.as_ref(), &topic), moved);
-            until_heard(publisher.as_ref(), &topic, &mut feed).await;
+            until_received(publisher.as_ref(), &topic, &mut feed).await;
         }
     }
 }
@@ -65,8 +65,8 @@ async fn a_slot_that_moves_under_a_subscription_is_reported_and_followed() {
             let (publisher, subscriber) = (bus_of(kind.clone()).await, bus_of(kind).await);
             let subscribed = subscriber.subscribe(std::slice::from_ref(&topic), Start::Now);
             let mut feed = subscribed.await.expect("a feed");
-            let heard = until_heard(publisher.as_ref(), &topic, &mut feed).await;
-            assert_eq!(heard, 0);
+            let received = until_received(publisher.as_ref(), &topic, &mut feed).await;
+            assert_eq!(received, 0);
             let here = cluster.node_of(&key).await.expect("its node");
             let there = cluster.other_than(here).expect("another node");
             for ways in [&[(here, there)][..], &[(there, here), (here, there)]] {
@@ -75,7 +75,7 @@ async fn a_slot_that_moves_under_a_subscription_is_reported_and_followed() {
                     moved.expect("moved");
                 }
                 let moved = Instant::now();
-                let losses = until_heard(publisher.as_ref(), &topic, &mut feed).await;
+                let losses = until_received(publisher.as_ref(), &topic, &mut feed).await;
                 println!(
                     "{client:?}, sharded {is_sharded}, {} moves: {losses} losses reported, received again after {:?}",
                     ways.len(),

@@ -10,7 +10,7 @@ use coordinator_tests::servers::redis::Cluster;
 use tokio::time::{Instant, sleep};
 
 use crate::fixture::clients;
-use crate::messages::{LONG, bus_of, config, next, until_heard};
+use crate::messages::{LONG, bus_of, config, next, until_received};
 
 const TOPIC: Topic = Topic::new("t");
 
@@ -94,14 +94,14 @@ async fn a_bus_has_sharded_channels_where_all_nodes_have_them() {
             let feed = bus.subscribe(&[TOPIC], Start::Now).await.expect("a feed");
             let tag = format!("{{{namespace}:t}}");
             let node = cluster.node_of(&tag).await.expect("a node");
-            let heard = channels(node, used).await;
+            let received = channels(node, used).await;
             assert_eq!(
-                (heard.len(), decided(&cluster, &namespace).await.as_str()),
+                (received.len(), decided(&cluster, &namespace).await.as_str()),
                 (2, name)
             );
             assert!(
-                heard.iter().all(|channel| channel.starts_with(&tag)),
-                "{heard:?}"
+                received.iter().all(|channel| channel.starts_with(&tag)),
+                "{received:?}"
             );
             assert!(channels(node, unused).await.is_empty());
             drop(feed);
@@ -121,7 +121,7 @@ async fn the_first_decides_for_all() {
         let first = bus_of(config(client, &url, &plain).sharded(false)).await;
         let second = bus_of(config(client, &url, &plain)).await;
         let mut feed = first.subscribe(&[TOPIC], Start::Now).await.expect("a feed");
-        assert_eq!(until_heard(second.as_ref(), &TOPIC, &mut feed).await, 0);
+        assert_eq!(until_received(second.as_ref(), &TOPIC, &mut feed).await, 0);
         let sharded = format!("sharded-{client:?}");
         let _first = bus_of(config(client, &url, &sharded)).await;
         let config = config(client, &url, &sharded).sharded(false);
@@ -153,7 +153,7 @@ async fn another_decision_is_followed_and_a_lost_one_is_put_back() {
             until_channels(&cluster, &namespace, what).await;
             // A process that starts now uses the same channels as the others.
             let publisher = bus_of(config.clone()).await;
-            assert!(until_heard(publisher.as_ref(), &TOPIC, &mut feed).await > 0);
+            assert!(until_received(publisher.as_ref(), &TOPIC, &mut feed).await > 0);
         }
         let key = identity(&namespace);
         let node = cluster.node_of(&key).await.expect("a node");
@@ -222,7 +222,7 @@ async fn a_right_revoked_in_a_cluster_is_reported_to_later_clients() {
             }
         }
         admit("t").await;
-        until_heard(bus.as_ref(), &TOPIC, &mut feed).await;
+        until_received(bus.as_ref(), &TOPIC, &mut feed).await;
     }
 }
 
@@ -241,16 +241,16 @@ async fn losses_until_all_have_followed_are_reported() {
         let node = cluster.node_of(&key).await.expect("a node");
         let since = ["HINCRBY", &key, "pubsub_since", "-120000000"];
         node.ask(&since).await.expect("an answer");
-        cut_bells(&cluster).await;
+        cut_notifications(&cluster).await;
         assert_eq!(next(&mut feed).await, FeedEvent::Disconnected);
         assert_eq!(next(&mut feed).await, FeedEvent::Connected);
-        cut_bells(&cluster).await;
-        assert_eq!(until_heard(bus.as_ref(), &TOPIC, &mut feed).await, 0);
+        cut_notifications(&cluster).await;
+        assert_eq!(until_received(bus.as_ref(), &TOPIC, &mut feed).await, 0);
     }
 }
 
 /// Disconnects only the listeners on plain channels, such as the one that watches the store.
-async fn cut_bells(cluster: &Cluster) {
+async fn cut_notifications(cluster: &Cluster) {
     for node in cluster.nodes() {
         let clients = node.ask(&["CLIENT", "LIST"]).await.expect("an answer");
         for line in clients.text().lines() {
@@ -304,7 +304,7 @@ async fn nodes_without_sharded_channels_have_plain_ones() {
         let config = config(client, &cluster.url(), &namespace);
         let bus = bus_of(config.clone()).await;
         let mut feed = bus.subscribe(&[TOPIC], Start::Now).await.expect("a feed");
-        assert_eq!(until_heard(bus.as_ref(), &TOPIC, &mut feed).await, 0);
+        assert_eq!(until_received(bus.as_ref(), &TOPIC, &mut feed).await, 0);
         assert_eq!(decided(&cluster, &namespace).await, "plain");
         decide(&cluster, &namespace, "sharded").await;
         let error = RedisBackend::connect(config)
@@ -341,6 +341,6 @@ async fn the_rights_of_a_namespace_are_enough_for_sharded_channels() {
         let never = bus.subscribe(&[Topic::new("never")], Start::Now).await;
         let error = never.map(drop).expect_err("the guest may not");
         assert!(matches!(error, BusError::Rejected { .. }), "{error:?}");
-        assert_eq!(until_heard(bus.as_ref(), &TOPIC, &mut feed).await, 0);
+        assert_eq!(until_received(bus.as_ref(), &TOPIC, &mut feed).await, 0);
     }
 }

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinator_node::core::LostCause;
-use coordinator_tests::sim::bounds::{Bound, COOL_DOWN, Terms};
+use coordinator_tests::sim::bounds::{Bound, COOL_DOWN, Timing};
 use coordinator_tests::sim::faults::Class;
 use coordinator_tests::sim::figures::is_led;
-use coordinator_tests::sim::scene::{Hold, Phase, Process, Scene};
-use coordinator_tests::sim::seen::Seen;
+use coordinator_tests::sim::observation::Observation;
+use coordinator_tests::sim::state::{Hold, Phase, Process, WorldState};
 use coordinator_tests::sim::worlds::Kind;
 
 use super::play::{Scenario, that};
@@ -18,24 +18,24 @@ use super::undisturbed::{Undisturbed, is_over, keeps_its_leader};
 const ALL: [Kind; 3] = [Kind::Leases, Kind::Votes, Kind::Live];
 
 /// The current leader, if there is one.
-fn leader(scene: &Scene) -> Option<&Hold> {
-    let mut holds = scene.open_holds().map(|(_, hold)| hold);
+fn leader(state: &WorldState) -> Option<&Hold> {
+    let mut holds = state.open_holds().map(|(_, hold)| hold);
     holds.find(|hold| is_led(&hold.what) && hold.is_trusted())
 }
 
 /// Whether a process that has just been killed was the leader.
-fn was_leading(scene: &Scene, process: Process) -> bool {
-    let holds = scene.holds.iter().rev();
+fn was_leading(state: &WorldState, process: Process) -> bool {
+    let holds = state.holds.iter().rev();
     let mut its = holds.filter(|hold| hold.process == process && is_led(&hold.what));
-    its.any(|hold| hold.lost.is_none() && hold.stopped == Some(scene.now))
+    its.any(|hold| hold.lost.is_none() && hold.stopped == Some(state.now))
 }
 
 /// The bound from a leader's death to the next leader, if all other members are healthy.
-fn successor_within(terms: &Terms) -> Bound {
-    let bound = match terms.window {
+fn successor_within(timing: &Timing) -> Bound {
+    let bound = match timing.window {
         None => Bound::new()
-            .and("the dead leader's lease", terms.ttl)
-            .and("an unused reservation", terms.ttl)
+            .and("the dead leader's lease", timing.ttl)
+            .and("an unused reservation", timing.ttl)
             .and("a hint that was lost", Duration::from_secs(5)),
         Some(window) => Bound::new()
             .and("time-outs and split votes", window * 6)
@@ -50,23 +50,27 @@ fn e4_a_killed_leader_has_a_successor_within_the_bound() {
     let scenario = Scenario::of(&ALL, &[Class::Crash, Class::RestartSameId]);
     let played = scenario.seeds(3).play(|| {
         let mut since = None;
-        move |scene, seen, counts| {
-            let abstention = scene.terms.window.unwrap_or_default() * 2;
+        move |state, seen, counts| {
+            let abstention = state.timing.window.unwrap_or_default() * 2;
             match seen {
-                Seen::Crashed(process) if was_leading(scene, *process) => {
+                Observation::Crashed(process) if was_leading(state, *process) => {
                     counts.add("leaders killed");
-                    since = Some(scene.now);
+                    since = Some(state.now);
                 }
                 // A restarted member abstains for a while, and it may have been its turn.
-                Seen::Crashed(_) | Seen::Started(_) if since.is_some() => since = Some(scene.now),
-                Seen::Begins(id) if is_led(&scene.holds[*id].what) && since.take().is_some() => {
+                Observation::Crashed(_) | Observation::Started(_) if since.is_some() => {
+                    since = Some(state.now);
+                }
+                Observation::Begins(id)
+                    if is_led(&state.holds[*id].what) && since.take().is_some() =>
+                {
                     counts.add("successors");
                 }
-                Seen::Look if !is_over(scene) => {
-                    let waited = since.map_or(Duration::ZERO, |at| scene.since(at));
-                    let enough = scene.present().count() > scene.seats.len() / 2;
-                    let enough = enough || scene.terms.window.is_none();
-                    let bound = successor_within(&scene.terms).and("abstention", abstention);
+                Observation::Sample if !is_over(state) => {
+                    let waited = since.map_or(Duration::ZERO, |at| state.since(at));
+                    let enough = state.present().count() > state.hosts.len() / 2;
+                    let enough = enough || state.timing.window.is_none();
+                    let bound = successor_within(&state.timing).and("abstention", abstention);
                     return that(!enough || waited <= bound.total(), || {
                         format!("nobody leads for {waited:.1?}; allowed are {bound}")
                     });
@@ -89,24 +93,24 @@ fn e5_a_leader_that_is_cut_off_steps_down_before_its_successor() {
         Class::OneWayIn,
         Class::HalfOpen,
     ];
-    let scenario = Scenario::of(&ALL, &classes).lasting(|terms| {
-        let window = terms.window.unwrap_or(terms.ttl);
+    let scenario = Scenario::of(&ALL, &classes).lasting(|timing| {
+        let window = timing.window.unwrap_or(timing.ttl);
         (window * 3 / 2, window * 4)
     });
     let played = scenario.play(|| {
         let mut stepped_down = false;
-        move |scene, seen, counts| {
+        move |state, seen, counts| {
             match seen {
-                Seen::Lost(id, LostCause::Expired) => {
-                    let hold = &scene.holds[*id];
-                    if is_led(&hold.what) && scene.is_alive(hold.process) {
+                Observation::Lost(id, LostCause::Expired) => {
+                    let hold = &state.holds[*id];
+                    if is_led(&hold.what) && state.is_alive(hold.process) {
                         counts.add("leaders that stepped down");
                         stepped_down = true;
                     }
                 }
-                Seen::Begins(id) if is_led(&scene.holds[*id].what) => {
-                    let begins = &scene.holds[*id];
-                    let others = scene.holds.iter().filter(|hold| hold.what == begins.what);
+                Observation::Begins(id) if is_led(&state.holds[*id].what) => {
+                    let begins = &state.holds[*id];
+                    let others = state.holds.iter().filter(|hold| hold.what == begins.what);
                     let still = others.filter(|hold| hold.is_trusted()).count();
                     that(still == 1, || format!("{still} lead at once"))?;
                     if std::mem::take(&mut stepped_down) {
@@ -136,15 +140,15 @@ fn e8_many_short_cuts_never_make_two_leaders_and_leave_one() {
             .lasting(move |_| (Duration::from_millis(500), Duration::from_secs(5)));
         let played = scenario.play(|| {
             let mut settled = 0;
-            move |scene, seen, counts| {
+            move |state, seen, counts| {
                 match seen {
-                    Seen::Fault(..) => counts.add("cuts"),
-                    Seen::Look if scene.phase == Phase::Settled => {
+                    Observation::Fault(..) => counts.add("cuts"),
+                    Observation::Sample if state.phase == Phase::Settled => {
                         let leading = |hold: &&Hold| is_led(&hold.what) && hold.is_trusted();
-                        let holds = scene.open_holds().map(|(_, hold)| hold);
+                        let holds = state.open_holds().map(|(_, hold)| hold);
                         settled = holds.filter(leading).count();
                     }
-                    Seen::Closes => {
+                    Observation::Closes => {
                         counts.add("ends");
                         return that(settled == 1, || format!("{settled} lead at the end"));
                     }
@@ -163,10 +167,10 @@ fn e8_many_short_cuts_never_make_two_leaders_and_leave_one() {
 fn e9_a_candidate_dies_in_the_midst_of_its_campaign() {
     let classes = [Class::Crash, Class::RestartSameId, Class::CancelledCall];
     let played = Scenario::of(&ALL, &classes).seeds(3).play(|| {
-        |scene, seen, counts| {
-            if let Seen::Crashed(_) = seen
-                && leader(scene).is_none()
-                && scene.now > scene.terms.ttl
+        |state, seen, counts| {
+            if let Observation::Crashed(_) = seen
+                && leader(state).is_none()
+                && state.now > state.timing.ttl
             {
                 counts.add("candidates that died");
             }
@@ -185,13 +189,13 @@ fn e11_a_newcomer_never_deposes_a_healthy_leader() {
     for scenario in [joins, Scenario::of(&ALL, &newcomers)] {
         let played = scenario.fitting(keeps_its_leader).play(|| {
             let mut undisturbed = Undisturbed::default();
-            move |scene, seen, counts| {
-                if let Seen::Started(_) = seen
-                    && leader(scene).is_some()
+            move |state, seen, counts| {
+                if let Observation::Started(_) = seen
+                    && leader(state).is_some()
                 {
                     counts.add("newcomers");
                 }
-                undisturbed.see(scene, seen)
+                undisturbed.see(state, seen)
             }
         });
         played.at_least(5, "newcomers");
@@ -204,12 +208,12 @@ fn e12_a_member_that_wakes_neither_takes_the_lead_nor_acts_on() {
     let scenario = Scenario::of(&ALL, &[Class::Pause]).seeds(3);
     let played = scenario.fitting(keeps_its_leader).play(|| {
         let mut undisturbed = Undisturbed::default();
-        move |scene, seen, counts| {
-            if let (Seen::Thawed(seat), Some(leads)) = (seen, leader(scene))
-                && leads.process.seat != *seat
+        move |state, seen, counts| {
+            if let (Observation::Thawed(host), Some(leads)) = (seen, leader(state))
+                && leads.process.host != *host
             {
-                let open = scene.open_holds().map(|(_, hold)| hold);
-                let mut old = open.filter(|hold| hold.process.seat == *seat && is_led(&hold.what));
+                let open = state.open_holds().map(|(_, hold)| hold);
+                let mut old = open.filter(|hold| hold.process.host == *host && is_led(&hold.what));
                 let overtaken = old.any(|hold| hold.token < leads.token);
                 counts.add(if overtaken {
                     "leaders that woke too late"
@@ -217,7 +221,7 @@ fn e12_a_member_that_wakes_neither_takes_the_lead_nor_acts_on() {
                     "followers that woke"
                 });
             }
-            undisturbed.see(scene, seen)
+            undisturbed.see(state, seen)
         }
     });
     played.at_least(10, "followers that woke");
@@ -230,7 +234,7 @@ fn e15_tokens_strictly_rise() {
     let by_store = [
         Class::Crash,
         Class::StoreRestart,
-        Class::StoreAmnesia,
+        Class::StoreDataLoss,
         Class::FailOver,
         Class::WallBack,
     ];
@@ -239,11 +243,11 @@ fn e15_tokens_strictly_rise() {
     for scenario in [stored, Scenario::of(&[Kind::Votes], &by_vote)] {
         let played = scenario.seeds(3).play(|| {
             let mut highest = BTreeMap::new();
-            move |scene, seen, counts| {
-                let Seen::Begins(id) = seen else {
+            move |state, seen, counts| {
+                let Observation::Begins(id) = seen else {
                     return Ok(());
                 };
-                let hold = &scene.holds[*id];
+                let hold = &state.holds[*id];
                 let last = highest.insert(hold.what.clone(), hold.token);
                 counts.add("terms");
                 that(last.is_none_or(|last| last < hold.token), || {
@@ -259,12 +263,12 @@ fn e15_tokens_strictly_rise() {
 #[test]
 fn e21_work_that_is_stuck_ends_its_term_at_the_stall_limit() {
     let scenario = Scenario::of(&ALL, &[Class::WedgedWork]).seeds(3);
-    let scenario = scenario.fitting(|world| world.terms().stall.is_some());
-    let scenario = scenario.lasting(|terms| (terms.ttl, terms.ttl * 4));
+    let scenario = scenario.fitting(|world| world.timing().stall.is_some());
+    let scenario = scenario.lasting(|timing| (timing.ttl, timing.ttl * 4));
     let played = scenario.play(|| {
-        move |scene, seen, counts| {
-            if let Seen::Lost(id, LostCause::Stalled) = seen {
-                let hold = &scene.holds[*id];
+        move |state, seen, counts| {
+            if let Observation::Lost(id, LostCause::Stalled) = seen {
+                let hold = &state.holds[*id];
                 counts.add("terms that ended by a stall");
                 return that(hold.stuck.is_some(), || {
                     format!("{} was not stuck", hold.process)

@@ -8,8 +8,8 @@ use coordinator_node::core::{EndReason, LostCause};
 use coordinator_tests::sim::faults::Class;
 use coordinator_tests::sim::figures::is_led;
 use coordinator_tests::sim::invariants::Verdict;
-use coordinator_tests::sim::scene::{Phase, Scene};
-use coordinator_tests::sim::seen::Seen;
+use coordinator_tests::sim::observation::Observation;
+use coordinator_tests::sim::state::{Phase, WorldState};
 use coordinator_tests::sim::worlds::Kind;
 
 use super::play::{Scenario, that};
@@ -19,17 +19,19 @@ use super::undisturbed::keeps_its_leader;
 const STORED: [Kind; 4] = [Kind::Leases, Kind::Shards, Kind::Dense, Kind::TwoGroups];
 
 /// While there are faults, no membership, leadership or shard ends except on request.
-fn nothing_ends(scene: &Scene, seen: &Seen) -> Verdict {
-    if scene.phase != Phase::Wild {
+fn nothing_ends(state: &WorldState, seen: &Observation) -> Verdict {
+    if state.phase != Phase::Faulty {
         return Ok(());
     }
     match seen {
-        Seen::Store(Event::Ended { id, reason, .. }) => that(*reason == EndReason::Left, || {
-            format!("{id} ended: {reason:?}")
-        }),
-        Seen::Store(Event::Evicted { id, .. }) => Err(format!("{id} was evicted")),
-        Seen::Lost(id, cause) => {
-            let hold = &scene.holds[*id];
+        Observation::Store(Event::Ended { id, reason, .. }) => {
+            that(*reason == EndReason::Left, || {
+                format!("{id} ended: {reason:?}")
+            })
+        }
+        Observation::Store(Event::Evicted { id, .. }) => Err(format!("{id} was evicted")),
+        Observation::Lost(id, cause) => {
+            let hold = &state.holds[*id];
             // A voluntary release has the cause `Released`.
             let let_go = *cause == LostCause::Released;
             that(let_go, || {
@@ -44,19 +46,19 @@ fn nothing_ends(scene: &Scene, seen: &Seen) -> Verdict {
 #[should_panic(expected = "THE-SCENARIO-ITSELF")]
 fn an_end_that_nobody_asked_for_is_noticed() {
     let scenario = Scenario::of(&[Kind::Shards], &[Class::Partition]);
-    let scenario = scenario.lasting(|terms| (terms.ttl * 2, terms.ttl * 3));
-    scenario.play(|| |scene, seen, _| nothing_ends(scene, seen));
+    let scenario = scenario.lasting(|timing| (timing.ttl * 2, timing.ttl * 3));
+    scenario.play(|| |state, seen, _| nothing_ends(state, seen));
 }
 
 /// How often the store is written to in a run.
 fn writes(classes: &[Class]) -> u64 {
     let scenario = Scenario::of(&STORED, classes).fitting(keeps_its_leader);
     let played = scenario.play(|| {
-        |scene, seen, counts| {
-            if let (Seen::Store(_), Phase::Wild) = (seen, scene.phase) {
+        |state, seen, counts| {
+            if let (Observation::Store(_), Phase::Faulty) = (seen, state.phase) {
                 counts.add("writes");
             }
-            nothing_ends(scene, seen)
+            nothing_ends(state, seen)
         }
     });
     played.count("writes")
@@ -65,12 +67,12 @@ fn writes(classes: &[Class]) -> u64 {
 /// M4: clocks are repeatedly an hour ahead or behind. The store gets as many writes as without the fault.
 #[test]
 fn m4_a_clock_that_is_an_hour_off_spins_no_loop_and_ends_nobody() {
-    let (off, calm) = (writes(&[Class::MemberWall]), writes(&[]));
-    assert!(calm > 500, "{calm} writes");
-    let allowed = calm / 20;
+    let (off, quiet_period) = (writes(&[Class::MemberWall]), writes(&[]));
+    assert!(quiet_period > 500, "{quiet_period} writes");
+    let allowed = quiet_period / 20;
     assert!(
-        off.abs_diff(calm) <= allowed,
-        "{off} writes with wrong clocks, {calm} without"
+        off.abs_diff(quiet_period) <= allowed,
+        "{off} writes with wrong clocks, {quiet_period} without"
     );
 }
 
@@ -79,35 +81,35 @@ fn m4_a_clock_that_is_an_hour_off_spins_no_loop_and_ends_nobody() {
 fn m5_one_missed_heartbeat_is_tolerated() {
     let cuts = [Class::Partition, Class::OneWayOut, Class::OneWayIn];
     let scenario = Scenario::of(&STORED, &cuts).fitting(keeps_its_leader);
-    let scenario = scenario.lasting(|terms| (terms.ttl / 4, terms.ttl / 4));
+    let scenario = scenario.lasting(|timing| (timing.ttl / 4, timing.ttl / 4));
     let played = scenario.seeds(3).play(|| {
         let mut cut: BTreeMap<usize, Duration> = BTreeMap::new();
         let mut twice: BTreeMap<usize, Duration> = BTreeMap::new();
         let mut beats = BTreeMap::new();
-        move |scene, seen, counts| {
-            let ttl = scene.terms.ttl;
-            if let Seen::Fault(_, Some(seat)) = seen {
-                let last = cut.insert(*seat, scene.now);
-                if last.is_some_and(|last| scene.since(last) < ttl * 2) {
-                    twice.insert(*seat, scene.now);
+        move |state, seen, counts| {
+            let ttl = state.timing.ttl;
+            if let Observation::Fault(_, Some(host)) = seen {
+                let last = cut.insert(*host, state.now);
+                if last.is_some_and(|last| state.since(last) < ttl * 2) {
+                    twice.insert(*host, state.now);
                 }
             }
-            if let Seen::Store(Event::Beat { id, .. }) = seen {
-                let last = beats.insert(id.clone(), scene.now);
-                if last.is_some_and(|last| scene.since(last) > ttl / 3 * 3 / 2) {
+            if let Observation::Store(Event::Beat { id, .. }) = seen {
+                let last = beats.insert(id.clone(), state.now);
+                if last.is_some_and(|last| state.since(last) > ttl / 3 * 3 / 2) {
                     counts.add("missed heartbeats");
                 }
             }
             // A member that was cut off twice in a row may miss more than one heartbeat.
-            let often = |seat: &usize| twice.get(seat).is_some_and(|at| scene.since(*at) < ttl * 3);
+            let often = |host: &usize| twice.get(host).is_some_and(|at| state.since(*at) < ttl * 3);
             let excused = match seen {
-                Seen::Lost(id, _) => often(&scene.holds[*id].process.seat),
+                Observation::Lost(id, _) => often(&state.holds[*id].process.host),
                 _ => twice.keys().any(often),
             };
             if excused {
                 return Ok(());
             }
-            nothing_ends(scene, seen)
+            nothing_ends(state, seen)
         }
     });
     played.at_least(10, "missed heartbeats");
@@ -119,35 +121,37 @@ fn m5_one_missed_heartbeat_is_tolerated() {
 fn m7_after_an_outage_of_the_whole_store_there_is_no_overlap_and_no_storm() {
     let kinds = [Kind::Leases, Kind::Shards, Kind::TwoGroups];
     let scenario = Scenario::of(&kinds, &[Class::StoreOutage]);
-    let scenario = scenario.lasting(|terms| (terms.ttl * 5 / 4, terms.ttl * 2));
+    let scenario = scenario.lasting(|timing| (timing.ttl * 5 / 4, timing.ttl * 2));
     let played = scenario.play(|| {
         let (mut outages, mut joins, mut since, mut written) = (1, 0, None, 0);
-        move |scene, seen, counts| {
-            let members = scene.seats.len();
-            let just = since.is_some_and(|at| scene.since(at) < Duration::from_secs(1));
+        move |state, seen, counts| {
+            let members = state.hosts.len();
+            let just = since.is_some_and(|at| state.since(at) < Duration::from_secs(1));
             match seen {
-                Seen::Fault(Class::StoreOutage, _) => outages += 1,
-                Seen::Mended(Class::StoreOutage, _) => {
-                    (since, written) = (Some(scene.now), 0);
+                Observation::Fault(Class::StoreOutage, _) => outages += 1,
+                Observation::Healed(Class::StoreOutage, _) => {
+                    (since, written) = (Some(state.now), 0);
                     counts.add("outages");
                 }
-                Seen::Store(Event::Joined { .. }) => joins += 1,
+                Observation::Store(Event::Joined { .. }) => joins += 1,
                 _ => {}
             }
-            if let (Seen::Store(_) | Seen::Swapped(_), true) = (seen, just) {
+            if let (Observation::Store(_) | Observation::Swapped(_), true) = (seen, just) {
                 written += 1;
             }
-            let served = scene.wanted.iter().filter(|what| is_led(what));
-            if matches!(seen, Seen::Closes) && served.clone().all(|what| scene.is_served(what)) {
+            let served = state.wanted.iter().filter(|what| is_led(what));
+            if matches!(seen, Observation::Closes)
+                && served.clone().all(|what| state.is_served(what))
+            {
                 counts.add("ends");
             }
-            if is_asked(scene) {
+            if is_asked(state) {
                 return Ok(());
             }
             that(joins <= outages * members, || {
                 format!("{joins} joins of {members} members in {outages} outages")
             })?;
-            let shards = usize::from(scene.terms.shards) * scene.terms.keyspaces;
+            let shards = usize::from(state.timing.shards) * state.timing.keyspaces;
             let most = 10 * (members + shards);
             that(written <= most, || {
                 format!("{written} writes at once, allowed are {most}")
@@ -159,6 +163,6 @@ fn m7_after_an_outage_of_the_whole_store_there_is_no_overlap_and_no_storm() {
 }
 
 /// Whether members leave and return for other reasons.
-fn is_asked(scene: &Scene) -> bool {
-    !matches!(scene.phase, Phase::Wild | Phase::Healed)
+fn is_asked(state: &WorldState) -> bool {
+    !matches!(state.phase, Phase::Faulty | Phase::Healed)
 }

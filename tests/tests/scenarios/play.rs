@@ -6,14 +6,14 @@ use std::env;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use coordinator_tests::sim::bounds::Terms;
+use coordinator_tests::sim::bounds::Timing;
 use coordinator_tests::sim::faults::Class;
 use coordinator_tests::sim::figures::Figures;
 use coordinator_tests::sim::invariants::{Invariant, Verdict};
+use coordinator_tests::sim::observation::Observation;
 use coordinator_tests::sim::report::command;
 use coordinator_tests::sim::run::{Plan, run_with};
-use coordinator_tests::sim::scene::Scene;
-use coordinator_tests::sim::seen::Seen;
+use coordinator_tests::sim::state::WorldState;
 use coordinator_tests::sim::worlds::{Kind, World};
 
 /// Event counts, by name.
@@ -35,7 +35,7 @@ impl Counts {
 }
 
 /// A scenario's own observer: it counts events and reports violations.
-type See = Box<dyn FnMut(&Scene, &Seen, &Counts) -> Verdict + Send>;
+type See = Box<dyn FnMut(&WorldState, &Observation, &Counts) -> Verdict + Send>;
 
 struct Watch {
     see: See,
@@ -47,13 +47,13 @@ impl Invariant for Watch {
         "THE-SCENARIO-ITSELF"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
-        (self.see)(scene, seen, &self.counts)
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
+        (self.see)(state, seen, &self.counts)
     }
 }
 
 /// The minimum and maximum duration of faults.
-type Lasting = fn(&Terms) -> (Duration, Duration);
+type Lasting = fn(&Timing) -> (Duration, Duration);
 
 /// The kinds of world and the classes of faults to run.
 pub(crate) struct Scenario {
@@ -97,7 +97,7 @@ impl Scenario {
     /// Runs the scenario. A violation fails the test, and prints the command that replays it.
     pub(crate) fn play<F>(&self, watch: impl Fn() -> F) -> Played
     where
-        F: FnMut(&Scene, &Seen, &Counts) -> Verdict + Send + 'static,
+        F: FnMut(&WorldState, &Observation, &Counts) -> Verdict + Send + 'static,
     {
         let mut played = Played::default();
         for kind in &self.kinds {
@@ -127,20 +127,20 @@ impl Scenario {
     }
 
     fn play_one(&self, kind: Kind, seed: u64, see: See, played: &mut Played) {
-        let terms = kind.world(seed).terms();
+        let timing = kind.world(seed).timing();
         let plan = Plan {
             only: Some(kind),
             classes: Some(self.classes.clone()),
-            lasting: self.lasting.map(|lasting| lasting(&terms)),
+            lasting: self.lasting.map(|lasting| lasting(&timing)),
             ..Plan::new(seed)
         };
         let counts = played.counts.clone();
-        let testimony = run_with(&plan, vec![Box::new(Watch { see, counts })]).unwrap();
-        if let Some(violation) = testimony.violation {
+        let result = run_with(&plan, vec![Box::new(Watch { see, counts })]).unwrap();
+        if let Some(violation) = result.violation {
             panic!("{violation}\nreplay it: {}", command(&plan));
         }
         played.runs += 1;
-        played.figures.add(&testimony.figures);
+        played.figures.add(&result.figures);
     }
 }
 

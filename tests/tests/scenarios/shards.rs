@@ -7,8 +7,8 @@ use coordinator_memory::Event;
 use coordinator_node::core::{LostCause, MemberId, ShardId, Slot};
 use coordinator_tests::sim::faults::Class;
 use coordinator_tests::sim::invariants::Verdict;
-use coordinator_tests::sim::scene::{Hold, Phase, Scene, Sort};
-use coordinator_tests::sim::seen::{Seen, Swap};
+use coordinator_tests::sim::observation::{Observation, Swap};
+use coordinator_tests::sim::state::{Hold, HoldKind, Phase, WorldState};
 use coordinator_tests::sim::worlds::{Kind, World};
 
 use super::play::{Scenario, that};
@@ -17,34 +17,37 @@ use super::play::{Scenario, that};
 const BOTH: [Kind; 2] = [Kind::Shards, Kind::Dense];
 
 fn is_shard(hold: &Hold) -> bool {
-    matches!(hold.sort, Sort::Shard { .. } | Sort::Part { .. })
+    matches!(hold.kind, HoldKind::Shard { .. } | HoldKind::Part { .. })
 }
 
-fn all_served(scene: &Scene) -> bool {
-    scene.wanted.iter().all(|what| scene.is_served(what))
+fn all_served(state: &WorldState) -> bool {
+    state.wanted.iter().all(|what| state.is_served(what))
 }
 
-/// The seats of the members that own any shard.
-fn owners(scene: &Scene) -> BTreeSet<usize> {
-    let holds = scene.open_holds().map(|(_, hold)| hold);
+/// The hosts of the members that own any shard.
+fn owners(state: &WorldState) -> BTreeSet<usize> {
+    let holds = state.open_holds().map(|(_, hold)| hold);
     let owning = holds.filter(|hold| is_shard(hold) && hold.is_trusted());
-    owning.map(|hold| hold.process.seat).collect()
+    owning.map(|hold| hold.process.host).collect()
 }
 
 fn has_three_members(world: &dyn World) -> bool {
-    world.seats().iter().filter(|seat| !seat.reserve).count() == 3
+    world.hosts().iter().filter(|host| !host.reserve).count() == 3
 }
 
 /// H1: members come and go, and the shards are served by one of them, by two, by three, and again.
 #[test]
 fn h1_from_one_member_to_three_and_back() {
     let scenario = Scenario::of(&BOTH, &[Class::Leave]).fitting(has_three_members);
-    let scenario = scenario.lasting(|terms| (terms.ttl * 2, terms.ttl * 5));
+    let scenario = scenario.lasting(|timing| (timing.ttl * 2, timing.ttl * 5));
     let played = scenario.seeds(3).play(|| {
         let mut last = 0;
-        move |scene, seen, counts| {
-            let present = scene.present().count();
-            if matches!(seen, Seen::Look) && all_served(scene) && owners(scene).len() == present {
+        move |state, seen, counts| {
+            let present = state.present().count();
+            if matches!(seen, Observation::Sample)
+                && all_served(state)
+                && owners(state).len() == present
+            {
                 match (last, present) {
                     (2, 1) => counts.add("from two to one"),
                     (3, 2) => counts.add("from three to two"),
@@ -74,28 +77,31 @@ fn h2_a_survivor_keeps_its_shards() {
         .seeds(4)
         .play(|| {
             let mut away = None;
-            move |scene, seen, counts| {
-                let (Seen::Leaves(_) | Seen::Returns(_) | Seen::Drains(_) | Seen::Lost(..)) = seen
+            move |state, seen, counts| {
+                let (Observation::Leaves(_)
+                | Observation::Returns(_)
+                | Observation::Drains(_)
+                | Observation::Lost(..)) = seen
                 else {
                     return Ok(());
                 };
-                if scene.phase != Phase::Settled {
+                if state.phase != Phase::Settled {
                     return Ok(());
                 }
                 match seen {
-                    Seen::Leaves(seat) => {
-                        away = Some(*seat);
-                        owners(scene)
+                    Observation::Leaves(host) => {
+                        away = Some(*host);
+                        owners(state)
                             .iter()
-                            .filter(|owner| *owner != seat)
+                            .filter(|owner| *owner != host)
                             .for_each(|_| {
                                 counts.add("survivors");
                             });
                     }
-                    Seen::Returns(_) => away = None,
-                    Seen::Drains(id) | Seen::Lost(id, _) => {
-                        let hold = &scene.holds[*id];
-                        let survives = away.is_some_and(|away| away != hold.process.seat);
+                    Observation::Returns(_) => away = None,
+                    Observation::Drains(id) | Observation::Lost(id, _) => {
+                        let hold = &state.holds[*id];
+                        let survives = away.is_some_and(|away| away != hold.process.host);
                         return that(!survives || !is_shard(hold), || {
                             format!("{} gives up {}", hold.process, hold.what)
                         });
@@ -112,19 +118,19 @@ fn h2_a_survivor_keeps_its_shards() {
 #[test]
 fn h3_a_member_in_the_middle_leaves_no_hole() {
     let scenario = Scenario::of(&BOTH, &[Class::Leave]);
-    let scenario = scenario.lasting(|terms| (terms.ttl * 2, terms.ttl * 3));
+    let scenario = scenario.lasting(|timing| (timing.ttl * 2, timing.ttl * 3));
     let played = scenario.play(|| {
         let mut leaving = None;
-        move |scene, seen, counts| {
-            let there: Vec<usize> = scene.present().collect();
+        move |state, seen, counts| {
+            let there: Vec<usize> = state.present().collect();
             match seen {
-                Seen::Leaves(seat) => {
+                Observation::Leaves(host) => {
                     let (below, above) = (there.first(), there.last());
-                    let between = below.is_some_and(|it| it < seat) && above > Some(seat);
-                    leaving = between.then_some(*seat);
+                    let between = below.is_some_and(|it| it < host) && above > Some(host);
+                    leaving = between.then_some(*host);
                 }
-                Seen::Look if leaving.is_some() && all_served(scene) => {
-                    let gone = leaving.is_some_and(|seat| !scene.seats[seat].alive);
+                Observation::Sample if leaving.is_some() && all_served(state) => {
+                    let gone = leaving.is_some_and(|host| !state.hosts[host].alive);
                     if gone {
                         counts.add("served without the one in the middle");
                         leaving = None;
@@ -145,24 +151,25 @@ fn h4_each_position_crashes_in_turn_and_the_planner_too() {
     let scenario = Scenario::of(&BOTH, &[Class::Crash]).fitting(has_three_members);
     let played = scenario.play(|| {
         let mut planner: Option<MemberId> = None;
-        move |scene, seen, counts| {
+        move |state, seen, counts| {
             match seen {
-                Seen::Store(Event::Granted { key, owner, .. })
+                Observation::Store(Event::Granted { key, owner, .. })
                     if key.as_str().contains("/planner/") =>
                 {
                     planner = Some(owner.clone());
                 }
-                Seen::Crashed(process) => {
-                    if let Some(position) = POSITIONS.get(process.seat) {
+                Observation::Crashed(process) => {
+                    if let Some(position) = POSITIONS.get(process.host) {
                         counts.add(position);
                     }
-                    let seat = &scene.seats[process.seat];
-                    if planner.is_some() && seat.names.get(&process.life) == planner.as_ref() {
+                    let host = &state.hosts[process.host];
+                    if planner.is_some() && host.names.get(&process.generation) == planner.as_ref()
+                    {
                         counts.add("the planner");
                     }
                 }
-                Seen::Closes => {
-                    return that(all_served(scene), || "not all is served".to_owned());
+                Observation::Closes => {
+                    return that(all_served(state), || "not all is served".to_owned());
                 }
                 _ => {}
             }
@@ -180,20 +187,20 @@ fn h4_each_position_crashes_in_turn_and_the_planner_too() {
 fn h5_an_isolated_owner_stops_by_its_deadline_and_comes_back_with_nothing() {
     let cuts = [Class::Partition, Class::OneWayOut, Class::OneWayIn];
     let scenario = Scenario::of(&[Kind::Shards, Kind::Static], &cuts);
-    let scenario = scenario.lasting(|terms| (terms.ttl * 3 / 2, terms.ttl * 3));
+    let scenario = scenario.lasting(|timing| (timing.ttl * 3 / 2, timing.ttl * 3));
     let played = scenario.play(|| {
         let mut lost = BTreeMap::new();
-        move |scene, seen, counts| {
+        move |state, seen, counts| {
             match seen {
-                Seen::Lost(id, LostCause::Expired) => {
-                    let hold = &scene.holds[*id];
-                    if is_shard(hold) && scene.is_alive(hold.process) {
+                Observation::Lost(id, LostCause::Expired) => {
+                    let hold = &state.holds[*id];
+                    if is_shard(hold) && state.is_alive(hold.process) {
                         counts.add("owners that stopped");
                         lost.insert(hold.what.clone(), hold.token);
                     }
                 }
-                Seen::Begins(id) => {
-                    let hold = &scene.holds[*id];
+                Observation::Begins(id) => {
+                    let hold = &state.holds[*id];
                     let Some(token) = lost.get(&hold.what) else {
                         return Ok(());
                     };
@@ -223,19 +230,19 @@ fn h6_two_groups_of_ten_members_at_once() {
     ];
     let scenario = Scenario::of(&[Kind::TwoGroups], &faults).seeds(1);
     let scenario = scenario.fitting(|world| {
-        let seats = world.seats();
-        let regular = seats.iter().filter(|seat| !seat.reserve).count();
-        regular >= 20 && world.terms().ttl <= Duration::from_secs(10)
+        let hosts = world.hosts();
+        let regular = hosts.iter().filter(|host| !host.reserve).count();
+        regular >= 20 && world.timing().ttl <= Duration::from_secs(10)
     });
     let played = scenario.play(|| {
-        move |scene, seen, counts| match seen {
-            Seen::Swapped(swap) => {
+        move |state, seen, counts| match seen {
+            Observation::Swapped(swap) => {
                 counts.add(if swap.group.as_str() == "g" {
                     "plans of one"
                 } else {
                     "plans of the other"
                 });
-                let half = scene.seats.len() / 2;
+                let half = state.hosts.len() / 2;
                 let first = swap.group.as_str() == "g";
                 let is_there = |id: &MemberId| {
                     let number = id.as_str().trim_start_matches('m').parse::<usize>();
@@ -246,9 +253,9 @@ fn h6_two_groups_of_ten_members_at_once() {
                     format!("a stranger in {}", swap.group)
                 })
             }
-            Seen::Closes => {
+            Observation::Closes => {
                 counts.add("ends");
-                that(all_served(scene), || "not all is served".to_owned())
+                that(all_served(state), || "not all is served".to_owned())
             }
             _ => Ok(()),
         }
@@ -268,14 +275,14 @@ fn h8_a_drain_is_over_or_cancelled_before_the_new_owner_starts() {
         Class::LateWrite,
     ];
     let played = Scenario::of(&[Kind::Shards], &faults).seeds(3).play(|| {
-        move |scene, seen, counts| {
+        move |state, seen, counts| {
             match seen {
-                Seen::Lost(id, LostCause::Overran) if is_shard(&scene.holds[*id]) => {
+                Observation::Lost(id, LostCause::Overran) if is_shard(&state.holds[*id]) => {
                     counts.add("drains that overran");
                 }
-                Seen::Begins(id) if is_shard(&scene.holds[*id]) => {
-                    let begins = &scene.holds[*id];
-                    let before = scene.holds[..*id].iter().rev();
+                Observation::Begins(id) if is_shard(&state.holds[*id]) => {
+                    let begins = &state.holds[*id];
+                    let before = state.holds[..*id].iter().rev();
                     let Some(last) = before.clone().find(|hold| hold.what == begins.what) else {
                         return Ok(());
                     };
@@ -297,8 +304,8 @@ fn h8_a_drain_is_over_or_cancelled_before_the_new_owner_starts() {
 
 /// Whether the newest plan still gives a starting hold to its owner, since the same epoch.
 fn is_in_force(newest: &Swap, hold: &Hold) -> bool {
-    match hold.sort {
-        Sort::Shard { number } => {
+    match hold.kind {
+        HoldKind::Shard { number } => {
             let slot = newest.next.slots.get(usize::from(number));
             let since = slot.and_then(Slot::token);
             let named = newest.next.owner(ShardId::new(number)).is_some();
@@ -320,22 +327,22 @@ fn h9_a_late_older_plan_is_ignored() {
     ];
     let played = Scenario::of(&BOTH, &faults).play(|| {
         let mut newest: Option<Box<Swap>> = None;
-        move |scene, seen, counts| {
+        move |state, seen, counts| {
             match seen {
-                Seen::Swapped(swap) => {
+                Observation::Swapped(swap) => {
                     counts.add("plans");
                     newest = Some(swap.clone());
                 }
-                Seen::Begins(id) if is_shard(&scene.holds[*id]) => {
+                Observation::Begins(id) if is_shard(&state.holds[*id]) => {
                     counts.add("beginnings");
-                    let hold = &scene.holds[*id];
+                    let hold = &state.holds[*id];
                     that(
                         newest
                             .as_ref()
                             .is_some_and(|newest| is_in_force(newest, hold)),
                         || format!("{} begins {} by an old plan", hold.process, hold.what),
                     )?;
-                    return one_cut(scene);
+                    return one_cut(state);
                 }
                 _ => {}
             }
@@ -347,9 +354,10 @@ fn h9_a_late_older_plan_is_ignored() {
 }
 
 /// All parts of a dense keyspace that anybody trusts are of one cut.
-fn one_cut(scene: &Scene) -> Verdict {
-    let holds = scene.open_holds().map(|(_, hold)| hold);
-    let parts = holds.filter(|hold| matches!(hold.sort, Sort::Part { .. }) && hold.is_trusted());
+fn one_cut(state: &WorldState) -> Verdict {
+    let holds = state.open_holds().map(|(_, hold)| hold);
+    let parts =
+        holds.filter(|hold| matches!(hold.kind, HoldKind::Part { .. }) && hold.is_trusted());
     let cuts: BTreeSet<u64> = parts.map(|part| part.token).collect();
     that(cuts.len() <= 1, || format!("a mixture of {cuts:?}"))
 }
@@ -358,19 +366,19 @@ fn one_cut(scene: &Scene) -> Verdict {
 #[test]
 fn h10_many_that_join_at_once_cost_few_plans() {
     let scenario = Scenario::of(&BOTH, &[Class::MassJoin]).fitting(|world| {
-        let seats = world.seats();
-        seats.iter().filter(|seat| seat.reserve).count() >= 3
+        let hosts = world.hosts();
+        hosts.iter().filter(|host| host.reserve).count() >= 3
     });
-    let scenario = scenario.lasting(|terms| (terms.ttl * 2, terms.ttl * 3));
+    let scenario = scenario.lasting(|timing| (timing.ttl * 2, timing.ttl * 3));
     let played = scenario.play(|| {
         let mut grown = 0;
         move |_, seen, counts| {
             match seen {
-                Seen::Fault(Class::MassJoin, _) => {
+                Observation::Fault(Class::MassJoin, _) => {
                     counts.add("mass joins");
                     grown = 0;
                 }
-                Seen::Swapped(swap) => {
+                Observation::Swapped(swap) => {
                     let before = swap.previous.as_ref().map_or(0, |it| it.members.len());
                     if swap.next.members.len() > before {
                         counts.add("plans that grew");
@@ -395,27 +403,27 @@ fn h12_a_release_that_failed_is_retried() {
     let played = Scenario::of(&[Kind::Shards], &faults).seeds(4).play(|| {
         let mut faulty: BTreeMap<usize, u32> = BTreeMap::new();
         let mut released = BTreeSet::new();
-        move |scene, seen, counts| {
+        move |state, seen, counts| {
             let cut = |class| [Class::ReplyLost, Class::Loss, Class::HalfOpen].contains(class);
             match seen {
-                Seen::Fault(class, Some(seat)) if cut(class) => {
-                    *faulty.entry(*seat).or_default() += 1;
+                Observation::Fault(class, Some(host)) if cut(class) => {
+                    *faulty.entry(*host).or_default() += 1;
                 }
-                Seen::Mended(class, Some(seat)) if cut(class) => {
-                    *faulty.entry(*seat).or_default() -= 1;
+                Observation::Healed(class, Some(host)) if cut(class) => {
+                    *faulty.entry(*host).or_default() -= 1;
                 }
-                Seen::Stops(id) => {
-                    let hold = &scene.holds[*id];
-                    let on = faulty.get(&hold.process.seat).is_some_and(|on| *on > 0);
-                    if on && hold.lost.is_none() && scene.is_alive(hold.process) {
+                Observation::Stops(id) => {
+                    let hold = &state.holds[*id];
+                    let on = faulty.get(&hold.process.host).is_some_and(|on| *on > 0);
+                    if on && hold.lost.is_none() && state.is_alive(hold.process) {
                         counts.add("releases over a bad link");
                         released.insert(hold.what.clone());
                     }
                 }
-                Seen::Begins(id) if released.remove(&scene.holds[*id].what) => {
+                Observation::Begins(id) if released.remove(&state.holds[*id].what) => {
                     counts.add("owned again");
                 }
-                Seen::Closes => {
+                Observation::Closes => {
                     return that(released.is_empty(), || format!("{released:?} are idle"));
                 }
                 _ => {}
@@ -443,14 +451,14 @@ fn h15_events_are_handled_in_order_and_exactly_once() {
     ];
     let scenario = Scenario::of(&[Kind::Shards], &faults).seeds(5);
     let played = scenario
-        .fitting(|world| world.terms().grace.is_zero())
+        .fitting(|world| world.timing().grace.is_zero())
         .play(|| {
             let mut alone: BTreeMap<_, u64> = BTreeMap::new();
-            move |scene, seen, _| {
-                let Seen::Handles(id, event, _) = seen else {
+            move |state, seen, _| {
+                let Observation::Handles(id, event, _) = seen else {
                     return Ok(());
                 };
-                let what = &scene.holds[*id].what;
+                let what = &state.holds[*id].what;
                 let next = alone.entry(what.clone()).or_default();
                 let expected = std::mem::replace(next, *next + 1);
                 that(*event == expected, || {
@@ -472,19 +480,19 @@ fn h16_a_rolling_restart_of_static_names_moves_no_shard() {
         .seeds(3)
         .play(|| {
             let (mut rolls, mut owned) = (false, BTreeMap::new());
-            move |scene, seen, counts| {
+            move |state, seen, counts| {
                 match seen {
-                    Seen::Rolls(_) => {
+                    Observation::Rolls(_) => {
                         counts.add("restarts");
                         rolls = true;
                     }
-                    Seen::Begins(id) if is_shard(&scene.holds[*id]) => {
-                        let hold = &scene.holds[*id];
-                        let last = owned.insert(hold.what.clone(), hold.process.seat);
-                        if rolls && last == Some(hold.process.seat) {
+                    Observation::Begins(id) if is_shard(&state.holds[*id]) => {
+                        let hold = &state.holds[*id];
+                        let last = owned.insert(hold.what.clone(), hold.process.host);
+                        if rolls && last == Some(hold.process.host) {
                             counts.add("kept");
                         }
-                        let kept = last.is_none_or(|last| last == hold.process.seat);
+                        let kept = last.is_none_or(|last| last == hold.process.host);
                         return that(!rolls || kept, || {
                             format!("{} passes to {}", hold.what, hold.process)
                         });

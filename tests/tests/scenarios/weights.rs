@@ -3,21 +3,22 @@
 use coordinator_node::core::{Candidate, MemberIndex, PlacementInput, Sticky, Strategy};
 use coordinator_tests::sim::faults::Class;
 use coordinator_tests::sim::many::compare;
+use coordinator_tests::sim::observation::Observation;
 use coordinator_tests::sim::run::Plan;
-use coordinator_tests::sim::scene::{Phase, Scene, Sort};
-use coordinator_tests::sim::seen::Seen;
+use coordinator_tests::sim::state::{HoldKind, Phase, WorldState};
 use coordinator_tests::sim::worlds::{Kind, World};
 
 use super::play::{Scenario, that};
 
 fn members(world: &dyn World) -> usize {
-    world.seats().iter().filter(|seat| !seat.reserve).count()
+    world.hosts().iter().filter(|host| !host.reserve).count()
 }
 
 /// How many shards anybody owns.
-fn owned(scene: &Scene) -> usize {
-    let holds = scene.open_holds().map(|(_, hold)| hold);
-    let owned = holds.filter(|hold| matches!(hold.sort, Sort::Shard { .. }) && hold.is_trusted());
+fn owned(state: &WorldState) -> usize {
+    let holds = state.open_holds().map(|(_, hold)| hold);
+    let owned =
+        holds.filter(|hold| matches!(hold.kind, HoldKind::Shard { .. }) && hold.is_trusted());
     owned.count()
 }
 
@@ -27,27 +28,27 @@ fn h7_shards_sum_up_and_are_balanced_by_weight() {
     let faults = [Class::Crash, Class::Leave, Class::MassJoin];
     let few = Scenario::of(&[Kind::Weighted], &faults)
         .seeds(5)
-        .fitting(|world| members(world) > usize::from(world.terms().shards));
+        .fitting(|world| members(world) > usize::from(world.timing().shards));
     let zero = Scenario::of(&[Kind::Weighted], &faults)
         .seeds(5)
-        .fitting(|world| world.seats().iter().any(|seat| seat.weight == 0));
+        .fitting(|world| world.hosts().iter().any(|host| host.weight == 0));
     let even = Scenario::of(&[Kind::Shards], &faults).seeds(5);
     for scenario in [few, zero, even] {
         let played = scenario.play(|| {
-            move |scene, seen, counts| {
-                let shards = usize::from(scene.terms.shards);
+            move |state, seen, counts| {
+                let shards = usize::from(state.timing.shards);
                 match seen {
-                    Seen::Swapped(swap) => {
+                    Observation::Swapped(swap) => {
                         let slots = swap.next.slots.len();
                         that(slots == shards, || format!("{slots} slots of {shards}"))
                     }
-                    Seen::Look if scene.phase != Phase::Closing => {
-                        let owned = owned(scene);
+                    Observation::Sample if state.phase != Phase::Closing => {
+                        let owned = owned(state);
                         that(owned <= shards, || format!("{owned} are owned of {shards}"))
                     }
-                    Seen::Closes => {
+                    Observation::Closes => {
                         counts.add("ends");
-                        let owned = owned(scene);
+                        let owned = owned(state);
                         that(owned == shards, || format!("{owned} are owned of {shards}"))
                     }
                     _ => Ok(()),

@@ -45,10 +45,10 @@ async fn skipped_events_can_still_be_read_and_a_missing_one_is_reported() -> Tes
 #[tokio::test]
 async fn a_suspended_program_says_nothing_until_it_is_resumed() -> Tested {
     let mut program = Program::start(&mut shell("while read -r word; do echo $word; done"))?;
-    program.tell("first")?;
+    program.send("first")?;
     program.until("first", LONG).await?;
     program.suspend()?;
-    program.tell("second")?;
+    program.send("second")?;
     assert!(
         program
             .until("second", Duration::from_millis(200))

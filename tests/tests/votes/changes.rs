@@ -82,13 +82,13 @@ async fn a_list_of_voters_that_changes_by_one_name_at_a_time_has_one_leader() {
                 "seed {seed}: E15"
             );
             assert_eq!(
-                fleet.witness().leaders().len(),
+                fleet.observer().leaders().len(),
                 1,
                 "seed {seed}: with {voters} voters"
             );
             leader = now;
         }
-        fleet.no_complaints(seed);
+        fleet.no_violations(seed);
     }
 }
 
@@ -110,9 +110,9 @@ async fn two_versions_of_the_messages_elect_together_through_a_rolling_upgrade()
         for plan in [&new, &old] {
             roll(&mut fleet, &all, plan, AT_ONCE, &mut random).await;
             sleep(WINDOW * 8).await;
-            assert_eq!(fleet.witness().leaders().len(), 1, "seed {seed}");
+            assert_eq!(fleet.observer().leaders().len(), 1, "seed {seed}");
         }
-        fleet.no_complaints(seed);
+        fleet.no_violations(seed);
     }
 }
 
@@ -132,9 +132,9 @@ async fn a_window_may_grow_by_a_rolling_restart_and_shrink_by_a_slow_one() {
         for (plan, away) in [(&long, AT_ONCE), (&short, long.window)] {
             roll(&mut fleet, &all, plan, away, &mut random).await;
             sleep(long.window * 8).await;
-            assert_eq!(fleet.witness().leaders().len(), 1, "seed {seed}");
+            assert_eq!(fleet.observer().leaders().len(), 1, "seed {seed}");
         }
-        fleet.no_complaints(seed);
+        fleet.no_violations(seed);
     }
 }
 
@@ -157,7 +157,7 @@ async fn a_window_that_shrinks_by_a_quick_restart_makes_two_leaders() {
     }
     sleep(long.window * 2).await;
     assert!(
-        !fleet.witness().complaints.is_empty(),
+        !fleet.observer().violations.is_empty(),
         "then the documents warn of nothing"
     );
 }

@@ -60,7 +60,7 @@ async fn a_killed_leader_is_replaced_within_two_seconds_as_good_as_always() {
             );
             leaderless.push(span);
         }
-        fleet.no_complaints(seed);
+        fleet.no_violations(seed);
         // Otherwise this fleet would keep running alongside the next ones.
         for name in &names {
             fleet.kill(name).await;

@@ -26,18 +26,18 @@ pub(crate) struct Begun {
 
 /// All terms whose leader may still trust its leadership, and the violations found.
 #[derive(Default)]
-pub(crate) struct Witness {
+pub(crate) struct Observer {
     terms: Vec<Begun>,
-    pub(crate) complaints: Vec<String>,
+    pub(crate) violations: Vec<String>,
 }
 
-impl Witness {
+impl Observer {
     fn begins(&mut self, begun: Begun) {
         self.terms.retain(|term| term.view.token().is_ok());
         for other in &self.terms {
             let (member, token, beside) = (&begun.member, begun.token, &other.member);
             let overlap = format!("ONE-LEADER: {member} leads under {token} beside {beside}");
-            self.complaints.push(overlap);
+            self.violations.push(overlap);
         }
         self.terms.push(begun);
     }
@@ -97,7 +97,7 @@ pub(crate) struct Fleet {
     pub(crate) store: MemoryStore,
     running: BTreeMap<String, (JoinHandle<()>, Arc<Notify>)>,
     newest: watch::Sender<Option<Begun>>,
-    witness: Arc<Mutex<Witness>>,
+    observer: Arc<Mutex<Observer>>,
 }
 
 pub(crate) fn names(count: usize) -> Vec<String> {
@@ -110,7 +110,7 @@ impl Fleet {
             store: MemoryStore::builder().seed(seed).build(),
             running: BTreeMap::new(),
             newest: watch::Sender::new(None),
-            witness: Arc::default(),
+            observer: Arc::default(),
         }
     }
 
@@ -120,10 +120,10 @@ impl Fleet {
         let backend = plan.backend(&self.store, name);
         let stop = Arc::new(Notify::new());
         let (stopped, key) = (stop.clone(), name.to_owned());
-        let (newest, witness) = (self.newest.clone(), self.witness.clone());
+        let (newest, observer) = (self.newest.clone(), self.observer.clone());
         let (name, quorum) = (name.to_owned(), plan.quorum.clone());
         let window = plan.window;
-        let life = async move {
+        let process_main = async move {
             let node = Node::builder("fleet")
                 .member(name.as_str())
                 .backend(backend);
@@ -133,12 +133,12 @@ impl Fleet {
                 .ttl(window)
                 .cool_down(Duration::ZERO);
             let election = node.election(config.by_vote(quorum));
-            let work = async |term| lead(term, &name, &newest, &witness).await;
+            let work = async |term| lead(term, &name, &newest, &observer).await;
             election.run(work).await.expect("a shutdown is no error");
             node.shutdown().await.ok();
         };
         let task = tokio::spawn(async move {
-            link.run(life).await;
+            link.run(process_main).await;
         });
         self.running.insert(key, (task, stop));
     }
@@ -176,13 +176,13 @@ impl Fleet {
             .expect("it is newer")
     }
 
-    pub(crate) fn witness(&self) -> MutexGuard<'_, Witness> {
-        self.witness.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn observer(&self) -> MutexGuard<'_, Observer> {
+        self.observer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn no_complaints(&self, seed: u64) {
-        let complaints = &self.witness().complaints;
-        assert!(complaints.is_empty(), "seed {seed}: {complaints:?}");
+    pub(crate) fn no_violations(&self, seed: u64) {
+        let violations = &self.observer().violations;
+        assert!(violations.is_empty(), "seed {seed}: {violations:?}");
     }
 }
 
@@ -190,7 +190,7 @@ async fn lead(
     term: Leadership,
     name: &str,
     newest: &watch::Sender<Option<Begun>>,
-    witness: &Mutex<Witness>,
+    observer: &Mutex<Observer>,
 ) -> WorkResult {
     let begun = Begun {
         member: name.to_owned(),
@@ -198,11 +198,11 @@ async fn lead(
         at: Instant::now(),
         view: term.view(),
     };
-    let told = begun.clone();
-    witness
+    let reported = begun.clone();
+    observer
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
-        .begins(told);
+        .begins(reported);
     newest.send_replace(Some(begun));
     term.draining().await;
     Ok(())

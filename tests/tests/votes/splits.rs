@@ -30,7 +30,7 @@ async fn watch(fleet: &Fleet, span: Duration) -> Watched {
     let (mut watched, until) = (Watched::default(), Instant::now() + span);
     while Instant::now() < until {
         sleep(step).await;
-        match fleet.witness().leaders().len() {
+        match fleet.observer().leaders().len() {
             0 => watched.none += step,
             1 => watched.one += step,
             _ => watched.more += step,
@@ -57,10 +57,10 @@ async fn split(seed: u64, quorum: Quorum) -> (Watched, Watched) {
     fleet.store.heal_partitions();
     let after = watch(&fleet, CUT).await;
     if plan.locks {
-        fleet.no_complaints(seed);
+        fleet.no_violations(seed);
     }
     assert_eq!(
-        fleet.witness().leaders().len(),
+        fleet.observer().leaders().len(),
         1,
         "seed {seed}: in the end, one"
     );

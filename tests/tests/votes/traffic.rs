@@ -42,7 +42,7 @@ async fn start_at_once(seed: u64, voters: usize) -> (u64, u64) {
     sleep(WINDOW * 6).await;
     let now = fleet.leader(None, Duration::ZERO).await;
     assert_eq!(now.token, leader.token, "seed {seed}: E11, it stays");
-    fleet.no_complaints(seed);
+    fleet.no_violations(seed);
     (sent / members, delivered / members)
 }
 

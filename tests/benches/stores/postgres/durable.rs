@@ -1,4 +1,4 @@
-//! Messages that have a row.
+//! Durable messages, which are stored as rows.
 
 use std::slice;
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use crate::flow::{self, AHEAD, BYTES, Flow, ROUND};
 use crate::messages::{message, rate};
 use crate::nodes::{PATIENCE, shut_down};
 
-/// So many rows in one statement, by hand; twice as many messages are under way on our side, so that
-/// one batch is filled while another is written.
+/// The rows in one raw statement. Our side has twice as many messages in flight, so that one batch is filled while
+/// another is written.
 const ROWS: usize = 100;
 const OURS: Flow = Flow {
     under_way: 2 * ROWS,
@@ -60,9 +60,9 @@ pub(super) async fn packed(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
 /// Rows in a second, until the reader has them all.
 async fn raw_packed(url: &str) -> anyhow::Result<f64> {
     let wake = Arc::new(Notify::new());
-    let rung = wake.clone();
-    let listening = listener(url, "raw_durable", move |_| rung.notify_one()).await?;
-    let (writer, reader, ringer) = (
+    let notified = wake.clone();
+    let listening = listener(url, "raw_durable", move |_| notified.notify_one()).await?;
+    let (writer, reader, notifier_task) = (
         session(url).await?,
         session(url).await?,
         notifier(url).await?,
@@ -78,8 +78,8 @@ async fn raw_packed(url: &str) -> anyhow::Result<f64> {
             .collect();
         writer.execute(&insert, &[&rows]).await?;
         sent += ROWS as u64;
-        let ringer = ringer.clone();
-        tokio::spawn(async move { ringer.batch_execute("NOTIFY raw_durable").await });
+        let notifier_task = notifier_task.clone();
+        tokio::spawn(async move { notifier_task.batch_execute("NOTIFY raw_durable").await });
     }
     end.send_replace(Some(sent));
     timeout(PATIENCE, reading).await???;
@@ -112,8 +112,8 @@ async fn read_raw(
     Ok(())
 }
 
-/// Sixteen that write one message after the other, independently. By hand they insert their rows
-/// and tell nobody; ours tell a subscriber.
+/// Sixteen independent writers, each writing one message at a time. The raw ones only insert rows; ours also notify a
+/// subscriber.
 pub(super) async fn writers(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let subscriber = bench.node("durable_writers", Spill::Always).await?;
     let (mut nodes, mut sessions) = (Vec::new(), Vec::new());

@@ -1,6 +1,6 @@
-//! How long nobody leads.
+//! The time without a leader.
 //!
-//! The nodes are processes of their own, and every moment is read from the one clock of the machine.
+//! Each node is its own process, and all times are read from the machine's one clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,12 +9,12 @@ use coordinator_core::async_trait;
 use coordinator_tests::servers::{Direction, Mode, Proxy};
 
 use super::Bench;
-use super::handover::{Way, by_hand};
+use super::handover::{Exit, by_hand};
 use super::raw::{Session, session};
 use crate::figure::{Figure, Target, Unit, worst};
 use crate::fleet::{Fleet, Queue};
 
-/// A leader and who wait for its place.
+/// A leader and its waiting candidates.
 const NODES: usize = 3;
 const TTL: Duration = Duration::from_secs(10);
 /// For faults after which the lease has to run out.
@@ -68,7 +68,7 @@ pub(super) async fn killed(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let mut fleet = alike(bench, "leader_killed", TTL).await?;
     let mut rounds = Vec::new();
     for _ in 0..bench.rounds(50) {
-        let raw = by_hand(&bench.url(), Way::Vanishes).await?;
+        let raw = by_hand(&bench.url(), Exit::Vanishes).await?;
         rounds.extend(fleet.kill(1).await?.into_iter().map(|ours| (raw, ours)));
     }
     let what = "kill −9 of the leader to the next one, direct path";
@@ -80,14 +80,14 @@ pub(super) async fn resigned(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let mut fleet = alike(bench, "leader_resigned", TTL).await?;
     let mut rounds = Vec::new();
     for _ in 0..bench.rounds(50) {
-        let raw = by_hand(&bench.url(), Way::Unlocks).await?;
+        let raw = by_hand(&bench.url(), Exit::Unlocks).await?;
         rounds.extend(fleet.resign(1).await?.into_iter().map(|ours| (raw, ours)));
     }
     let what = "clean resign to the next leader";
     Ok(changes(what, &rounds, Target::Nothing))
 }
 
-/// The middle and the worst of changes of leaders, beside those by hand.
+/// The median and the maximum of leader changes, beside the raw ones.
 fn changes(what: &str, rounds: &[(Duration, Duration)], at_worst: Target) -> Vec<Figure> {
     let (raw, ours): (Vec<_>, Vec<_>) = rounds.iter().copied().unzip();
     let seconds = rounds
@@ -130,8 +130,8 @@ pub(super) async fn frozen(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     Ok(figures)
 }
 
-/// Cut off: nothing passes any more, and neither side is told. The path is declared direct, for a
-/// proxy does the cutting.
+/// A partition: nothing passes any more, and neither side is notified. The path is declared direct, because a proxy
+/// makes the cut.
 pub(super) async fn cut(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let mut figures = Vec::new();
     for ttl in TTLS {
@@ -161,7 +161,7 @@ pub(super) async fn cut(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     Ok(figures)
 }
 
-/// `kill -9` where a proxy stands between, so that no end of a session is believed.
+/// `kill -9` behind a proxy, where the end of a session proves nothing.
 pub(super) async fn proxied(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let ttl = Duration::from_secs(1);
     let proxy = Proxy::to(bench.server.address())?;
@@ -179,7 +179,7 @@ pub(super) async fn proxied(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     )])
 }
 
-/// The worst of spans that may take a TTL, and so much more.
+/// The maximum of durations that may last a TTL plus some slack.
 fn expiry(what: &str, ttl: Duration, spans: &[Duration], late: f64) -> Figure {
     let what = format!("{what}, ttl {ttl:?}: worst of {}", spans.len());
     let target = Target::AtMost(ttl.as_secs_f64() + late);

@@ -1,4 +1,4 @@
-//! What a change of leaders costs at least: a lock that passes on, and one commit, by hand.
+//! The lower bound for a leader change: a raw lock that passes to a waiter, and one commit.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use tokio::time::{sleep, timeout};
 use super::raw::{Session, session};
 use crate::nodes::PATIENCE;
 
-/// How the holder goes.
+/// How the holder loses the lock.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Way {
-    /// It gives the lock back.
+pub(super) enum Exit {
+    /// It releases the lock.
     Unlocks,
     /// Its connection is closed, as the kernel does for a process that is killed.
     Vanishes,
@@ -28,10 +28,10 @@ const UNLOCK: &str = "SELECT pg_advisory_unlock(4711)";
 const BEGIN: &str = "INSERT INTO raw_terms (token) VALUES (1)";
 const WAITING: &str = "SELECT count(*) FROM pg_locks \
     WHERE locktype = 'advisory' AND objid = 4711 AND NOT granted";
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// From the holder's end until the first who waited has committed.
-pub(super) async fn by_hand(url: &str, way: Way) -> anyhow::Result<Duration> {
+/// Measures from the holder's end until the first waiter has committed.
+pub(super) async fn by_hand(url: &str, way: Exit) -> anyhow::Result<Duration> {
     let holder = session(url).await?;
     holder.batch_execute(TABLE).await?;
     holder.batch_execute(LOCK).await?;
@@ -43,7 +43,7 @@ pub(super) async fn by_hand(url: &str, way: Way) -> anyhow::Result<Duration> {
         waiters.spawn(async move {
             waiter.batch_execute(LOCK).await?;
             waiter.execute(&begin, &[]).await?;
-            // Who waits no longer has its answer.
+            // The receiver may be gone, once it has its answer.
             tell.send(now()).ok();
             anyhow::Ok(())
         });
@@ -51,8 +51,8 @@ pub(super) async fn by_hand(url: &str, way: Way) -> anyhow::Result<Duration> {
     all_wait(&*session(url).await?).await?;
     let end = now();
     match way {
-        Way::Unlocks => holder.batch_execute(UNLOCK).await?,
-        Way::Vanishes => drop(holder),
+        Exit::Unlocks => holder.batch_execute(UNLOCK).await?,
+        Exit::Vanishes => drop(holder),
     }
     let first = timeout(PATIENCE, begun.recv()).await?;
     let span = first.context("nobody waited")?.saturating_sub(end);
@@ -69,7 +69,7 @@ async fn all_wait(look: &Session) -> anyhow::Result<()> {
             if usize::try_from(row.get::<_, i64>(0))? == WAITERS {
                 return anyhow::Ok(());
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
     timeout(PATIENCE, waiting).await?

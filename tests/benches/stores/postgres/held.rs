@@ -1,4 +1,4 @@
-//! What many leases cost while nothing happens, counted by the server.
+//! The idle cost of many leases, as the server counts it.
 
 use std::time::{Duration, Instant};
 
@@ -15,14 +15,14 @@ use crate::nodes::shut_down;
 const LOCKS: usize = 10_000;
 const HELD_FOR: Duration = Duration::from_mins(1);
 const QUICK: Duration = Duration::from_secs(10);
-/// A node's, if nothing else is said.
+/// The default ttl of a node.
 const TTL: Duration = Duration::from_secs(10);
 const MEMBERS: usize = 3;
-/// Watching one another, members take up something anew at most so often.
+/// Members that watch one another renew their watch at most this often.
 const REARM: Duration = Duration::from_secs(30);
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Who holds the locks, and who does nothing, for the server: it counts by role.
+/// The server counts by role, so the lock holder and the idle members each have their own.
 const HOLDER: &str = "bench_holder";
 const IDLE: &str = "bench_idle";
 
@@ -32,17 +32,17 @@ const STATEMENTS: &str = "SELECT coalesce(sum(calls), 0)::bigint FROM pg_stat_st
 
 /// Many locks of one node at default settings, for a minute.
 pub(super) async fn many(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
-    let look = session(&bench.url()).await?;
-    let node = node_of(bench, &look, HOLDER).await?;
+    let inspector = session(&bench.url()).await?;
+    let node = node_of(bench, &inspector, HOLDER).await?;
     let guards = take(&node).await?;
     let span = if bench.effort.is_quick {
         QUICK
     } else {
         HELD_FOR
     };
-    let before = count(&look, STATEMENTS, HOLDER).await?;
-    let sessions = most_sessions(&look, HOLDER, span).await?;
-    let statements = count(&look, STATEMENTS, HOLDER).await? - before;
+    let before = count(&inspector, STATEMENTS, HOLDER).await?;
+    let sessions = most_sessions(&inspector, HOLDER, span).await?;
+    let statements = count(&inspector, STATEMENTS, HOLDER).await? - before;
     let kept = guards.iter().filter(|guard| guard.token().is_ok()).count();
     drop(guards);
     shut_down(vec![node]).await?;
@@ -73,13 +73,13 @@ async fn take(node: &Node) -> anyhow::Result<Vec<LockGuard>> {
 
 /// Members that do nothing but watch one another.
 pub(super) async fn idle_members(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
-    let look = session(&bench.url()).await?;
+    let inspector = session(&bench.url()).await?;
     let mut members = Vec::new();
     for _ in 0..MEMBERS {
-        members.push(node_of(bench, &look, IDLE).await?);
+        members.push(node_of(bench, &inspector, IDLE).await?);
     }
     let span = if bench.effort.is_quick { QUICK } else { REARM };
-    let sessions = most_sessions(&look, IDLE, span).await?;
+    let sessions = most_sessions(&inspector, IDLE, span).await?;
     shut_down(members).await?;
     let what = format!("connections of an idle member, one of {MEMBERS}: most in {span:?}");
     let each = sessions as f64 / MEMBERS as f64;
@@ -92,27 +92,27 @@ pub(super) async fn idle_members(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
 }
 
 /// A node that reaches the server in a role of its own.
-async fn node_of(bench: &Bench, look: &Session, role: &str) -> anyhow::Result<Node> {
+async fn node_of(bench: &Bench, inspector: &Session, role: &str) -> anyhow::Result<Node> {
     let create = format!(
         "CREATE EXTENSION IF NOT EXISTS pg_stat_statements; DO $$ BEGIN \
          CREATE ROLE {role} SUPERUSER LOGIN PASSWORD 'bench'; EXCEPTION WHEN duplicate_object THEN NULL; END $$"
     );
-    look.batch_execute(&create).await?;
+    inspector.batch_execute(&create).await?;
     let config = PostgresConfig::new(bench.url_of(role)).schema(role);
     let backend = PostgresBackend::connect(config).await?;
     Ok(Node::builder("bench").backend(backend).start().await?)
 }
 
-/// The most sessions of a role that were there at one moment of this span.
-async fn most_sessions(look: &Session, role: &str, span: Duration) -> anyhow::Result<i64> {
+/// The largest number of sessions that a role had at one moment of this span.
+async fn most_sessions(inspector: &Session, role: &str, span: Duration) -> anyhow::Result<i64> {
     let (began, mut most) = (Instant::now(), 0);
     while began.elapsed() < span {
-        sleep(LOOK).await;
-        most = most.max(count(look, SESSIONS, role).await?);
+        sleep(POLL_INTERVAL).await;
+        most = most.max(count(inspector, SESSIONS, role).await?);
     }
     Ok(most)
 }
 
-async fn count(look: &Session, what: &str, role: &str) -> anyhow::Result<i64> {
-    Ok(look.query_one(what, &[&role]).await?.get(0))
+async fn count(inspector: &Session, what: &str, role: &str) -> anyhow::Result<i64> {
+    Ok(inspector.query_one(what, &[&role]).await?.get(0))
 }

@@ -1,8 +1,8 @@
-//! What our publishing costs the application's own transactions (B20).
+//! How much our publishing slows the application's own transactions (B20).
 //!
-//! Blocks without publishing, with ours, and with as many notifications by hand alternate, in rounds
-//! whose order is random; each round gives the ratios of its rates, so that what changes slowly on the
-//! machine cancels out. Told is the mean of the ratios' logarithms with its 95 % confidence interval.
+//! Blocks without publishing, with ours, and with as many raw notifications alternate, in rounds whose order is
+//! random. Each round gives the ratios of its rates, so that slow changes of the machine cancel out. The result is
+//! the mean of the ratios' logarithms, with its 95 % confidence interval.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -23,11 +23,11 @@ use crate::figure::{Figure, Target, Unit};
 use crate::messages::{message, rate};
 use crate::nodes::shut_down;
 
-/// So many sessions of the application work at once.
+/// The number of the application's concurrent sessions.
 const SESSIONS: usize = 8;
 /// How long one block is.
 const BLOCK: Duration = Duration::from_millis(500);
-/// After a switch nothing is counted for so long.
+/// The time after a switch in which nothing is counted.
 const SETTLE: Duration = Duration::from_millis(60);
 const ROUNDS: usize = 60;
 /// How many messages a second are published.
@@ -56,13 +56,13 @@ pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let mut random = StdRng::seed_from_u64(1);
     let mut rounds = Vec::new();
     for round in 0..=bench.rounds(ROUNDS) {
-        let mut order = [Who::Nobody, Who::Hand, Who::Ours];
+        let mut order = [Source::Nobody, Source::Hand, Source::Ours];
         order.shuffle(&mut random);
         let mut rates = Rates::default();
         for who in order {
             *rates.of(who) = host.rate(&publishing, who).await;
         }
-        // What is cold at first says nothing.
+        // The first round only warms up.
         if round > 0 {
             rounds.push(rates);
         }
@@ -77,9 +77,9 @@ pub(super) async fn measure(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
 
 const RAW: &str = "raw_host";
 
-/// Who publishes in a block.
+/// The publisher in a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Who {
+enum Source {
     Nobody,
     Ours,
     Hand,
@@ -94,16 +94,16 @@ struct Rates {
 }
 
 impl Rates {
-    fn of(&mut self, who: Who) -> &mut f64 {
+    fn of(&mut self, who: Source) -> &mut f64 {
         match who {
-            Who::Nobody => &mut self.alone,
-            Who::Ours => &mut self.ours,
-            Who::Hand => &mut self.hand,
+            Source::Nobody => &mut self.alone,
+            Source::Ours => &mut self.ours,
+            Source::Hand => &mut self.hand,
         }
     }
 }
 
-/// By how many percent the second of each pair is lower: the mean, and between what it lies.
+/// By how many percent the second of each pair is lower: the mean, and its confidence interval.
 fn slower(pairs: impl Iterator<Item = (f64, f64)>) -> (f64, f64, f64) {
     let logs: Vec<f64> = pairs.map(|(without, with)| (with / without).ln()).collect();
     let count = logs.len() as f64;
@@ -150,13 +150,13 @@ enum By {
 
 /// Publishes, whenever it is on.
 struct Publishing {
-    who: watch::Sender<Who>,
+    who: watch::Sender<Source>,
     tasks: JoinSet<()>,
 }
 
 impl Publishing {
     fn start(ways: [By; 2]) -> Self {
-        let who = watch::Sender::new(Who::Nobody);
+        let who = watch::Sender::new(Source::Nobody);
         let mut tasks = JoinSet::new();
         for way in ways {
             tasks.spawn(publish(way, who.subscribe()));
@@ -169,11 +169,11 @@ impl Publishing {
     }
 }
 
-/// At an even pace, while it is this one's turn; each is sent in the background.
-async fn publish(way: By, mut who: watch::Receiver<Who>) {
+/// Publishes at an even pace while this source is selected. Each message is sent in the background.
+async fn publish(way: By, mut who: watch::Receiver<Source>) {
     let own = match way {
-        By::Ours(..) => Who::Ours,
-        By::Hand(_) => Who::Hand,
+        By::Ours(..) => Source::Ours,
+        By::Hand(_) => Source::Hand,
     };
     let mut number = 0;
     while who.wait_for(|who| *who == own).await.is_ok() {
@@ -221,7 +221,7 @@ impl Host {
     }
 
     /// Transactions in a second, in one block.
-    async fn rate(&self, publishing: &Publishing, who: Who) -> f64 {
+    async fn rate(&self, publishing: &Publishing, who: Source) -> f64 {
         publishing.who.send_replace(who);
         sleep(SETTLE).await;
         let (before, began) = (self.done.load(Ordering::Relaxed), Instant::now());

@@ -11,7 +11,7 @@ use crate::messages::message;
 use crate::nodes::shut_down;
 use crate::pace::{Times, figures, through_nodes};
 
-/// So much of a large message fits one NOTIFY, cut by hand.
+/// The size of a raw fragment, which fits one NOTIFY.
 const FRAGMENT: usize = 7_900;
 
 /// Messages of 100 bytes.
@@ -27,7 +27,7 @@ pub(super) async fn small(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     .await
 }
 
-/// Messages of 20 KB, which no NOTIFY takes whole.
+/// Messages of 20 KB, which do not fit one NOTIFY.
 pub(super) async fn large(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let target = Target::RatioAtMost(2.0);
     both(bench, "latency at 200/s, 20 KB", "bus_20kb", 20_000, target).await
@@ -93,7 +93,7 @@ async fn raw_round(url: &str, session: &Arc<Session>, bytes: usize) -> anyhow::R
     times.result()
 }
 
-/// Fragments, none equal to another: the server drops equal ones.
+/// Splits a message into distinct fragments, because the server drops equal ones.
 fn cut(message: &str, number: u64) -> Vec<String> {
     let mut fragments = Vec::new();
     let mut rest = message;

@@ -1,4 +1,4 @@
-//! How long it takes to have a lock, and how it passes from one to the next.
+//! The time to acquire a lock, and to pass it to the next waiter.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ const ROUND: Duration = Duration::from_millis(700);
 /// Tasks of one process that take different locks, and connections that do so by hand.
 const TASKS: usize = 64;
 const CONNECTIONS: usize = 16;
-/// Who wants one lock at the same time: tasks of one process, or processes.
+/// The contenders for one lock: tasks of one process, or processes.
 const WAITING_TASKS: usize = 100;
 const PROCESSES: usize = 20;
 
@@ -30,7 +30,7 @@ async fn locks(bench: &Bench, schema: &str) -> anyhow::Result<Arc<dyn LockBacken
     Backend::from(backend).locks.context("it has locks")
 }
 
-/// Taken and given back, by one who is alone.
+/// Acquire and release, without contention.
 pub(super) async fn free(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let by_hand = RawLock::new(&bench.url(), "free", 0).await?;
     let mut ours = Claimant::new(locks(bench, "lock_free").await?, "bench/lock/x", 1);
@@ -64,7 +64,7 @@ pub(super) async fn free(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     ])
 }
 
-/// The middle of what each took, of as many as fit a round.
+/// The median duration of as many calls as fit a round.
 async fn each(mut once: impl AsyncFnMut() -> anyhow::Result<()>) -> anyhow::Result<f64> {
     let (began, mut spans) = (Instant::now(), Vec::new());
     while began.elapsed() < ROUND {
@@ -75,7 +75,7 @@ async fn each(mut once: impl AsyncFnMut() -> anyhow::Result<()>) -> anyhow::Resu
     Ok(middle(&spans))
 }
 
-/// Different locks, all the time.
+/// Different locks, taken concurrently and continuously.
 pub(super) async fn different(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let mut by_hand = Vec::new();
     for which in 0..CONNECTIONS {
@@ -109,7 +109,7 @@ pub(super) async fn different(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     )])
 }
 
-/// How often a second it is done with these locks, each again and again for a round.
+/// The rate per second at which these locks are used, each repeatedly for one round.
 async fn together<L, F>(
     locks: &[L],
     once: impl Fn(L) -> F + Copy + Send + 'static,
@@ -137,7 +137,7 @@ where
     Ok(rate(count, began.elapsed()))
 }
 
-/// One lock that many want: from the moment when one gives it back until the next one has it.
+/// One contended lock: the time from a release until the next holder has it.
 pub(super) async fn wanted(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let mut figures = Vec::new();
     for (who, nodes, tasks) in [
@@ -178,7 +178,7 @@ pub(super) async fn wanted(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     Ok(figures)
 }
 
-/// When the lock was given back, and how long it took each time until the next one had it.
+/// The time of the last release, and the duration of each hand-over.
 #[derive(Default)]
 struct HandOvers(Mutex<(Option<Instant>, Vec<Duration>)>);
 
@@ -198,7 +198,7 @@ impl HandOvers {
     }
 }
 
-/// By nodes: so many tasks of each want it once.
+/// Through nodes: `tasks` tasks of each node acquire the lock once.
 async fn pass_on(nodes: &[Node], tasks: usize) -> anyhow::Result<f64> {
     let hand_overs = Arc::new(HandOvers::default());
     let mut waiting = JoinSet::new();
@@ -220,7 +220,7 @@ async fn take_once(lock: Lock, hand_overs: Arc<HandOvers>) -> anyhow::Result<()>
     Ok(guard.release().await?)
 }
 
-/// By hand, in a ring: each calls the next one.
+/// Raw locks in a ring: each holder notifies the next one.
 async fn pass_by_hand(bench: &Bench, ring: &[RawLock], times: usize) -> anyhow::Result<f64> {
     let hand_overs = HandOvers::default();
     let mut calls = Vec::new();

@@ -1,4 +1,4 @@
-//! What can be written by hand.
+//! Raw sessions, without Coordinator.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::task::AbortHandle;
 use tokio_postgres::{AsyncMessage, Client, NoTls};
 
-/// A session that ends with this.
+/// A session that is closed on drop.
 pub(crate) struct Session {
     client: Client,
     task: AbortHandle,
@@ -33,8 +33,7 @@ pub(crate) async fn session(url: &str) -> anyhow::Result<Arc<Session>> {
     Ok(Arc::new(Session { client, task }))
 }
 
-/// A session whose commits do not wait for the disk: what carries nothing but notifications needs no
-/// more.
+/// A session whose commits do not wait for the disk, which suffices for notifications.
 pub(crate) async fn notifier(url: &str) -> anyhow::Result<Arc<Session>> {
     let session = session(url).await?;
     session
@@ -52,8 +51,8 @@ pub(crate) async fn listener(
     let (client, mut connection) = tokio_postgres::connect(url, NoTls).await?;
     let task = tokio::spawn(async move {
         while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
-            if let AsyncMessage::Notification(told) = message {
-                on(told.payload());
+            if let AsyncMessage::Notification(reported) = message {
+                on(reported.payload());
             }
         }
     });

@@ -13,12 +13,12 @@ const TABLE: &str = "CREATE TABLE IF NOT EXISTS raw_lock (name text PRIMARY KEY,
 const ACQUIRE: &str = "INSERT INTO raw_lock AS l VALUES ($1, $2, 1, clock_timestamp() + interval '10 s') \
     ON CONFLICT (name) DO UPDATE SET owner = excluded.owner, token = l.token + 1, expires_at = excluded.expires_at \
     WHERE l.expires_at <= clock_timestamp() RETURNING token";
-/// Nothing is lost if a crash forgets it: the lock expires. Tells who is next, if anybody is.
+/// A crash may lose the release, because the lock then expires. Notifies the next owner, if there is one.
 const RELEASE: &str = "WITH quick AS (SELECT set_config('synchronous_commit', 'off', true)), \
     freed AS (UPDATE raw_lock SET expires_at = '-infinity' FROM quick WHERE name = $1 AND owner = $2 AND token = $3 RETURNING 1) \
     SELECT pg_notify('raw_lock_' || $4::bigint, '') FROM freed WHERE $4 IS NOT NULL";
 
-/// One who takes a lock over a session of its own.
+/// A client that takes a lock over its own session.
 pub(super) struct RawLock {
     session: Arc<Session>,
     acquire: Statement,
@@ -47,7 +47,7 @@ impl RawLock {
         Ok(row.get(0))
     }
 
-    /// Gives it back, and calls its next owner.
+    /// Releases the lock, and notifies its next owner.
     pub(super) async fn release(&self, token: i64, next: Option<usize>) -> anyhow::Result<()> {
         let next = next.map(i64::try_from).transpose()?;
         let parameters: [&(dyn ToSql + Sync); 4] = [&self.name, &self.owner, &token, &next];
@@ -60,7 +60,7 @@ impl RawLock {
         self.release(token, None).await
     }
 
-    /// Hears whenever this owner is called, over another session.
+    /// Listens, in another session, for the notifications of this owner.
     pub(super) async fn calls(
         &self,
         url: &str,

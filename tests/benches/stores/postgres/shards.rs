@@ -14,10 +14,10 @@ use crate::figure::{Figure, Target, Unit, middle, worst};
 use crate::nodes::{PATIENCE, process};
 
 const SHARDS: usize = 64;
-/// Longer than joins are gathered for, so that each round's change is a first one.
+/// Longer than the period in which joins are collected, so that each round's change is planned at once.
 const BETWEEN: Duration = Duration::from_millis(1200);
 const TTL: Duration = Duration::from_secs(10);
-/// Those that stay.
+/// The number of members that stay throughout.
 const STAY: usize = 2;
 
 /// One join, one clean leave, one more join and one death in each round.
@@ -89,9 +89,9 @@ impl Fleet {
         }
     }
 
-    /// One more; how long until it has its share.
+    /// Adds a member. Returns the time until it has its share.
     async fn join(&mut self) -> anyhow::Result<Duration> {
-        // Little is told of shards but their beginning and end: telling costs time.
+        // The node reports little more than the start and end of each shard, because reporting costs time.
         let order = format!("shards k {SHARDS} every=600000");
         let mut program = process(&self.url, TTL, &[&order])?;
         let ready = program.until("ready ", PATIENCE).await?;
@@ -107,11 +107,12 @@ impl Fleet {
     async fn leave(&mut self) -> anyhow::Result<Duration> {
         let mut member = self.members.pop().context("nobody is there")?;
         let began = coordinator_tests::servers::process::now();
-        member.program.tell("quit")?;
+        member.program.send("quit")?;
         let span = self.consistent(began).await?;
         member.program.end().await?;
         while let Some(event) = member.program.next().await {
-            self.history.hear(member.number, &mut member.owned, &event);
+            self.history
+                .record(member.number, &mut member.owned, &event);
         }
         Ok(span)
     }
@@ -122,16 +123,17 @@ impl Fleet {
         let began = member.program.kill()?;
         member.program.end().await?;
         while let Some(event) = member.program.next().await {
-            self.history.hear(member.number, &mut member.owned, &event);
+            self.history
+                .record(member.number, &mut member.owned, &event);
         }
         self.history.died(member.number, began);
         self.consistent(began).await
     }
 
-    /// Until every shard has one owner, and each member its share: how long after that moment.
+    /// Waits until every shard has one owner, and each member its share. Returns the time since `since`.
     async fn consistent(&mut self, since: Duration) -> anyhow::Result<Duration> {
         let mut last = since;
-        let hearing = async {
+        let listening = async {
             while !self.is_consistent() {
                 let next = self
                     .members
@@ -140,12 +142,13 @@ impl Fleet {
                 let (event, which, _) = select_all(next).await;
                 let event = event.context("a node has ended")?;
                 let member = &mut self.members[which];
-                self.history.hear(member.number, &mut member.owned, &event);
+                self.history
+                    .record(member.number, &mut member.owned, &event);
                 last = last.max(event.at);
             }
             anyhow::Ok(())
         };
-        timeout(PATIENCE, hearing)
+        timeout(PATIENCE, listening)
             .await
             .context("the shards do not come to rest")??;
         Ok(last.saturating_sub(since))
@@ -166,7 +169,7 @@ impl Fleet {
     }
 }
 
-/// Who has owned what, from when until when.
+/// The periods in which members owned shards.
 #[derive(Default)]
 struct History {
     numbers: usize,
@@ -181,7 +184,7 @@ impl History {
         self.numbers
     }
 
-    fn hear(&mut self, member: usize, owned: &mut BTreeSet<String>, event: &Event) {
+    fn record(&mut self, member: usize, owned: &mut BTreeSet<String>, event: &Event) {
         let mut words = event.text.split(' ');
         let (verb, name) = (words.next(), words.next().unwrap_or_default());
         let key = (member, name.to_owned());
@@ -203,7 +206,7 @@ impl History {
         }
     }
 
-    /// It has owned until then, and not a moment longer.
+    /// Ends all ownerships of a member at the time of its death.
     fn died(&mut self, member: usize, at: Duration) {
         let held = self.open.extract_if(.., |(owner, _), _| *owner == member);
         let held: Vec<_> = held.collect();

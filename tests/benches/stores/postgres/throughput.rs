@@ -15,9 +15,9 @@ use crate::messages::{message, rate};
 use crate::nodes::shut_down;
 
 const CHANNEL: &str = "raw_bench";
-/// So many messages of 100 bytes fit one NOTIFY.
+/// The number of messages of 100 bytes that fit one NOTIFY.
 const PACKED: u64 = 79;
-/// So many full NOTIFYs leave in one statement, and so many statements are under way.
+/// The number of full NOTIFYs in one statement, and the number of statements in flight.
 const STATEMENT: u64 = 16;
 const UNDER_WAY: usize = 3;
 /// How our side publishes.
@@ -63,10 +63,10 @@ async fn concurrently(
     }
     let mut figures = Vec::new();
     for round in 0..=rounds {
-        // The publisher's process listens as well: nodes hear notifications.
+        // The publisher's process listens as well, because every node receives notifications.
         let raw = raw_packed(&bench.url(), listening + 1).await?;
         let ours = OURS.concurrently(&publisher.bus(), &nodes).await?;
-        // The first warms up what is created once.
+        // The first round only warms up.
         if round > 0 {
             figures.push((raw, ours));
         }

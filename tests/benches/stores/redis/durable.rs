@@ -28,9 +28,9 @@ const OURS: Flow = Flow {
 const WRITERS: usize = 16;
 const STREAM: &str = "raw/log";
 const CHANNEL: &str = "raw/channel";
-/// So many entries the stream keeps, as ours does by default.
+/// The number of entries that the stream keeps, which is our default.
 const KEPT: usize = 100_000;
-/// So many entries are read at once.
+/// The number of entries in one read.
 const PAGE: usize = 1_000;
 
 fn durable(bench: &Bench, namespace: &str) -> RedisConfig {
@@ -73,7 +73,7 @@ fn entry(number: u64) -> Pipeline {
     both
 }
 
-/// Who reads the stream at each notification.
+/// A client that reads the stream at each notification.
 struct Reader {
     _listener: Listener,
     end: watch::Sender<Option<u64>>,
@@ -84,8 +84,8 @@ impl Reader {
     /// Of a stream that is empty.
     async fn start(url: &str) -> anyhow::Result<Self> {
         let wake = Arc::new(Notify::new());
-        let rung = wake.clone();
-        let on = move |_: &str, _: &[u8]| rung.notify_one();
+        let notified = wake.clone();
+        let on = move |_: &str, _: &[u8]| notified.notify_one();
         let listener = listener(url, &[CHANNEL.to_owned()], on).await?;
         let mut connection = connection(url).await?;
         let () = connection.del(STREAM).await?;
@@ -98,7 +98,7 @@ impl Reader {
         })
     }
 
-    /// Until it has so many.
+    /// Waits until it has read `count` entries.
     async fn has(self, count: u64) -> anyhow::Result<()> {
         self.end.send_replace(Some(count));
         timeout(PATIENCE, self.reading).await??
@@ -207,7 +207,7 @@ async fn raw_writers(url: &str, connections: &[MultiplexedConnection]) -> anyhow
     while let Some(one) = writing.join_next().await {
         sent += one??;
     }
-    // Ours are not waited for either: what counts is what was written while it is read.
+    // Our side does not wait for its reader either: the figure is the rate of writes while the stream is read.
     let written = rate(sent, began.elapsed());
     reader.has(sent).await?;
     Ok(written)

@@ -1,4 +1,4 @@
-//! How long nobody leads.
+//! The time without a leader.
 
 use std::time::Duration;
 
@@ -11,20 +11,20 @@ use super::raw::connection;
 use crate::figure::{Figure, Target};
 use crate::fleet::{Fleet, Queue, middle_and_worst};
 
-/// A leader and who wait for its place.
+/// A leader and its waiting candidates.
 const NODES: usize = 3;
-/// A lease has to run out, for nothing but the clock tells of a death.
+/// A lease has to expire, because Redis cannot detect a death otherwise.
 const SHORT: Duration = Duration::from_millis(500);
 const LONG: Duration = Duration::from_secs(10);
 
-/// The line of those who wait, as the backend keeps it.
-struct Line {
+/// The backend's queue of waiters.
+struct WaitQueue {
     connection: MultiplexedConnection,
     key: String,
 }
 
 #[async_trait]
-impl Queue for Line {
+impl Queue for WaitQueue {
     async fn waiting(&self) -> anyhow::Result<usize> {
         Ok(self.connection.clone().zcard(&self.key).await?)
     }
@@ -33,7 +33,7 @@ impl Queue for Line {
 async fn fleet(bench: &Bench, namespace: &str, ttl: Duration) -> anyhow::Result<Fleet> {
     let parameters = format!("namespace={namespace}&trust_empty_store=true");
     let url = format!("{}?{parameters}", bench.url());
-    let line = Line {
+    let line = WaitQueue {
         connection: connection(&bench.url()).await?,
         key: format!("{{{namespace}:g}}:line:g/election/e"),
     };

@@ -1,4 +1,4 @@
-//! What an election costs the server while nothing happens, counted by the server.
+//! The idle cost of an election, as the server counts it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,7 +19,7 @@ use crate::nodes::{PATIENCE, shut_down};
 
 const VOTERS: [&str; 5] = ["a", "b", "c", "d", "e"];
 const TTL: Duration = Duration::from_secs(2);
-/// How long it is counted.
+/// The duration of the measurement.
 const WATCHED: Duration = Duration::from_secs(30);
 const QUICK: Duration = Duration::from_secs(4);
 /// The start is over by then.
@@ -36,7 +36,7 @@ pub(super) async fn by_vote(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let mut nodes = Vec::new();
     let mut campaigns = JoinSet::new();
     for name in VOTERS {
-        // No store: what is heard is the election's, and who is there.
+        // Without a store, the only traffic is that of the election and of membership.
         let backend = RedisBackend::connect(bench.config("idle_vote")).await?;
         let mut bus = Backend::default();
         bus.bus = Backend::from(backend).bus;
@@ -51,18 +51,20 @@ pub(super) async fn by_vote(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let leads = timeout(PATIENCE, campaigns.join_next()).await?;
     let leads = leads.context("nobody campaigns")???;
     sleep(SETTLE).await;
-    let told = count_told(bench, "idle_vote:g/").await?;
+    let reported = count_traffic(bench, "idle_vote:g/").await?;
     campaigns.abort_all();
     drop(leads);
     shut_down(nodes).await?;
-    // The leader's heartbeats go to all; what is said to one alone is an answer.
-    let heartbeats = told.get("{idle_vote:g/votes/e}:bus:");
+    // The leader's heartbeats go to all members. A message to a single member is an answer.
+    let heartbeats = reported.get("{idle_vote:g/votes/e}:bus:");
     let heartbeats = heartbeats.context("no heartbeat was heard")?.messages;
-    let (beats, votes): (Vec<_>, Vec<_>) = told
+    let (beats, votes): (Vec<_>, Vec<_>) = reported
         .iter()
         .partition(|(channel, _)| channel.contains("/members/"));
-    let deliveries = |told: &[(&String, &Told)]| -> u64 {
-        let delivered = told.iter().map(|(_, told)| told.messages * told.hearers);
+    let deliveries = |reported: &[(&String, &ChannelTraffic)]| -> u64 {
+        let delivered = reported
+            .iter()
+            .map(|(_, reported)| reported.messages * reported.subscribers);
         delivered.sum()
     };
     let all = heartbeats * VOTERS.len() as u64;
@@ -89,56 +91,59 @@ pub(super) async fn by_vote(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     ])
 }
 
-/// What was told on one channel.
+/// The traffic on one channel.
 #[derive(Default)]
-struct Told {
+struct ChannelTraffic {
     messages: u64,
-    /// How many hear it.
-    hearers: u64,
+    /// The number of its subscribers.
+    subscribers: u64,
 }
 
-/// What is told for a while on all channels whose names have that in them.
-async fn count_told(bench: &Bench, part: &str) -> anyhow::Result<BTreeMap<String, Told>> {
-    let mut ear = pubsub(&bench.url()).await?;
-    ear.psubscribe(format!("*{part}*")).await?;
-    let told = Arc::<Mutex<BTreeMap<String, Told>>>::default();
-    let counted = told.clone();
-    let hearing = tokio::spawn(async move {
-        let mut messages = ear.into_on_message();
+/// Counts the traffic, for a while, on all channels whose names contain a text.
+async fn count_traffic(
+    bench: &Bench,
+    part: &str,
+) -> anyhow::Result<BTreeMap<String, ChannelTraffic>> {
+    let mut subscriber = pubsub(&bench.url()).await?;
+    subscriber.psubscribe(format!("*{part}*")).await?;
+    let reported = Arc::<Mutex<BTreeMap<String, ChannelTraffic>>>::default();
+    let counted = reported.clone();
+    let listening = tokio::spawn(async move {
+        let mut messages = subscriber.into_on_message();
         while let Some(message) = messages.next().await {
             let channel = message.get_channel_name().to_owned();
-            let mut told = counted.lock().unwrap_or_else(PoisonError::into_inner);
-            told.entry(channel).or_default().messages += 1;
+            let mut reported = counted.lock().unwrap_or_else(PoisonError::into_inner);
+            reported.entry(channel).or_default().messages += 1;
         }
     });
     sleep(bench.watched()).await;
-    hearing.abort();
-    let told = std::mem::take(&mut *told.lock().unwrap_or_else(PoisonError::into_inner));
-    let mut look = connection(&bench.url()).await?;
+    listening.abort();
+    let reported = std::mem::take(&mut *reported.lock().unwrap_or_else(PoisonError::into_inner));
+    let mut inspector = connection(&bench.url()).await?;
     let mut all = BTreeMap::new();
-    for (channel, one) in told {
+    for (channel, one) in reported {
         let mut ask = redis::cmd("PUBSUB");
         ask.arg("NUMSUB").arg(&channel);
-        let (_, hearers): (String, u64) = ask.query_async(&mut look).await?;
-        eprintln!("  {channel}: {} × {hearers}", one.messages);
-        all.insert(channel, Told { hearers, ..one });
+        let (_, subscribers): (String, u64) = ask.query_async(&mut inspector).await?;
+        eprintln!("  {channel}: {} × {subscribers}", one.messages);
+        all.insert(channel, ChannelTraffic { subscribers, ..one });
     }
     Ok(all)
 }
 
-/// A leader by lease: alone, and with one who waits.
+/// A leader by lease: alone, and with one waiting candidate.
 pub(super) async fn by_lease(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let leader = locks_only(bench, "idle_lease").await?;
     let election = leader.election(lease());
     let leads = timeout(PATIENCE, election.campaign()).await??;
-    let mut look = connection(&bench.url()).await?;
+    let mut inspector = connection(&bench.url()).await?;
     sleep(SETTLE).await;
-    let alone = count_calls(bench, &mut look).await?;
+    let alone = count_calls(bench, &mut inspector).await?;
     let candidate = locks_only(bench, "idle_lease").await?;
     let election = candidate.election(lease());
     let waiting = tokio::spawn(async move { election.campaign().await.map(drop) });
     sleep(SETTLE).await;
-    let both = count_calls(bench, &mut look).await?;
+    let both = count_calls(bench, &mut inspector).await?;
     waiting.abort();
     drop(leads);
     shut_down(vec![leader, candidate]).await?;
@@ -165,17 +170,17 @@ fn lease() -> ElectionConfig {
 }
 
 /// Scripts in each TTL.
-async fn count_calls(bench: &Bench, look: &mut MultiplexedConnection) -> anyhow::Result<f64> {
-    let before = calls(look).await?;
+async fn count_calls(bench: &Bench, inspector: &mut MultiplexedConnection) -> anyhow::Result<f64> {
+    let before = calls(inspector).await?;
     sleep(bench.watched()).await;
-    let made = calls(look).await? - before;
+    let made = calls(inspector).await? - before;
     Ok(made as f64 / bench.watched().as_secs_f64() * TTL.as_secs_f64())
 }
 
 /// How many scripts the server has run.
-async fn calls(look: &mut MultiplexedConnection) -> anyhow::Result<u64> {
+async fn calls(inspector: &mut MultiplexedConnection) -> anyhow::Result<u64> {
     let mut ask = redis::cmd("INFO");
-    let said: String = ask.arg("commandstats").query_async(look).await?;
+    let said: String = ask.arg("commandstats").query_async(inspector).await?;
     let line = said
         .lines()
         .find_map(|line| line.strip_prefix("cmdstat_evalsha:calls="));

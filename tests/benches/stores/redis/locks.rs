@@ -1,4 +1,4 @@
-//! How long it takes to have a lock, and to have it next.
+//! The time to acquire a lock, and to pass it to the next waiter.
 
 use std::time::{Duration, Instant};
 
@@ -18,13 +18,12 @@ use crate::figure::{Figure, Target, Unit, middle};
 use crate::nodes::{PATIENCE, shut_down};
 
 const ROUND: Duration = Duration::from_millis(700);
-/// So many times in a round a lock goes from one to the other.
+/// The number of hand-overs in a round.
 const TURNS: usize = 40;
-/// How often it is looked whether the next one waits.
-const LOOK: Duration = Duration::from_millis(1);
+/// The interval for checking whether the next client waits.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// What anybody would write by hand: a lease by the server's clock, with a token that rises, and a word to whoever
-/// watches.
+/// A typical hand-written lock: a lease by the server's clock, with a rising token, and a notification for waiters.
 const ACQUIRE: &str = "\
 local time = redis.call('TIME')
 local now = time[1] * 1000000 + time[2]
@@ -97,14 +96,14 @@ impl ByHand {
     }
 }
 
-/// One who takes a lock of the backend, over a connection of its own.
+/// A client that takes a lock of the backend, over its own connection.
 async fn claimant(bench: &Bench, namespace: &str, instance: u128) -> anyhow::Result<Claimant> {
     let backend = RedisBackend::connect(bench.config(namespace)).await?;
     let locks = Backend::from(backend).locks.context("it has locks")?;
     Ok(Claimant::new(locks, "bench/lock/x", instance))
 }
 
-/// Taken and given back, by one who is alone.
+/// Acquire and release, without contention.
 pub(super) async fn round_trip(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let by_hand = ByHand::new(bench, "raw/round", 1).await?;
     let mut ours = claimant(bench, "lock_round", 1).await?;
@@ -144,7 +143,7 @@ pub(super) async fn round_trip(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     ])
 }
 
-/// How long one takes, of as many as fit a round.
+/// The duration of one acquire and release, over as many as fit a round.
 async fn pairs(mut pair: impl AsyncFnMut() -> anyhow::Result<()>) -> anyhow::Result<f64> {
     let (began, mut count) = (Instant::now(), 0);
     while began.elapsed() < ROUND {
@@ -154,13 +153,13 @@ async fn pairs(mut pair: impl AsyncFnMut() -> anyhow::Result<()>) -> anyhow::Res
     Ok(began.elapsed().as_secs_f64() / f64::from(count))
 }
 
-/// From the release to the answer of who waited.
+/// Measures from the release until the waiter has the lock.
 pub(super) async fn turn(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let mut raw = RawTurns::start(bench).await?;
     let mut backend = Turns::start(bench).await?;
     let first = bench.node(bench.config("turn_node")).await?;
     let second = bench.node(bench.config("turn_node")).await?;
-    let line = Line::new(bench, "{turn_node:bench}:line:bench/lock/x").await?;
+    let line = WaitQueue::new(bench, "{turn_node:bench}:line:bench/lock/x").await?;
     let (mut of_backend, mut of_node) = (Vec::new(), Vec::new());
     for round in 0..=bench.rounds(7) {
         let raw = raw.round().await?;
@@ -192,7 +191,7 @@ pub(super) async fn turn(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     ])
 }
 
-/// One releases by a script that publishes; the other hears it, and takes the lock by a script.
+/// One client releases by a script that publishes. The other receives that, and takes the lock by a script.
 struct RawTurns {
     first: ByHand,
     calls: mpsc::UnboundedSender<oneshot::Sender<anyhow::Result<(Instant, String)>>>,
@@ -204,10 +203,10 @@ impl RawTurns {
         let first = ByHand::new(bench, "raw/turn", 1).await?;
         let waiter = ByHand::new(bench, "raw/turn", 2).await?;
         let second = ByHand::new(bench, "raw/turn", 2).await?;
-        let (rings, mut rung) = mpsc::unbounded_channel();
+        let (notifications, mut notified) = mpsc::unbounded_channel();
         let on = move |_: &str, payload: &[u8]| {
             if payload.starts_with(b"free") {
-                rings.send(()).ok();
+                notifications.send(()).ok();
             }
         };
         let channels = [waiter.channel.clone()];
@@ -215,12 +214,12 @@ impl RawTurns {
         let (calls, mut called) = mpsc::unbounded_channel::<oneshot::Sender<_>>();
         tokio::spawn(async move {
             while let Some(answer) = called.recv().await {
-                rung.recv().await;
+                notified.recv().await;
                 let taken = waiter.acquire().await;
                 let taken = taken.map(|token| (Instant::now(), token));
                 answer.send(taken).ok();
-                // Its own release rings, too.
-                rung.recv().await;
+                // Its own release notifies it too.
+                notified.recv().await;
             }
             drop(listening);
         });
@@ -247,13 +246,13 @@ impl RawTurns {
     }
 }
 
-/// The line of those who wait, as the backend keeps it.
-struct Line {
+/// The backend's queue of waiters.
+struct WaitQueue {
     connection: MultiplexedConnection,
     key: String,
 }
 
-impl Line {
+impl WaitQueue {
     async fn new(bench: &Bench, key: &str) -> anyhow::Result<Self> {
         Ok(Self {
             connection: connection(&bench.url()).await?,
@@ -266,7 +265,7 @@ impl Line {
         let mut connection = self.connection.clone();
         let waits = async {
             while connection.zcard::<_, usize>(&self.key).await? == 0 {
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
             anyhow::Ok(())
         };
@@ -278,7 +277,7 @@ impl Line {
 struct Turns {
     first: Claimant,
     second: Claimant,
-    line: Line,
+    line: WaitQueue,
 }
 
 impl Turns {
@@ -286,7 +285,7 @@ impl Turns {
         Ok(Self {
             first: claimant(bench, "lock_turn", 1).await?,
             second: claimant(bench, "lock_turn", 2).await?,
-            line: Line::new(bench, "{lock_turn:bench}:line:bench/lock/x").await?,
+            line: WaitQueue::new(bench, "{lock_turn:bench}:line:bench/lock/x").await?,
         })
     }
 
@@ -318,7 +317,7 @@ impl Turns {
 }
 
 /// The same by nodes.
-async fn through_nodes(first: &Node, second: &Node, line: &Line) -> anyhow::Result<f64> {
+async fn through_nodes(first: &Node, second: &Node, line: &WaitQueue) -> anyhow::Result<f64> {
     let mut spans = Vec::new();
     for _ in 0..TURNS {
         let guard = first.lock("x").acquire().await?;

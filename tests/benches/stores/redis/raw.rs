@@ -1,4 +1,4 @@
-//! What can be written by hand.
+//! Raw connections, without Coordinator.
 
 use futures_util::StreamExt;
 use redis::aio::{MultiplexedConnection, PubSub};
@@ -35,7 +35,7 @@ impl Drop for Listener {
     }
 }
 
-/// Hears these channels, and calls `on` with the channel and the payload of each message.
+/// Subscribes to these channels, and calls `on` with the channel and the payload of each message.
 pub(super) async fn listener(
     url: &str,
     channels: &[String],
@@ -45,11 +45,11 @@ pub(super) async fn listener(
     for channel in channels {
         pubsub.subscribe(channel).await?;
     }
-    let hearing = async move {
+    let listening = async move {
         let mut messages = pubsub.into_on_message();
         while let Some(message) = messages.next().await {
             on(message.get_channel_name(), message.get_payload_bytes());
         }
     };
-    Ok(Listener(tokio::spawn(hearing).abort_handle()))
+    Ok(Listener(tokio::spawn(listening).abort_handle()))
 }

@@ -18,14 +18,14 @@ use crate::flow::{self, AHEAD, BYTES, Flow, ROUND, Received};
 use crate::messages::{message, number, rate};
 use crate::nodes::{PATIENCE, shut_down};
 
-/// So many messages are under way on either side.
+/// The number of messages in flight, on either side.
 const UNDER_WAY: usize = 64;
 const OURS: Flow = Flow {
     under_way: UNDER_WAY,
     step: 64,
 };
 
-/// Each message is a PUBLISH of its own, for each is of another topic than those under way with it.
+/// Each message needs its own PUBLISH, because all messages in flight have different topics.
 pub(super) async fn unpacked(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let (publisher, subscriber) = pair(bench, "bus_unpacked").await?;
     let by_hand = ByHand::start(bench, UNDER_WAY).await?;
@@ -33,7 +33,7 @@ pub(super) async fn unpacked(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     for round in 0..=bench.rounds(7) {
         let raw = by_hand.concurrently().await?;
         let ours = ours_unpacked(&publisher, &subscriber).await?;
-        // The first warms up what is created once.
+        // The first round only warms up.
         if round > 0 {
             rounds.push((raw, ours));
         }
@@ -47,7 +47,7 @@ pub(super) async fn unpacked(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     )])
 }
 
-/// What waits for a round trip leaves together in the next one.
+/// Messages that wait for a round trip are sent together in the next one.
 pub(super) async fn packed(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     let (publisher, subscriber) = pair(bench, "bus_packed").await?;
     let by_hand = ByHand::start(bench, 1).await?;

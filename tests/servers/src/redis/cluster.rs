@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use super::{Kind, Redis, RedisProgram, Talk};
+use super::{Kind, Redis, RedisConnection, RedisProgram};
 use crate::error::Error;
 use crate::port::Port;
 use crate::random;
@@ -62,25 +62,28 @@ pub fn replica_in_a_cluster(primary: &Redis, settings: &[(&str, &str)]) -> Resul
     node.ask(&["CLUSTER", "MEET", "127.0.0.1", &primary.port.to_string()])?;
     let of = primary.ask(&["CLUSTER", "MYID"])?.text();
     let me = node.ask(&["CLUSTER", "MYID"])?.text();
-    node.until("know its primary", |talk| {
-        Ok(talk.ask(&["CLUSTER", "NODES"])?.text().contains(&of))
+    node.until("know its primary", |connection| {
+        Ok(connection.ask(&["CLUSTER", "NODES"])?.text().contains(&of))
     })?;
     node.ask(&["CLUSTER", "REPLICATE", &of])?;
-    node.until("follow its primary", |talk| {
-        Ok(talk.info("replication", "master_link_status")?.as_deref() == Some("up"))
+    node.until("follow its primary", |connection| {
+        Ok(connection
+            .info("replication", "master_link_status")?
+            .as_deref()
+            == Some("up"))
     })?;
-    node.until("see the whole cluster", |talk| {
-        let said = talk.ask(&["CLUSTER", "INFO"])?.text();
-        Ok(said.lines().any(|line| line == "cluster_state:ok"))
+    node.until("see the whole cluster", |connection| {
+        let output = connection.ask(&["CLUSTER", "INFO"])?.text();
+        Ok(output.lines().any(|line| line == "cluster_state:ok"))
     })?;
     // All primaries vote on a fail-over, but only the replica's own primary would introduce it to
     // them. Those that do not know the replica when its primary fails never answer its request for
     // a vote.
     for port in ports_of_primaries(&node.ask(&["CLUSTER", "NODES"])?.text()) {
-        let mut primary = Talk::to(&node.url_at(port))?;
+        let mut primary = RedisConnection::to(&node.url_at(port))?;
         node.until("be known to all primaries", |_| {
-            let said = primary.ask(&["CLUSTER", "NODES"])?.text();
-            Ok(said.lines().any(|line| follows(line, &me, &of)))
+            let output = primary.ask(&["CLUSTER", "NODES"])?.text();
+            Ok(output.lines().any(|line| follows(line, &me, &of)))
         })?;
     }
     Ok(node)
@@ -126,9 +129,9 @@ fn meet(nodes: &[Redis]) -> Result<(), Error> {
     }
     let all = nodes.len().to_string();
     for node in nodes {
-        node.until("see the whole cluster", |talk| {
-            let said = talk.ask(&["CLUSTER", "INFO"])?.text();
-            let says = |line: &str| said.lines().any(|said| said == line);
+        node.until("see the whole cluster", |connection| {
+            let output = connection.ask(&["CLUSTER", "INFO"])?.text();
+            let says = |line: &str| output.lines().any(|output| output == line);
             Ok(says("cluster_state:ok") && says(&format!("cluster_size:{all}")))
         })?;
     }
@@ -159,8 +162,8 @@ mod tests {
                      b2 127.0.0.1:30001@31001,host myself,master - 0 0 1 connected 0-5460\n\
                      c3 127.0.0.1:30002@31002 master - 0 1426238316232 2 connected 5461-10922\n";
         assert_eq!(ports_of_primaries(nodes), [30001, 30002]);
-        let said = |me, of| nodes.lines().any(|line| follows(line, me, of));
-        assert!(said("a1", "b2") && !said("a1", "c3") && !said("c3", "-"));
+        let output = |me, of| nodes.lines().any(|line| follows(line, me, of));
+        assert!(output("a1", "b2") && !output("a1", "c3") && !output("c3", "-"));
     }
 
     #[test]

@@ -74,17 +74,17 @@ impl RedisProgram {
     /// The program at `path`. A symlink is not resolved, because the program's name determines its
     /// mode.
     pub fn at(path: &Path) -> Result<Self, Error> {
-        let said = programs::run(Command::new(path).arg("--version"))?;
-        match version(&said) {
+        let output = programs::run(Command::new(path).arg("--version"))?;
+        match version(&output) {
             Some(version) if version >= OLDEST => Ok(Self {
                 path: path.to_path_buf(),
-                valkey: said.starts_with("Valkey"),
+                valkey: output.starts_with("Valkey"),
                 version,
             }),
             _ => {
                 let (place, (major, minor)) = (path.display(), OLDEST);
                 Err(Error::Missing(format!(
-                    "{place} is `{said}`; version {major}.{minor} or later is needed"
+                    "{place} is `{output}`; version {major}.{minor} or later is needed"
                 )))
             }
         }
@@ -121,8 +121,8 @@ impl RedisProgram {
 }
 
 /// Parses the version from output such as `Redis server v=7.0.15 sha=…`.
-fn version(said: &str) -> Option<(u32, u32)> {
-    let (_, rest) = said.split_once(" v=")?;
+fn version(output: &str) -> Option<(u32, u32)> {
+    let (_, rest) = output.split_once(" v=")?;
     let mut parts = rest.split(|letter: char| !letter.is_ascii_digit());
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }

@@ -31,7 +31,7 @@ pub fn sentinel(primary: &Redis, quorum: u32, silent_ms: u32) -> Result<Redis, E
     // Sentinel needs to see its promotion complete, because after them the others undo it.
     let hurry = ["info-period", "500", "publish-period", "750"];
     server
-        .talk()?
+        .connection()?
         .try_ask(&[&["SENTINEL", "DEBUG"], &hurry[..]].concat())?;
     Ok(server)
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use coordinator_node::{BoxError, Node, OwnedShard};
 use coordinator_redis::{RedisBackend, RedisConfig};
-use coordinator_servers::Talk;
+use coordinator_servers::RedisConnection;
 use coordinator_tests::effects::{EVENTS, Effect, key};
 
 use crate::order::Order;
-use crate::{say, shards};
+use crate::{print_line, shards};
 
 /// Runs this node's shards, and applies the events of each, a few at a time, to the hash that the
 /// setting `to` names. Other settings: `store`, the URL of the application's own connection;
@@ -41,7 +41,7 @@ struct Target {
 
 async fn apply(shard: OwnedShard, target: Target) -> Result<(), BoxError> {
     let number = shard.id().get();
-    say(format_args!("applies {number}"));
+    print_line(format_args!("applies {number}"));
     // Loading claims the shard, so no former owner can change the data that is read next.
     let mut reached: u64 = shard.load().await?.unwrap_or(0);
     let mut effects = target.read().await?;
@@ -67,7 +67,7 @@ impl Target {
     /// Reads all effects.
     async fn read(&self) -> Result<BTreeMap<String, Effect>, BoxError> {
         let (url, hash) = (self.url.clone(), self.hash.clone());
-        let read = move || Talk::to(&url)?.ask(&["HGETALL", &hash]);
+        let read = move || RedisConnection::to(&url)?.ask(&["HGETALL", &hash]);
         let found = tokio::task::spawn_blocking(read).await??;
         let pairs = found.list().chunks_exact(2);
         let read = pairs.map(|pair| Ok((pair[0].text(), pair[1].text().parse()?)));

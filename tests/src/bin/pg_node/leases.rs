@@ -9,8 +9,8 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::order::Order;
-use crate::reign::Reign;
-use crate::say;
+use crate::print_line;
+use crate::reporter::HoldReporter;
 
 /// How often a holder acts.
 const EVERY: Duration = Duration::from_millis(5);
@@ -29,7 +29,7 @@ pub(crate) async fn lead(
             elected = election.campaign() => elected?,
             _ = &mut end => return Ok(()),
         };
-        let work = reign(name, leadership.view(), &order)?;
+        let work = reporter(name, leadership.view(), &order)?;
         let ends = Ends::new(&node, &mut end, leadership.draining());
         let Some(ending) = ends.wait(work).await else {
             continue;
@@ -74,12 +74,12 @@ async fn hold_once(
         guard = lock.acquire() => guard?,
         _ = &mut *end => return Ok(false),
     };
-    let reign = reign(name, guard.view(), order)?;
+    let reporter = reporter(name, guard.view(), order)?;
     let work = async {
         match turn {
             // An expired turn ends like a requested release.
-            Some(turn) => drop(timeout(turn, reign).await),
-            None => reign.await,
+            Some(turn) => drop(timeout(turn, reporter).await),
+            None => reporter.await,
         }
     };
     let ends = Ends::new(node, end, guard.draining());
@@ -105,14 +105,14 @@ pub(crate) async fn job(node: Node, order: Order) -> Result<(), BoxError> {
     }
     tokio::task::spawn_blocking(move || {
         let began = std::time::Instant::now();
-        if let Some(reign) = Reign::begin(&name, view.clone()) {
+        if let Some(reporter) = HoldReporter::begin(&name, view.clone()) {
             while lasts.is_none_or(|lasts| began.elapsed() < lasts) {
-                reign.act();
+                reporter.act();
                 std::thread::sleep(every);
             }
         }
         drop((guard, view));
-        say(format_args!("done {name}"));
+        print_line(format_args!("done {name}"));
     });
     Ok(())
 }
@@ -132,25 +132,25 @@ fn election(order: &Order) -> Result<ElectionConfig, BoxError> {
 }
 
 /// The work of a holder: ends when the lease is lost.
-fn reign(
+fn reporter(
     name: &str,
     view: LeaseView,
     order: &Order,
 ) -> Result<impl Future<Output = ()> + use<>, BoxError> {
     let every = order.span("every")?.unwrap_or(EVERY);
     let progress = order.text("stuck").is_none();
-    let reign = Reign::begin(name, view);
+    let reporter = HoldReporter::begin(name, view);
     Ok(async move {
-        if let Some(reign) = reign {
-            reign.act_until_lost(every, progress).await;
+        if let Some(reporter) = reporter {
+            reporter.act_until_lost(every, progress).await;
         }
     })
 }
 
 fn told_of(name: &str, released: Result<(), ReleaseError>) {
     match released {
-        Ok(()) => say(format_args!("resigned {name}")),
-        Err(error) => say(format_args!("resigned {name} {error}")),
+        Ok(()) => print_line(format_args!("resigned {name}")),
+        Err(error) => print_line(format_args!("resigned {name} {error}")),
     };
 }
 

@@ -33,7 +33,7 @@ mod leases;
 mod messages;
 mod order;
 mod projections;
-mod reign;
+mod reporter;
 mod shards;
 
 use std::collections::BTreeMap;
@@ -77,8 +77,8 @@ async fn main() -> ExitCode {
     match run(options).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let told = say(format_args!("failed {}", chain(&*error)));
-            ExitCode::from(if told { 1 } else { 2 })
+            let reported = print_line(format_args!("failed {}", chain(&*error)));
+            ExitCode::from(if reported { 1 } else { 2 })
         }
     }
 }
@@ -92,7 +92,7 @@ async fn run(options: Options) -> Result<(), BoxError> {
         builder = builder.member(member);
     }
     let node = builder.start().await?;
-    say(format_args!("ready {}", node.id()));
+    print_line(format_args!("ready {}", node.id()));
     let mut work = Work {
         node: node.clone(),
         ends: BTreeMap::new(),
@@ -104,7 +104,7 @@ async fn run(options: Options) -> Result<(), BoxError> {
             break;
         }
         if line == "return" {
-            say("returned");
+            print_line("returned");
             return Ok(());
         }
         work.obey(&line)?;
@@ -112,8 +112,8 @@ async fn run(options: Options) -> Result<(), BoxError> {
     let down = node.shutdown().await;
     work.tasks.join_all().await;
     match down {
-        Ok(()) => say("down"),
-        Err(error) => say(format_args!("down {error}")),
+        Ok(()) => print_line("down"),
+        Err(error) => print_line(format_args!("down {error}")),
     };
     Ok(())
 }
@@ -162,7 +162,7 @@ impl Work {
     fn spawn(&mut self, work: impl Future<Output = Result<(), BoxError>> + Send + 'static) {
         self.tasks.spawn(async move {
             if let Err(error) = work.await {
-                say(format_args!("error {}", chain(&*error)));
+                print_line(format_args!("error {}", chain(&*error)));
             }
         });
     }
@@ -192,7 +192,7 @@ async fn members(node: Node) -> Result<(), BoxError> {
             .iter()
             .map(|one| one.id.to_string())
             .collect();
-        say(format_args!("members {}", names.join(",")));
+        print_line(format_args!("members {}", names.join(",")));
         if !members.changed().await {
             return Ok(());
         }
@@ -200,7 +200,7 @@ async fn members(node: Node) -> Result<(), BoxError> {
 }
 
 /// Reports to the test. If the test is gone, this process is about to be killed too.
-fn say(text: impl Display) -> bool {
+fn print_line(text: impl Display) -> bool {
     report(text).is_ok()
 }
 

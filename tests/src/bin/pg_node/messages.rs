@@ -6,7 +6,7 @@ use futures_util::stream::FuturesOrdered;
 use tokio::time::{Interval, interval};
 
 use crate::order::Order;
-use crate::{chain, say};
+use crate::{chain, print_line};
 
 /// The most messages in flight.
 const IN_FLIGHT: usize = 256;
@@ -48,16 +48,16 @@ pub(crate) async fn publish(node: Node, order: Order) -> Result<(), BoxError> {
             else => break,
         };
         match outcome {
-            (number, Ok(())) if each => drop(say(format_args!("accepted {topic} {number}"))),
+            (number, Ok(())) if each => drop(print_line(format_args!("accepted {topic} {number}"))),
             (_, Ok(())) => (),
             (number, Err(error)) => {
                 failed += 1;
                 let error = chain(&error);
-                say(format_args!("published {topic} {number} {error}"));
+                print_line(format_args!("published {topic} {number} {error}"));
             }
         }
     }
-    say(format_args!("published {topic} all, {failed} failed"));
+    print_line(format_args!("published {topic} all, {failed} failed"));
     Ok(())
 }
 
@@ -84,7 +84,7 @@ pub(crate) async fn subscribe(node: Node, order: Order) -> Result<(), BoxError> 
         wanted = wanted.capacity(capacity);
     }
     let mut messages = wanted.await?;
-    say(format_args!("subscribed {name}"));
+    print_line(format_args!("subscribed {name}"));
     while let Some(incoming) = messages.next().await {
         match incoming {
             Incoming::Message(message) => {
@@ -93,20 +93,20 @@ pub(crate) async fn subscribe(node: Node, order: Order) -> Result<(), BoxError> 
                 let number = text.split_once('.').map_or(&*text, |(number, _)| number);
                 let cursor = message.cursor.map(|cursor| cursor.to_string());
                 let cursor = cursor.as_deref().unwrap_or("-");
-                say(format_args!(
+                print_line(format_args!(
                     "got {name} {} {number} {cursor}",
                     message.origin
                 ));
             }
             Incoming::Gap(gap) => {
-                say(format_args!("gap {name} {}", shown(&gap)));
+                print_line(format_args!("gap {name} {}", shown(&gap)));
             }
             Incoming::Malformed(bad) => {
-                say(format_args!("malformed {name} {}", chain(&*bad.error)));
+                print_line(format_args!("malformed {name} {}", chain(&*bad.error)));
             }
         }
     }
-    say(format_args!("closed {name}"));
+    print_line(format_args!("closed {name}"));
     Ok(())
 }
 

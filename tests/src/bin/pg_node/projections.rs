@@ -9,7 +9,7 @@ use sqlx::postgres::PgPoolOptions;
 use sqlx::{AssertSqlSafe, PgPool};
 
 use crate::order::Order;
-use crate::{say, shards};
+use crate::{print_line, shards};
 
 /// Runs the shards that are this node's. On each, again and again, it calls the function that the
 /// setting `by` names, with the shard and the position that was reached, and saves the position that
@@ -31,7 +31,7 @@ pub(crate) async fn run(node: Node, order: Order) -> Result<(), BoxError> {
 
 async fn project(shard: OwnedShard, pool: PgPool, step: String) -> Result<(), BoxError> {
     let number = i32::from(shard.id().get());
-    say(format_args!("projects {number}"));
+    print_line(format_args!("projects {number}"));
     while shard.tick(Duration::from_millis(15)).await {
         let mut tx = pool.begin().await?;
         let from: i64 = shard.load_in(&mut tx).await?.unwrap_or(0);

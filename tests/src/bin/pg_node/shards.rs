@@ -5,7 +5,7 @@ use std::time::Duration;
 use coordinator_node::{BoxError, Node, OwnedShard, ShardConfig};
 
 use crate::order::Order;
-use crate::reign::Reign;
+use crate::reporter::HoldReporter;
 
 /// How often the owner of a shard acts.
 const EVERY: Duration = Duration::from_millis(20);
@@ -43,7 +43,7 @@ pub(crate) fn config(order: &Order) -> Result<ShardConfig, BoxError> {
 
 async fn work(shard: OwnedShard, pace: Pace) -> Result<(), BoxError> {
     let name = format!("{}/{}", pace.keyspace, shard.id());
-    let Some(reign) = Reign::begin(&name, shard.view()) else {
+    let Some(reporter) = HoldReporter::begin(&name, shard.view()) else {
         return Ok(());
     };
     let finished = async {
@@ -51,7 +51,7 @@ async fn work(shard: OwnedShard, pace: Pace) -> Result<(), BoxError> {
         tokio::time::sleep(pace.linger).await;
     };
     tokio::select! {
-        () = reign.act_until_lost(pace.every, true) => {}
+        () = reporter.act_until_lost(pace.every, true) => {}
         () = finished => {}
     }
     Ok(())

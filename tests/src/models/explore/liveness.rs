@@ -41,7 +41,7 @@ impl Graph {
     }
 
     /// Walks, depth first, all paths from `start` that contain no good state.
-    fn walk(&self, start: u32, waits: &mut [Wait]) -> Result<u16, Way> {
+    fn walk(&self, start: u32, waits: &mut [Wait]) -> Result<u16, Cycle> {
         let mut way = vec![Stop::at(start)];
         waits[start as usize] = Wait::Walked;
         loop {
@@ -65,7 +65,7 @@ impl Graph {
             }
             match waits[to as usize] {
                 Wait::Units(units) => stop.take(self, units),
-                Wait::Walked => return Err(Way::around(&way, to)),
+                Wait::Walked => return Err(Cycle::around(&way, to)),
                 Wait::Unknown => {
                     waits[to as usize] = Wait::Walked;
                     way.push(Stop::at(to));
@@ -93,12 +93,12 @@ impl Stop {
 }
 
 /// A cycle: its first state and its steps.
-struct Way {
+struct Cycle {
     from: u32,
     steps: Vec<u16>,
 }
 
-impl Way {
+impl Cycle {
     fn around(way: &[Stop], met: u32) -> Self {
         let around = way.iter().skip_while(|stop| stop.state != met);
         Self {

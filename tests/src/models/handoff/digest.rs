@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::node::{Node, RELATIVE, Read};
 use super::{State, TTL};
 use crate::models::clock::{UNIT, moment};
-use crate::models::outline::{Look, Outline, Scale};
+use crate::models::outline::{Outline, Scale, Viewpoint};
 
 /// How many classes of numbers matter only by their order.
 const RANKED: usize = 3;
@@ -59,7 +59,7 @@ impl State {
     }
 
     fn look(&self, scales: &[Scale<'_>], outline: &Outline, out: &mut Vec<u8>) {
-        let look = Look {
+        let look = Viewpoint {
             now: moment(self.now),
             grain: UNIT,
             past: u128::from(4 * TTL),
@@ -71,7 +71,7 @@ impl State {
     /// The relevant state outside the machines.
     fn facts(&self) -> impl Debug {
         let nodes: Vec<_> = self.nodes.iter().map(|node| self.facts_of(node)).collect();
-        (self.faults, self.leader, self.dark, nodes)
+        (self.faults, self.leader, self.outage, nodes)
     }
 
     fn facts_of(&self, node: &Node) -> impl Debug {
@@ -97,6 +97,6 @@ impl State {
                 asks,
             )
         });
-        (process, node.cut, node.deaf, node.blind, node.away)
+        (process, node.cut, node.loses_answer, node.blind, node.away)
     }
 }

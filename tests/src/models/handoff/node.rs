@@ -54,14 +54,14 @@ pub(super) enum Run {
 
 /// A planner's request to the store.
 #[derive(Debug, Clone)]
-pub(super) struct Ask {
+pub(super) struct StoreRequest {
     pub(super) action: Rc<PlannerAction>,
     pub(super) outline: Rc<Outline>,
     /// The planner's view of the members when it sent the request.
     pub(super) snapshot: Arc<Snapshot>,
 }
 
-impl Ask {
+impl StoreRequest {
     fn new(action: PlannerAction, snapshot: Arc<Snapshot>) -> Self {
         let outline = if let PlannerAction::Swap(swap) = &action {
             // Decode the document, because the outline cannot recognise the numbers in its bytes.
@@ -101,7 +101,7 @@ pub(super) struct Process {
     pub(super) runs: BTreeMap<(ShardId, Epoch), Run>,
     pub(super) asleep: bool,
     /// The planner's unanswered requests.
-    pub(super) asks: Vec<Ask>,
+    pub(super) asks: Vec<StoreRequest>,
     pub(super) requests: u64,
     /// The planner's latest view of the members.
     snapshot: Arc<Snapshot>,
@@ -117,7 +117,7 @@ pub(super) struct Node {
     /// Cut off from the store.
     pub(super) cut: bool,
     /// The answer to the next heartbeat gets lost.
-    pub(super) deaf: bool,
+    pub(super) loses_answer: bool,
     /// It cannot read the document before time passes.
     pub(super) blind: bool,
     /// The time since the store last heard from it.
@@ -211,7 +211,8 @@ impl Process {
                 PlannerAction::Swap(swap) => self.requests = swap.request,
                 PlannerAction::Evict { .. } => {}
             }
-            self.asks.push(Ask::new(action, self.snapshot.clone()));
+            self.asks
+                .push(StoreRequest::new(action, self.snapshot.clone()));
         }
         resigns
     }
@@ -223,7 +224,7 @@ impl Node {
             at,
             process: None,
             cut: false,
-            deaf: false,
+            loses_answer: false,
             blind: false,
             away: 0,
         }
@@ -303,7 +304,7 @@ impl Node {
     }
 
     fn beat(&mut self, now: u32, store: &mut Outlined<Store>) -> Result<bool, String> {
-        let (life, lost) = (self.life(), std::mem::take(&mut self.deaf));
+        let (life, lost) = (self.life(), std::mem::take(&mut self.loses_answer));
         let Some(process) = &mut self.process else {
             return Ok(false);
         };

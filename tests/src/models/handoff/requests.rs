@@ -5,7 +5,7 @@ use std::sync::Arc;
 use coordinator_core::machine::planner::{PlannedSwap, PlannerAction, PlannerEvent};
 use coordinator_core::{Document, ErrorKind, Evidence, Snapshot, Swapped};
 
-use super::node::Ask;
+use super::node::StoreRequest;
 use super::{Late, State, keyspace};
 use crate::models::clock::moment;
 
@@ -16,7 +16,7 @@ impl State {
         let Some(process) = &mut self.nodes[node].process else {
             return Ok(());
         };
-        let Ask {
+        let StoreRequest {
             action, snapshot, ..
         } = process.asks.remove(ask);
         let event = if cut {

@@ -251,7 +251,7 @@ impl Store {
     fn expiry(&self, now: Moment) -> Moment {
         match self.defect {
             Some(Defect::NeverDue) => Moment::since_origin(Duration::MAX),
-            Some(Defect::ShortLife) => now + span(TTL / 2),
+            Some(Defect::ShortTtl) => now + span(TTL / 2),
             Some(Defect::UncheckedSwap | Defect::UntiedAck) | None => now + span(TTL),
         }
     }

@@ -6,14 +6,14 @@ use coordinator_core::{Claim, ClaimId, ErrorKind, FencingToken, Instance, Key, M
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use super::store::Ask;
+use super::store::StoreRequest;
 use super::{Defect, LINGER, MARGIN, TTL};
 use crate::models::clock::{moment, span};
 use crate::models::outline::{Fork, Outlined};
 
 /// The location of a request or its reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum Stage {
     /// In flight. It reaches the store before time advances.
     Prompt,
     /// In flight with an arbitrary delay.
@@ -30,8 +30,8 @@ pub(super) struct Call {
     /// The node's attempt that sent it.
     pub(super) attempt: u32,
     pub(super) request: u64,
-    pub(super) ask: Ask,
-    pub(super) place: Place,
+    pub(super) ask: StoreRequest,
+    pub(super) stage: Stage,
     /// When the driver stops waiting, or `None` if it has stopped.
     pub(super) deadline: Option<Moment>,
     /// When it was sent.
@@ -130,7 +130,7 @@ impl Node {
     /// Crashes the process. Delayed requests stay in the network with no receiver for the reply.
     pub(super) fn crash(&mut self) {
         self.process = None;
-        self.calls.retain(|call| call.place == Place::Slow);
+        self.calls.retain(|call| call.stage == Stage::Slow);
         for call in &mut self.calls {
             call.deadline = None;
         }
@@ -143,7 +143,7 @@ impl Node {
     /// Whether something must happen here before time passes.
     pub(super) fn is_busy(&self) -> bool {
         let stopping = |process: &Process| process.works && process.term.is_none();
-        self.calls.iter().any(|call| call.place == Place::Prompt)
+        self.calls.iter().any(|call| call.stage == Stage::Prompt)
             || self.awake().is_some_and(stopping)
     }
 
@@ -155,9 +155,9 @@ impl Node {
         elected: &mut Elected,
     ) -> Result<(), String> {
         self.calls
-            .retain(|call| call.place == Place::Prompt || now < call.since + LINGER);
+            .retain(|call| call.stage == Stage::Prompt || now < call.since + LINGER);
         while let Some(event) = self.due(moment(now)) {
-            self.tell(now, event, defect, elected)?;
+            self.feed(now, event, defect, elected)?;
         }
         Ok(())
     }
@@ -169,7 +169,7 @@ impl Node {
             call.deadline = None;
             let (request, kind) = (call.request, ErrorKind::Indeterminate);
             self.calls
-                .retain(|call| call.deadline.is_some() || call.place != Place::Lost);
+                .retain(|call| call.deadline.is_some() || call.stage != Stage::Lost);
             return Some(Event::Failed { request, kind });
         }
         deadline.is_some_and(|at| now >= at).then_some(Event::Tick)
@@ -188,18 +188,18 @@ impl Node {
             return Ok(());
         };
         if self.process.as_ref().is_some_and(|process| process.asleep) {
-            self.calls[at].place = Place::Back(event);
+            self.calls[at].stage = Stage::Back(event);
             return Ok(());
         }
         self.calls.remove(at);
         if self.process.is_none() || call.attempt != self.attempt {
             return Ok(());
         }
-        self.tell(now, event, defect, elected)
+        self.feed(now, event, defect, elected)
     }
 
     /// Feeds an event to the machine, and performs its actions.
-    pub(super) fn tell(
+    pub(super) fn feed(
         &mut self,
         now: u32,
         event: Event,
@@ -237,12 +237,12 @@ impl Node {
                 request,
                 floor,
                 deadline,
-            } => self.send(now, request, Ask::Acquire { floor }, deadline),
+            } => self.send(now, request, StoreRequest::Acquire { floor }, deadline),
             Action::Renew {
                 request,
                 token,
                 deadline,
-            } => self.send(now, request, Ask::Renew { token }, deadline),
+            } => self.send(now, request, StoreRequest::Renew { token }, deadline),
             Action::Release {
                 request,
                 token,
@@ -252,7 +252,7 @@ impl Node {
                 if process.works || process.term.is_some() {
                     return Err("a lease is released while its work may run (W1)".to_owned());
                 }
-                self.send(now, request, Ask::Release { token }, deadline);
+                self.send(now, request, StoreRequest::Release { token }, deadline);
             }
             Action::Elected { token, until: end } => {
                 process.term = Some((token, until(end)));
@@ -275,7 +275,7 @@ impl Node {
         Ok(())
     }
 
-    fn send(&mut self, now: u32, request: u64, ask: Ask, deadline: Moment) {
+    fn send(&mut self, now: u32, request: u64, ask: StoreRequest, deadline: Moment) {
         if let Some(process) = &mut self.process {
             process.asked = request;
         }
@@ -283,7 +283,7 @@ impl Node {
             attempt: self.attempt,
             request,
             ask,
-            place: Place::Prompt,
+            stage: Stage::Prompt,
             deadline: Some(deadline),
             since: now,
         });

@@ -14,7 +14,7 @@ pub(super) type Attempt = (usize, u32);
 
 /// A request to the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ask {
+pub(super) enum StoreRequest {
     Acquire { floor: Option<FencingToken> },
     Renew { token: FencingToken },
     Release { token: FencingToken },
@@ -66,14 +66,14 @@ impl Store {
         &mut self,
         now: u32,
         attempt: Attempt,
-        ask: Ask,
+        ask: StoreRequest,
         request: u64,
         defect: Option<Defect>,
     ) -> Event {
         match ask {
-            Ask::Acquire { floor } => self.acquire(now, attempt, floor, request, defect),
-            Ask::Renew { token } => self.renew(now, attempt, token, request, defect),
-            Ask::Release { token } => {
+            StoreRequest::Acquire { floor } => self.acquire(now, attempt, floor, request, defect),
+            StoreRequest::Renew { token } => self.renew(now, attempt, token, request, defect),
+            StoreRequest::Release { token } => {
                 if self.held(now).is_some_and(|held| held.token == token) {
                     self.grant = None;
                     self.released = Some(attempt);

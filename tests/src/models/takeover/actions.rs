@@ -1,6 +1,6 @@
 //! The actions of the model, and when each is enabled.
 
-use super::process::{Life, Request, Session};
+use super::process::{Request, RunState, Session};
 use super::scope::{Closes, Defect, TakeOver};
 use super::store::{Statement, Transaction};
 use super::{DOWN, State, TTL};
@@ -93,7 +93,7 @@ impl State {
         }
         for process in 0..self.processes.len() {
             let mut events = Vec::new();
-            if self.processes[process].life != Life::Dead {
+            if self.processes[process].run_state != RunState::Dead {
                 self.of_request(model, process, &mut events);
                 self.of_sessions(model, process, &mut events);
                 self.of_process(process, &mut events);
@@ -132,7 +132,7 @@ impl State {
             (!events.is_empty() && !it.request.is_some_and(may_wait))
                 || it.can_notice(Which::Control)
                 || it.can_notice(Which::Listener)
-                || (it.life == Life::Exited && !it.acts())
+                || (it.run_state == RunState::Exited && !it.acts())
         };
         let is_overdue = |it: &Transaction| it.token != 0 && Some(it.age) >= model.writes;
         (0..self.processes.len()).any(is_due)
@@ -205,9 +205,9 @@ impl State {
             (faults.cuts > 0 && it.cut.is_none(), Event::Cut),
             (it.cut.is_some(), Event::Heal),
             (faults.freezes > 0 && it.runs(), Event::Freeze),
-            (it.life == Life::Frozen, Event::Thaw),
+            (it.run_state == RunState::Frozen, Event::Thaw),
             (faults.exits > 0 && it.runs() && it.acts(), Event::Exit),
-            (it.life == Life::Exited, Event::Finish),
+            (it.run_state == RunState::Exited, Event::Finish),
             (faults.resigns > 0 && it.runs() && may_resign, Event::Resign),
         ];
         let possible = possible.into_iter().filter(|(is_possible, _)| *is_possible);
@@ -223,7 +223,8 @@ impl State {
             for (process, holder) in self.processes.iter().enumerate() {
                 // Users know the tokens of terms that have begun.
                 let token = holder.latest;
-                let is_known = token != 0 && token <= self.elected && holder.life != Life::Dead;
+                let is_known =
+                    token != 0 && token <= self.elected && holder.run_state != RunState::Dead;
                 let passes = self.store.fence.max(self.store.announced) <= token;
                 // Each transaction begins at most once per unit, so that it cannot loop without
                 // time passing.

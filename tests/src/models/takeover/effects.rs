@@ -1,7 +1,7 @@
 //! The effects of the actions.
 
 use super::actions::{Action, Event, Which};
-use super::process::{Life, Phase, Process};
+use super::process::{Phase, Process, RunState};
 use super::scope::{Closes, Defect, TakeOver};
 use super::store::{Answer, Statement, Transaction};
 use super::{Abandoned, State, TURN};
@@ -86,14 +86,14 @@ impl State {
                 self.abandon(process, false);
                 self.close_abandoned(process);
                 self.processes[process] = Process {
-                    life: Life::Dead,
+                    run_state: RunState::Dead,
                     ..Process::new()
                 };
             }
-            Event::Freeze => it.life = Life::Frozen,
-            Event::Thaw => it.life = Life::Running,
+            Event::Freeze => it.run_state = RunState::Frozen,
+            Event::Thaw => it.run_state = RunState::Running,
             Event::Exit => {
-                it.life = Life::Exited;
+                it.run_state = RunState::Exited;
                 it.request = None;
                 if model.has(Defect::ClosesWithRuntime) {
                     it.end_sessions();

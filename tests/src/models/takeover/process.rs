@@ -7,7 +7,7 @@ use super::{TTL, Token};
 
 /// Whether a process runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Life {
+pub(super) enum RunState {
     Running,
     Frozen,
     /// The runtime has ended, and blocking work still holds the guard.
@@ -78,7 +78,7 @@ pub(super) enum Phase {
 /// The state of a process.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Process {
-    pub(super) life: Life,
+    pub(super) run_state: RunState,
     /// For how many units the process has been cut off.
     pub(super) cut: Option<u8>,
     /// The control session and the listener.
@@ -100,7 +100,7 @@ pub(super) struct Process {
 impl Process {
     pub(super) const fn new() -> Self {
         Self {
-            life: Life::Running,
+            run_state: RunState::Running,
             cut: None,
             sessions: [None; 2],
             request: None,
@@ -114,7 +114,7 @@ impl Process {
     }
 
     pub(super) fn runs(&self) -> bool {
-        self.life == Life::Running
+        self.run_state == RunState::Running
     }
 
     /// Whether work is done under the lease.
@@ -122,7 +122,7 @@ impl Process {
         let Phase::Holding(term) = self.phase else {
             return false;
         };
-        let works = matches!(self.life, Life::Running | Life::Exited);
+        let works = matches!(self.run_state, RunState::Running | RunState::Exited);
         works && term.begun && term.left > 0 && !term.paused
     }
 
@@ -214,12 +214,12 @@ impl Process {
         self.version += 1;
         let version = self.version;
         self.proof = Some(version);
-        let bearers = if model.has(Defect::ControlAloneProves) {
+        let proving = if model.has(Defect::ControlAloneProves) {
             1
         } else {
             2
         };
-        for session in self.sessions.iter_mut().flatten().take(bearers) {
+        for session in self.sessions.iter_mut().flatten().take(proving) {
             session.lock = Some(version);
             if !session.open {
                 self.half_closed = Some(version);

@@ -3,16 +3,16 @@
 use coordinator_core::machine::vote::Body;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::node::{Letter, Node, Process, TERMS, wall};
+use super::node::{InFlight, Node, Process, TERMS, wall};
 use super::{Defect, Faults, State, WINDOW};
 use crate::models::clock::{UNIT, moment};
-use crate::models::outline::{Look, Scale};
+use crate::models::outline::{Scale, Viewpoint};
 
 impl State {
     pub(super) fn digest(&self, defect: Option<Defect>) -> u128 {
         let processes = || self.nodes.iter().filter_map(|node| node.process.as_ref());
         let machines = processes().map(|process| process.vote.outline());
-        let outlines = machines.chain(self.letters.iter().map(|it| &*it.outline));
+        let outlines = machines.chain(self.packets.iter().map(|it| &*it.outline));
         let mut terms = vec![self.led.0];
         for outline in outlines {
             terms.extend((0..TERMS).flat_map(|class| outline.numbers(class)));
@@ -29,15 +29,15 @@ impl State {
         rank.write(self.led.0, &mut out);
         out.extend(self.led.1.to_le_bytes());
         out.extend(self.led.2.to_le_bytes());
-        out.push(self.dark);
+        out.push(self.outage);
         for node in &self.nodes {
             self.outline(node, &look, &mut out);
         }
-        let mut letters: Vec<u128> = (self.letters.iter())
-            .map(|letter| self.letter(letter, &look))
+        let mut packets: Vec<u128> = (self.packets.iter())
+            .map(|packet| self.packet(packet, &look))
             .collect();
-        letters.sort_unstable();
-        out.extend(letters.iter().flat_map(|digest| digest.to_le_bytes()));
+        packets.sort_unstable();
+        out.extend(packets.iter().flat_map(|digest| digest.to_le_bytes()));
         let Faults {
             crashes,
             sleeps,
@@ -74,24 +74,24 @@ impl State {
         vote.outline().write(self.look(&look(*seq)), out);
     }
 
-    fn letter<'a>(&self, letter: &Letter, look: &impl Fn(u64) -> [Scale<'a>; 6]) -> u128 {
-        let leader = if matches!(letter.message.body, Body::HeartbeatReply { .. }) {
-            letter.to
+    fn packet<'a>(&self, packet: &InFlight, look: &impl Fn(u64) -> [Scale<'a>; 6]) -> u128 {
+        let leader = if matches!(packet.message.body, Body::HeartbeatReply { .. }) {
+            packet.to
         } else {
-            letter.from
+            packet.from
         };
         let process = self.nodes[leader].process.as_ref();
         let seq = process.map_or(0, |process| process.seq);
-        let mut out = vec![u8::from(letter.slow)];
-        out.extend(letter.to.to_le_bytes());
-        out.extend(letter.round.to_le_bytes());
-        out.extend((self.now - letter.since).to_le_bytes());
-        letter.outline.write(self.look(&look(seq)), &mut out);
+        let mut out = vec![u8::from(packet.slow)];
+        out.extend(packet.to.to_le_bytes());
+        out.extend(packet.round.to_le_bytes());
+        out.extend((self.now - packet.since).to_le_bytes());
+        packet.outline.write(self.look(&look(seq)), &mut out);
         xxh3_128(&out)
     }
 
-    fn look<'a>(&self, scales: &'a [Scale<'a>]) -> Look<'a> {
-        Look {
+    fn look<'a>(&self, scales: &'a [Scale<'a>]) -> Viewpoint<'a> {
+        Viewpoint {
             now: moment(self.now),
             grain: UNIT,
             past: u128::from(2 * WINDOW),

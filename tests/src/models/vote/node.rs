@@ -30,9 +30,9 @@ pub(super) const TERMS: usize = 3;
 
 /// A random generator that always returns the value that the model chose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Lot(pub(super) u64);
+pub(super) struct FixedRandom(pub(super) u64);
 
-impl TryRng for Lot {
+impl TryRng for FixedRandom {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
@@ -49,7 +49,7 @@ impl TryRng for Lot {
     }
 }
 
-impl Fork for Vote<Lot> {
+impl Fork for Vote<FixedRandom> {
     fn fork(&self) -> Self {
         self.clone()
     }
@@ -57,7 +57,7 @@ impl Fork for Vote<Lot> {
 
 /// A message in flight.
 #[derive(Debug, Clone)]
-pub(super) struct Letter {
+pub(super) struct InFlight {
     pub(super) from: usize,
     pub(super) to: usize,
     /// The instance of the addressee, or `None` for any.
@@ -71,7 +71,7 @@ pub(super) struct Letter {
     pub(super) outline: Rc<Outline>,
 }
 
-impl fmt::Display for Letter {
+impl fmt::Display for InFlight {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} to {}: {:?}", self.from, self.to, self.message.body)
     }
@@ -80,7 +80,7 @@ impl fmt::Display for Letter {
 /// A running process.
 #[derive(Debug, Clone)]
 pub(super) struct Process {
-    pub(super) vote: Outlined<Vote<Lot>>,
+    pub(super) vote: Outlined<Vote<FixedRandom>>,
     pub(super) asleep: bool,
     /// When to request the next confirmation. `None` if one is pending or it does not lead.
     pub(super) confirm_at: Option<u32>,
@@ -99,7 +99,7 @@ pub(super) struct Node {
 }
 
 /// The messages that steps of the machines have sent.
-pub(super) type Sent = Vec<Letter>;
+pub(super) type Sent = Vec<InFlight>;
 
 pub(super) fn name(at: usize) -> MemberId {
     MemberId::new(format!("m{at}"))
@@ -110,9 +110,9 @@ fn instance(at: usize, starts: u32) -> Instance {
 }
 
 /// The members' random values are as far apart as possible.
-fn lot(at: usize) -> Lot {
+fn fixed_random(at: usize) -> FixedRandom {
     let share = u64::MAX / (MEMBERS as u64 - 1);
-    Lot(share.saturating_mul(at as u64))
+    FixedRandom(share.saturating_mul(at as u64))
 }
 
 impl Node {
@@ -141,7 +141,7 @@ impl Node {
         if defect == Some(Defect::NoAbstention) {
             reading.steady = reading.steady - span(WINDOW);
         }
-        let vote = Vote::new(config, reading, lot(self.at));
+        let vote = Vote::new(config, reading, fixed_random(self.at));
         let mut vote = Outlined::new(vote, RELATIVE);
         let stand = Event::Stand { floor: None };
         // Nothing is due yet, so the step has no actions to perform.
@@ -174,7 +174,7 @@ impl Node {
         if self.awake().is_none() {
             return Ok(());
         }
-        self.tell(now, Event::Tick, defect, sent)?;
+        self.feed(now, Event::Tick, defect, sent)?;
         self.confirm(now, defect, sent)
     }
 
@@ -187,13 +187,13 @@ impl Node {
     ) -> Result<(), String> {
         let awake = self.process.as_mut().filter(|process| !process.asleep);
         if awake.is_some_and(|it| it.confirm_at.take_if(|at| now >= *at).is_some()) {
-            self.tell(now, Event::Confirm { request: 1 }, defect, sent)?;
+            self.feed(now, Event::Confirm { request: 1 }, defect, sent)?;
         }
         Ok(())
     }
 
     /// Feeds an event to the machine, and performs its actions.
-    pub(super) fn tell(
+    pub(super) fn feed(
         &mut self,
         now: u32,
         event: Event,
@@ -204,7 +204,7 @@ impl Node {
             return Ok(());
         };
         let reading = reading(now, process.ahead, defect);
-        let step = |vote: &mut Vote<Lot>| vote.step(reading, event);
+        let step = |vote: &mut Vote<FixedRandom>| vote.step(reading, event);
         let actions = process.vote.change(step);
         process.vote.machine().check()?;
         for action in actions {
@@ -246,7 +246,7 @@ impl Node {
             instance: instance(self.at, self.starts),
             body,
         };
-        sent.push(Letter {
+        sent.push(InFlight {
             from: self.at,
             to,
             outline: Rc::new(Outline::of(&(addressee, &message), RELATIVE)),

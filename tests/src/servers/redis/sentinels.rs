@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use coordinator_servers::{self as local, Error};
 use tokio::time::sleep;
 
-use super::{LOOK, PATIENCE, Redis};
+use super::{MAX_WAIT, POLL_INTERVAL, Redis};
 
 pub use coordinator_servers::SENTINEL_NAME;
 
@@ -36,14 +36,14 @@ impl Sentinels {
         for sentinel in &sentinels.sentinels {
             let began = Instant::now();
             loop {
-                let said = sentinel.info("sentinel", "master0").await?;
-                if said.contains("status=ok") && said.ends_with(&known) {
+                let output = sentinel.info("sentinel", "master0").await?;
+                if output.contains("status=ok") && output.ends_with(&known) {
                     break;
                 }
-                if began.elapsed() >= PATIENCE {
-                    return Err(Error::Missing(format!("a Sentinel knows only {said}")));
+                if began.elapsed() >= MAX_WAIT {
+                    return Err(Error::Missing(format!("a Sentinel knows only {output}")));
                 }
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
         Ok(sentinels)
@@ -68,14 +68,14 @@ impl Sentinels {
             let began = Instant::now();
             loop {
                 let command = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", SENTINEL_NAME];
-                let said = sentinel.ask(&command).await?;
-                if said.list().last().map(local::Reply::text) == Some(port.to_string()) {
+                let output = sentinel.ask(&command).await?;
+                if output.list().last().map(local::Reply::text) == Some(port.to_string()) {
                     break;
                 }
-                if began.elapsed() >= PATIENCE {
-                    return Err(Error::Missing(format!("a Sentinel still names {said:?}")));
+                if began.elapsed() >= MAX_WAIT {
+                    return Err(Error::Missing(format!("a Sentinel still names {output:?}")));
                 }
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::thread;
 
-use coordinator_servers::{Error, Talk};
+use coordinator_servers::{Error, RedisConnection};
 
 use super::shared;
 use crate::servers::names::fresh_name;
@@ -45,11 +45,11 @@ impl Space {
 
     /// The keys that have its name in them.
     pub fn keys(&self) -> Result<Vec<String>, Error> {
-        let mut talk = Talk::to(&self.url)?;
+        let mut connection = RedisConnection::to(&self.url)?;
         let (mut keys, mut cursor) = (Vec::new(), "0".to_owned());
         let pattern = format!("*{}*", self.name);
         loop {
-            let found = talk.ask(&["SCAN", &cursor, "MATCH", &pattern, "COUNT", STEP])?;
+            let found = connection.ask(&["SCAN", &cursor, "MATCH", &pattern, "COUNT", STEP])?;
             if let [next, found] = found.list() {
                 cursor = next.text();
                 keys.extend(found.list().iter().map(super::Reply::text));
@@ -62,9 +62,9 @@ impl Space {
 
     fn remove(&self) -> Result<(), Error> {
         let keys = self.keys()?;
-        let mut talk = Talk::to(&self.url)?;
+        let mut connection = RedisConnection::to(&self.url)?;
         for key in &keys {
-            talk.ask(&["UNLINK", key])?;
+            connection.ask(&["UNLINK", key])?;
         }
         Ok(())
     }

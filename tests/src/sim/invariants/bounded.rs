@@ -1,7 +1,7 @@
 use super::{Invariant, Verdict, that};
-use crate::sim::bounds::Terms;
-use crate::sim::scene::{Phase, Scene};
-use crate::sim::seen::Seen;
+use crate::sim::bounds::Timing;
+use crate::sim::state::{Phase, WorldState};
+use crate::sim::observation::Observation;
 
 /// Every queue, table, retry and wait is bounded. So the number of tasks is bounded by the members
 /// and what they hold, and is zero when all members have ended.
@@ -17,10 +17,10 @@ const SHARD: usize = 8;
 /// Requests still in flight from dead processes, and the store's own tasks.
 const REST: usize = 64;
 
-fn most(terms: &Terms) -> usize {
-    let shards = usize::from(terms.shards) * terms.keyspaces;
+fn most(timing: &Timing) -> usize {
+    let shards = usize::from(timing.shards) * timing.keyspaces;
     // A shard may briefly run in two processes, one of which has lost it.
-    terms.members * (NODE + terms.keyspaces * 4) + shards * SHARD * 2 + REST
+    timing.members * (NODE + timing.keyspaces * 4) + shards * SHARD * 2 + REST
 }
 
 impl Invariant for Bounded {
@@ -28,12 +28,12 @@ impl Invariant for Bounded {
         "BOUNDED"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
-        let Seen::Tasks(alive) = seen else {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
+        let Observation::Tasks(alive) = seen else {
             return Ok(());
         };
-        let over = scene.phase == Phase::Closing && scene.seats.iter().all(|seat| !seat.alive);
-        let most = if over { 0 } else { most(&scene.terms) };
+        let over = state.phase == Phase::Closing && state.hosts.iter().all(|host| !host.alive);
+        let most = if over { 0 } else { most(&state.timing) };
         that(*alive <= most, || {
             format!("there are {alive} tasks; the bound is {most}")
         })
@@ -48,16 +48,16 @@ mod tests {
     #[test]
     fn too_many_tasks_are_a_violation() {
         let mut stage = Stage::new(Bounded);
-        stage.ok(Seen::Tasks(100));
-        stage.bad(Seen::Tasks(1_000));
+        stage.ok(Observation::Tasks(100));
+        stage.bad(Observation::Tasks(1_000));
     }
 
     #[test]
     fn a_task_that_outlives_all_members_is_a_violation() {
         let mut stage = Stage::new(Bounded);
-        stage.ok(Seen::Closes);
-        (0..3).for_each(|seat| stage.ok(Seen::Ended(m(seat))));
-        stage.ok(Seen::Tasks(0));
-        stage.bad(Seen::Tasks(1));
+        stage.ok(Observation::Closes);
+        (0..3).for_each(|host| stage.ok(Observation::Ended(m(host))));
+        stage.ok(Observation::Tasks(0));
+        stage.bad(Observation::Tasks(1));
     }
 }

@@ -5,10 +5,10 @@ use coordinator_memory::Event;
 use coordinator_node::core::{Group, Incarnation, MemberId};
 
 use super::{Invariant, Verdict, that};
-use crate::sim::scene::Scene;
-use crate::sim::seen::Seen;
+use crate::sim::state::WorldState;
+use crate::sim::observation::Observation;
 
-type Life = (Group, MemberId, Incarnation);
+type RecordKey = (Group, MemberId, Incarnation);
 
 /// An incarnation that has ended never comes back.
 ///
@@ -18,8 +18,8 @@ type Life = (Group, MemberId, Incarnation);
 /// delayed heartbeat may then find the record of one that has left.
 #[derive(Debug, Default)]
 pub struct EndedStaysEnded {
-    ended: BTreeSet<Life>,
-    expires: BTreeMap<Life, Duration>,
+    ended: BTreeSet<RecordKey>,
+    expires: BTreeMap<RecordKey, Duration>,
 }
 
 impl Invariant for EndedStaysEnded {
@@ -27,18 +27,18 @@ impl Invariant for EndedStaysEnded {
         "ENDED-STAYS-ENDED"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::Store(Event::Joined {
+            Observation::Store(Event::Joined {
                 group,
                 id,
                 incarnation,
             }) => {
-                let life = (group.clone(), id.clone(), *incarnation);
-                self.expires.insert(life, scene.wall() + scene.terms.ttl);
+                let record_key = (group.clone(), id.clone(), *incarnation);
+                self.expires.insert(record_key, state.wall() + state.timing.ttl);
                 Ok(())
             }
-            Seen::Store(Event::Ended {
+            Observation::Store(Event::Ended {
                 group,
                 id,
                 incarnation,
@@ -47,30 +47,30 @@ impl Invariant for EndedStaysEnded {
                 self.ended.insert((group.clone(), id.clone(), *incarnation));
                 Ok(())
             }
-            Seen::Swapped(swap) => {
+            Observation::Swapped(swap) => {
                 let lives = swap.ended.iter().cloned();
                 self.ended
-                    .extend(lives.map(|(id, life)| (swap.group.clone(), id, life)));
+                    .extend(lives.map(|(id, record_key)| (swap.group.clone(), id, record_key)));
                 Ok(())
             }
-            Seen::Store(Event::MemoryLost { .. }) => {
+            Observation::Store(Event::MemoryLost { .. }) => {
                 self.ended.clear();
                 self.expires.clear();
                 Ok(())
             }
-            Seen::Store(Event::Beat {
+            Observation::Store(Event::Beat {
                 group,
                 id,
                 incarnation,
                 ttl,
             }) => {
-                let life = (group.clone(), id.clone(), *incarnation);
+                let record_key = (group.clone(), id.clone(), *incarnation);
                 let name = || format!("{id} {incarnation}");
-                that(!self.ended.contains(&life), || {
+                that(!self.ended.contains(&record_key), || {
                     format!("{} had ended, and its heartbeat is accepted", name())
                 })?;
-                let expired = self.expires.insert(life, scene.wall() + *ttl);
-                that(expired.is_none_or(|at| scene.wall() < at), || {
+                let expired = self.expires.insert(record_key, state.wall() + *ttl);
+                that(expired.is_none_or(|at| state.wall() < at), || {
                     format!("{} had expired, and its heartbeat is accepted", name())
                 })
             }
@@ -91,7 +91,7 @@ mod tests {
         let mut stage = Stage::new(EndedStaysEnded::default());
         stage.ok(joined(0, 1));
         stage.ok(beat(0, 1));
-        stage.ok(Seen::Store(Event::Ended {
+        stage.ok(Observation::Store(Event::Ended {
             group: "g".into(),
             id: "m0".into(),
             incarnation: Incarnation::new(1),

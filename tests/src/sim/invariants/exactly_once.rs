@@ -1,6 +1,6 @@
 use super::{Invariant, Verdict, that};
-use crate::sim::scene::Scene;
-use crate::sim::seen::Seen;
+use crate::sim::state::WorldState;
+use crate::sim::observation::Observation;
 
 /// Each event of each shard is handled in order and exactly once, as a single process would do it,
 /// given a resource that refuses older tokens.
@@ -15,12 +15,12 @@ impl Invariant for ExactlyOnce {
         "EXACTLY-ONCE"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
-        let Seen::Handles(id, event, known) = seen else {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
+        let Observation::Handles(id, event, known) = seen else {
             return Ok(());
         };
         that(event == known, || {
-            let hold = &scene.holds[*id];
+            let hold = &state.holds[*id];
             let (process, what) = (hold.process, &hold.what);
             format!("{process} handles event {event} of {what}, but {known} were handled before")
         })
@@ -36,9 +36,9 @@ mod tests {
     fn an_event_that_is_handled_twice_or_left_out_is_a_violation() {
         let mut stage = Stage::new(ExactlyOnce);
         let hold = stage.owner(0, 1);
-        stage.ok(Seen::Begins(hold));
-        stage.ok(Seen::Handles(hold, 0, 0));
-        stage.bad(Seen::Handles(hold, 0, 1));
-        stage.bad(Seen::Handles(hold, 2, 1));
+        stage.ok(Observation::Begins(hold));
+        stage.ok(Observation::Handles(hold, 0, 0));
+        stage.bad(Observation::Handles(hold, 0, 1));
+        stage.bad(Observation::Handles(hold, 2, 1));
     }
 }

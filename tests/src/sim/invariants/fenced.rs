@@ -4,8 +4,8 @@ use coordinator_memory::Event;
 use coordinator_node::core::{Group, Keyspace, ShardId};
 
 use super::{Invariant, Verdict, that};
-use crate::sim::scene::Scene;
-use crate::sim::seen::Seen;
+use crate::sim::state::WorldState;
+use crate::sim::observation::Observation;
 
 /// The store refuses a write whose token is lower than the highest one claimed.
 ///
@@ -33,9 +33,9 @@ impl Invariant for Fenced {
         "FENCED"
     }
 
-    fn see(&mut self, _: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, _: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::Store(
+            Observation::Store(
                 Event::Loaded {
                     group,
                     keyspace,
@@ -51,7 +51,7 @@ impl Invariant for Fenced {
                     ..
                 },
             ) => self.write(&(group.clone(), keyspace.clone(), *shard), token.get()),
-            Seen::Store(Event::MemoryLost { .. }) => {
+            Observation::Store(Event::MemoryLost { .. }) => {
                 self.fences.clear();
                 Ok(())
             }
@@ -67,8 +67,8 @@ mod tests {
     use super::super::kit::{Stage, memory_lost};
     use super::*;
 
-    fn saved(token: u64) -> Seen {
-        Seen::Store(Event::Saved {
+    fn saved(token: u64) -> Observation {
+        Observation::Store(Event::Saved {
             group: "g".into(),
             keyspace: "orders".into(),
             shard: ShardId::new(0),

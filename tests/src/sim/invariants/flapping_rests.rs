@@ -6,8 +6,8 @@ use coordinator_node::core::{
 };
 
 use super::{Invariant, Verdict};
-use crate::sim::scene::{Scene, SeatFacts};
-use crate::sim::seen::{Seen, Swap};
+use crate::sim::state::{WorldState, HostState};
+use crate::sim::observation::{Observation, Swap};
 
 /// The longest penalty.
 const LONGEST: Duration = Duration::from_mins(5);
@@ -21,7 +21,7 @@ const LONGEST: Duration = Duration::from_mins(5);
 #[derive(Debug, Default)]
 pub struct FlappingRests {
     /// The number of active faults on each member, and when one last began or ended.
-    troubles: BTreeMap<usize, (u32, Duration)>,
+    active_faults: BTreeMap<usize, (u32, Duration)>,
     /// When the store's clock was set back, and by how much.
     set_back: Vec<(Duration, Duration)>,
 }
@@ -66,7 +66,7 @@ fn granted(swap: &Swap) -> BTreeSet<&MemberId> {
         let gets = swap.next.member(*member);
         // A planner that grants to an earlier incarnation has not seen it end, so it knows of no
         // penalty.
-        let present = |(id, life): &MemberLife| swap.members.get(id, *life).is_some_and(lives);
+        let present = |(id, generation): &MemberLife| swap.members.get(id, *generation).is_some_and(lives);
         if *token == swap.next.epoch
             && let Some((id, _)) = gets.filter(|(id, _)| had.is_none_or(|had| had.0 != *id))
             && gets.is_some_and(present)
@@ -88,12 +88,12 @@ fn receives(member: &Member, keyspace: &Keyspace) -> bool {
 impl FlappingRests {
     /// Whether the penalty still runs by the planner's clock. That clock may run fast. It is also
     /// not set back with the store's clock, which then makes an expiry seem more recent than it is.
-    fn penalty_runs(&self, scene: &Scene, member: &Member) -> bool {
+    fn penalty_runs(&self, state: &WorldState, member: &Member) -> bool {
         let Some((mut ago, penalty)) = penalty(member) else {
             return false;
         };
         for (at, span) in self.set_back.iter().rev() {
-            if scene.now <= *at + ago + *span {
+            if state.now <= *at + ago + *span {
                 ago += *span;
             }
         }
@@ -103,7 +103,7 @@ impl FlappingRests {
     /// Whether another owner without a penalty could have taken the shard. That owner must have
     /// been live, serving and free of faults for so long that no planner can have overlooked it
     /// (S9).
-    fn has_another(&self, scene: &Scene, swap: &Swap, flapping: &BTreeSet<&MemberId>) -> bool {
+    fn has_another(&self, state: &WorldState, swap: &Swap, flapping: &BTreeSet<&MemberId>) -> bool {
         let owners = swap.previous.iter().flat_map(|previous| {
             let owners = previous.slots.iter().filter_map(Slot::owner);
             owners.filter_map(|owner| previous.member(owner))
@@ -112,29 +112,29 @@ impl FlappingRests {
             let record = swap.members.get(id, *incarnation);
             !flapping.contains(id)
                 && record.is_some_and(|it| receives(it, &swap.keyspace))
-                && self.is_well(scene, id)
+                && self.is_well(state, id)
         });
         others.next().is_some()
     }
 
-    fn is_well(&self, scene: &Scene, id: &MemberId) -> bool {
-        let span = scene.terms.ttl * 4;
-        let named = |(_, facts): &(usize, &SeatFacts)| facts.names.get(&facts.life) == Some(id);
-        let Some((seat, facts)) = scene.seats.iter().enumerate().find(named) else {
+    fn is_well(&self, state: &WorldState, id: &MemberId) -> bool {
+        let span = state.timing.ttl * 4;
+        let named = |(_, facts): &(usize, &HostState)| facts.names.get(&facts.generation) == Some(id);
+        let Some((host, facts)) = state.hosts.iter().enumerate().find(named) else {
             return false;
         };
-        let (troubles, last) = self.troubles.get(&seat).copied().unwrap_or_default();
+        let (active_faults, last) = self.active_faults.get(&host).copied().unwrap_or_default();
         let since = last.max(facts.running_since);
-        facts.alive && !facts.frozen && troubles == 0 && scene.now >= since + span
+        facts.alive && !facts.frozen && active_faults == 0 && state.now >= since + span
     }
 
-    fn troubled(&mut self, scene: &Scene, seat: usize, more: bool) {
-        let (troubles, last) = self.troubles.entry(seat).or_default();
-        *troubles = if more { *troubles + 1 } else { troubles.saturating_sub(1) };
-        *last = scene.now;
+    fn note_fault(&mut self, state: &WorldState, host: usize, more: bool) {
+        let (active_faults, last) = self.active_faults.entry(host).or_default();
+        *active_faults = if more { *active_faults + 1 } else { active_faults.saturating_sub(1) };
+        *last = state.now;
     }
 
-    fn swapped(&self, scene: &Scene, swap: &Swap) -> Verdict {
+    fn swapped(&self, state: &WorldState, swap: &Swap) -> Verdict {
         if swap.next.layout == Layout::Dense {
             return Ok(()); // Every cut is new, and a member with a part keeps one.
         }
@@ -145,10 +145,10 @@ impl FlappingRests {
             let such = members.filter(|member| which(member)).filter(known);
             such.map(|member| &member.id).collect()
         };
-        let flapping = those(&|member| self.penalty_runs(scene, member));
+        let flapping = those(&|member| self.penalty_runs(state, member));
         let perhaps = those(&penalty_ran);
         let rewarded = granted(swap).into_iter().find(|id| flapping.contains(id));
-        let Some(id) = rewarded.filter(|_| self.has_another(scene, swap, &perhaps)) else {
+        let Some(id) = rewarded.filter(|_| self.has_another(state, swap, &perhaps)) else {
             return Ok(());
         };
         let keyspace = &swap.keyspace;
@@ -161,15 +161,15 @@ impl Invariant for FlappingRests {
         "FLAPPING-RESTS"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::Fault(_, Some(seat)) => self.troubled(scene, *seat, true),
-            Seen::Mended(_, Some(seat)) => self.troubled(scene, *seat, false),
-            Seen::WallSet(millis @ ..0) => {
+            Observation::Fault(_, Some(host)) => self.note_fault(state, *host, true),
+            Observation::Healed(_, Some(host)) => self.note_fault(state, *host, false),
+            Observation::WallSet(millis @ ..0) => {
                 let span = Duration::from_millis(millis.unsigned_abs());
-                self.set_back.push((scene.now, span));
+                self.set_back.push((state.now, span));
             }
-            Seen::Swapped(swap) => return self.swapped(scene, swap),
+            Observation::Swapped(swap) => return self.swapped(state, swap),
             _ => {}
         }
         Ok(())
@@ -184,10 +184,10 @@ mod tests {
     use super::*;
 
     /// A swap that grants shard 0 to m0, whose earlier incarnation expired `expired_ago` seconds ago.
-    fn grant(expired_ago: u64, others: &[usize]) -> Seen {
+    fn grant(expired_ago: u64, others: &[usize]) -> Observation {
         let live: Vec<usize> = others.iter().copied().chain([0]).collect();
         let mut seen = swapped(Some(document(4, &[Some((1, 3))])), document(5, &[Some((0, 5))]), &live);
-        if let Seen::Swapped(swap) = &mut seen {
+        if let Observation::Swapped(swap) = &mut seen {
             for member in &mut swap.members.members {
                 member.profile = Profile::new();
                 member.profile.keyspaces.insert("orders".into());
@@ -215,7 +215,7 @@ mod tests {
     #[test]
     fn a_store_whose_clock_was_set_back_since_the_expiry_prolongs_no_penalty() {
         let mut stage = Stage::new(FlappingRests::default());
-        stage.at(58).ok(Seen::WallSet(-2_000));
+        stage.at(58).ok(Observation::WallSet(-2_000));
         stage.at(60).ok(grant(19, &[1, 2]));
         stage.bad(grant(17, &[1, 2]));
         stage.at(90).bad(grant(19, &[1, 2]));

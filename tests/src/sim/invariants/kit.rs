@@ -1,4 +1,4 @@
-//! Support for testing invariants: a scene of three members, and synthetic events.
+//! Support for testing invariants: a world state of three members, and synthetic events.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,39 +10,42 @@ use coordinator_node::core::{
 };
 
 use super::{Invariant, Verdict};
-use crate::sim::bounds::Terms;
-use crate::sim::scene::{Hold, HoldId, Process, Scene, Sort, What};
-use crate::sim::seen::{Seen, Swap};
+use crate::sim::bounds::Timing;
+use crate::sim::observation::{Observation, Swap};
+use crate::sim::state::{HeldName, Hold, HoldId, HoldKind, Process, WorldState};
 
 pub(crate) struct Stage {
-    pub(crate) scene: Scene,
+    pub(crate) state: WorldState,
     invariant: Box<dyn Invariant>,
 }
 
 /// The first process of a member.
-pub(crate) fn m(seat: usize) -> Process {
-    Process { seat, life: 1 }
+pub(crate) fn m(host: usize) -> Process {
+    Process {
+        host,
+        generation: 1,
+    }
 }
 
 impl Stage {
     /// Starts with three healthy members.
     pub(crate) fn new(invariant: impl Invariant + 'static) -> Self {
-        let wanted = ["g/leader", "g/orders/0"].map(What::from);
+        let wanted = ["g/leader", "g/orders/0"].map(HeldName::from);
         let mut stage = Self {
-            scene: Scene::new(Terms::default(), 3, BTreeSet::from(wanted)),
+            state: WorldState::new(Timing::default(), 3, BTreeSet::from(wanted)),
             invariant: Box::new(invariant),
         };
-        for seat in 0..3 {
-            stage.scene.seats[seat].wanted = true;
-            stage.ok(Seen::Started(m(seat)));
-            let id = MemberId::new(format!("m{seat}"));
-            stage.ok(Seen::Named(m(seat), "g".into(), id));
+        for host in 0..3 {
+            stage.state.hosts[host].wanted = true;
+            stage.ok(Observation::Started(m(host)));
+            let id = MemberId::new(format!("m{host}"));
+            stage.ok(Observation::Named(m(host), "g".into(), id));
         }
         stage
     }
 
     pub(crate) fn at(&mut self, seconds: u64) -> &mut Self {
-        self.scene.now = Duration::from_secs(seconds);
+        self.state.now = Duration::from_secs(seconds);
         self
     }
 
@@ -50,30 +53,30 @@ impl Stage {
         clippy::needless_pass_by_value,
         reason = "the caller has no further use for the event"
     )]
-    pub(crate) fn see(&mut self, seen: Seen) -> Verdict {
-        self.scene.take(&seen);
-        self.invariant.see(&self.scene, &seen)
+    pub(crate) fn see(&mut self, seen: Observation) -> Verdict {
+        self.state.take(&seen);
+        self.invariant.see(&self.state, &seen)
     }
 
     /// Asserts that the event is not a violation.
-    pub(crate) fn ok(&mut self, seen: Seen) {
+    pub(crate) fn ok(&mut self, seen: Observation) {
         let verdict = self.see(seen);
         assert_eq!(verdict, Ok(()), "{}", self.invariant.name());
     }
 
     /// Asserts that the event is a violation.
-    pub(crate) fn bad(&mut self, seen: Seen) {
+    pub(crate) fn bad(&mut self, seen: Observation) {
         let verdict = self.see(seen);
         assert!(verdict.is_err(), "{} holds", self.invariant.name());
     }
 
-    fn begin(&mut self, seat: usize, what: &str, sort: Sort, token: u64) -> HoldId {
-        self.scene.holds.push(Hold {
+    fn begin(&mut self, host: usize, what: &str, kind: HoldKind, token: u64) -> HoldId {
+        self.state.holds.push(Hold {
             what: what.into(),
-            sort,
-            process: m(seat),
+            kind,
+            process: m(host),
             token,
-            began: self.scene.now,
+            began: self.state.now,
             lost: None,
             draining: None,
             stopped: None,
@@ -81,73 +84,73 @@ impl Stage {
             claimed: false,
             kept: false,
         });
-        self.scene.holds.len() - 1
+        self.state.holds.len() - 1
     }
 
     /// A leader's work is about to begin.
-    pub(crate) fn leader(&mut self, seat: usize, token: u64) -> HoldId {
-        self.begin(seat, "g/leader", Sort::Lease("g/leader".into()), token)
+    pub(crate) fn leader(&mut self, host: usize, token: u64) -> HoldId {
+        self.begin(host, "g/leader", HoldKind::Lease("g/leader".into()), token)
     }
 
     /// An owner's work is about to begin.
-    pub(crate) fn owner(&mut self, seat: usize, token: u64) -> HoldId {
-        self.begin(seat, "g/orders/0", Sort::Shard { number: 0 }, token)
+    pub(crate) fn owner(&mut self, host: usize, token: u64) -> HoldId {
+        self.begin(host, "g/orders/0", HoldKind::Shard { number: 0 }, token)
     }
 
     /// The work on a part of a dense cut is about to begin.
-    pub(crate) fn part(&mut self, seat: usize, index: u16, count: u16, cut: u64) -> HoldId {
-        self.begin(seat, "g/mails", Sort::Part { cut, index, count }, cut)
+    pub(crate) fn part(&mut self, host: usize, index: u16, count: u16, cut: u64) -> HoldId {
+        self.begin(host, "g/mails", HoldKind::Part { cut, index, count }, cut)
     }
 
     /// Like `part`, for a cut into two parts and with a separate token.
-    pub(crate) fn part_with(&mut self, seat: usize, index: u16, cut: u64, token: u64) -> HoldId {
+    pub(crate) fn part_with(&mut self, host: usize, index: u16, cut: u64, token: u64) -> HoldId {
         let count = 2;
-        self.begin(seat, "g/mails", Sort::Part { cut, index, count }, token)
+        self.begin(host, "g/mails", HoldKind::Part { cut, index, count }, token)
     }
 }
 
-pub(crate) fn lost(hold: HoldId) -> Seen {
-    Seen::Lost(hold, LostCause::Expired)
+pub(crate) fn lost(hold: HoldId) -> Observation {
+    Observation::Lost(hold, LostCause::Expired)
 }
 
-pub(crate) fn granted(seat: usize, token: u64) -> Seen {
-    Seen::Store(Event::Granted {
+pub(crate) fn granted(host: usize, token: u64) -> Observation {
+    Observation::Store(Event::Granted {
         key: "g/leader".into(),
-        owner: MemberId::new(format!("m{seat}")),
+        owner: MemberId::new(format!("m{host}")),
         instance: Instance::from_bytes([1; 16]),
         token: FencingToken::new(token),
         ttl: Duration::from_secs(10),
     })
 }
 
-pub(crate) fn renewed(seat: usize, token: u64) -> Seen {
-    Seen::Store(Event::Renewed {
+pub(crate) fn renewed(host: usize, token: u64) -> Observation {
+    Observation::Store(Event::Renewed {
         key: "g/leader".into(),
-        owner: MemberId::new(format!("m{seat}")),
+        owner: MemberId::new(format!("m{host}")),
         token: FencingToken::new(token),
         ttl: Duration::from_secs(10),
     })
 }
 
-pub(crate) fn joined(seat: usize, incarnation: u64) -> Seen {
-    Seen::Store(Event::Joined {
+pub(crate) fn joined(host: usize, incarnation: u64) -> Observation {
+    Observation::Store(Event::Joined {
         group: "g".into(),
-        id: MemberId::new(format!("m{seat}")),
+        id: MemberId::new(format!("m{host}")),
         incarnation: Incarnation::new(incarnation),
     })
 }
 
-pub(crate) fn beat(seat: usize, incarnation: u64) -> Seen {
-    Seen::Store(Event::Beat {
+pub(crate) fn beat(host: usize, incarnation: u64) -> Observation {
+    Observation::Store(Event::Beat {
         group: "g".into(),
-        id: MemberId::new(format!("m{seat}")),
+        id: MemberId::new(format!("m{host}")),
         incarnation: Incarnation::new(incarnation),
         ttl: Duration::from_secs(10),
     })
 }
 
-pub(crate) fn memory_lost() -> Seen {
-    Seen::Store(Event::MemoryLost {
+pub(crate) fn memory_lost() -> Observation {
+    Observation::Store(Event::MemoryLost {
         memory: coordinator_node::core::MemoryId::new("memory-2"),
     })
 }
@@ -158,8 +161,8 @@ pub(crate) fn document(epoch: u64, owners: &[Option<(u16, u64)>]) -> Document {
     let layout = Layout::Fixed { shards };
     let mut document = Document::new(FencingToken::new(1), layout, Routing::default());
     document.epoch = Epoch::new(epoch);
-    let life = |seat| (MemberId::new(format!("m{seat}")), Incarnation::new(1));
-    document.members = (0..3).map(life).collect();
+    let member_life = |host| (MemberId::new(format!("m{host}")), Incarnation::new(1));
+    document.members = (0..3).map(member_life).collect();
     document.slots = owners
         .iter()
         .map(|owner| match owner {
@@ -174,8 +177,8 @@ pub(crate) fn document(epoch: u64, owners: &[Option<(u16, u64)>]) -> Document {
 }
 
 /// A member as the store reports it.
-fn member(seat: usize, lives: bool) -> Member {
-    let id = MemberId::new(format!("m{seat}"));
+fn member(host: usize, lives: bool) -> Member {
+    let id = MemberId::new(format!("m{host}"));
     let ttl = Duration::from_secs(10);
     let mut member = Member::new(id, Incarnation::new(1), Instance::from_bytes([1; 16]), ttl);
     member.state = if lives {
@@ -192,8 +195,8 @@ fn member(seat: usize, lives: bool) -> Member {
 }
 
 /// A swap of one document for another. Of the three members, those in `live` are live.
-pub(crate) fn swapped(previous: Option<Document>, next: Document, live: &[usize]) -> Seen {
-    Seen::Swapped(Box::new(Swap {
+pub(crate) fn swapped(previous: Option<Document>, next: Document, live: &[usize]) -> Observation {
+    Observation::Swapped(Box::new(Swap {
         group: "g".into(),
         keyspace: "orders".into(),
         previous,
@@ -201,7 +204,7 @@ pub(crate) fn swapped(previous: Option<Document>, next: Document, live: &[usize]
         ended: Vec::new(),
         members: Snapshot {
             members: (0..3)
-                .map(|seat| member(seat, live.contains(&seat)))
+                .map(|host| member(host, live.contains(&host)))
                 .collect(),
             ..Snapshot::default()
         },

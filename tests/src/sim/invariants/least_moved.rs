@@ -3,8 +3,8 @@ use std::collections::BTreeMap;
 use coordinator_node::core::{Document, Group, Keyspace, Layout, MemberId, Slot};
 
 use super::{Invariant, Verdict, that};
-use crate::sim::scene::{Phase, Scene};
-use crate::sim::seen::Seen;
+use crate::sim::state::{Phase, WorldState};
+use crate::sim::observation::Observation;
 
 type Owners = BTreeMap<u16, MemberId>;
 
@@ -23,8 +23,8 @@ impl Invariant for LeastMoved {
         "LEAST-MOVED"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
-        let Seen::Swapped(swap) = seen else {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
+        let Observation::Swapped(swap) = seen else {
             return Ok(());
         };
         let Some(after) = owners(&swap.next) else {
@@ -32,7 +32,7 @@ impl Invariant for LeastMoved {
         };
         let place = (swap.group.clone(), swap.keyspace.clone());
         let before = self.stable.insert(place, after.clone());
-        let Some(before) = before.filter(|_| scene.phase == Phase::Settled) else {
+        let Some(before) = before.filter(|_| state.phase == Phase::Settled) else {
             return Ok(());
         };
         let moved = before
@@ -102,7 +102,7 @@ mod tests {
         let mut stage = Stage::new(LeastMoved::default());
         let owners = [Some((0, 1)), Some((0, 1)), Some((1, 1)), Some((1, 1))];
         stage.ok(swapped(None, document(1, &owners), &[0, 1]));
-        stage.ok(Seen::Settles);
+        stage.ok(Observation::Settles);
         stage
     }
 

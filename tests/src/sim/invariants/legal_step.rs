@@ -1,8 +1,8 @@
 use coordinator_node::core::{Evidence, MemberLife, Member, MemberState, Snapshot};
 
 use super::{Invariant, Verdict};
-use crate::sim::scene::Scene;
-use crate::sim::seen::{Seen, Swap};
+use crate::sim::state::WorldState;
+use crate::sim::observation::{Observation, Swap};
 
 /// Each stored assignment follows from the previous one by the table of legal steps: ownership
 /// passes only after an ack or the end of the owner's incarnation.
@@ -18,8 +18,8 @@ impl Invariant for LegalStep {
         "LEGAL-STEP"
     }
 
-    fn see(&mut self, _: &Scene, seen: &Seen) -> Verdict {
-        let Seen::Swapped(swap) = seen else {
+    fn see(&mut self, _: &WorldState, seen: &Observation) -> Verdict {
+        let Observation::Swapped(swap) = seen else {
             return Ok(());
         };
         let Some(previous) = &swap.previous else {
@@ -76,9 +76,9 @@ mod tests {
 
     use super::super::kit::{Stage, document, swapped};
     use super::*;
-    use crate::sim::bounds::Terms;
+    use crate::sim::bounds::Timing;
     use crate::sim::trace::Keep;
-    use crate::sim::witness::Witness;
+    use crate::sim::observer::Observer;
 
     #[test]
     fn a_shard_that_passes_from_one_to_the_other_directly_is_a_violation() {
@@ -91,11 +91,11 @@ mod tests {
     /// G7: a planner reads the members, a record is deleted, and the planner grants by what it read.
     #[tokio::test(start_paused = true)]
     async fn a_grant_to_a_member_whose_record_was_deleted_before_its_first_heartbeat_is_none() {
-        let scene = Scene::new(Terms::default(), 1, BTreeSet::new());
-        let witness = Witness::new(scene, vec![Box::new(LegalStep)], Keep::Nothing);
-        let observer = witness.clone();
+        let state = WorldState::new(Timing::default(), 1, BTreeSet::new());
+        let observer = Observer::new(state, vec![Box::new(LegalStep)], Keep::Nothing);
+        let store_observer = observer.clone();
         let store = MemoryStore::builder()
-            .observer(move |observed| observer.observe(observed))
+            .observer(move |observed| store_observer.observe(observed))
             .build();
         let backend = store.connect("m0");
         let instance = Instance::from_bytes([1; 16]);
@@ -119,6 +119,6 @@ mod tests {
         };
         let free = swap(document(0, &[None]), None).await;
         swap(document(0, &[Some((0, 0))]), Some(free)).await;
-        assert_eq!(witness.testify().violation, None);
+        assert_eq!(observer.finish().violation, None);
     }
 }

@@ -5,8 +5,8 @@ use coordinator_memory::Event;
 use coordinator_node::core::{Key, LostCause};
 
 use super::{Invariant, Verdict, that};
-use crate::sim::scene::{Scene, Sort};
-use crate::sim::seen::Seen;
+use crate::sim::state::{WorldState, HoldKind};
+use crate::sim::observation::Observation;
 
 /// A holder is told that its unexpired lease is superseded only if another holder really has it.
 ///
@@ -29,9 +29,9 @@ impl Invariant for LostToSomebody {
         "LOST-TO-SOMEBODY"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::Store(
+            Observation::Store(
                 Event::Granted {
                     key, token, ttl, ..
                 }
@@ -41,22 +41,22 @@ impl Invariant for LostToSomebody {
             ) => {
                 let lease = Lease {
                     token: token.get(),
-                    ends: scene.wall() + *ttl,
+                    ends: state.wall() + *ttl,
                 };
                 self.leases.insert(key.clone(), lease);
                 Ok(())
             }
-            Seen::Store(Event::Released { key, .. }) => {
+            Observation::Store(Event::Released { key, .. }) => {
                 self.leases.remove(key);
                 Ok(())
             }
-            Seen::Lost(id, LostCause::Superseded) => {
-                let hold = &scene.holds[*id];
-                let Sort::Lease(key) = &hold.sort else {
+            Observation::Lost(id, LostCause::Superseded) => {
+                let hold = &state.holds[*id];
+                let HoldKind::Lease(key) = &hold.kind else {
                     return Ok(());
                 };
                 let own = self.leases.get(key).filter(|it| it.token == hold.token);
-                let runs = own.filter(|lease| scene.wall() < lease.ends);
+                let runs = own.filter(|lease| state.wall() < lease.ends);
                 that(runs.is_none(), || {
                     let (process, token) = (hold.process, hold.token);
                     format!("{process} has lost {key} #{token}, although nobody else holds it")
@@ -77,12 +77,12 @@ mod tests {
         let mut stage = Stage::new(LostToSomebody::default());
         stage.ok(granted(0, 1));
         let hold = stage.leader(0, 1);
-        stage.ok(Seen::Begins(hold));
+        stage.ok(Observation::Begins(hold));
         stage.at(5).ok(renewed(0, 1));
         stage.ok(memory_lost());
-        stage.at(9).bad(Seen::Lost(hold, LostCause::Superseded));
-        stage.at(15).ok(Seen::Lost(hold, LostCause::Superseded));
+        stage.at(9).bad(Observation::Lost(hold, LostCause::Superseded));
+        stage.at(15).ok(Observation::Lost(hold, LostCause::Superseded));
         stage.ok(granted(1, 2));
-        stage.ok(Seen::Lost(hold, LostCause::Superseded));
+        stage.ok(Observation::Lost(hold, LostCause::Superseded));
     }
 }

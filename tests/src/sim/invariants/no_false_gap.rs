@@ -3,8 +3,8 @@ use std::collections::BTreeMap;
 use coordinator_node::core::MemberId;
 
 use super::{Invariant, Verdict, that};
-use crate::sim::scene::{Process, Scene};
-use crate::sim::seen::Seen;
+use crate::sim::state::{Process, WorldState};
+use crate::sim::observation::Observation;
 
 /// No gap is reported where no message is missing.
 ///
@@ -17,17 +17,17 @@ pub struct NoFalseGap {
 
 #[derive(Debug, Default)]
 struct Subscriber {
-    told_of: BTreeMap<MemberId, u64>,
+    gaps_of: BTreeMap<MemberId, u64>,
     /// The last message of each origin, and the number of its gaps reported until then.
-    heard: BTreeMap<Process, (u64, u64)>,
+    received: BTreeMap<Process, (u64, u64)>,
 }
 
 /// The name of an origin, if no other process had it.
-fn name(scene: &Scene, origin: Process) -> Option<&MemberId> {
-    let names = &scene.seats[origin.seat].names;
-    let name = names.get(&origin.life)?;
-    let bearers = names.values().filter(|other| *other == name).count();
-    (bearers == 1).then_some(name)
+fn name(state: &WorldState, origin: Process) -> Option<&MemberId> {
+    let names = &state.hosts[origin.host].names;
+    let name = names.get(&origin.generation)?;
+    let incumbents = names.values().filter(|other| *other == name).count();
+    (incumbents == 1).then_some(name)
 }
 
 impl Invariant for NoFalseGap {
@@ -35,26 +35,26 @@ impl Invariant for NoFalseGap {
         "NO-FALSE-GAP"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::Subscribes(at) | Seen::Ended(at) | Seen::Crashed(at) => {
+            Observation::Subscribes(at) | Observation::Ended(at) | Observation::Crashed(at) => {
                 self.subscribers.remove(at);
                 Ok(())
             }
-            Seen::Misses(at, Some(origin)) => {
+            Observation::Misses(at, Some(origin)) => {
                 let subscriber = self.subscribers.entry(*at).or_default();
-                *subscriber.told_of.entry(origin.clone()).or_default() += 1;
+                *subscriber.gaps_of.entry(origin.clone()).or_default() += 1;
                 Ok(())
             }
-            Seen::Receives(at, origin, number) => {
+            Observation::Receives(at, origin, number) => {
                 let subscriber = self.subscribers.entry(*at).or_default();
-                let Some(name) = name(scene, *origin) else {
+                let Some(name) = name(state, *origin) else {
                     return Ok(());
                 };
-                let told = subscriber.told_of.get(name).copied().unwrap_or(0);
-                let last = subscriber.heard.insert(*origin, (*number, told));
+                let reported = subscriber.gaps_of.get(name).copied().unwrap_or(0);
+                let last = subscriber.received.insert(*origin, (*number, reported));
                 let false_gap =
-                    last.is_some_and(|(last, before)| *number == last + 1 && told > before);
+                    last.is_some_and(|(last, before)| *number == last + 1 && reported > before);
                 that(!false_gap, || {
                     format!("{at} gets a gap before message {number} of {origin}, but nothing is missing")
                 })
@@ -72,11 +72,11 @@ mod tests {
     #[test]
     fn a_gap_where_nothing_is_missing_is_a_violation() {
         let mut stage = Stage::new(NoFalseGap::default());
-        stage.ok(Seen::Subscribes(m(1)));
-        stage.ok(Seen::Receives(m(1), m(0), 1));
-        stage.ok(Seen::Misses(m(1), Some("m0".into())));
-        stage.ok(Seen::Receives(m(1), m(0), 3));
-        stage.ok(Seen::Misses(m(1), Some("m0".into())));
-        stage.bad(Seen::Receives(m(1), m(0), 4));
+        stage.ok(Observation::Subscribes(m(1)));
+        stage.ok(Observation::Receives(m(1), m(0), 1));
+        stage.ok(Observation::Misses(m(1), Some("m0".into())));
+        stage.ok(Observation::Receives(m(1), m(0), 3));
+        stage.ok(Observation::Misses(m(1), Some("m0".into())));
+        stage.bad(Observation::Receives(m(1), m(0), 4));
     }
 }

@@ -5,15 +5,15 @@ use coordinator_memory::Event;
 use coordinator_node::core::Key;
 
 use super::{Invariant, Verdict, that};
-use crate::sim::scene::{Hold, Scene, Sort};
-use crate::sim::seen::Seen;
+use crate::sim::state::{Hold, WorldState, HoldKind};
+use crate::sim::observation::Observation;
 
 /// No lease is renewed without a holder, whether after a cancelled call or after its guard ended.
 ///
 /// W4, W5, W6; E9, E19. Checked at every accepted renewal of an election or lock: its guard exists,
-/// or ended at most [`Terms::let_go_within`](crate::sim::bounds::Terms::let_go_within) ago; or it
+/// or ended at most [`Timing::let_go_within`](crate::sim::bounds::Terms::let_go_within) ago; or it
 /// never had one, and the grant is no older than
-/// [`Terms::unconfirmed_within`](crate::sim::bounds::Terms::unconfirmed_within).
+/// [`Timing::unconfirmed_within`](crate::sim::bounds::Terms::unconfirmed_within).
 #[derive(Debug, Default)]
 pub struct NoOrphanLease {
     /// The last grant of each key that was ever held.
@@ -22,9 +22,9 @@ pub struct NoOrphanLease {
 }
 
 impl NoOrphanLease {
-    fn renewed(&self, scene: &Scene, key: &Key, token: u64) -> Verdict {
+    fn renewed(&self, state: &WorldState, key: &Key, token: u64) -> Verdict {
         let guard = self.guards.get(&(key.clone(), token));
-        let guard: Option<&Hold> = guard.map(|id| &scene.holds[*id]);
+        let guard: Option<&Hold> = guard.map(|id| &state.holds[*id]);
         let idle_since = match guard {
             Some(hold) => hold.stopped,
             None => self
@@ -37,10 +37,10 @@ impl NoOrphanLease {
             return Ok(());
         };
         let bound = match guard {
-            Some(_) => scene.terms.let_go_within(),
-            None => scene.terms.unconfirmed_within(),
+            Some(_) => state.timing.let_go_within(),
+            None => state.timing.unconfirmed_within(),
         };
-        let idle = scene.since(since);
+        let idle = state.since(since);
         that(idle <= bound.total(), || {
             format!("{key} #{token} is renewed, but nobody has held it for {idle:.1?}; the bound is {bound}")
         })
@@ -52,28 +52,28 @@ impl Invariant for NoOrphanLease {
         "NO-ORPHAN-LEASE"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::Begins(id) => {
-                let hold = &scene.holds[*id];
-                if let Sort::Lease(key) = &hold.sort {
+            Observation::Begins(id) => {
+                let hold = &state.holds[*id];
+                if let HoldKind::Lease(key) = &hold.kind {
                     self.guards.insert((key.clone(), hold.token), *id);
                 }
                 Ok(())
             }
-            Seen::Store(Event::Granted { key, token, .. }) if is_guarded(key) => {
-                self.granted.insert(key.clone(), (token.get(), scene.now));
+            Observation::Store(Event::Granted { key, token, .. }) if is_guarded(key) => {
+                self.granted.insert(key.clone(), (token.get(), state.now));
                 Ok(())
             }
-            Seen::Store(Event::Renewed { key, token, .. }) if is_guarded(key) => {
-                self.renewed(scene, key, token.get())
+            Observation::Store(Event::Renewed { key, token, .. }) if is_guarded(key) => {
+                self.renewed(state, key, token.get())
             }
             _ => Ok(()),
         }
     }
 }
 
-/// Planners hold leases too, but the witness sees no guards for them.
+/// Planners hold leases too, but the observer sees no guards for them.
 fn is_guarded(key: &Key) -> bool {
     !key.as_str().contains("/planner/")
 }
@@ -97,9 +97,9 @@ mod tests {
         let mut stage = Stage::new(NoOrphanLease::default());
         stage.ok(granted(0, 5));
         let hold = stage.leader(0, 5);
-        stage.ok(Seen::Begins(hold));
+        stage.ok(Observation::Begins(hold));
         stage.at(100).ok(renewed(0, 5));
-        stage.ok(Seen::Stops(hold));
+        stage.ok(Observation::Stops(hold));
         stage.at(101).ok(renewed(0, 5));
         stage.at(140).bad(renewed(0, 5));
     }

@@ -1,6 +1,6 @@
 use super::{Invariant, Verdict};
-use crate::sim::scene::Scene;
-use crate::sim::seen::Seen;
+use crate::sim::state::WorldState;
+use crate::sim::observation::Observation;
 
 /// A guard that was lost never returns a token again.
 ///
@@ -13,10 +13,10 @@ impl Invariant for NoRevival {
         "NO-REVIVAL"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::Relapses(id, None) => {
-                let hold = &scene.holds[*id];
+            Observation::Relapses(id, None) => {
+                let hold = &state.holds[*id];
                 let (process, what, token) = (hold.process, &hold.what, hold.token);
                 Err(format!("{process} had lost {what} #{token}, and holds it again"))
             }
@@ -36,9 +36,9 @@ mod tests {
     fn a_guard_that_comes_back_is_a_violation() {
         let mut stage = Stage::new(NoRevival);
         let hold = stage.leader(0, 1);
-        stage.ok(Seen::Begins(hold));
+        stage.ok(Observation::Begins(hold));
         stage.ok(lost(hold));
-        stage.ok(Seen::Relapses(hold, Some(LostCause::Released)));
-        stage.bad(Seen::Relapses(hold, None));
+        stage.ok(Observation::Relapses(hold, Some(LostCause::Released)));
+        stage.bad(Observation::Relapses(hold, None));
     }
 }

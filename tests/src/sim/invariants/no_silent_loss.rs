@@ -4,8 +4,8 @@ use std::time::Duration;
 use coordinator_node::core::MemberId;
 
 use super::{Invariant, Verdict, that};
-use crate::sim::scene::{Process, Scene};
-use crate::sim::seen::{Outcome, Seen};
+use crate::sim::state::{Process, WorldState};
+use crate::sim::observation::{Outcome, Observation};
 
 /// A subscriber gets each message of an origin in order and once, or is told of the gap.
 ///
@@ -28,46 +28,46 @@ pub struct NoSilentLoss {
 #[derive(Debug, Default)]
 struct Subscriber {
     /// The number of reported gaps that name no origin.
-    told: u64,
-    told_of: BTreeMap<MemberId, u64>,
-    heard: BTreeMap<Process, Heard>,
+    reported: u64,
+    gaps_of: BTreeMap<MemberId, u64>,
+    received: BTreeMap<Process, Received>,
     /// The last number of each origin when the subscription went live.
     live_from: BTreeMap<Process, u64>,
 }
 
 /// The last message of an origin, and the gaps reported to the subscriber until then.
 #[derive(Debug, Default, Clone, Copy)]
-struct Heard {
+struct Received {
     last: u64,
-    told: u64,
-    told_of: u64,
+    reported: u64,
+    gaps_of: u64,
 }
 
 impl Subscriber {
-    fn heard(&self, origin: Process) -> Heard {
-        let heard = self.heard.get(&origin).copied();
-        heard.unwrap_or(Heard {
+    fn received(&self, origin: Process) -> Received {
+        let received = self.received.get(&origin).copied();
+        received.unwrap_or(Received {
             last: self.live_from.get(&origin).copied().unwrap_or(0),
-            told: 0,
-            told_of: 0,
+            reported: 0,
+            gaps_of: 0,
         })
     }
 
     /// Whether the next message sets the baseline: the origin published before the subscription,
     /// and nothing has arrived from it since.
     fn is_baseline(&self, origin: Process) -> bool {
-        !self.heard.contains_key(&origin) && self.live_from.contains_key(&origin)
+        !self.received.contains_key(&origin) && self.live_from.contains_key(&origin)
     }
 
-    fn told_of(&self, origin: Process, scene: &Scene) -> u64 {
-        let name = scene.seats[origin.seat].names.get(&origin.life);
-        name.and_then(|name| self.told_of.get(name)).copied().unwrap_or(0)
+    fn gaps_of(&self, origin: Process, state: &WorldState) -> u64 {
+        let name = state.hosts[origin.host].names.get(&origin.generation);
+        name.and_then(|name| self.gaps_of.get(name)).copied().unwrap_or(0)
     }
 
     /// Whether a gap was reported since the last message of this origin.
-    fn knows(&self, origin: Process, scene: &Scene) -> bool {
-        let heard = self.heard(origin);
-        self.told > heard.told || self.told_of(origin, scene) > heard.told_of
+    fn knows(&self, origin: Process, state: &WorldState) -> bool {
+        let received = self.received(origin);
+        self.reported > received.reported || self.gaps_of(origin, state) > received.gaps_of
     }
 }
 
@@ -76,52 +76,52 @@ impl NoSilentLoss {
         (from..to).find(|number| !self.excused.contains(&(origin, *number)))
     }
 
-    fn receives(&mut self, scene: &Scene, at: Process, origin: Process, number: u64) -> Verdict {
+    fn receives(&mut self, state: &WorldState, at: Process, origin: Process, number: u64) -> Verdict {
         let Some(subscriber) = self.subscribers.get(&at) else {
             return Err(format!("{at} receives {number} of {origin} without a subscription"));
         };
-        let heard = subscriber.heard(origin);
-        let known = subscriber.heard.contains_key(&origin);
+        let received = subscriber.received(origin);
+        let known = subscriber.received.contains_key(&origin);
         // A message that was in flight when the subscription went live may still arrive.
-        that(number > heard.last || !known, || {
-            format!("{at} receives {number} of {origin} after {}", heard.last)
+        that(number > received.last || !known, || {
+            format!("{at} receives {number} of {origin} after {}", received.last)
         })?;
         let lost = if subscriber.is_baseline(origin) {
             None
         } else {
-            self.silently_lost(origin, heard.last + 1, number)
+            self.silently_lost(origin, received.last + 1, number)
         };
-        that(lost.is_none() || subscriber.knows(origin, scene), || {
+        that(lost.is_none() || subscriber.knows(origin, state), || {
             let lost = lost.unwrap_or(0);
             format!("{at} receives message {number} of {origin} with {lost} missing, and got no gap")
         })?;
-        let now = Heard {
+        let now = Received {
             last: number,
-            told: subscriber.told,
-            told_of: subscriber.told_of(origin, scene),
+            reported: subscriber.reported,
+            gaps_of: subscriber.gaps_of(origin, state),
         };
         if let Some(subscriber) = self.subscribers.get_mut(&at) {
-            subscriber.heard.insert(origin, now);
+            subscriber.received.insert(origin, now);
         }
         Ok(())
     }
 
     /// Checks the tails, once everything is published and has had time to arrive.
-    fn closes(&self, scene: &Scene) -> Verdict {
-        let healed = scene.healed.unwrap_or_default();
-        let spoke = |origin: &Process, at: &Duration| scene.is_alive(*origin) && *at >= healed;
-        for (at, subscriber) in self.subscribers.iter().filter(|(at, _)| scene.is_alive(**at)) {
+    fn closes(&self, state: &WorldState) -> Verdict {
+        let healed = state.healed.unwrap_or_default();
+        let was_active = |origin: &Process, at: &Duration| state.is_alive(*origin) && *at >= healed;
+        for (at, subscriber) in self.subscribers.iter().filter(|(at, _)| state.is_alive(**at)) {
             for (origin, (last, said)) in &self.published {
-                if !spoke(origin, said) {
+                if !was_active(origin, said) {
                     continue;
                 }
-                let heard = subscriber.heard(*origin).last;
+                let received = subscriber.received(*origin).last;
                 if subscriber.is_baseline(*origin) {
                     continue;
                 }
-                let lost = self.silently_lost(*origin, heard + 1, *last + 1);
-                that(lost.is_none() || subscriber.knows(*origin, scene), || {
-                    format!("{at} has received {heard} of {origin}, which published {last}, and got no gap")
+                let lost = self.silently_lost(*origin, received + 1, *last + 1);
+                that(lost.is_none() || subscriber.knows(*origin, state), || {
+                    format!("{at} has received {received} of {origin}, which published {last}, and got no gap")
                 })?;
             }
         }
@@ -134,17 +134,17 @@ impl Invariant for NoSilentLoss {
         "NO-SILENT-LOSS"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::Publishes(origin, number) => {
-                self.published.insert(*origin, (*number, scene.now));
+            Observation::Publishes(origin, number) => {
+                self.published.insert(*origin, (*number, state.now));
                 Ok(())
             }
-            Seen::Published(origin, number, Outcome::NotSent | Outcome::Untold) => {
+            Observation::Published(origin, number, Outcome::NotSent | Outcome::Cancelled) => {
                 self.excused.insert((*origin, *number));
                 Ok(())
             }
-            Seen::Subscribes(at) => {
+            Observation::Subscribes(at) => {
                 let subscriber = Subscriber {
                     live_from: self.published.iter().map(|(it, (last, _))| (*it, *last)).collect(),
                     ..Subscriber::default()
@@ -152,21 +152,21 @@ impl Invariant for NoSilentLoss {
                 self.subscribers.insert(*at, subscriber);
                 Ok(())
             }
-            Seen::Misses(at, origin) => {
+            Observation::Misses(at, origin) => {
                 if let Some(subscriber) = self.subscribers.get_mut(at) {
                     match origin {
-                        Some(origin) => *subscriber.told_of.entry(origin.clone()).or_default() += 1,
-                        None => subscriber.told += 1,
+                        Some(origin) => *subscriber.gaps_of.entry(origin.clone()).or_default() += 1,
+                        None => subscriber.reported += 1,
                     }
                 }
                 Ok(())
             }
-            Seen::Receives(at, origin, number) => self.receives(scene, *at, *origin, *number),
-            Seen::Ended(at) | Seen::Crashed(at) => {
+            Observation::Receives(at, origin, number) => self.receives(state, *at, *origin, *number),
+            Observation::Ended(at) | Observation::Crashed(at) => {
                 self.subscribers.remove(at);
                 Ok(())
             }
-            Seen::Closes => self.closes(scene),
+            Observation::Closes => self.closes(state),
             _ => Ok(()),
         }
     }
@@ -180,40 +180,40 @@ mod tests {
     /// `m1` has subscribed, and received the first of three messages of `m0`.
     fn stage() -> Stage {
         let mut stage = Stage::new(NoSilentLoss::default());
-        stage.ok(Seen::Subscribes(m(1)));
+        stage.ok(Observation::Subscribes(m(1)));
         for number in 1..4 {
-            stage.ok(Seen::Publishes(m(0), number));
+            stage.ok(Observation::Publishes(m(0), number));
         }
-        stage.ok(Seen::Receives(m(1), m(0), 1));
+        stage.ok(Observation::Receives(m(1), m(0), 1));
         stage
     }
 
     #[test]
     fn a_message_left_out_without_a_gap_is_a_violation() {
-        stage().bad(Seen::Receives(m(1), m(0), 3));
-        let mut told = stage();
-        told.ok(Seen::Misses(m(1), Some("m0".into())));
-        told.ok(Seen::Receives(m(1), m(0), 3));
+        stage().bad(Observation::Receives(m(1), m(0), 3));
+        let mut reported = stage();
+        reported.ok(Observation::Misses(m(1), Some("m0".into())));
+        reported.ok(Observation::Receives(m(1), m(0), 3));
         let mut unsent = stage();
-        unsent.ok(Seen::Published(m(0), 2, Outcome::NotSent));
-        unsent.ok(Seen::Receives(m(1), m(0), 3));
+        unsent.ok(Observation::Published(m(0), 2, Outcome::NotSent));
+        unsent.ok(Observation::Receives(m(1), m(0), 3));
     }
 
     #[test]
     fn a_message_that_comes_twice_or_late_is_a_violation() {
         let mut stage = stage();
-        stage.ok(Seen::Receives(m(1), m(0), 2));
-        stage.bad(Seen::Receives(m(1), m(0), 2));
-        stage.bad(Seen::Receives(m(1), m(0), 1));
+        stage.ok(Observation::Receives(m(1), m(0), 2));
+        stage.bad(Observation::Receives(m(1), m(0), 2));
+        stage.bad(Observation::Receives(m(1), m(0), 1));
     }
 
     #[test]
     fn a_tail_lost_without_a_gap_is_a_violation() {
         let mut lost = stage();
-        lost.ok(Seen::Receives(m(1), m(0), 2));
-        lost.bad(Seen::Closes);
-        let mut told = stage();
-        told.ok(Seen::Misses(m(1), None));
-        told.ok(Seen::Closes);
+        lost.ok(Observation::Receives(m(1), m(0), 2));
+        lost.bad(Observation::Closes);
+        let mut reported = stage();
+        reported.ok(Observation::Misses(m(1), None));
+        reported.ok(Observation::Closes);
     }
 }

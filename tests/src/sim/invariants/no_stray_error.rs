@@ -1,6 +1,6 @@
 use super::{Invariant, Verdict};
-use crate::sim::scene::Scene;
-use crate::sim::seen::Seen;
+use crate::sim::state::WorldState;
+use crate::sim::observation::Observation;
 
 /// No call fails with an error that is undocumented for the case, and nothing panics.
 ///
@@ -14,10 +14,10 @@ impl Invariant for NoStrayError {
         "NO-STRAY-ERROR"
     }
 
-    fn see(&mut self, _: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, _: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::Errs(process, error) => Err(format!("{process}: {error}")),
-            Seen::Panics(message) => Err(format!("a task panicked: {message}")),
+            Observation::Errs(process, error) => Err(format!("{process}: {error}")),
+            Observation::Panics(message) => Err(format!("a task panicked: {message}")),
             _ => Ok(()),
         }
     }
@@ -31,7 +31,7 @@ mod tests {
     #[test]
     fn an_error_and_a_panic_are_violations() {
         let mut stage = Stage::new(NoStrayError);
-        stage.bad(Seen::Errs(m(0), "rejected".into()));
-        stage.bad(Seen::Panics("index out of bounds".into()));
+        stage.bad(Observation::Errs(m(0), "rejected".into()));
+        stage.bad(Observation::Panics("index out of bounds".into()));
     }
 }

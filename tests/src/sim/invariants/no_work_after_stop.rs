@@ -1,8 +1,8 @@
 use std::collections::BTreeMap;
 
 use super::{Invariant, Verdict, that};
-use crate::sim::scene::{Process, Scene};
-use crate::sim::seen::Seen;
+use crate::sim::state::{Process, WorldState};
+use crate::sim::observation::Observation;
 
 /// No work runs and no message is delivered after a shutdown has returned.
 ///
@@ -26,20 +26,20 @@ impl Invariant for NoWorkAfterStop {
         "NO-WORK-AFTER-STOP"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::ShutDown(process, clean) => {
+            Observation::ShutDown(process, clean) => {
                 self.down.insert(*process, *clean);
-                let mut open = scene.open_holds().map(|(_, hold)| hold);
+                let mut open = state.open_holds().map(|(_, hold)| hold);
                 let left = open.find(|hold| hold.process == *process);
                 that(!clean || left.is_none(), || {
                     let what = left.map_or("", |hold| &hold.what);
                     format!("{process} has shut down, and works on {what}")
                 })
             }
-            Seen::Begins(id) => self.works(scene.holds[*id].process, "begins work"),
-            Seen::Handles(id, ..) => self.works(scene.holds[*id].process, "handles an event"),
-            Seen::Receives(process, ..) => self.works(*process, "receives a message"),
+            Observation::Begins(id) => self.works(state.holds[*id].process, "begins work"),
+            Observation::Handles(id, ..) => self.works(state.holds[*id].process, "handles an event"),
+            Observation::Receives(process, ..) => self.works(*process, "receives a message"),
             _ => Ok(()),
         }
     }
@@ -54,18 +54,18 @@ mod tests {
     fn work_that_is_left_over_is_a_violation() {
         let mut stage = Stage::new(NoWorkAfterStop::default());
         let hold = stage.owner(0, 1);
-        stage.ok(Seen::Begins(hold));
-        stage.ok(Seen::ShutDown(m(0), false));
-        stage.bad(Seen::ShutDown(m(0), true));
+        stage.ok(Observation::Begins(hold));
+        stage.ok(Observation::ShutDown(m(0), false));
+        stage.bad(Observation::ShutDown(m(0), true));
     }
 
     #[test]
     fn work_or_a_message_afterwards_is_a_violation() {
         let mut stage = Stage::new(NoWorkAfterStop::default());
-        stage.ok(Seen::ShutDown(m(0), true));
+        stage.ok(Observation::ShutDown(m(0), true));
         let hold = stage.owner(0, 1);
-        stage.bad(Seen::Begins(hold));
-        stage.bad(Seen::Receives(m(0), m(1), 1));
-        stage.ok(Seen::Receives(m(1), m(0), 1));
+        stage.bad(Observation::Begins(hold));
+        stage.bad(Observation::Receives(m(0), m(1), 1));
+        stage.ok(Observation::Receives(m(1), m(0), 1));
     }
 }

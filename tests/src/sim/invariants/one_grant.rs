@@ -5,8 +5,8 @@ use coordinator_memory::Event;
 use coordinator_node::core::Key;
 
 use super::{Invariant, Verdict, that};
-use crate::sim::scene::Scene;
-use crate::sim::seen::Seen;
+use crate::sim::state::WorldState;
+use crate::sim::observation::Observation;
 
 /// The store grants a lease only after the previous one was released or has expired, and never
 /// renews a lease that has ended.
@@ -30,10 +30,10 @@ impl Invariant for OneGrant {
         "ONE-GRANT"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
-        let now = scene.wall();
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
+        let now = state.wall();
         match seen {
-            Seen::Store(Event::Granted {
+            Observation::Store(Event::Granted {
                 key, token, ttl, ..
             }) => {
                 let lease = Lease {
@@ -47,7 +47,7 @@ impl Invariant for OneGrant {
                     format!("{key} #{token} is granted while #{last} is still valid")
                 })
             }
-            Seen::Store(Event::Renewed {
+            Observation::Store(Event::Renewed {
                 key, token, ttl, ..
             }) => {
                 let lease = Lease {
@@ -58,7 +58,7 @@ impl Invariant for OneGrant {
                 // A request that an older holder sent before it gave up may arrive first, and must
                 // yield.
                 let gives_way =
-                    |last: &Lease| scene.is_quarantined() && last.token < token.get();
+                    |last: &Lease| state.is_quarantined() && last.token < token.get();
                 let ended = last.filter(|last| last.ends <= now || last.token != token.get());
                 let ended = ended.filter(|last| !gives_way(last));
                 that(ended.is_none(), || {
@@ -66,11 +66,11 @@ impl Invariant for OneGrant {
                     format!("{key} #{token} is renewed after the end of #{last}")
                 })
             }
-            Seen::Store(Event::Released { key, .. }) => {
+            Observation::Store(Event::Released { key, .. }) => {
                 self.leases.remove(key);
                 Ok(())
             }
-            Seen::Store(Event::MemoryLost { .. }) => {
+            Observation::Store(Event::MemoryLost { .. }) => {
                 self.leases.clear();
                 Ok(())
             }

@@ -1,6 +1,6 @@
 use super::{Invariant, Verdict, that};
-use crate::sim::scene::{Scene, Sort};
-use crate::sim::seen::Seen;
+use crate::sim::state::{WorldState, HoldKind};
+use crate::sim::observation::Observation;
 
 /// At no instant do two members both hold an unexpired trust window of one election or lock.
 ///
@@ -15,10 +15,10 @@ impl Invariant for OneLeader {
         "ONE-LEADER"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::Begins(_) | Seen::Look => alone(scene, |sort| {
-                matches!(sort, Sort::Lease(_) | Sort::Vote)
+            Observation::Begins(_) | Observation::Sample => alone(state, |kind| {
+                matches!(kind, HoldKind::Lease(_) | HoldKind::Vote)
             }),
             _ => Ok(()),
         }
@@ -26,10 +26,10 @@ impl Invariant for OneLeader {
 }
 
 /// Checks that no two trusted holds of these sorts exclude each other.
-pub(super) fn alone(scene: &Scene, sorts: impl Fn(&Sort) -> bool) -> Verdict {
+pub(super) fn alone(state: &WorldState, sorts: impl Fn(&HoldKind) -> bool) -> Verdict {
     let trusted = || {
-        let open = scene.open_holds();
-        open.filter(|(_, hold)| hold.is_trusted() && sorts(&hold.sort))
+        let open = state.open_holds();
+        open.filter(|(_, hold)| hold.is_trusted() && sorts(&hold.kind))
     };
     for (one, hold) in trusted() {
         let mut others = trusted().filter(|(other, _)| *other > one);
@@ -49,8 +49,8 @@ pub(super) fn alone(scene: &Scene, sorts: impl Fn(&Sort) -> bool) -> Verdict {
 }
 
 /// Failed work restarts under the same grant, in the same process.
-fn same(one: &crate::sim::scene::Hold, other: &crate::sim::scene::Hold) -> bool {
-    one.process == other.process && one.token == other.token && one.sort == other.sort
+fn same(one: &crate::sim::state::Hold, other: &crate::sim::state::Hold) -> bool {
+    one.process == other.process && one.token == other.token && one.kind == other.kind
 }
 
 #[cfg(test)]
@@ -62,19 +62,19 @@ mod tests {
     fn two_leaders_at_a_time_are_a_violation() {
         let mut stage = Stage::new(OneLeader);
         let one = stage.leader(0, 1);
-        stage.ok(Seen::Begins(one));
+        stage.ok(Observation::Begins(one));
         let other = stage.leader(1, 2);
-        stage.bad(Seen::Begins(other));
+        stage.bad(Observation::Begins(other));
     }
 
     #[test]
     fn two_leaders_one_after_the_other_are_none() {
         let mut stage = Stage::new(OneLeader);
         let one = stage.leader(0, 1);
-        stage.ok(Seen::Begins(one));
+        stage.ok(Observation::Begins(one));
         stage.ok(lost(one));
         let other = stage.leader(1, 2);
-        stage.ok(Seen::Begins(other));
-        stage.ok(Seen::Look);
+        stage.ok(Observation::Begins(other));
+        stage.ok(Observation::Sample);
     }
 }

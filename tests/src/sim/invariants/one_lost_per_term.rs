@@ -1,6 +1,6 @@
 use super::{Invariant, Verdict, that};
-use crate::sim::scene::Scene;
-use crate::sim::seen::Seen;
+use crate::sim::state::WorldState;
+use crate::sim::observation::Observation;
 
 /// A term is lost only once, and the cause never changes.
 ///
@@ -13,10 +13,10 @@ impl Invariant for OneLostPerTerm {
         "ONE-LOST-PER-TERM"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::Relapses(id, Some(cause)) => {
-                let hold = &scene.holds[*id];
+            Observation::Relapses(id, Some(cause)) => {
+                let hold = &state.holds[*id];
                 let first = hold.lost;
                 that(first == Some(*cause), || {
                     let first = first.map_or_else(String::new, |first| first.to_string());
@@ -40,9 +40,9 @@ mod tests {
     fn another_cause_later_is_a_violation() {
         let mut stage = Stage::new(OneLostPerTerm);
         let hold = stage.leader(0, 1);
-        stage.ok(Seen::Begins(hold));
+        stage.ok(Observation::Begins(hold));
         stage.ok(lost(hold));
-        stage.ok(Seen::Relapses(hold, Some(LostCause::Expired)));
-        stage.bad(Seen::Relapses(hold, Some(LostCause::Released)));
+        stage.ok(Observation::Relapses(hold, Some(LostCause::Expired)));
+        stage.bad(Observation::Relapses(hold, Some(LostCause::Released)));
     }
 }

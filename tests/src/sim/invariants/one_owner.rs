@@ -1,7 +1,7 @@
 use super::one_leader::alone;
 use super::{Invariant, Verdict};
-use crate::sim::scene::{Scene, Sort};
-use crate::sim::seen::Seen;
+use crate::sim::state::{WorldState, HoldKind};
+use crate::sim::observation::Observation;
 
 /// At no instant do two members both hold one shard, or two parts of a dense keyspace that overlap.
 ///
@@ -16,10 +16,10 @@ impl Invariant for OneOwner {
         "ONE-OWNER"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::Begins(_) | Seen::Look => alone(scene, |sort| {
-                matches!(sort, Sort::Shard { .. } | Sort::Part { .. })
+            Observation::Begins(_) | Observation::Sample => alone(state, |kind| {
+                matches!(kind, HoldKind::Shard { .. } | HoldKind::Part { .. })
             }),
             _ => Ok(()),
         }
@@ -35,29 +35,29 @@ mod tests {
     fn two_owners_at_a_time_are_a_violation() {
         let mut stage = Stage::new(OneOwner);
         let one = stage.owner(0, 1);
-        stage.ok(Seen::Begins(one));
+        stage.ok(Observation::Begins(one));
         let other = stage.owner(1, 2);
-        stage.bad(Seen::Begins(other));
+        stage.bad(Observation::Begins(other));
     }
 
     #[test]
     fn a_dead_owner_is_none() {
         let mut stage = Stage::new(OneOwner);
         let one = stage.owner(0, 1);
-        stage.ok(Seen::Begins(one));
-        stage.ok(Seen::Crashed(super::super::kit::m(0)));
+        stage.ok(Observation::Begins(one));
+        stage.ok(Observation::Crashed(super::super::kit::m(0)));
         let other = stage.owner(1, 2);
-        stage.ok(Seen::Begins(other));
+        stage.ok(Observation::Begins(other));
     }
 
     #[test]
     fn parts_of_one_cut_do_not_overlap_and_of_two_cuts_they_do() {
         let mut stage = Stage::new(OneOwner);
         let one = stage.part(0, 0, 2, 5);
-        stage.ok(Seen::Begins(one));
+        stage.ok(Observation::Begins(one));
         let other = stage.part(1, 1, 2, 5);
-        stage.ok(Seen::Begins(other));
+        stage.ok(Observation::Begins(other));
         let newer = stage.part(2, 2, 3, 6);
-        stage.bad(Seen::Begins(newer));
+        stage.bad(Observation::Begins(newer));
     }
 }

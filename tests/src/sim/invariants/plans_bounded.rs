@@ -4,8 +4,8 @@ use coordinator_memory::Event;
 
 use super::{Invariant, Verdict, that};
 use crate::sim::faults::Class;
-use crate::sim::scene::{Phase, Scene};
-use crate::sim::seen::Seen;
+use crate::sim::state::{Phase, WorldState};
+use crate::sim::observation::Observation;
 
 /// Each change causes a bounded number of plans, and there are none without a change.
 ///
@@ -29,9 +29,9 @@ impl Invariant for PlansBounded {
         "PLANS-BOUNDED"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::Store(
+            Observation::Store(
                 Event::Joined { .. }
                 | Event::Ended { .. }
                 | Event::Evicted { .. }
@@ -40,37 +40,37 @@ impl Invariant for PlansBounded {
                 self.causes += 1;
                 Ok(())
             }
-            Seen::Settles => {
+            Observation::Settles => {
                 self.disturbed = false;
                 Ok(())
             }
-            Seen::Leaves(_) | Seen::Returns(_) | Seen::Rolls(_) => {
+            Observation::Leaves(_) | Observation::Returns(_) | Observation::Rolls(_) => {
                 self.disturbed = true;
                 Ok(())
             }
-            Seen::Fault(Class::CancelledCall, _) => {
+            Observation::Fault(Class::CancelledCall, _) => {
                 self.dropping += 1;
                 self.causes += 1;
                 Ok(())
             }
-            Seen::Mended(Class::CancelledCall, _) => {
+            Observation::Healed(Class::CancelledCall, _) => {
                 self.dropping = self.dropping.saturating_sub(1);
                 Ok(())
             }
-            Seen::Look if scene.now >= self.counted => {
-                self.counted = scene.now + Duration::from_secs(1);
+            Observation::Sample if state.now >= self.counted => {
+                self.counted = state.now + Duration::from_secs(1);
                 self.causes += self.dropping;
                 Ok(())
             }
-            Seen::Swapped(swap) => {
+            Observation::Swapped(swap) => {
                 self.swaps += 1;
                 self.causes += swap.ended.len();
-                that(scene.phase != Phase::Settled || self.disturbed, || {
+                that(state.phase != Phase::Settled || self.disturbed, || {
                     format!("{} is planned again without a cause", swap.keyspace)
                 })?;
                 // The end of a penalty is a cause too, and follows the end of an incarnation.
-                let each = scene.terms.members + 6;
-                let most = 8 + self.causes * each * scene.terms.keyspaces;
+                let each = state.timing.members + 6;
+                let most = 8 + self.causes * each * state.timing.keyspaces;
                 that(self.swaps <= most, || {
                     let (swaps, causes) = (self.swaps, self.causes);
                     format!("there were {swaps} swaps for {causes} changes; the bound is {most}")
@@ -100,9 +100,9 @@ mod tests {
     fn a_plan_where_nothing_changes_is_a_violation() {
         let mut stage = Stage::new(PlansBounded::default());
         stage.ok(joined(0, 1));
-        stage.ok(Seen::Settles);
+        stage.ok(Observation::Settles);
         stage.bad(swapped(None, document(1, &[None]), &[]));
-        stage.ok(Seen::Leaves(0));
+        stage.ok(Observation::Leaves(0));
         stage.ok(swapped(None, document(2, &[None]), &[]));
     }
 }

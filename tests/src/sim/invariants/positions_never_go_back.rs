@@ -4,8 +4,8 @@ use coordinator_memory::Event;
 use coordinator_node::core::{Group, Keyspace, ShardId};
 
 use super::{Invariant, Verdict, that};
-use crate::sim::scene::{Scene, What};
-use crate::sim::seen::Seen;
+use crate::sim::state::{WorldState, HeldName};
+use crate::sim::observation::Observation;
 
 /// The position of a shard never goes back, and a new owner resumes where the previous one stopped.
 ///
@@ -15,13 +15,13 @@ use crate::sim::seen::Seen;
 /// also loses positions.
 #[derive(Debug, Default)]
 pub struct PositionsNeverGoBack {
-    stored: BTreeMap<What, u64>,
+    stored: BTreeMap<HeldName, u64>,
     /// The highest position ever stored. It survives data loss in the store.
-    highest: BTreeMap<What, u64>,
+    highest: BTreeMap<HeldName, u64>,
 }
 
 impl PositionsNeverGoBack {
-    fn saved(&mut self, what: &What, position: u64) -> Verdict {
+    fn saved(&mut self, what: &HeldName, position: u64) -> Verdict {
         let highest = self.highest.entry(what.clone()).or_default();
         *highest = position.max(*highest);
         let last = self.stored.insert(what.clone(), position);
@@ -30,7 +30,7 @@ impl PositionsNeverGoBack {
         })
     }
 
-    fn loaded(&self, what: &What, position: Option<u64>) -> Verdict {
+    fn loaded(&self, what: &HeldName, position: Option<u64>) -> Verdict {
         let last = self.stored.get(what).copied();
         that(last.is_none() || position == last, || {
             format!("{what} is read as {position:?}, but {last:?} is stored")
@@ -43,9 +43,9 @@ impl Invariant for PositionsNeverGoBack {
         "POSITIONS-NEVER-GO-BACK"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::Store(Event::Saved {
+            Observation::Store(Event::Saved {
                 group,
                 keyspace,
                 shard,
@@ -55,7 +55,7 @@ impl Invariant for PositionsNeverGoBack {
                 let what = what(group, keyspace, *shard);
                 number(position.as_str()).map_or(Ok(()), |position| self.saved(&what, position))
             }
-            Seen::Store(Event::Loaded {
+            Observation::Store(Event::Loaded {
                 group,
                 keyspace,
                 shard,
@@ -65,14 +65,14 @@ impl Invariant for PositionsNeverGoBack {
                 let position = position.as_ref().and_then(|it| number(it.as_str()));
                 self.loaded(&what(group, keyspace, *shard), position)
             }
-            Seen::Saves(id, position) => {
-                let what = &scene.holds[*id].what;
+            Observation::Saves(id, position) => {
+                let what = &state.holds[*id].what;
                 let highest = self.highest.get(what).copied().unwrap_or(0);
                 that(*position <= highest, || {
                     format!("{what} is reported at {position}, but at most {highest} was stored")
                 })
             }
-            Seen::Store(Event::MemoryLost { .. }) => {
+            Observation::Store(Event::MemoryLost { .. }) => {
                 self.stored.clear();
                 Ok(())
             }
@@ -81,7 +81,7 @@ impl Invariant for PositionsNeverGoBack {
     }
 }
 
-fn what(group: &Group, keyspace: &Keyspace, shard: ShardId) -> What {
+fn what(group: &Group, keyspace: &Keyspace, shard: ShardId) -> HeldName {
     format!("{group}/{keyspace}/{shard}").into()
 }
 
@@ -96,8 +96,8 @@ mod tests {
     use super::super::kit::{Stage, memory_lost};
     use super::*;
 
-    fn saved(position: u64) -> Seen {
-        Seen::Store(Event::Saved {
+    fn saved(position: u64) -> Observation {
+        Observation::Store(Event::Saved {
             group: "g".into(),
             keyspace: "orders".into(),
             shard: ShardId::new(0),
@@ -106,8 +106,8 @@ mod tests {
         })
     }
 
-    fn loaded(position: u64) -> Seen {
-        Seen::Store(Event::Loaded {
+    fn loaded(position: u64) -> Observation {
+        Observation::Store(Event::Loaded {
             group: "g".into(),
             keyspace: "orders".into(),
             shard: ShardId::new(0),
@@ -138,9 +138,9 @@ mod tests {
     fn an_answer_to_a_save_that_never_was_is_a_violation() {
         let mut stage = Stage::new(PositionsNeverGoBack::default());
         let hold = stage.owner(0, 1);
-        stage.ok(Seen::Begins(hold));
+        stage.ok(Observation::Begins(hold));
         stage.ok(saved(4));
-        stage.ok(Seen::Saves(hold, 4));
-        stage.bad(Seen::Saves(hold, 5));
+        stage.ok(Observation::Saves(hold, 4));
+        stage.bad(Observation::Saves(hold, 5));
     }
 }

@@ -1,8 +1,8 @@
 use coordinator_memory::Event;
 
 use super::{Invariant, Verdict, that};
-use crate::sim::scene::Scene;
-use crate::sim::seen::Seen;
+use crate::sim::state::WorldState;
+use crate::sim::observation::Observation;
 
 /// A store that has lost its data grants nothing and counts no member as ended until every holder
 /// of a forgotten lease has stopped trusting it.
@@ -17,15 +17,15 @@ impl Invariant for QuarantineKept {
         "QUARANTINE-KEPT"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
-        let Some(lost) = scene.memory_lost else {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
+        let Some(lost) = state.memory_lost else {
             return Ok(());
         };
-        if !matches!(seen, Seen::Store(Event::Granted { .. }) | Seen::Swapped(_)) {
+        if !matches!(seen, Observation::Store(Event::Granted { .. }) | Observation::Swapped(_)) {
             return Ok(());
         }
-        let passed = scene.since(lost);
-        that(passed >= scene.terms.max_ttl, || {
+        let passed = state.since(lost);
+        that(passed >= state.timing.max_ttl, || {
             format!("something is granted {passed:?} after the store lost its memory")
         })
     }

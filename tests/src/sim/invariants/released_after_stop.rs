@@ -4,8 +4,8 @@ use coordinator_memory::Event;
 use coordinator_node::core::Key;
 
 use super::{Invariant, Verdict, that};
-use crate::sim::scene::{HoldId, Scene, Sort};
-use crate::sim::seen::Seen;
+use crate::sim::state::{HoldId, WorldState, HoldKind};
+use crate::sim::observation::Observation;
 
 /// A lease is released only after the work under it has stopped. Otherwise it expires.
 ///
@@ -21,18 +21,18 @@ impl Invariant for ReleasedAfterStop {
         "RELEASED-AFTER-STOP"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::Begins(id) => {
-                let hold = &scene.holds[*id];
-                if let Sort::Lease(key) = &hold.sort {
+            Observation::Begins(id) => {
+                let hold = &state.holds[*id];
+                if let HoldKind::Lease(key) = &hold.kind {
                     self.begun.insert((key.clone(), hold.token), *id);
                 }
                 Ok(())
             }
-            Seen::Store(Event::Released { key, token, .. }) => {
+            Observation::Store(Event::Released { key, token, .. }) => {
                 let hold = self.begun.get(&(key.clone(), token.get()));
-                let working = hold.map(|id| &scene.holds[*id]);
+                let working = hold.map(|id| &state.holds[*id]);
                 let working = working.filter(|hold| hold.stopped.is_none());
                 that(working.is_none(), || {
                     format!("{key} #{token} is released while its work still runs")
@@ -50,8 +50,8 @@ mod tests {
     use super::super::kit::{Stage, granted};
     use super::*;
 
-    fn released(token: u64) -> Seen {
-        Seen::Store(Event::Released {
+    fn released(token: u64) -> Observation {
+        Observation::Store(Event::Released {
             key: "g/leader".into(),
             owner: MemberId::from("m0"),
             token: FencingToken::new(token),
@@ -63,9 +63,9 @@ mod tests {
         let mut stage = Stage::new(ReleasedAfterStop::default());
         stage.ok(granted(0, 1));
         let hold = stage.leader(0, 1);
-        stage.ok(Seen::Begins(hold));
+        stage.ok(Observation::Begins(hold));
         stage.bad(released(1));
-        stage.ok(Seen::Stops(hold));
+        stage.ok(Observation::Stops(hold));
         stage.ok(released(1));
     }
 }

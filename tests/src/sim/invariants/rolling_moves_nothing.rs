@@ -3,8 +3,8 @@ use std::collections::BTreeMap;
 use coordinator_node::core::{Document, Epoch, Group, Keyspace, Layout, MemberId, Slot};
 
 use super::{Invariant, Verdict, that};
-use crate::sim::scene::Scene;
-use crate::sim::seen::Seen;
+use crate::sim::state::WorldState;
+use crate::sim::observation::Observation;
 
 /// A rolling restart of static names within the grace period moves no shard.
 ///
@@ -24,17 +24,17 @@ impl Invariant for RollingMovesNothing {
         "ROLLING-MOVES-NOTHING"
     }
 
-    fn see(&mut self, _: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, _: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::Rolls(_) => {
+            Observation::Rolls(_) => {
                 self.rolls = true;
                 Ok(())
             }
-            Seen::Leaves(_) => {
+            Observation::Leaves(_) => {
                 self.rolls = false;
                 Ok(())
             }
-            Seen::Swapped(swap) => {
+            Observation::Swapped(swap) => {
                 let place = (swap.group.clone(), swap.keyspace.clone());
                 let known = self.owners.entry(place).or_default();
                 for (shard, owner) in owners(&swap.next) {
@@ -73,7 +73,7 @@ mod tests {
         let owned = |epoch, member| swapped(None, document(epoch, &[Some((member, epoch))]), &[]);
         stage.ok(owned(1, 0));
         stage.ok(owned(2, 1));
-        stage.ok(Seen::Rolls(1));
+        stage.ok(Observation::Rolls(1));
         stage.ok(swapped(None, document(3, &[None]), &[]));
         stage.ok(owned(4, 1));
         stage.bad(owned(5, 0));

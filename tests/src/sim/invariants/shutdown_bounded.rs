@@ -2,13 +2,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Invariant, Verdict, that};
-use crate::sim::scene::{Process, Scene};
-use crate::sim::seen::Seen;
+use crate::sim::state::{Process, WorldState};
+use crate::sim::observation::Observation;
 
 /// A shutdown returns within a bounded time, whatever the store and the network do.
 ///
 /// W1; E13. Checked at every sample: no running process has been shutting down for longer than
-/// [`Terms::shut_down_within`](crate::sim::bounds::Terms::shut_down_within).
+/// [`Timing::shut_down_within`](crate::sim::bounds::Terms::shut_down_within).
 #[derive(Debug, Default)]
 pub struct ShutdownBounded {
     asked: BTreeMap<Process, Duration>,
@@ -19,20 +19,20 @@ impl Invariant for ShutdownBounded {
         "SHUTDOWN-BOUNDED"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::Asked(process) => {
-                self.asked.insert(*process, scene.now);
+            Observation::Asked(process) => {
+                self.asked.insert(*process, state.now);
                 Ok(())
             }
-            Seen::ShutDown(process, _) | Seen::Ended(process) | Seen::Crashed(process) => {
+            Observation::ShutDown(process, _) | Observation::Ended(process) | Observation::Crashed(process) => {
                 self.asked.remove(process);
                 Ok(())
             }
-            Seen::Look => {
-                let bound = scene.terms.shut_down_within();
+            Observation::Sample => {
+                let bound = state.timing.shut_down_within();
                 for (process, asked) in &self.asked {
-                    let waited = scene.awake_since(*process, *asked);
+                    let waited = state.awake_since(*process, *asked);
                     that(waited <= bound.total(), || {
                         format!("{process} has been shutting down for {waited:.1?}; the bound is {bound}")
                     })?;
@@ -52,13 +52,13 @@ mod tests {
     #[test]
     fn a_shutdown_that_does_not_end_is_a_violation() {
         let mut stage = Stage::new(ShutdownBounded::default());
-        stage.ok(Seen::Asked(m(0)));
-        stage.ok(Seen::Asked(m(1)));
-        stage.ok(Seen::ShutDown(m(1), true));
-        let limit = stage.scene.terms.shut_down_within().total().as_secs();
-        stage.at(limit).ok(Seen::Look);
-        stage.at(limit + 1).bad(Seen::Look);
-        stage.ok(Seen::Crashed(m(0)));
-        stage.ok(Seen::Look);
+        stage.ok(Observation::Asked(m(0)));
+        stage.ok(Observation::Asked(m(1)));
+        stage.ok(Observation::ShutDown(m(1), true));
+        let limit = stage.state.timing.shut_down_within().total().as_secs();
+        stage.at(limit).ok(Observation::Sample);
+        stage.at(limit + 1).bad(Observation::Sample);
+        stage.ok(Observation::Crashed(m(0)));
+        stage.ok(Observation::Sample);
     }
 }

@@ -1,6 +1,6 @@
 use super::{Invariant, Verdict, that};
-use crate::sim::scene::{HoldId, Phase, Scene};
-use crate::sim::seen::Seen;
+use crate::sim::state::{HoldId, Phase, WorldState};
+use crate::sim::observation::Observation;
 
 /// In a settled, undisturbed fleet, no leader or owner changes.
 ///
@@ -12,10 +12,10 @@ pub struct Steady {
 }
 
 impl Steady {
-    fn changes(&self, scene: &Scene, id: HoldId) -> Verdict {
-        let hold = &scene.holds[id];
-        let quiet = scene.phase == Phase::Settled && !self.disturbed && !scene.terms.restless;
-        that(!quiet || !scene.wanted.contains(&hold.what), || {
+    fn changes(&self, state: &WorldState, id: HoldId) -> Verdict {
+        let hold = &state.holds[id];
+        let quiet = state.phase == Phase::Settled && !self.disturbed && !state.timing.restless;
+        that(!quiet || !state.wanted.contains(&hold.what), || {
             let (process, what, token) = (hold.process, &hold.what, hold.token);
             format!("{what} #{token} of {process} changes its holder without a cause")
         })
@@ -27,17 +27,17 @@ impl Invariant for Steady {
         "STEADY"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::Settles => {
+            Observation::Settles => {
                 self.disturbed = false;
                 Ok(())
             }
-            Seen::Leaves(_) | Seen::Returns(_) | Seen::Rolls(_) => {
+            Observation::Leaves(_) | Observation::Returns(_) | Observation::Rolls(_) => {
                 self.disturbed = true;
                 Ok(())
             }
-            Seen::Begins(id) | Seen::Lost(id, _) | Seen::Stops(id) => self.changes(scene, *id),
+            Observation::Begins(id) | Observation::Lost(id, _) | Observation::Stops(id) => self.changes(state, *id),
             _ => Ok(()),
         }
     }
@@ -52,11 +52,11 @@ mod tests {
     fn a_term_that_ends_without_a_cause_is_a_violation() {
         let mut stage = Stage::new(Steady::default());
         let hold = stage.leader(0, 1);
-        stage.ok(Seen::Begins(hold));
-        stage.ok(Seen::Settles);
-        stage.ok(Seen::Look);
+        stage.ok(Observation::Begins(hold));
+        stage.ok(Observation::Settles);
+        stage.ok(Observation::Sample);
         stage.bad(lost(hold));
-        stage.ok(Seen::Leaves(0));
-        stage.ok(Seen::Stops(hold));
+        stage.ok(Observation::Leaves(0));
+        stage.ok(Observation::Stops(hold));
     }
 }

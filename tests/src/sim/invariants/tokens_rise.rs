@@ -4,8 +4,8 @@ use coordinator_memory::Event;
 use coordinator_node::core::{Group, Key, Keyspace, MemberId};
 
 use super::{Invariant, Verdict, that};
-use crate::sim::scene::{Process, Scene, Sort, What};
-use crate::sim::seen::Seen;
+use crate::sim::state::{Process, WorldState, HoldKind, HeldName};
+use crate::sim::observation::Observation;
 
 /// Tokens of one key strictly increase over all grants ever made, through crash, restart and
 /// fail-over of the store. So do the epochs of a keyspace and the incarnations of a member id.
@@ -17,7 +17,7 @@ pub struct TokensRise {
     granted: BTreeMap<Key, u64>,
     joined: BTreeMap<(Group, MemberId), u64>,
     epochs: BTreeMap<(Group, Keyspace), u64>,
-    worked: BTreeMap<What, BTreeMap<Option<Part>, (u64, Process)>>,
+    worked: BTreeMap<HeldName, BTreeMap<Option<Part>, (u64, Process)>>,
 }
 
 /// The epoch of a dense cut, and the index of a part in it.
@@ -28,12 +28,12 @@ impl Invariant for TokensRise {
         "TOKENS-RISE"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::Store(Event::Granted { key, token, .. }) => {
+            Observation::Store(Event::Granted { key, token, .. }) => {
                 rises(&mut self.granted, key.clone(), token.get(), key)
             }
-            Seen::Store(Event::Joined {
+            Observation::Store(Event::Joined {
                 group,
                 id,
                 incarnation,
@@ -41,15 +41,15 @@ impl Invariant for TokensRise {
                 let place = (group.clone(), id.clone());
                 rises(&mut self.joined, place, incarnation.get(), id)
             }
-            Seen::Swapped(swap) => {
+            Observation::Swapped(swap) => {
                 let place = (swap.group.clone(), swap.keyspace.clone());
                 rises(&mut self.epochs, place, swap.next.epoch.get(), &swap.keyspace)
             }
-            Seen::Begins(id) => {
-                let hold = &scene.holds[*id];
-                let part = match hold.sort {
-                    Sort::Part { cut, index, .. } => Some((cut, index)),
-                    Sort::Lease(_) | Sort::Vote | Sort::Shard { .. } => None,
+            Observation::Begins(id) => {
+                let hold = &state.holds[*id];
+                let part = match hold.kind {
+                    HoldKind::Part { cut, index, .. } => Some((cut, index)),
+                    HoldKind::Lease(_) | HoldKind::Vote | HoldKind::Shard { .. } => None,
                 };
                 let worked = self.worked.entry(hold.what.clone()).or_default();
                 // The parts of one cut are disjoint, and each has its own token.
@@ -111,16 +111,16 @@ mod tests {
     fn work_under_an_older_token_is_a_violation() {
         let mut stage = Stage::new(TokensRise::default());
         let (newer, older) = (stage.owner(0, 7), stage.owner(1, 6));
-        stage.ok(Seen::Begins(newer));
-        stage.bad(Seen::Begins(older));
+        stage.ok(Observation::Begins(newer));
+        stage.bad(Observation::Begins(older));
         let mut stage = Stage::new(TokensRise::default());
         let (back, beside, cut) = (
             stage.part_with(0, 0, 5, 7),
             stage.part_with(1, 1, 5, 5),
             stage.part_with(1, 1, 6, 6),
         );
-        stage.ok(Seen::Begins(back));
-        stage.ok(Seen::Begins(beside));
-        stage.bad(Seen::Begins(cut));
+        stage.ok(Observation::Begins(back));
+        stage.ok(Observation::Begins(beside));
+        stage.bad(Observation::Begins(cut));
     }
 }

@@ -5,8 +5,8 @@ use coordinator_memory::Event;
 use coordinator_node::core::{Key, MemberId};
 
 use super::{Invariant, Verdict, that};
-use crate::sim::scene::{Hold, Scene, Sort};
-use crate::sim::seen::Seen;
+use crate::sim::state::{Hold, WorldState, HoldKind};
+use crate::sim::observation::Observation;
 
 /// Trust in a lease ends before the lease does, by true time and the store's wall clock.
 ///
@@ -24,22 +24,22 @@ pub struct TrustWithinLease {
 }
 
 impl TrustWithinLease {
-    fn end_of(&self, scene: &Scene, hold: &Hold) -> Option<Duration> {
-        match &hold.sort {
-            Sort::Lease(key) => self.leases.get(&(key.clone(), hold.token)).copied(),
-            Sort::Shard { .. } | Sort::Part { .. } => {
+    fn end_of(&self, state: &WorldState, hold: &Hold) -> Option<Duration> {
+        match &hold.kind {
+            HoldKind::Lease(key) => self.leases.get(&(key.clone(), hold.token)).copied(),
+            HoldKind::Shard { .. } | HoldKind::Part { .. } => {
                 let process = hold.process;
-                let name = scene.seats[process.seat].names.get(&process.life)?;
+                let name = state.hosts[process.host].names.get(&process.generation)?;
                 self.members.get(name).max(self.forgotten.get(name)).copied()
             }
-            Sort::Vote => Some(Duration::MAX),
+            HoldKind::Vote => Some(Duration::MAX),
         }
     }
 
-    fn check(&self, scene: &Scene) -> Verdict {
-        let wall = scene.wall();
-        for (_, hold) in scene.open_holds().filter(|(_, hold)| hold.is_trusted()) {
-            let ends = self.end_of(scene, hold);
+    fn check(&self, state: &WorldState) -> Verdict {
+        let wall = state.wall();
+        for (_, hold) in state.open_holds().filter(|(_, hold)| hold.is_trusted()) {
+            let ends = self.end_of(state, hold);
             that(ends.is_some_and(|ends| wall < ends), || {
                 let over = ends.map_or(Duration::MAX, |ends| wall.saturating_sub(ends));
                 let (process, what, token) = (hold.process, &hold.what, hold.token);
@@ -55,9 +55,9 @@ impl Invariant for TrustWithinLease {
         "TRUST-WITHIN-LEASE"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::Store(
+            Observation::Store(
                 Event::Granted {
                     key, token, ttl, ..
                 }
@@ -66,27 +66,27 @@ impl Invariant for TrustWithinLease {
                 },
             ) => {
                 let place = (key.clone(), token.get());
-                self.leases.insert(place, scene.wall() + *ttl);
+                self.leases.insert(place, state.wall() + *ttl);
                 Ok(())
             }
-            Seen::Store(Event::Joined { id, .. }) => {
+            Observation::Store(Event::Joined { id, .. }) => {
                 self.forgotten.remove(id);
                 self.members
-                    .insert(id.clone(), scene.wall() + scene.terms.ttl);
+                    .insert(id.clone(), state.wall() + state.timing.ttl);
                 Ok(())
             }
-            Seen::Store(Event::Beat { id, ttl, .. }) => {
-                self.members.insert(id.clone(), scene.wall() + *ttl);
+            Observation::Store(Event::Beat { id, ttl, .. }) => {
+                self.members.insert(id.clone(), state.wall() + *ttl);
                 Ok(())
             }
-            Seen::Store(Event::MemoryLost { .. }) => {
+            Observation::Store(Event::MemoryLost { .. }) => {
                 for (id, ends) in &self.members {
                     let promised = self.forgotten.entry(id.clone()).or_default();
                     *promised = (*promised).max(*ends);
                 }
                 Ok(())
             }
-            Seen::Begins(_) | Seen::Look => self.check(scene),
+            Observation::Begins(_) | Observation::Sample => self.check(state),
             _ => Ok(()),
         }
     }
@@ -102,12 +102,12 @@ mod tests {
         let mut stage = Stage::new(TrustWithinLease::default());
         stage.ok(granted(0, 1));
         let hold = stage.leader(0, 1);
-        stage.ok(Seen::Begins(hold));
+        stage.ok(Observation::Begins(hold));
         stage.at(9).ok(renewed(0, 1));
-        stage.at(18).ok(Seen::Look);
-        stage.at(19).bad(Seen::Look);
+        stage.at(18).ok(Observation::Sample);
+        stage.at(19).bad(Observation::Sample);
         stage.ok(lost(hold));
-        stage.ok(Seen::Look);
+        stage.ok(Observation::Sample);
     }
 
     #[test]
@@ -115,11 +115,11 @@ mod tests {
         let mut stage = Stage::new(TrustWithinLease::default());
         stage.ok(joined(0, 1));
         let hold = stage.owner(0, 1);
-        stage.ok(Seen::Begins(hold));
+        stage.ok(Observation::Begins(hold));
         stage.at(9).ok(beat(0, 1));
-        stage.at(18).ok(Seen::Look);
-        stage.ok(Seen::WallSet(2_000));
-        stage.bad(Seen::Look);
+        stage.at(18).ok(Observation::Sample);
+        stage.ok(Observation::WallSet(2_000));
+        stage.bad(Observation::Sample);
     }
 
     #[test]
@@ -127,16 +127,16 @@ mod tests {
         let mut stage = Stage::new(TrustWithinLease::default());
         stage.ok(joined(0, 1));
         let hold = stage.owner(0, 1);
-        stage.ok(Seen::Begins(hold));
+        stage.ok(Observation::Begins(hold));
         stage.at(5).ok(beat(0, 1));
         stage.ok(memory_lost());
         // The replica has only the join.
         let mut stale = beat(0, 1);
-        if let Seen::Store(Event::Beat { ttl, .. }) = &mut stale {
+        if let Observation::Store(Event::Beat { ttl, .. }) = &mut stale {
             *ttl = Duration::from_secs(5);
         }
         stage.ok(stale);
-        stage.at(14).ok(Seen::Look);
-        stage.at(15).bad(Seen::Look);
+        stage.at(14).ok(Observation::Sample);
+        stage.at(15).bad(Observation::Sample);
     }
 }

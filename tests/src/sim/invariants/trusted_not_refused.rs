@@ -1,6 +1,6 @@
 use super::{Invariant, Verdict, that};
-use crate::sim::scene::Scene;
-use crate::sim::seen::Seen;
+use crate::sim::state::WorldState;
+use crate::sim::observation::Observation;
 
 /// A holder that is trusted when it acts is never refused: no resource has seen a higher token.
 ///
@@ -13,8 +13,8 @@ impl Invariant for TrustedNotRefused {
         "TRUSTED-NOT-REFUSED"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
-        let Seen::Acts {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
+        let Observation::Acts {
             hold,
             trusted,
             highest,
@@ -22,7 +22,7 @@ impl Invariant for TrustedNotRefused {
         else {
             return Ok(());
         };
-        let hold = &scene.holds[*hold];
+        let hold = &state.holds[*hold];
         that(!trusted || hold.token >= *highest, || {
             let (process, what, token) = (hold.process, &hold.what, hold.token);
             format!("{process} trusts {what} #{token}, but the resource has already seen #{highest}")
@@ -39,8 +39,8 @@ mod tests {
     fn a_trusted_holder_that_is_refused_is_a_violation() {
         let mut stage = Stage::new(TrustedNotRefused);
         let hold = stage.leader(0, 5);
-        stage.ok(Seen::Begins(hold));
-        let acts = |trusted, highest| Seen::Acts {
+        stage.ok(Observation::Begins(hold));
+        let acts = |trusted, highest| Observation::Acts {
             hold,
             trusted,
             highest,

@@ -7,12 +7,12 @@ use coordinator_node::{BusError, Incoming, Subscription, Topic};
 use rand::RngExt;
 use tokio::time::{sleep, timeout};
 
-use super::super::bounds::Terms;
+use super::super::bounds::Timing;
 use super::super::faults::Class;
-use super::super::scene::{Phase, Process, Scene, What};
-use super::super::seen::{Outcome, Seen};
+use super::super::observation::{Observation, Outcome};
+use super::super::state::{HeldName, Phase, Process, WorldState};
 use super::draw::{ANY, BUS, Draw};
-use super::{Life, Living, SeatPlan, World};
+use super::{HostPlan, ProcessContext, ProcessTask, World};
 
 /// The checked topic. A message names its publisher and its sequence number.
 const NEWS: Topic<String> = Topic::new("news");
@@ -23,26 +23,26 @@ const CAPACITY: usize = 32;
 
 /// A fleet that uses the bus.
 #[derive(Debug, Clone)]
-pub(super) struct Talk {
-    terms: Terms,
+pub(super) struct Messaging {
+    timing: Timing,
     latency: Duration,
     members: usize,
     reserves: usize,
     pause: Duration,
 }
 
-impl Talk {
+impl Messaging {
     pub(super) fn draw(draw: &mut Draw) -> Self {
         let members = draw.members();
         let reserves = draw.reserves(members);
-        let mut terms = draw.terms();
-        terms.members = members + reserves;
+        let mut timing = draw.timing();
+        timing.members = members + reserves;
         // In a larger fleet, each member publishes less often.
         let each = u64::try_from(members * members).unwrap_or(u64::MAX);
         let pause = Duration::from_millis([60, 120, 250][draw.number(0..3)] * each);
         Self {
             latency: draw.latency(),
-            terms,
+            timing,
             members,
             reserves,
             pause,
@@ -50,17 +50,17 @@ impl Talk {
     }
 }
 
-impl World for Talk {
-    fn terms(&self) -> Terms {
-        self.terms.clone()
+impl World for Messaging {
+    fn timing(&self) -> Timing {
+        self.timing.clone()
     }
 
-    fn seats(&self) -> Vec<SeatPlan> {
-        let seat = |at| SeatPlan::named("g", at >= self.members);
-        (0..self.members + self.reserves).map(seat).collect()
+    fn hosts(&self) -> Vec<HostPlan> {
+        let host = |at| HostPlan::named("g", at >= self.members);
+        (0..self.members + self.reserves).map(host).collect()
     }
 
-    fn wanted(&self) -> BTreeSet<What> {
+    fn wanted(&self) -> BTreeSet<HeldName> {
         BTreeSet::new()
     }
 
@@ -78,67 +78,71 @@ impl World for Talk {
         self.latency
     }
 
-    fn live(&self, mut life: Life) -> Living {
+    fn live(&self, mut context: ProcessContext) -> ProcessTask {
         let pause = self.pause;
         Box::pin(async move {
-            let (speaker, listener) = (life.fork(), life.fork());
-            tokio::join!(speak(speaker, pause), listen(listener));
+            let (publisher, listener) = (context.fork(), context.fork());
+            tokio::join!(publish(publisher, pause), listen(listener));
         })
     }
 
-    fn settled(&self, scene: &Scene) -> Result<(), String> {
-        let heard = scene.since(scene.phase_began);
-        if heard > self.terms.request * 2 {
+    fn settled(&self, state: &WorldState) -> Result<(), String> {
+        let received = state.since(state.phase_began);
+        if received > self.timing.request * 2 {
             Ok(())
         } else {
-            Err(format!("messages continue for only {heard:?}"))
+            Err(format!("messages continue for only {received:?}"))
         }
     }
 
     /// Publishing has stopped. Every loss must be reported within this time.
-    fn calm(&self) -> Duration {
-        self.terms.told_within().total()
+    fn quiet_period(&self) -> Duration {
+        self.timing.reported_within().total()
     }
 }
 
-fn is_over(life: &Life) -> bool {
-    let phase = life.witness.ask(|scene| scene.phase);
+fn is_over(context: &ProcessContext) -> bool {
+    let phase = context.observer.ask(|state| state.phase);
     matches!(phase, Phase::Settled | Phase::Closing | Phase::Over)
 }
 
-async fn speak(mut life: Life, pause: Duration) {
-    let (bus, draining) = (life.node.bus(), life.node.draining());
-    let speech = async {
+async fn publish(mut context: ProcessContext, pause: Duration) {
+    let (bus, draining) = (context.node.bus(), context.node.draining());
+    let publishing = async {
         let mut number = 0;
-        while !is_over(&life) {
-            let span = life.span(pause * 2);
+        while !is_over(&context) {
+            let span = context.span(pause * 2);
             sleep(span).await;
-            if life.random.random_bool(0.2) {
+            if context.random.random_bool(0.2) {
                 // The outcome does not matter.
                 drop(timeout(pause, bus.publish(&NOISE, &String::new())).await);
             }
             // Publish single messages and bursts.
-            for _ in 0..[1, 1, 1, 5][life.random.random_range(0..4)] {
+            for _ in 0..[1, 1, 1, 5][context.random.random_range(0..4)] {
                 number += 1;
-                life.witness.see(Seen::Publishes(life.process, number));
-                let process = life.process;
-                let text = format!("{} {} {number}", process.seat, process.life);
+                context
+                    .observer
+                    .see(Observation::Publishes(context.process, number));
+                let process = context.process;
+                let text = format!("{} {} {number}", process.host, process.generation);
                 let published = bus.publish(&NEWS, &text);
-                let outcome = if life.mood.is(&life.mood.cancels) {
-                    let patience = life.span(Duration::from_millis(50));
-                    timeout(patience, published).await.ok()
+                let outcome = if context.misbehaviour.is(&context.misbehaviour.cancels) {
+                    let max_wait = context.span(Duration::from_millis(50));
+                    timeout(max_wait, published).await.ok()
                 } else {
                     Some(published.await)
                 };
-                let outcome = outcome.as_ref().map_or(Outcome::Untold, outcome_of);
-                life.witness.see(Seen::Published(process, number, outcome));
+                let outcome = outcome.as_ref().map_or(Outcome::Cancelled, outcome_of);
+                context
+                    .observer
+                    .see(Observation::Published(process, number, outcome));
             }
         }
     };
     tokio::select! {
         biased;
         () = draining => {}
-        () = speech => {}
+        () = publishing => {}
     }
 }
 
@@ -150,10 +154,10 @@ fn outcome_of(published: &Result<(), BusError>) -> Outcome {
     }
 }
 
-async fn listen(mut life: Life) {
-    let bus = life.node.bus();
+async fn listen(mut context: ProcessContext) {
+    let bus = context.node.bus();
     loop {
-        let draining = life.node.draining();
+        let draining = context.node.draining();
         let subscribed = async { bus.subscribe(&NEWS).capacity(CAPACITY).await };
         let subscription = tokio::select! {
             biased;
@@ -162,45 +166,50 @@ async fn listen(mut life: Life) {
         };
         match subscription {
             Ok(subscription) => {
-                life.witness.see(Seen::Subscribes(life.process));
-                let mut part = life.fork();
+                context
+                    .observer
+                    .see(Observation::Subscribes(context.process));
+                let mut part = context.fork();
                 tokio::select! {
                     biased;
-                    () = hear(&mut part, subscription) => return,
+                    () = receive(&mut part, subscription) => return,
                     // Drop the subscription and subscribe again.
-                    () = life.cancelled() => {}
+                    () = context.cancelled() => {}
                 }
             }
             // Retry. The call itself waits while the bus is unavailable.
             Err(BusError::Unavailable { .. } | BusError::Indeterminate { .. }) => {}
-            Err(error) if life.node.health().draining => return drop(error),
-            Err(error) => return life.complain(format!("{error}: {error:?}")),
+            Err(error) if context.node.health().draining => return drop(error),
+            Err(error) => return context.report_error(format!("{error}: {error:?}")),
         }
     }
 }
 
-async fn hear(life: &mut Life, mut subscription: Subscription<String>) {
+async fn receive(context: &mut ProcessContext, mut subscription: Subscription<String>) {
     while let Some(incoming) = subscription.next().await {
         match incoming {
             Incoming::Message(message) => match parse(&message.payload) {
                 Some((origin, number)) => {
-                    life.witness
-                        .see(Seen::Receives(life.process, origin, number));
+                    context
+                        .observer
+                        .see(Observation::Receives(context.process, origin, number));
                 }
-                None => life.complain(format_args!("received `{}`", message.payload)),
+                None => context.report_error(format_args!("received `{}`", message.payload)),
             },
-            Incoming::Gap(gap) => life.witness.see(Seen::Misses(life.process, gap.origin)),
-            Incoming::Malformed(malformed) => life.complain(format_args!("{malformed:?}")),
+            Incoming::Gap(gap) => context
+                .observer
+                .see(Observation::Misses(context.process, gap.origin)),
+            Incoming::Malformed(malformed) => context.report_error(format_args!("{malformed:?}")),
         }
         // Simulates a slow consumer.
-        life.drain_slowly(Duration::from_millis(400)).await;
+        context.drain_slowly(Duration::from_millis(400)).await;
     }
 }
 
 fn parse(text: &str) -> Option<(Process, u64)> {
     let mut parts = text.split(' ');
-    let seat = parts.next()?.parse().ok()?;
-    let life = parts.next()?.parse().ok()?;
+    let host = parts.next()?.parse().ok()?;
+    let generation = parts.next()?.parse().ok()?;
     let number = parts.next()?.parse().ok()?;
-    Some((Process { seat, life }, number))
+    Some((Process { host, generation }, number))
 }

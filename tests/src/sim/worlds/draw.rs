@@ -6,7 +6,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::super::bounds::Terms;
+use super::super::bounds::Timing;
 use super::super::faults::Class;
 
 /// Draws the settings of a world.
@@ -44,19 +44,19 @@ impl Draw {
     }
 
     /// A consistent set of timing parameters.
-    pub(super) fn terms(&mut self) -> Terms {
+    pub(super) fn timing(&mut self) -> Timing {
         // A longer ttl costs fewer heartbeats per second of virtual time.
         let seconds = [3, 10, 10, 15, 20][self.number(0..5)];
         let ttl = Duration::from_secs(seconds);
         let max_ttl = (ttl * [1, 1, 2][self.number(0..3)]).min(Duration::from_secs(30));
         let drain = Duration::from_millis([800, 2_000, 4_000][self.number(0..3)]);
-        Terms {
+        Timing {
             ttl,
             max_ttl,
             drain,
             delay: ttl / [5, 5, 2, 1][self.number(0..4)],
             set_back: ttl / 3,
-            ..Terms::default()
+            ..Timing::default()
         }
     }
 
@@ -87,7 +87,7 @@ pub(super) const ANY: [(Class, u32); 26] = [
     (Class::ReplyLost, 3),
     (Class::StoreOutage, 2),
     (Class::StoreRestart, 2),
-    (Class::StoreAmnesia, 2),
+    (Class::StoreDataLoss, 2),
     (Class::FailOver, 2),
     (Class::CancelledCall, 4),
     (Class::ClockRate, 2),

@@ -14,12 +14,12 @@ use futures_util::FutureExt;
 use rand::RngExt;
 use tokio::time::{sleep, timeout};
 
-use super::super::bounds::Terms;
+use super::super::bounds::Timing;
 use super::super::faults::Class;
 use super::super::resource::{Actor, Resources};
-use super::super::scene::{Scene, Sort, What};
+use super::super::state::{HeldName, HoldKind, WorldState};
 use super::draw::{ANY, BUS, Draw, WORK};
-use super::{Life, Living, ON_PURPOSE, SeatPlan, World};
+use super::{HostPlan, ON_PURPOSE, ProcessContext, ProcessTask, World};
 
 /// The timeout of a transfer request.
 pub(super) const TRANSFER: Duration = Duration::from_secs(20);
@@ -29,7 +29,7 @@ pub(super) const PERIOD: Duration = Duration::from_secs(1);
 /// An election, and perhaps a lock.
 #[derive(Debug, Clone)]
 pub(super) struct Leases {
-    terms: Terms,
+    timing: Timing,
     latency: Duration,
     members: usize,
     reserves: usize,
@@ -43,14 +43,14 @@ impl Leases {
         let members = draw.members();
         let reserves = draw.reserves(members);
         let priorities = draw.chance(0.25);
-        let mut terms = draw.terms();
-        terms.members = members + reserves;
-        terms.stall = draw.chance(0.6).then(|| terms.ttl / 2 + PERIOD * 2);
-        terms.restless = priorities;
+        let mut timing = draw.timing();
+        timing.members = members + reserves;
+        timing.stall = draw.chance(0.6).then(|| timing.ttl / 2 + PERIOD * 2);
+        timing.restless = priorities;
         Self {
             latency: draw.latency(),
             locks: draw.chance(0.6),
-            terms,
+            timing,
             members,
             reserves,
             priorities,
@@ -60,16 +60,16 @@ impl Leases {
 }
 
 impl World for Leases {
-    fn terms(&self) -> Terms {
-        self.terms.clone()
+    fn timing(&self) -> Timing {
+        self.timing.clone()
     }
 
-    fn seats(&self) -> Vec<SeatPlan> {
-        let seat = |at| SeatPlan::named("g", at >= self.members);
-        (0..self.members + self.reserves).map(seat).collect()
+    fn hosts(&self) -> Vec<HostPlan> {
+        let host = |at| HostPlan::named("g", at >= self.members);
+        (0..self.members + self.reserves).map(host).collect()
     }
 
-    fn wanted(&self) -> BTreeSet<What> {
+    fn wanted(&self) -> BTreeSet<HeldName> {
         BTreeSet::from(["g/leader".into()])
     }
 
@@ -82,39 +82,39 @@ impl World for Leases {
         self.latency
     }
 
-    fn live(&self, mut life: Life) -> Living {
+    fn live(&self, mut context: ProcessContext) -> ProcessTask {
         let world = self.clone();
         Box::pin(async move {
-            let (leader, locker) = (life.fork(), life.fork());
-            let lead = lead(leader, world.election(life.process.seat), world.clone());
+            let (leader, locker) = (context.fork(), context.fork());
+            let lead = lead(leader, world.election(context.process.host), world.clone());
             let lock = async {
                 if world.locks {
                     lock(locker, &world).await;
                 }
             };
-            tokio::join!(lead, lock, hand_over(life, world.election(0)));
+            tokio::join!(lead, lock, hand_over(context, world.election(0)));
         })
     }
 
-    fn settled(&self, scene: &Scene) -> Result<(), String> {
-        leads(scene, "g/leader")
+    fn settled(&self, state: &WorldState) -> Result<(), String> {
+        leads(state, "g/leader")
     }
 }
 
 impl Leases {
-    fn election(&self, seat: usize) -> ElectionConfig {
+    fn election(&self, host: usize) -> ElectionConfig {
         let mut config = ElectionConfig::new("leader");
-        config.stall_limit = self.terms.stall;
+        config.stall_limit = self.timing.stall;
         if self.priorities {
-            config = config.priority(u32::try_from(seat % 3).unwrap_or(0));
+            config = config.priority(u32::try_from(host % 3).unwrap_or(0));
         }
         config
     }
 }
 
 /// Checks that there is a leader.
-pub(super) fn leads(scene: &Scene, what: &str) -> Result<(), String> {
-    if scene.is_served(&what.into()) {
+pub(super) fn leads(state: &WorldState, what: &str) -> Result<(), String> {
+    if state.is_served(&what.into()) {
         Ok(())
     } else {
         Err(format!("nobody serves {what}"))
@@ -122,10 +122,10 @@ pub(super) fn leads(scene: &Scene, what: &str) -> Result<(), String> {
 }
 
 /// Leads, again and again, until the node shuts down.
-pub(super) async fn lead(mut life: Life, config: ElectionConfig, world: impl Leads) {
-    let election = life.node.election(config);
+pub(super) async fn lead(mut context: ProcessContext, config: ElectionConfig, world: impl Leads) {
+    let election = context.node.election(config);
     loop {
-        let mut part = life.fork();
+        let mut part = context.fork();
         let work = |term: Leadership| leading(part.fork(), term, world.clone());
         let led = AssertUnwindSafe(election.run(work)).catch_unwind();
         tokio::select! {
@@ -136,11 +136,11 @@ pub(super) async fn lead(mut life: Life, config: ElectionConfig, world: impl Lea
                 Ok(Err(RunError::Lost(lost))) if lost.cause == LostCause::Overran => return,
                 // Work that fails on purpose.
                 Ok(Err(RunError::Work { .. })) | Err(_) => sleep(Duration::from_millis(300)).await,
-                Ok(Err(error)) => return life.complain(format!("{error}: {error:?}")),
+                Ok(Err(error)) => return context.report_error(format!("{error}: {error:?}")),
             },
-            () = life.cancelled() => {}
+            () = context.cancelled() => {}
         }
-        if life.node.health().draining {
+        if context.node.health().draining {
             return;
         }
     }
@@ -151,14 +151,14 @@ pub(super) trait Leads: Clone + Send + Sync + 'static {
     fn drain(&self) -> Duration;
     fn resources(&self) -> &Resources;
     /// The kind of a leader's hold.
-    fn sort(&self, key: Key) -> Sort {
-        Sort::Lease(key)
+    fn sort(&self, key: Key) -> HoldKind {
+        HoldKind::Lease(key)
     }
 }
 
 impl Leads for Leases {
     fn drain(&self) -> Duration {
-        self.terms.drain
+        self.timing.drain
     }
 
     fn resources(&self) -> &Resources {
@@ -166,114 +166,114 @@ impl Leads for Leases {
     }
 }
 
-async fn leading(mut life: Life, term: Leadership, world: impl Leads) -> WorkResult {
-    let what = life.what("leader");
-    let key = Key::scoped(&life.group, "election", "leader");
+async fn leading(mut context: ProcessContext, term: Leadership, world: impl Leads) -> WorkResult {
+    let what = context.what("leader");
+    let key = Key::scoped(&context.group, "election", "leader");
     let view = term.view();
-    let begun = life
-        .witness
-        .begins(life.process, &what, world.sort(key), view.clone());
-    let Some(tenure) = begun else {
+    let begun = context
+        .observer
+        .begins(context.process, &what, world.sort(key), view.clone());
+    let Some(reporter) = begun else {
         return Ok(());
     };
     let token = term.term().token.get();
     loop {
-        life.while_wedged(&tenure).await;
+        context.while_wedged(&reporter).await;
         if !term.tick(PERIOD).await {
             break;
         }
         world.resources().write(Actor {
-            witness: &life.witness,
-            tenure: &tenure,
+            observer: &context.observer,
+            reporter: &reporter,
             what: &what,
             token,
             trusted: view.token().is_ok(),
         })?;
-        if life.fails() {
-            assert!(life.random.random_bool(0.5), "{ON_PURPOSE}");
+        if context.fails() {
+            assert!(context.random.random_bool(0.5), "{ON_PURPOSE}");
             return Err("the work fails on purpose".into());
         }
     }
-    life.drain_slowly(world.drain()).await;
+    context.drain_slowly(world.drain()).await;
     Ok(())
 }
 
 /// Takes the lock now and then, through each of the acquire methods.
-async fn lock(mut life: Life, world: &Leases) {
-    let draining = life.node.draining();
+async fn lock(mut context: ProcessContext, world: &Leases) {
+    let draining = context.node.draining();
     let mut draining = std::pin::pin!(draining);
     while (&mut draining).now_or_never().is_none() {
-        let pause = life.span(world.terms.ttl);
+        let pause = context.span(world.timing.ttl);
         tokio::select! {
             biased;
             () = &mut draining => return,
             () = sleep(pause) => {}
         }
         let mut config = LockConfig::new("lock");
-        config.stall_limit = world.terms.stall;
-        let lock = life.node.lock(config);
-        let patience = life.span(world.terms.ttl * 2);
-        match life.random.random_range(0..3) {
+        config.stall_limit = world.timing.stall;
+        let lock = context.node.lock(config);
+        let max_wait = context.span(world.timing.ttl * 2);
+        match context.random.random_range(0..3) {
             0 => {
-                if let Ok(Ok(Some(guard))) = timeout(patience, lock.try_acquire()).await {
-                    hold(&mut life, guard, world).await;
+                if let Ok(Ok(Some(guard))) = timeout(max_wait, lock.try_acquire()).await {
+                    hold(&mut context, guard, world).await;
                 }
             }
             1 => {
                 // Cancelled if it takes too long.
-                if let Ok(Ok(guard)) = timeout(patience, lock.acquire()).await {
-                    hold(&mut life, guard, world).await;
+                if let Ok(Ok(guard)) = timeout(max_wait, lock.acquire()).await {
+                    hold(&mut context, guard, world).await;
                 }
             }
             _ => {
-                let mut part = life.fork();
+                let mut part = context.fork();
                 let held = lock.run(async |guard| {
                     hold(&mut part, guard, world).await;
                     Ok(())
                 });
-                drop(timeout(patience, held).await);
+                drop(timeout(max_wait, held).await);
             }
         }
     }
 }
 
-async fn hold(life: &mut Life, guard: LockGuard, world: &Leases) {
-    let what = life.what("lock");
-    let key = Key::scoped(&life.group, "lock", "lock");
-    let (view, process) = (guard.view(), life.process);
-    let begun = life
-        .witness
-        .begins(process, &what, Sort::Lease(key), view.clone());
-    let (Some(tenure), Ok(token)) = (begun, guard.token()) else {
+async fn hold(context: &mut ProcessContext, guard: LockGuard, world: &Leases) {
+    let what = context.what("lock");
+    let key = Key::scoped(&context.group, "lock", "lock");
+    let (view, process) = (guard.view(), context.process);
+    let begun = context
+        .observer
+        .begins(process, &what, HoldKind::Lease(key), view.clone());
+    let (Some(reporter), Ok(token)) = (begun, guard.token()) else {
         return;
     };
     // Only this function drops the guard.
-    tenure.keeps_guard();
-    let span = life.span(world.terms.ttl * 2);
+    reporter.keeps_guard();
+    let span = context.span(world.timing.ttl * 2);
     let held = guard.until_drain(sleep(span)).await;
     let actor = Actor {
-        witness: &life.witness,
-        tenure: &tenure,
+        observer: &context.observer,
+        reporter: &reporter,
         what: &what,
         token: token.get(),
         trusted: view.token().is_ok(),
     };
     let refused = world.resources.write(actor).is_err();
-    life.while_wedged(&tenure).await;
-    drop(tenure);
-    if held.is_some() && !refused && life.random.random_bool(0.5) {
-        let patience = life.span(world.terms.ttl);
-        drop(timeout(patience, guard.release()).await);
+    context.while_wedged(&reporter).await;
+    drop(reporter);
+    if held.is_some() && !refused && context.random.random_bool(0.5) {
+        let max_wait = context.span(world.timing.ttl);
+        drop(timeout(max_wait, guard.release()).await);
     }
 }
 
 /// Asks the leader to hand over whenever a transfer fault hits this member.
-pub(super) async fn hand_over(mut life: Life, config: ElectionConfig) {
-    let (election, draining) = (life.node.election(config), life.node.draining());
+pub(super) async fn hand_over(mut context: ProcessContext, config: ElectionConfig) {
+    let (election, draining) = (context.node.election(config), context.node.draining());
     let asked = async {
         loop {
-            life.mood.transfer.notified().await;
-            transfer(&mut life, &election).await;
+            context.misbehaviour.transfer.notified().await;
+            transfer(&mut context, &election).await;
         }
     };
     tokio::select! {
@@ -283,13 +283,13 @@ pub(super) async fn hand_over(mut life: Life, config: ElectionConfig) {
     }
 }
 
-async fn transfer(life: &mut Life, election: &Election) {
-    let members = life.node.members().current();
-    let Some(successor) = members.get(life.random.random_range(0..members.len().max(1))) else {
+async fn transfer(context: &mut ProcessContext, election: &Election) {
+    let members = context.node.members().current();
+    let Some(successor) = members.get(context.random.random_range(0..members.len().max(1))) else {
         return;
     };
     let successor: MemberId = successor.id.clone();
-    let patience = life.span(TRANSFER);
+    let max_wait = context.span(TRANSFER);
     // The transfer may fail in many ways. Only the resulting state is checked.
-    drop(timeout(patience, election.transfer_to(&successor)).await);
+    drop(timeout(max_wait, election.transfer_to(&successor)).await);
 }

@@ -12,15 +12,15 @@ use coordinator_node::{
 use rand::RngExt;
 use tokio::time::timeout;
 
-use super::super::bounds::Terms;
+use super::super::bounds::Timing;
 use super::super::faults::Class;
+use super::super::observation::Observation;
 use super::super::resource::{Actor, Resources};
-use super::super::scene::{Scene, Sort, What};
-use super::super::seen::Seen;
+use super::super::state::{HeldName, HoldKind, WorldState};
 use super::draw::{ANY, BUS, Draw, RECORDS, WORK};
 use super::leases::{Leads, lead, leads};
 use super::weights::{self, ZONES};
-use super::{Encore, Life, Living, ON_PURPOSE, SeatPlan, World};
+use super::{FinalDisturbance, HostPlan, ON_PURPOSE, ProcessContext, ProcessTask, World};
 
 /// How often an owner works.
 const PERIOD: Duration = Duration::from_secs(3);
@@ -30,7 +30,7 @@ const RESTART: Duration = Duration::from_millis(200);
 /// One keyspace, or one in each of two groups.
 #[derive(Debug, Clone)]
 pub(super) struct Shards {
-    terms: Terms,
+    timing: Timing,
     latency: Duration,
     groups: Vec<Group>,
     members: usize,
@@ -51,7 +51,7 @@ impl Shards {
         let mut world = Self::draw(draw, 1);
         world.fixed_names = fixed_names;
         if grace {
-            world.terms.grace = world.terms.ttl;
+            world.timing.grace = world.timing.ttl;
         }
         world
     }
@@ -63,7 +63,7 @@ impl Shards {
         world.fixed_names = fixed_names;
         world.dense = true;
         if fixed_names && world.members.is_multiple_of(2) {
-            world.terms.grace = world.grace();
+            world.timing.grace = world.grace();
         }
         world
     }
@@ -72,13 +72,13 @@ impl Shards {
     pub(super) fn with_names(draw: &mut Draw) -> Self {
         let mut world = Self::draw(draw, 1);
         world.fixed_names = true;
-        world.terms.grace = world.grace();
+        world.timing.grace = world.grace();
         world
     }
 
     /// Long enough for a member to drain, exit and come back.
     fn grace(&self) -> Duration {
-        self.terms.drain + self.terms.ttl + Duration::from_secs(20)
+        self.timing.drain + self.timing.ttl + Duration::from_secs(20)
     }
 
     /// Two groups that know nothing of each other.
@@ -93,9 +93,9 @@ impl Shards {
     pub(super) fn weighted(draw: &mut Draw) -> Self {
         let mut world = Self::draw(draw, 1);
         world.fixed_names = true;
-        world.terms.shards = [2, 5, 11, 16][draw.number(0..4)];
-        let seats = world.members + world.reserves;
-        world.weights = (0..seats)
+        world.timing.shards = [2, 5, 11, 16][draw.number(0..4)];
+        let hosts = world.members + world.reserves;
+        world.weights = (0..hosts)
             .map(|_| [1, 1, 2, 3][draw.number(0..4)])
             .collect();
         if world.members > 3 {
@@ -111,13 +111,13 @@ impl Shards {
             _ => (draw.members() / groups).max(3),
         };
         let reserves = draw.reserves(members);
-        let mut terms = draw.terms();
-        terms.members = (members + reserves) * groups;
-        terms.shards = [4, 5, 7, 11][draw.number(0..4)];
+        let mut timing = draw.timing();
+        timing.members = (members + reserves) * groups;
+        timing.shards = [4, 5, 7, 11][draw.number(0..4)];
         if groups > 1 {
-            terms.shards = 3;
+            timing.shards = 3;
         }
-        terms.keyspaces = groups;
+        timing.keyspaces = groups;
         Self {
             latency: draw.latency(),
             groups: ["g", "h"]
@@ -125,7 +125,7 @@ impl Shards {
                 .take(groups)
                 .map(Group::from)
                 .collect(),
-            terms,
+            timing,
             members,
             reserves,
             fixed_names: false,
@@ -137,12 +137,12 @@ impl Shards {
     }
 
     fn config(&self) -> ShardConfig {
-        ShardConfig::new(self.keyspace(), self.terms.shards)
-            .drain_timeout(self.terms.drain)
-            .grace_period(self.terms.grace)
-            .reshard_interval(self.terms.reshard)
+        ShardConfig::new(self.keyspace(), self.timing.shards)
+            .drain_timeout(self.timing.drain)
+            .grace_period(self.timing.grace)
+            .reshard_interval(self.timing.reshard)
             .restart_after(RESTART)
-            .restart_at_most(self.terms.work_restart)
+            .restart_at_most(self.timing.work_restart)
     }
 
     fn keyspace(&self) -> &'static str {
@@ -152,7 +152,7 @@ impl Shards {
 
 impl Leads for Shards {
     fn drain(&self) -> Duration {
-        self.terms.drain
+        self.timing.drain
     }
 
     fn resources(&self) -> &Resources {
@@ -161,31 +161,31 @@ impl Leads for Shards {
 }
 
 impl World for Shards {
-    fn terms(&self) -> Terms {
-        self.terms.clone()
+    fn timing(&self) -> Timing {
+        self.timing.clone()
     }
 
-    fn seats(&self) -> Vec<SeatPlan> {
+    fn hosts(&self) -> Vec<HostPlan> {
         let each = self.members + self.reserves;
-        let seat = |at: usize| SeatPlan {
+        let host = |at: usize| HostPlan {
             group: self.groups[at / each].clone(),
             fixed: self.fixed_names,
             reserve: at % each >= self.members,
             weight: self.weights.get(at).copied().unwrap_or(1),
             zone: (!self.weights.is_empty()).then(|| ZONES[at % ZONES.len()]),
         };
-        (0..each * self.groups.len()).map(seat).collect()
+        (0..each * self.groups.len()).map(host).collect()
     }
 
-    fn wanted(&self) -> BTreeSet<What> {
+    fn wanted(&self) -> BTreeSet<HeldName> {
         let mut wanted = BTreeSet::new();
         for group in &self.groups {
             let keyspace = format!("{group}/{}", self.keyspace());
             if self.dense {
                 wanted.insert(keyspace.into());
             } else {
-                let shards = 0..self.terms.shards;
-                wanted.extend(shards.map(|shard| What::from(format!("{keyspace}/{shard}"))));
+                let shards = 0..self.timing.shards;
+                wanted.extend(shards.map(|shard| HeldName::from(format!("{keyspace}/{shard}"))));
             }
             if self.leads {
                 wanted.insert(format!("{group}/leader").into());
@@ -202,7 +202,7 @@ impl World for Shards {
         if self.leads {
             faults.extend(BUS);
         }
-        if self.terms.grace > Duration::ZERO {
+        if self.timing.grace > Duration::ZERO {
             faults.push((Class::RollingRestart, 6));
             // Shards are reserved by member id, so ids must not change.
             faults.retain(|(class, _)| *class != Class::RestartNewId);
@@ -214,10 +214,10 @@ impl World for Shards {
         self.latency
     }
 
-    fn live(&self, mut life: Life) -> Living {
+    fn live(&self, mut context: ProcessContext) -> ProcessTask {
         let world = self.clone();
         Box::pin(async move {
-            let (owner, leader) = (life.fork(), life.fork());
+            let (owner, leader) = (context.fork(), context.fork());
             let lead = async {
                 if world.leads {
                     lead(leader, ElectionConfig::new("leader"), world.clone()).await;
@@ -227,21 +227,21 @@ impl World for Shards {
         })
     }
 
-    fn settled(&self, scene: &Scene) -> Result<(), String> {
-        for what in &scene.wanted {
-            leads(scene, what)?;
+    fn settled(&self, state: &WorldState) -> Result<(), String> {
+        for what in &state.wanted {
+            leads(state, what)?;
         }
         let each = self.members + self.reserves;
         for (at, group) in self.groups.iter().enumerate() {
-            let seats = at * each..(at + 1) * each;
-            let held = held(scene, seats);
+            let hosts = at * each..(at + 1) * each;
+            let held = held(state, hosts);
             let even = if self.dense {
                 held.values().all(|held| *held == 1)
             } else if self.weights.is_empty() {
                 is_even(&held)
             } else {
                 weights::is_by_weight(&held, &self.weights)
-                    && weights::is_at_rest(scene, &self.seats(), self.terms.shards)
+                    && weights::is_at_rest(state, &self.hosts(), self.timing.shards)
             };
             if !even {
                 return Err(format!("{group} is unbalanced: {held:?}"));
@@ -250,25 +250,25 @@ impl World for Shards {
         Ok(())
     }
 
-    fn encore(&self) -> Encore {
+    fn disturbance(&self) -> FinalDisturbance {
         if !self.weights.is_empty() {
             // LEAST-MOVED assumes equal shares.
-            Encore::None
-        } else if self.terms.grace > Duration::ZERO && self.fixed_names {
-            Encore::Rolling
+            FinalDisturbance::None
+        } else if self.timing.grace > Duration::ZERO && self.fixed_names {
+            FinalDisturbance::Rolling
         } else {
-            Encore::LeaveAndReturn
+            FinalDisturbance::LeaveAndReturn
         }
     }
 }
 
 /// How many shards each member of a group has.
-fn held(scene: &Scene, seats: std::ops::Range<usize>) -> BTreeMap<usize, u32> {
-    let present = scene.present().filter(|seat| seats.contains(seat));
-    let mut held: BTreeMap<usize, u32> = present.map(|seat| (seat, 0)).collect();
-    for (_, hold) in scene.open_holds().filter(|(_, hold)| hold.is_trusted()) {
-        if matches!(hold.sort, Sort::Shard { .. } | Sort::Part { .. })
-            && let Some(held) = held.get_mut(&hold.process.seat)
+fn held(state: &WorldState, hosts: std::ops::Range<usize>) -> BTreeMap<usize, u32> {
+    let present = state.present().filter(|host| hosts.contains(host));
+    let mut held: BTreeMap<usize, u32> = present.map(|host| (host, 0)).collect();
+    for (_, hold) in state.open_holds().filter(|(_, hold)| hold.is_trusted()) {
+        if matches!(hold.kind, HoldKind::Shard { .. } | HoldKind::Part { .. })
+            && let Some(held) = held.get_mut(&hold.process.host)
         {
             *held += 1;
         }
@@ -283,15 +283,15 @@ fn is_even(held: &BTreeMap<usize, u32>) -> bool {
 }
 
 /// Serves the keyspace, again and again, until the node shuts down.
-async fn serve(mut life: Life, world: Shards) {
+async fn serve(mut context: ProcessContext, world: Shards) {
     loop {
-        let (part, its) = (std::sync::Mutex::new(life.fork()), world.clone());
+        let (part, its) = (std::sync::Mutex::new(context.fork()), world.clone());
         let fork = move || {
             part.lock()
                 .unwrap_or_else(std::sync::PoisonError::into_inner)
                 .fork()
         };
-        let (config, node) = (world.config(), life.node.clone());
+        let (config, node) = (world.config(), context.node.clone());
         let served = async move {
             if its.dense {
                 let work = move |shard| cutting(fork(), shard, its.clone());
@@ -307,90 +307,94 @@ async fn serve(mut life: Life, world: Shards) {
                 Ok(()) | Err(RunError::Acquire(AcquireError::ShuttingDown { .. })) => return,
                 // The node's shutdown cut the work short.
                 Err(RunError::Lost(lost)) if lost.cause == LostCause::Overran => return,
-                Err(error) => return life.complain(format!("{error}: {error:?}")),
+                Err(error) => return context.report_error(format!("{error}: {error:?}")),
             },
-            () = life.cancelled() => {}
+            () = context.cancelled() => {}
         }
-        if life.node.health().draining {
+        if context.node.health().draining {
             return;
         }
     }
 }
 
-async fn owning(mut life: Life, shard: OwnedShard, world: Shards) -> WorkResult {
+async fn owning(mut context: ProcessContext, shard: OwnedShard, world: Shards) -> WorkResult {
     let number = shard.id().get();
-    let what = life.what(format_args!("{}/{number}", world.keyspace()));
+    let what = context.what(format_args!("{}/{number}", world.keyspace()));
     let view = shard.view();
     let Ok(token) = shard.token() else {
         return Ok(());
     };
-    let sort = Sort::Shard { number };
-    let begun = life.witness.begins(life.process, &what, sort, view.clone());
-    let Some(tenure) = begun else {
+    let kind = HoldKind::Shard { number };
+    let begun = context
+        .observer
+        .begins(context.process, &what, kind, view.clone());
+    let Some(reporter) = begun else {
         return Ok(());
     };
-    let witness = life.witness.clone();
+    let observer = context.observer.clone();
     let actor = || Actor {
-        witness: &witness,
-        tenure: &tenure,
+        observer: &observer,
+        reporter: &reporter,
         what: &what,
         token: token.get(),
         trusted: view.token().is_ok(),
     };
-    if life.mood.is(&life.mood.cancels) {
+    if context.misbehaviour.is(&context.misbehaviour.cancels) {
         // Cancel the call: the claim continues in the background, and is made again.
-        let patience = life.span(Duration::from_millis(20));
-        drop(timeout(patience, shard.load::<u64>()).await);
+        let max_wait = context.span(Duration::from_millis(20));
+        drop(timeout(max_wait, shard.load::<u64>()).await);
     }
     let position = shard.load::<u64>().await?.unwrap_or(0);
-    witness.see(Seen::Loads(tenure.hold(), position));
+    observer.see(Observation::Loads(reporter.hold(), position));
     let mut next = world.resources.write(actor())?;
     loop {
-        life.while_wedged(&tenure).await;
+        context.while_wedged(&reporter).await;
         if !shard.tick(PERIOD).await {
             break;
         }
-        for _ in 0..life.random.random_range(1..3) {
+        for _ in 0..context.random.random_range(1..3) {
             world.resources.handle(actor(), next)?;
             next += 1;
         }
         let save = shard.save(next);
-        if life.mood.is(&life.mood.cancels) {
+        if context.misbehaviour.is(&context.misbehaviour.cancels) {
             // Cancel the call: the save continues in the background.
-            drop(timeout(life.span(Duration::from_millis(20)), save).await);
+            drop(timeout(context.span(Duration::from_millis(20)), save).await);
         } else {
             save.await?;
-            witness.see(Seen::Saves(tenure.hold(), next));
+            observer.see(Observation::Saves(reporter.hold(), next));
         }
-        if life.fails() {
-            assert!(life.random.random_bool(0.5), "{ON_PURPOSE}");
+        if context.fails() {
+            assert!(context.random.random_bool(0.5), "{ON_PURPOSE}");
             return Err("the work fails on purpose".into());
         }
     }
-    life.drain_slowly(world.terms.drain).await;
+    context.drain_slowly(world.timing.drain).await;
     Ok(())
 }
 
-async fn cutting(mut life: Life, part: DenseShard, world: Shards) -> WorkResult {
-    let what = life.what(world.keyspace());
-    let sort = Sort::Part {
+async fn cutting(mut context: ProcessContext, part: DenseShard, world: Shards) -> WorkResult {
+    let what = context.what(world.keyspace());
+    let kind = HoldKind::Part {
         cut: part.epoch().get(),
         index: part.index(),
         count: part.count().get(),
     };
-    let begun = life.witness.begins(life.process, &what, sort, part.view());
-    let Some(tenure) = begun else {
+    let begun = context
+        .observer
+        .begins(context.process, &what, kind, part.view());
+    let Some(reporter) = begun else {
         return Ok(());
     };
     loop {
-        life.while_wedged(&tenure).await;
+        context.while_wedged(&reporter).await;
         if !part.tick(PERIOD).await {
             break;
         }
-        if life.fails() {
+        if context.fails() {
             return Err("the work fails on purpose".into());
         }
     }
-    life.drain_slowly(world.terms.drain).await;
+    context.drain_slowly(world.timing.drain).await;
     Ok(())
 }

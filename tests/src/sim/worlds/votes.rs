@@ -7,13 +7,13 @@ use coordinator_node::core::{Backend, Key};
 use coordinator_node::{ElectionConfig, Quorum};
 use tokio::time::sleep;
 
-use super::super::bounds::Terms;
+use super::super::bounds::Timing;
 use super::super::faults::Class;
 use super::super::resource::Resources;
-use super::super::scene::{Phase, Scene, Sort, What};
+use super::super::state::{HeldName, HoldKind, Phase, WorldState};
 use super::draw::{ANY, BUS, Draw, WORK};
 use super::leases::{self, Leads};
-use super::{Life, Living, SeatPlan, World};
+use super::{HostPlan, ProcessContext, ProcessTask, World};
 
 /// An election by vote.
 #[derive(Debug, Clone)]
@@ -22,13 +22,13 @@ use super::{Life, Living, SeatPlan, World};
     reason = "each is a switch of its own, and any set of them may be on"
 )]
 pub(super) struct Votes {
-    terms: Terms,
+    timing: Timing,
     latency: Duration,
     members: usize,
     live: bool,
     priorities: bool,
     /// Whether the last member is misconfigured with a different window, which excludes it (V9).
-    stranger: bool,
+    outsider: bool,
     /// Whether members keep requesting transfers until the faults stop, to cause many elections.
     busy: bool,
     resources: Resources,
@@ -49,29 +49,29 @@ impl Votes {
         let members = draw.members();
         let priorities = draw.chance(0.2);
         let window = Duration::from_secs([1, 2, 2, 5][draw.number(0..4)]);
-        let mut terms = draw.terms();
-        terms.ttl = Duration::from_secs([5, 10][draw.number(0..2)]);
-        terms.max_ttl = terms.max_ttl.max(window);
-        terms.members = members;
-        terms.stall = draw.chance(0.5).then(|| window * 2 + leases::PERIOD * 2);
-        terms.restless = priorities;
-        terms.window = Some(window);
+        let mut timing = draw.timing();
+        timing.ttl = Duration::from_secs([5, 10][draw.number(0..2)]);
+        timing.max_ttl = timing.max_ttl.max(window);
+        timing.members = members;
+        timing.stall = draw.chance(0.5).then(|| window * 2 + leases::PERIOD * 2);
+        timing.restless = priorities;
+        timing.window = Some(window);
         // A message that is more than a window late is stale, and has little effect.
-        terms.delay = window * [1, 2, 4][draw.number(0..3)] / 4;
-        terms.drain = terms.drain.min(Duration::from_secs(2));
+        timing.delay = window * [1, 2, 4][draw.number(0..3)] / 4;
+        timing.drain = timing.drain.min(Duration::from_secs(2));
         Self {
             latency: draw.latency().min(window / 50),
-            terms,
+            timing,
             members,
             live,
             priorities,
-            stranger: !live && members >= 5 && draw.chance(0.5),
+            outsider: !live && members >= 5 && draw.chance(0.5),
             busy: draw.chance(0.5),
             resources: Resources::default(),
         }
     }
 
-    fn election(&self, seat: usize) -> ElectionConfig {
+    fn election(&self, host: usize) -> ElectionConfig {
         let voters = (0..self.members).map(|at| format!("m{at}"));
         let quorum = if self.live {
             Quorum::Live
@@ -79,13 +79,13 @@ impl Votes {
             Quorum::fixed(voters)
         };
         let mut config = ElectionConfig::new("leader").by_vote(quorum);
-        config.ttl = self.terms.window;
-        if self.stranger && seat + 1 == self.members {
-            config.ttl = self.terms.window.map(|window| window * 4);
+        config.ttl = self.timing.window;
+        if self.outsider && host + 1 == self.members {
+            config.ttl = self.timing.window.map(|window| window * 4);
         }
-        config.stall_limit = self.terms.stall;
+        config.stall_limit = self.timing.stall;
         if self.priorities {
-            config = config.priority(u32::try_from(seat % 3).unwrap_or(0));
+            config = config.priority(u32::try_from(host % 3).unwrap_or(0));
         }
         config
     }
@@ -98,7 +98,7 @@ fn fits(class: Class, live: bool) -> bool {
         Class::RestartNewId | Class::MassJoin => false,
         Class::StoreOutage
         | Class::StoreRestart
-        | Class::StoreAmnesia
+        | Class::StoreDataLoss
         | Class::FailOver
         | Class::ReplyLost
         | Class::WallForward
@@ -108,16 +108,16 @@ fn fits(class: Class, live: bool) -> bool {
 }
 
 impl World for Votes {
-    fn terms(&self) -> Terms {
-        self.terms.clone()
+    fn timing(&self) -> Timing {
+        self.timing.clone()
     }
 
-    fn seats(&self) -> Vec<SeatPlan> {
-        let seat = |_| SeatPlan::named("g", false);
-        (0..self.members).map(seat).collect()
+    fn hosts(&self) -> Vec<HostPlan> {
+        let host = |_| HostPlan::named("g", false);
+        (0..self.members).map(host).collect()
     }
 
-    fn wanted(&self) -> BTreeSet<What> {
+    fn wanted(&self) -> BTreeSet<HeldName> {
         BTreeSet::from(["g/leader".into()])
     }
 
@@ -149,26 +149,26 @@ impl World for Votes {
         }
     }
 
-    fn live(&self, mut life: Life) -> Living {
+    fn live(&self, mut context: ProcessContext) -> ProcessTask {
         let world = self.clone();
         Box::pin(async move {
-            let config = world.election(life.process.seat);
-            let ask = transfers(life.fork(), world.clone());
-            let lead = leases::lead(life.fork(), config.clone(), world);
-            tokio::join!(lead, leases::hand_over(life, config), ask);
+            let config = world.election(context.process.host);
+            let ask = transfers(context.fork(), world.clone());
+            let lead = leases::lead(context.fork(), config.clone(), world);
+            tokio::join!(lead, leases::hand_over(context, config), ask);
         })
     }
 
-    fn settled(&self, scene: &Scene) -> Result<(), String> {
-        leases::leads(scene, "g/leader")?;
+    fn settled(&self, state: &WorldState) -> Result<(), String> {
+        leases::leads(state, "g/leader")?;
         // Allow for the transfer in progress and the next one.
-        if self.busy && scene.since(scene.phase_began) < leases::TRANSFER * 2 {
+        if self.busy && state.since(state.phase_began) < leases::TRANSFER * 2 {
             return Err("a transfer may still be asked for".to_owned());
         }
         // A voter that still abstains would be missing at the next renewal (V4).
-        let window = self.terms.window.unwrap_or_default() * 2;
-        for at in scene.present() {
-            let up = scene.now.saturating_sub(scene.seats[at].running_since);
+        let window = self.timing.window.unwrap_or_default() * 2;
+        for at in state.present() {
+            let up = state.now.saturating_sub(state.hosts[at].running_since);
             if up < window {
                 return Err(format!("m{at} abstains"));
             }
@@ -179,31 +179,31 @@ impl World for Votes {
 
 impl Leads for Votes {
     fn drain(&self) -> Duration {
-        self.terms.drain
+        self.timing.drain
     }
 
     fn resources(&self) -> &Resources {
         &self.resources
     }
 
-    fn sort(&self, key: Key) -> Sort {
+    fn sort(&self, key: Key) -> HoldKind {
         if self.live {
-            Sort::Lease(key)
+            HoldKind::Lease(key)
         } else {
-            Sort::Vote
+            HoldKind::Vote
         }
     }
 }
 
 /// Keeps requesting transfers during the fault phase.
-async fn transfers(mut life: Life, world: Votes) {
-    let window = world.terms.window.unwrap_or_default();
-    let draining = life.node.draining();
+async fn transfers(mut context: ProcessContext, world: Votes) {
+    let window = world.timing.window.unwrap_or_default();
+    let draining = context.node.draining();
     let asking = async {
-        while world.busy && life.witness.ask(|scene| scene.phase) == Phase::Wild {
-            let span = life.span(window * 8);
+        while world.busy && context.observer.ask(|state| state.phase) == Phase::Faulty {
+            let span = context.span(window * 8);
             sleep(span).await;
-            life.mood.transfer.notify_one();
+            context.misbehaviour.transfer.notify_one();
         }
     };
     tokio::select! {

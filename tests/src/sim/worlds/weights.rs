@@ -4,46 +4,46 @@ use std::collections::BTreeMap;
 
 use coordinator_node::core::{Candidate, MemberId, MemberIndex, PlacementInput, Sticky, Strategy};
 
-use super::super::scene::{Scene, Sort};
-use super::SeatPlan;
+use super::super::state::{HoldKind, WorldState};
+use super::HostPlan;
 
 /// The zones of the weighted members.
 pub(super) const ZONES: [&str; 2] = ["east", "west"];
 
 /// Whether each member's shard count is within one of its exact share by weight.
 pub(super) fn is_by_weight(held: &BTreeMap<usize, u32>, weights: &[u32]) -> bool {
-    let (shards, all) = held.iter().fold((0, 0), |(shards, all), (seat, held)| {
-        (shards + held, all + weights[*seat])
+    let (shards, all) = held.iter().fold((0, 0), |(shards, all), (host, held)| {
+        (shards + held, all + weights[*host])
     });
-    let exact = |seat: usize| shards * weights[seat];
-    let within = |(seat, held): (&usize, &u32)| (held * all).abs_diff(exact(*seat)) < all;
+    let exact = |host: usize| shards * weights[host];
+    let within = |(host, held): (&usize, &u32)| (held * all).abs_diff(exact(*host)) < all;
     held.iter().all(within)
 }
 
 /// Whether the strategy would move nothing. Shares can be rounded in many ways, and a member that
 /// was barred from receiving may get its share later, so the fleet is stable only when this holds.
-pub(super) fn is_at_rest(scene: &Scene, seats: &[SeatPlan], shards: u16) -> bool {
-    let id = |seat: usize| {
-        let facts = &scene.seats[seat];
-        facts.names.get(&facts.life)
+pub(super) fn is_at_rest(state: &WorldState, hosts: &[HostPlan], shards: u16) -> bool {
+    let id = |host: usize| {
+        let facts = &state.hosts[host];
+        facts.names.get(&facts.generation)
     };
-    let present = scene.present().filter_map(|seat| Some((id(seat)?, seat)));
+    let present = state.present().filter_map(|host| Some((id(host)?, host)));
     let present: BTreeMap<&MemberId, usize> = present.collect();
-    let of_seats = present.iter().map(|(id, seat)| {
-        let candidate = Candidate::new(id.as_str()).weight(seats[*seat].weight);
-        match seats[*seat].zone {
+    let of_hosts = present.iter().map(|(id, host)| {
+        let candidate = Candidate::new(id.as_str()).weight(hosts[*host].weight);
+        match hosts[*host].zone {
             Some(zone) => candidate.zone(zone),
             None => candidate,
         }
     });
-    let candidates: Vec<Candidate<'_>> = of_seats.collect();
-    let place = |owner: usize| present.values().position(|seat| *seat == owner);
+    let candidates: Vec<Candidate<'_>> = of_hosts.collect();
+    let place = |owner: usize| present.values().position(|host| *host == owner);
     let mut held: Vec<Option<MemberIndex>> = vec![None; usize::from(shards)];
-    for (_, hold) in scene.open_holds().filter(|(_, hold)| hold.is_trusted()) {
-        if let Sort::Shard { number } = hold.sort
+    for (_, hold) in state.open_holds().filter(|(_, hold)| hold.is_trusted()) {
+        if let HoldKind::Shard { number } = hold.kind
             && let Some(held) = held.get_mut(usize::from(number))
         {
-            *held = place(hold.process.seat).and_then(|at| MemberIndex::try_from(at).ok());
+            *held = place(hold.process.host).and_then(|at| MemberIndex::try_from(at).ok());
         }
     }
     Sticky::new().target(&PlacementInput::new(&candidates, &held)) == held

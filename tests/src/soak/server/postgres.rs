@@ -8,7 +8,7 @@ use tokio_postgres::{Client, NoTls};
 
 use super::NAME;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const MAX_WAIT: Duration = Duration::from_secs(20);
 const AGAIN: Duration = Duration::from_millis(100);
 
 const SESSIONS: &str = "SELECT count(*) FROM pg_stat_activity \
@@ -21,11 +21,11 @@ const TABLES: &str = "SELECT relname::text FROM pg_class c JOIN pg_namespace n O
     WHERE nspname = 'soak' AND relkind = 'r'";
 
 /// A connection for one inspection. It is not reused, because the server may restart.
-pub(super) struct Look {
+pub(super) struct Inspector {
     client: Client,
 }
 
-impl Look {
+impl Inspector {
     /// Connects, retrying until the server answers.
     pub(super) async fn at(url: &str) -> Result<Self, String> {
         let connect = async {
@@ -38,7 +38,7 @@ impl Look {
                 sleep(AGAIN).await;
             }
         };
-        let connected = timeout(PATIENCE, connect).await;
+        let connected = timeout(MAX_WAIT, connect).await;
         connected
             .map(|client| Self { client })
             .map_err(|_| "the server does not answer".to_owned())

@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 use super::NAME;
 use crate::servers::{Error, Redis, Reply};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const MAX_WAIT: Duration = Duration::from_secs(20);
 const AGAIN: Duration = Duration::from_millis(100);
 /// The `COUNT` of one `SCAN` step.
 const STEP: &str = "1000";
@@ -95,7 +95,7 @@ pub(super) async fn answers(server: &Redis) -> Result<(), String> {
             sleep(AGAIN).await;
         }
     };
-    let answered = timeout(PATIENCE, asked).await;
+    let answered = timeout(MAX_WAIT, asked).await;
     answered.map_err(|_| "the server does not answer".to_owned())
 }
 

@@ -9,7 +9,7 @@ use coordinator_node::LockConfig;
 use tokio::time::timeout;
 
 use super::{AT_ONCE, node};
-use crate::kit::{LONG, Place, Store as _, Tested};
+use crate::kit::{LONG, Sandbox, Store as _, Tested};
 
 /// Polls a future `times` times, and drops it.
 async fn polled<F: Future>(future: F, times: usize) -> Option<F::Output> {
@@ -28,8 +28,8 @@ async fn polled<F: Future>(future: F, times: usize) -> Option<F::Output> {
 /// E19: an acquire of a free lock is dropped at any point. Each time, another member gets the lock at once.
 #[tokio::test]
 async fn e19_an_acquire_that_is_dropped_leaves_no_lock_that_nobody_holds() -> Tested {
-    for place in Place::each_kind_of_lease() {
-        let (a, b) = (node(&place, "a").await?, node(&place, "b").await?);
+    for sandbox in Sandbox::each_kind_of_lease() {
+        let (a, b) = (node(&sandbox, "a").await?, node(&sandbox, "b").await?);
         let lock = LockConfig::new("l").ttl(Duration::from_secs(20));
         for round in 0..24_u64 {
             let wanted = a.lock(lock.clone());
@@ -45,7 +45,7 @@ async fn e19_an_acquire_that_is_dropped_leaves_no_lock_that_nobody_holds() -> Te
             held.await??.release().await?;
             assert!(
                 began.elapsed() < AT_ONCE * 2,
-                "{place}, round {round}: {:?}",
+                "{sandbox}, round {round}: {:?}",
                 began.elapsed()
             );
         }
@@ -58,14 +58,14 @@ async fn e19_an_acquire_that_is_dropped_leaves_no_lock_that_nobody_holds() -> Te
 /// E19, D2: a waiting acquire that is dropped also leaves the store's queue, and the lock goes to the next waiter.
 #[tokio::test]
 async fn e19_a_wait_that_is_dropped_leaves_the_queue() -> Tested {
-    for place in Place::each() {
-        let (a, b) = (node(&place, "a").await?, node(&place, "b").await?);
+    for sandbox in Sandbox::each() {
+        let (a, b) = (node(&sandbox, "a").await?, node(&sandbox, "b").await?);
         let lock = LockConfig::new("l").ttl(Duration::from_secs(20));
         let held = a.lock(lock.clone()).acquire().await?;
         for round in 0..5 {
             let wanted = b.lock(lock.clone());
             let mut wait = Box::pin(wanted.acquire());
-            let waits = place.until_waiting(1);
+            let waits = sandbox.until_waiting(1);
             tokio::select! {
                 biased;
                 held = &mut wait => anyhow::bail!("round {round}: it has the lock: {held:?}"),
@@ -73,7 +73,7 @@ async fn e19_a_wait_that_is_dropped_leaves_the_queue() -> Tested {
             }
             drop(wait);
             let began = std::time::Instant::now();
-            place.until_waiting(0).await?;
+            sandbox.until_waiting(0).await?;
             assert!(
                 began.elapsed() < AT_ONCE * 2,
                 "round {round}: it waited still"

@@ -12,7 +12,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use super::{LEAD, TTL};
-use crate::kit::{Member, Place, Reign, Store as _, Tested, first_of, ms, one_at_a_time, reigns};
+use crate::kit::{Hold, Member, Sandbox, Store as _, Tested, first_of, holds, ms, one_at_a_time};
 
 /// The number of network cuts for each kind of election, unless `COORDINATOR_CUTS` sets it.
 const CUTS: usize = 12;
@@ -35,9 +35,9 @@ pub(crate) async fn of_each(order: &str) -> Tested {
     };
     let cuts = cuts.div_ceil(FLEETS);
     let fleets = (0..FLEETS).map(|fleet| async move {
-        for place in Place::each() {
-            let reigns = cut_off(&place, order, fleet, cuts).await?.len();
-            println!("E8 `{order}`, {place}: {reigns} holds in {cuts} cuts, no overlap");
+        for sandbox in Sandbox::each() {
+            let holds = cut_off(&sandbox, order, fleet, cuts).await?.len();
+            println!("E8 `{order}`, {sandbox}: {holds} holds in {cuts} cuts, no overlap");
         }
         Tested::Ok(())
     });
@@ -45,12 +45,17 @@ pub(crate) async fn of_each(order: &str) -> Tested {
 }
 
 /// Cuts the network of a fleet of three `cuts` times.
-async fn cut_off(place: &Place, order: &str, fleet: usize, cuts: usize) -> Tested<Vec<Reign>> {
+async fn cut_off(sandbox: &Sandbox, order: &str, fleet: usize, cuts: usize) -> Tested<Vec<Hold>> {
     let mut draw = StdRng::seed_from_u64(8 + u64::try_from(fleet)?);
     let (mut ways, mut members) = (Vec::new(), Vec::new());
     for name in ["a", "b", "c"] {
-        let proxy = Proxy::before(place.server()).await?;
-        members.push(Member::start(name, &place.through(&proxy), TTL, &[order])?);
+        let proxy = Proxy::before(sandbox.server()).await?;
+        members.push(Member::start(
+            name,
+            &sandbox.through(&proxy),
+            TTL,
+            &[order],
+        )?);
         ways.push(proxy);
     }
     let (leader, _) = first_of(&mut members, "elected x").await?;
@@ -82,7 +87,7 @@ async fn cut_off(place: &Place, order: &str, fleet: usize, cuts: usize) -> Teste
         way.accept().await?;
         sleep(ms(draw.random_range(0..400))).await;
     }
-    let within = if place.sees_deaths() {
+    let within = if sandbox.sees_deaths() {
         TTL * 4
     } else {
         TTL * 6
@@ -93,12 +98,12 @@ async fn cut_off(place: &Place, order: &str, fleet: usize, cuts: usize) -> Teste
 }
 
 /// Waits until that moment, and asserts that one of them leads then.
-async fn settled(members: &mut [Member], at: Duration) -> Tested<Vec<Reign>> {
+async fn settled(members: &mut [Member], at: Duration) -> Tested<Vec<Hold>> {
     for member in members.iter_mut() {
         member.listen((at + ms(100)).saturating_sub(now())).await;
     }
-    let all = reigns(members, "x").await;
-    let leading = all.iter().filter(|reign| reign.from <= at && reign.to > at);
+    let all = holds(members, "x").await;
+    let leading = all.iter().filter(|hold| hold.from <= at && hold.to > at);
     assert_eq!(leading.count(), 1, "at {at:?}: {all:#?}");
     Ok(all)
 }

@@ -7,20 +7,20 @@ use tokio::time::timeout;
 
 use super::{AT_ONCE, node};
 use crate::common::until_one_is_ready;
-use crate::kit::{LONG, Member, Place, Store as _, Tested, first_of, ms, one_at_a_time, reigns};
+use crate::kit::{LONG, Member, Sandbox, Store as _, Tested, first_of, holds, ms, one_at_a_time};
 
 /// E3: a clean resign hands over by push.
 #[tokio::test]
 async fn e3_a_resign_is_pushed_to_the_next() -> Tested {
-    for place in Place::each() {
-        let (a, b) = (node(&place, "a").await?, node(&place, "b").await?);
-        lead_in_turn(&place, &a, &b).await?;
+    for sandbox in Sandbox::each() {
+        let (a, b) = (node(&sandbox, "a").await?, node(&sandbox, "b").await?);
+        lead_in_turn(&sandbox, &a, &b).await?;
     }
     Ok(())
 }
 
 /// Two nodes lead in turn, each as soon as the other resigns. Shuts both down.
-pub(crate) async fn lead_in_turn(place: &Place, a: &Node, b: &Node) -> Tested {
+pub(crate) async fn lead_in_turn(sandbox: &Sandbox, a: &Node, b: &Node) -> Tested {
     // The long ttl keeps renewals and polls out of the measurement.
     let election = ElectionConfig::new("x").ttl(Duration::from_secs(20));
     let mut took = Vec::new();
@@ -30,7 +30,7 @@ pub(crate) async fn lead_in_turn(place: &Place, a: &Node, b: &Node) -> Tested {
             let next = to.election(election.clone());
             let next =
                 tokio::spawn(async move { next.campaign().await.map(|won| (won, Instant::now())) });
-            place.until_waiting(1).await?;
+            sandbox.until_waiting(1).await?;
             let began = Instant::now();
             leader.resign().await?;
             let (won, at) = timeout(LONG, next).await???;
@@ -40,7 +40,7 @@ pub(crate) async fn lead_in_turn(place: &Place, a: &Node, b: &Node) -> Tested {
     }
     took.sort();
     println!(
-        "E3 resign to next, {place}: p50 {:?}, worst {:?}",
+        "E3 resign to next, {sandbox}: p50 {:?}, worst {:?}",
         took[10], took[19]
     );
     assert!(took[19] < AT_ONCE, "{took:?}");
@@ -55,9 +55,9 @@ pub(crate) async fn lead_in_turn(place: &Place, a: &Node, b: &Node) -> Tested {
 #[tokio::test]
 async fn e4_a_killed_leader_has_a_successor_each_time() -> Tested {
     const KILLS: usize = 100;
-    for place in Place::each() {
+    for sandbox in Sandbox::each() {
         // These limits allow for a machine that is busy with other tests. The benchmark checks the strict one.
-        let (ttl, limit) = if place.sees_deaths() {
+        let (ttl, limit) = if sandbox.sees_deaths() {
             (10_000, ms(3_000))
         } else {
             (500, ms(500 + 1_500))
@@ -65,7 +65,7 @@ async fn e4_a_killed_leader_has_a_successor_each_time() -> Tested {
         let order = format!("lead x ttl={ttl} every=2");
         let start = |number: usize| {
             let name = format!("m{number}");
-            Member::start(&name, &place.url(), ms(ttl), &[order.as_str()])
+            Member::start(&name, &sandbox.url(), ms(ttl), &[order.as_str()])
         };
         let mut members: Vec<_> = (0..4).map(start).collect::<Result<_, _>>()?;
         let (mut leader, _) = first_of(&mut members, "elected x").await?;
@@ -84,12 +84,12 @@ async fn e4_a_killed_leader_has_a_successor_each_time() -> Tested {
         }
         took.sort();
         println!(
-            "E4 kill -9 to next with a lease of {ttl} ms, {place}: p50 {:?}, p90 {:?}, worst of {KILLS} {:?}",
+            "E4 kill -9 to next with a lease of {ttl} ms, {sandbox}: p50 {:?}, p90 {:?}, worst of {KILLS} {:?}",
             took[KILLS / 2],
             took[KILLS * 9 / 10],
             took[KILLS - 1]
         );
-        let all = reigns(members.iter_mut().chain(&mut dead), "x").await;
+        let all = holds(members.iter_mut().chain(&mut dead), "x").await;
         one_at_a_time(&all, KILLS + 1);
         assert!(took[KILLS - 1] < limit, "{took:?}");
     }

@@ -4,7 +4,7 @@ use coordinator_tests::servers::process::now;
 use tokio::time::sleep;
 
 use crate::common::shards::workers::{Worker, disturb};
-use crate::kit::{LONG, Place, Projection, Store as _, Tested, ms};
+use crate::kit::{LONG, Projection, Sandbox, Store as _, Tested, ms};
 
 /// The effects of a fixed list of events, which workers write to the store. Implemented by each kit's `Projection`.
 pub(crate) trait Effects: Sized {
@@ -12,10 +12,10 @@ pub(crate) trait Effects: Sized {
     const EVENTS: u64;
 
     /// The command for a worker that reaches the store by `url`.
-    fn command(place: &Place, url: &str) -> String;
+    fn command(sandbox: &Sandbox, url: &str) -> String;
 
     /// Prepares the events. The first worker has created the schema by then.
-    async fn set_up(place: &Place) -> Tested<Self>;
+    async fn set_up(sandbox: &Sandbox) -> Tested<Self>;
 
     /// The number of events that have taken effect.
     async fn count(&self) -> Tested<u64>;
@@ -32,12 +32,12 @@ pub(crate) trait Effects: Sized {
 #[tokio::test]
 async fn h15_each_event_has_its_effect_once_and_in_order_whatever_happens() -> Tested {
     let all = Projection::EVENTS;
-    for place in Place::each() {
-        let command = |url: &str| Projection::command(&place, url);
-        let start = async |number| Worker::start(&place, number, command).await;
+    for sandbox in Sandbox::each() {
+        let command = |url: &str| Projection::command(&sandbox, url);
+        let start = async |number| Worker::start(&sandbox, number, command).await;
         let mut workers = vec![start(0).await?];
         workers[0].member.until("ready").await?;
-        let effects = Projection::set_up(&place).await?;
+        let effects = Projection::set_up(&sandbox).await?;
         for number in 1..3 {
             workers.push(start(number).await?);
         }
@@ -51,7 +51,9 @@ async fn h15_each_event_has_its_effect_once_and_in_order_whatever_happens() -> T
             }
             sleep(ms(50)).await;
         }
-        println!("H15 {all} events, {place}, {at_last_fault} of them by the last fault; {faults}");
+        println!(
+            "H15 {all} events, {sandbox}, {at_last_fault} of them by the last fault; {faults}"
+        );
         effects.assert_exact().await?;
         for worker in &mut workers {
             worker.member.quit().await?;

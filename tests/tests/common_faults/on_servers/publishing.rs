@@ -6,17 +6,17 @@ use coordinator_node::{Bytes, Incoming, Node, Topic};
 use tokio::time::timeout;
 
 use super::ServerStore as _;
-use crate::kit::{LONG, Place, Tested, chain, ms};
+use crate::kit::{LONG, Sandbox, Tested, chain, ms};
 
 /// B13: a refused publish fails at once, and the messages before and after it arrive.
 #[tokio::test]
 async fn b13_a_publish_that_is_refused_fails_fast_and_poisons_nothing() -> Tested {
     const T: Topic<Bytes> = Topic::new("t");
-    for place in Place::each_with_payload_limit() {
-        let node = Node::builder("g").url(place.url()).start().await?;
+    for sandbox in Sandbox::each_with_payload_limit() {
+        let node = Node::builder("g").url(sandbox.url()).start().await?;
         let bus = node.bus();
         let mut messages = bus.subscribe(&T).await?;
-        let too_big = Bytes::from(vec![0; Place::OVERSIZED_PAYLOAD]);
+        let too_big = Bytes::from(vec![0; Sandbox::OVERSIZED_PAYLOAD]);
         for round in 0..5_u8 {
             let before = bus.publish(&T, &Bytes::from(vec![round; 100]));
             let began = Instant::now();
@@ -28,7 +28,7 @@ async fn b13_a_publish_that_is_refused_fails_fast_and_poisons_nothing() -> Teste
             let mut missing = 0;
             let message = loop {
                 match timeout(LONG, messages.next()).await? {
-                    Some(Incoming::Gap(gap)) if Place::REJECTION_LEAVES_A_GAP => {
+                    Some(Incoming::Gap(gap)) if Sandbox::REJECTION_LEAVES_A_GAP => {
                         missing += gap.missing.unwrap_or(u64::MAX);
                     }
                     Some(Incoming::Message(message)) => break message,

@@ -8,16 +8,18 @@ use tokio::net::TcpListener;
 
 use super::ServerStore as _;
 use crate::errors::refusal;
-use crate::kit::{Authority, Config, ConnectError, Fake, Place, SECRET, Tested, ms, start_refusal};
+use crate::kit::{
+    Authority, Config, ConnectError, Fake, SECRET, Sandbox, Tested, ms, start_refusal,
+};
 
 #[tokio::test]
 async fn a_server_that_never_answers_times_out() -> Tested {
     let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let address = silent.local_addr()?;
-    for url in Place::urls(&address.to_string()) {
+    for url in Sandbox::urls(&address.to_string()) {
         let (within, began) = (ms(500), Instant::now());
         let (error, text) = refusal(Config::from_url(&url)?.connect_timeout(within)).await;
-        assert!(Place::is_timeout(&error), "{error:?}");
+        assert!(Sandbox::is_timeout(&error), "{error:?}");
         assert!(error.is_transient(), "{error:?}");
         assert!(text.contains(&address.port().to_string()), "{text}");
         assert!(began.elapsed() < within * 4, "{:?}", began.elapsed());
@@ -28,7 +30,7 @@ async fn a_server_that_never_answers_times_out() -> Tested {
 #[tokio::test]
 async fn a_port_where_nothing_listens_is_unreachable() -> Tested {
     let unused = Port::free()?;
-    for url in Place::urls(&format!("127.0.0.1:{}", unused.number())) {
+    for url in Sandbox::urls(&format!("127.0.0.1:{}", unused.number())) {
         let (error, text) = refusal(Config::from_url(&url)?).await;
         assert!(
             matches!(error, ConnectError::Unreachable { .. }),
@@ -41,7 +43,7 @@ async fn a_port_where_nothing_listens_is_unreachable() -> Tested {
 
 #[tokio::test]
 async fn an_unknown_host_name_is_a_transient_error() -> Tested {
-    for url in Place::urls("no-such-host.invalid") {
+    for url in Sandbox::urls("no-such-host.invalid") {
         let (error, _) = refusal(Config::from_url(&url)?).await;
         assert!(error.is_transient(), "{error:?}");
     }
@@ -56,7 +58,7 @@ async fn a_server_that_hangs_up_or_sends_garbage_is_a_transient_error() -> Teste
         &[0xff; 64],
     ] {
         let fake = Fake::that_says(garbage.to_vec()).await?;
-        for url in Place::plain_urls(&fake.address().to_string()) {
+        for url in Sandbox::plain_urls(&fake.address().to_string()) {
             let (error, _) = refusal(Config::from_url(&url)?.connect_timeout(ms(2_000))).await;
             assert!(error.is_transient(), "{error:?}");
         }
@@ -72,7 +74,7 @@ async fn a_url_of_another_store_and_a_max_ttl_of_zero_are_rejected() -> Tested {
     let (error, _) = refusal(mysql.as_str()).await;
     assert!(matches!(error, ConnectError::BadUrl { .. }), "{error:?}");
     start_refusal(&mysql).await;
-    for url in Place::urls(&address) {
+    for url in Sandbox::urls(&address) {
         let (error, text) = refusal(Config::from_url(&url)?.max_ttl(Duration::ZERO)).await;
         assert!(
             matches!(error, ConnectError::BadSetting { .. }),
@@ -87,7 +89,7 @@ async fn a_url_of_another_store_and_a_max_ttl_of_zero_are_rejected() -> Tested {
 #[tokio::test]
 async fn a_ca_certificate_as_the_servers_own_is_explained() -> Tested {
     let authority = Authority::new("ours")?;
-    let Some((_server, urls)) = Place::presenting(&authority).await? else {
+    let Some((_server, urls)) = Sandbox::presenting(&authority).await? else {
         return Ok(());
     };
     for url in urls {

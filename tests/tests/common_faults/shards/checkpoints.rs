@@ -5,10 +5,10 @@ use std::sync::Arc;
 use coordinator_node::core::{Checkpoint, CheckpointStore, Load, Save};
 use coordinator_node::{FencingToken, Group, Keyspace, Position, ShardId};
 
-use crate::kit::{Place, Store as _, Tested};
+use crate::kit::{Sandbox, Store as _, Tested};
 
-async fn store(place: &Place) -> Tested<Arc<dyn CheckpointStore>> {
-    let backend = coordinator_node::connect(&place.url()).await?;
+async fn store(sandbox: &Sandbox) -> Tested<Arc<dyn CheckpointStore>> {
+    let backend = coordinator_node::connect(&sandbox.url()).await?;
     Ok(backend.checkpoints.expect("each store has checkpoints"))
 }
 
@@ -29,8 +29,8 @@ fn at(token: u64, number: u64, position: &str) -> Checkpoint {
 /// A delayed duplicate does not move the checkpoint back.
 #[tokio::test]
 async fn h14_a_checkpoint_never_goes_back_and_is_refused_from_an_old_owner() -> Tested {
-    for place in Place::each() {
-        let (old, new) = (store(&place).await?, store(&place).await?);
+    for sandbox in Sandbox::each() {
+        let (old, new) = (store(&sandbox).await?, store(&sandbox).await?);
         let (group, keyspace) = (Group::from("g"), Keyspace::from("k"));
         let claim = async |store: &Arc<dyn CheckpointStore>, token: u64| {
             let token = FencingToken::new(token);

@@ -6,7 +6,7 @@ use coordinator_tests::servers::{Direction, Mode, Proxy};
 
 use super::SERVE;
 use crate::kit::{
-    Member, Place, SHARDS, Store as _, Tested, all_served, ms, one_owner_each, owned, reigns,
+    Member, SHARDS, Sandbox, Store as _, Tested, all_served, holds, ms, one_owner_each, owned,
 };
 
 /// No member may expire in these tests, and none of them waits for a ttl.
@@ -17,11 +17,11 @@ const TTL: Duration = Duration::from_secs(5);
 #[tokio::test]
 async fn h8_the_drain_ends_before_the_next_owner_starts_also_when_it_overruns() -> Tested {
     for (linger, drain, took) in [(500, 5_000, ms(500)), (60_000, 700, ms(700))] {
-        for place in Place::each() {
+        for sandbox in Sandbox::each() {
             let serve = format!("{SERVE} linger={linger} drain={drain}");
-            let mut members = vec![Member::start("a", &place.url(), TTL, &[serve.as_str()])?];
+            let mut members = vec![Member::start("a", &sandbox.url(), TTL, &[serve.as_str()])?];
             all_served(&mut members).await?;
-            members.push(Member::start("b", &place.url(), TTL, &[SERVE])?);
+            members.push(Member::start("b", &sandbox.url(), TTL, &[SERVE])?);
             let joined = members[1].until("ready").await?;
             while owned(&mut members[1]).await < SHARDS / 2 {
                 let first = members[1].until("elected k/").await?;
@@ -40,17 +40,17 @@ async fn h8_the_drain_ends_before_the_next_owner_starts_also_when_it_overruns() 
 /// H12: an owner's report of its release is lost. The owner repeats it, and no shard stays idle.
 #[tokio::test]
 async fn h12_a_release_that_is_lost_on_the_way_is_sent_again() -> Tested {
-    for place in Place::each() {
-        let proxy = Proxy::before(place.server()).await?;
+    for sandbox in Sandbox::each() {
+        let proxy = Proxy::before(sandbox.server()).await?;
         let serve = format!("{SERVE} linger=200");
         let mut members = vec![Member::start(
             "a",
-            &place.through(&proxy),
+            &sandbox.through(&proxy),
             TTL,
             &[serve.as_str()],
         )?];
         all_served(&mut members).await?;
-        members.push(Member::start("b", &place.url(), TTL, &[SERVE])?);
+        members.push(Member::start("b", &sandbox.url(), TTL, &[SERVE])?);
         // The owner has received the revocation and finishes. Its report is lost, along with the connection.
         members[0].until("stopped k/").await?;
         proxy.set(Direction::ToServer, Mode::Lose);
@@ -63,9 +63,9 @@ async fn h12_a_release_that_is_lost_on_the_way_is_sent_again() -> Tested {
         all_served(&mut members).await?;
         one_owner_each(&mut members).await;
         for shard in 0..SHARDS {
-            let all = reigns(&mut members, &format!("k/{shard}")).await;
+            let all = holds(&mut members, &format!("k/{shard}")).await;
             assert!(
-                all.iter().all(|reign| reign.lost.is_none()),
+                all.iter().all(|hold| hold.lost.is_none()),
                 "nobody lost trust: {all:#?}"
             );
         }

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::TTL;
 use crate::common::until_one_is_ready;
-use crate::kit::{Member, Place, Tested, ms};
+use crate::kit::{Member, Sandbox, Tested, ms};
 
 /// A member behind a proxy.
 pub(crate) struct Worker {
@@ -20,12 +20,12 @@ pub(crate) struct Worker {
 impl Worker {
     /// The command may depend on the URL by which the member reaches its store.
     pub(crate) async fn start(
-        place: &Place,
+        sandbox: &Sandbox,
         number: usize,
         order: impl Fn(&str) -> String,
     ) -> Tested<Self> {
-        let proxy = Proxy::before(place.server()).await?;
-        let (name, url) = (format!("w{number}"), place.through(&proxy));
+        let proxy = Proxy::before(sandbox.server()).await?;
+        let (name, url) = (format!("w{number}"), sandbox.through(&proxy));
         let member = Member::start(&name, &url, TTL, &[order(&url).as_str()])?;
         Ok(Self { member, proxy })
     }

@@ -27,10 +27,10 @@ async fn best_effort_and_durable_processes_receive_each_others_messages() {
             for publisher in &mut publishers {
                 let sent = publisher.publish("news", vec![b'x'; size]).await;
                 for feed in &mut feeds {
-                    let heard = feed.frame().await;
-                    assert_eq!(heard.payload.len(), size);
+                    let received = feed.frame().await;
+                    assert_eq!(received.payload.len(), size);
                     let place = |frame: &coordinator_core::Frame| (frame.instance, frame.sequence);
-                    assert_eq!(place(&heard), place(&sent));
+                    assert_eq!(place(&received), place(&sent));
                 }
             }
         }

@@ -21,8 +21,8 @@ async fn packets_of_a_newer_version_are_reported_and_affect_nothing_else() {
         assert_eq!(news.frame().await, sent);
         let notify = "select pg_notify($1 || '_bus', $2)";
         let name = kit.schema.name();
-        let told = client.execute(notify, &[&name, &newer]).await;
-        told.expect("a notification");
+        let reported = client.execute(notify, &[&name, &newer]).await;
+        reported.expect("a notification");
         for reader in [&mut news, &mut sport] {
             let event = reader.event().await;
             assert!(

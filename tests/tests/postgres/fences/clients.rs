@@ -11,7 +11,7 @@ use sqlx::postgres::PgConnectOptions;
 use sqlx::{Connection as _, PgConnection};
 use tokio::time::timeout;
 
-use super::{KEY, Place};
+use super::{KEY, Sandbox};
 use crate::fixture::{client, connect};
 
 const NEWS: Topic<String> = Topic::new("news");
@@ -34,8 +34,8 @@ async fn tokio_postgres_run(tx: &mut tokio_postgres::Transaction<'_>, statement:
 
 /// Runs a check with the server's URL, and with that of a pooler that forgets prepared statements
 /// after each transaction.
-async fn direct_and_pooled(check: impl AsyncFn(&Place, &str)) {
-    let (Some(direct), Some(pooled)) = (Place::new().await, Place::new().await) else {
+async fn direct_and_pooled(check: impl AsyncFn(&Sandbox, &str)) {
+    let (Some(direct), Some(pooled)) = (Sandbox::new().await, Sandbox::new().await) else {
         return;
     };
     check(&direct, direct.schema.url()).await;
@@ -59,15 +59,15 @@ macro_rules! checks {
 
         #[tokio::test]
         async fn a_fence_passes_the_newest_token_and_distinguishes_failures() {
-            direct_and_pooled(async |place, url| {
+            direct_and_pooled(async |sandbox, url| {
                 let mut client = $connect(url).await;
-                place.grant(7).await;
-                let held = place.guard(KEY, 7);
+                sandbox.grant(7).await;
+                let held = sandbox.guard(KEY, 7);
 
                 let mut tx = client.$begin().await.unwrap();
                 held.fence(&mut tx).await.unwrap();
                 assert_fails!(
-                    place.guard(KEY, 6).fence(&mut tx),
+                    sandbox.guard(KEY, 6).fence(&mut tx),
                     FenceError::Refused { higher, .. } if *higher == FencingToken::new(7)
                 );
                 // The refusal has aborted the transaction.
@@ -75,13 +75,13 @@ macro_rules! checks {
                 tx.rollback().await.unwrap();
 
                 let mut tx = client.$begin().await.unwrap();
-                let unknown = place.guard("fleet/lock/another", 7);
+                let unknown = sandbox.guard("fleet/lock/another", 7);
                 assert_fails!(unknown.fence(&mut tx), FenceError::NoRow { .. });
                 tx.rollback().await.unwrap();
 
                 let mut tx = client.$begin().await.unwrap();
                 let mut foreign = held.clone();
-                let store = format!("postgres:9/other/{}", place.schema.name());
+                let store = format!("postgres:9/other/{}", sandbox.schema.name());
                 foreign.lease.as_mut().unwrap().store = StoreId::new(store);
                 assert_fails!(foreign.fence(&mut tx), FenceError::OtherStore { .. });
                 tx.rollback().await.unwrap();
@@ -89,7 +89,7 @@ macro_rules! checks {
                 let mut tx = client.$begin().await.unwrap();
                 let snapshot = "set transaction isolation level repeatable read; select 1";
                 assert!($run(&mut tx, snapshot).await);
-                place.raise(8).await;
+                sandbox.raise(8).await;
                 assert_fails!(held.fence(&mut tx), FenceError::Conflict { .. });
                 tx.rollback().await.unwrap();
 
@@ -102,10 +102,10 @@ macro_rules! checks {
 
         #[tokio::test]
         async fn a_position_is_saved_by_a_commit_of_the_newest_owner_only() {
-            direct_and_pooled(async |place, url| {
+            direct_and_pooled(async |sandbox, url| {
                 let mut client = $connect(url).await;
-                place.assign().await;
-                let (old, new) = (place.shard(5), place.shard(6));
+                sandbox.assign().await;
+                let (old, new) = (sandbox.shard(5), sandbox.shard(6));
 
                 let mut tx = client.$begin().await.unwrap();
                 assert_eq!(old.load_in::<u64>(&mut tx).await.unwrap(), None);
@@ -130,10 +130,10 @@ macro_rules! checks {
 
         #[tokio::test]
         async fn the_outbox_delivers_on_commit_only_and_distinguishes_failures() {
-            direct_and_pooled(async |place, url| {
+            direct_and_pooled(async |sandbox, url| {
                 let mut client = $connect(url).await;
-                let config = PostgresConfig::new(place.schema.url()).spill(Spill::Always);
-                let backend = connect(&place.schema, config.cursors(Cursors::Counter)).await;
+                let config = PostgresConfig::new(sandbox.schema.url()).spill(Spill::Always);
+                let backend = connect(&sandbox.schema, config.cursors(Cursors::Counter)).await;
                 let outbox = backend.outbox("g", "ann").unwrap();
                 let bus = Backend::from(backend).bus.unwrap();
                 let topics = [Topic::named("g/topic/news")];
@@ -152,7 +152,7 @@ macro_rules! checks {
                     other => panic!("a frame, not {other:?}"),
                 }
 
-                place.run("alter table {schema}.log rename to moved").await;
+                sandbox.run("alter table {schema}.log rename to moved").await;
                 let mut tx = client.$begin().await.unwrap();
                 assert_fails!(
                     outbox.publish(&mut tx, &NEWS, &gone),

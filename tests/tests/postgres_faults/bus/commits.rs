@@ -11,7 +11,7 @@ use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
 use tokio::time::timeout;
 
-use crate::kit::{LONG, Place, Tested, connect, ms};
+use crate::kit::{LONG, Sandbox, Tested, connect, ms};
 
 const NEWS: Topic<String> = Topic::new("news");
 const CURSORS: [Cursors; 2] = [Cursors::Watermark, Cursors::Counter];
@@ -20,17 +20,17 @@ struct Shop {
     node: Node,
     outbox: Outbox,
     pool: PgPool,
-    place: Place,
+    sandbox: Sandbox,
 }
 
 impl Shop {
     async fn open(cursors: Cursors) -> Tested<Option<Self>> {
-        let Some(place) = Place::shared() else {
+        let Some(sandbox) = Sandbox::shared() else {
             return Ok(None);
         };
         let pool = PgPoolOptions::new().max_connections(12);
-        let pool = pool.connect(place.server()).await?;
-        let config = place.config().spill(Spill::Always).cursors(cursors);
+        let pool = pool.connect(sandbox.server()).await?;
+        let config = sandbox.config().spill(Spill::Always).cursors(cursors);
         let backend = PostgresBackend::connect(config).await?;
         let outbox = backend.outbox("g", "shop").expect("no pooler is between");
         let node = Node::builder("g").backend(backend).start().await?;
@@ -38,7 +38,7 @@ impl Shop {
             node,
             outbox,
             pool,
-            place,
+            sandbox,
         }))
     }
 
@@ -143,7 +143,7 @@ async fn b19_a_long_transaction_elsewhere_delays_at_worst_and_skips_nothing() ->
             return Ok(());
         };
         let mut news = shop.node.bus().subscribe(&NEWS).await?;
-        let other = connect(shop.place.server()).await?;
+        let other = connect(shop.sandbox.server()).await?;
         other
             .batch_execute("begin; select pg_current_xact_id()")
             .await?;

@@ -4,23 +4,26 @@ use coordinator_postgres::PostgresBackend;
 use futures_util::future::try_join_all;
 use tokio::time::timeout;
 
-use crate::kit::{LONG, Place, Tested, connect};
+use crate::kit::{LONG, Sandbox, Tested, connect};
 
 /// B14: 24 processes' worth of sessions create the schema at once: one does, the others find it.
 #[tokio::test]
 async fn b14_many_that_create_the_schema_at_once_all_find_it_made() -> Tested {
-    let Some(place) = Place::shared() else {
+    let Some(sandbox) = Sandbox::shared() else {
         return Ok(());
     };
-    let connects = (0..24).map(|_| PostgresBackend::connect(place.config()));
+    let connects = (0..24).map(|_| PostgresBackend::connect(sandbox.config()));
     let backends = timeout(LONG * 2, try_join_all(connects)).await??;
     assert!(
         backends
             .iter()
             .all(|backend| backend.store() == backends[0].store())
     );
-    let made = place.sql("select count(*), max(version)::bigint from {schema}.history");
-    let steps = connect(place.server()).await?.query_one(&made, &[]).await?;
+    let made = sandbox.sql("select count(*), max(version)::bigint from {schema}.history");
+    let steps = connect(sandbox.server())
+        .await?
+        .query_one(&made, &[])
+        .await?;
     let (steps, newest): (i64, i64) = (steps.get(0), steps.get(1));
     assert_eq!(steps, newest, "each step once");
     Ok(())

@@ -5,7 +5,7 @@ use std::time::Duration;
 use coordinator_tests::servers::process::now;
 
 use crate::common::elections::cut_off::Pair;
-use crate::kit::{Place, Sessions, Tested, longest_overlap, one_at_a_time, reigns};
+use crate::kit::{Sandbox, Sessions, Tested, holds, longest_overlap, one_at_a_time};
 
 /// The leader's ttl. The successor must start while the leader still trusts, even if the session that watches the
 /// leader is still connecting.
@@ -20,24 +20,24 @@ const TRUST: Duration = Duration::from_millis(2_700);
 async fn p7_the_residual_of_evidence_is_the_rest_of_a_window_and_of_waiting_out_nothing() -> Tested
 {
     for policy in ["evidence", "wait-out"] {
-        let Some(place) = Place::shared() else {
+        let Some(sandbox) = Sandbox::shared() else {
             return Ok(());
         };
-        let place = place.with("direct", "true").with("takeover", policy);
-        let mut pair = Pair::with_ttl(place, TTL).await?;
-        Sessions::of(&pair.place).await?.proof("a").await?;
+        let sandbox = sandbox.with("direct", "true").with("takeover", policy);
+        let mut pair = Pair::with_ttl(sandbox, TTL).await?;
+        Sessions::of(&pair.sandbox).await?.proof("a").await?;
         let cut = now();
         pair.proxy.close_server_side().await;
         let took = pair.taken_over(cut).await?;
         pair.members[0].until("lost x").await?;
-        let reigns = reigns(&mut pair.members, "x").await;
-        let overlap = longest_overlap(&reigns);
+        let holds = holds(&mut pair.members, "x").await;
+        let overlap = longest_overlap(&holds);
         println!(
             "P7 all sessions closed at the server alone, {policy}: next after {took:?}, overlap {overlap:?}"
         );
         assert!(overlap <= TRUST, "{overlap:?}");
         if policy == "wait-out" {
-            one_at_a_time(&reigns, 2);
+            one_at_a_time(&holds, 2);
         } else {
             // Without overlap the fault did not happen, and the measurement would be meaningless.
             assert!(overlap > Duration::ZERO);

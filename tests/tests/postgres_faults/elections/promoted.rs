@@ -4,7 +4,7 @@ use coordinator_tests::servers::process::now;
 use coordinator_tests::servers::{Direction, Mode, Postgres, Proxy};
 
 use super::{KEPT_TTL, TTL, candidate};
-use crate::kit::{Member, Place, Tested, connect, first_of, ms, one_at_a_time, reigns};
+use crate::kit::{Member, Sandbox, Tested, connect, first_of, holds, ms, one_at_a_time};
 
 /// E20, I2, I6: the standby does not know of the last term when it is promoted. Nobody leads until the maximum ttl has
 /// passed, and the tokens rise.
@@ -16,7 +16,7 @@ async fn e20_a_standby_that_knows_too_little_grants_nothing_until_all_trust_has_
         };
         let stream = Proxy::to(primary.address())?;
         let standby = Postgres::standby_of(&primary, stream.port(), &[]).await?;
-        let place = Place::on(&primary)
+        let sandbox = Sandbox::on(&primary)
             .leases(leases)
             .with("max_ttl_seconds", "4");
         let both = format!(
@@ -26,7 +26,7 @@ async fn e20_a_standby_that_knows_too_little_grants_nothing_until_all_trust_has_
         );
         let both = with_password(&primary.url(), &both);
         let start =
-            |name: &str| Member::start(name, &place.at(&both), TTL * 3, &["lead x ttl=3000"]);
+            |name: &str| Member::start(name, &sandbox.at(&both), TTL * 3, &["lead x ttl=3000"]);
         let mut members = vec![start("a")?];
         members[0].until("elected x").await?;
         members.push(start("b")?);
@@ -66,8 +66,8 @@ async fn e20_a_standby_that_knows_too_little_grants_nothing_until_all_trust_has_
         for member in &mut members[1..] {
             member.listen(ms(300)).await;
         }
-        one_at_a_time(&reigns(&mut members, "x").await, 3);
-        let known = place.sql("select token from {schema}.fence");
+        one_at_a_time(&holds(&mut members, "x").await, 3);
+        let known = sandbox.sql("select token from {schema}.fence");
         let token: i64 = connect(&standby.url())
             .await?
             .query_one(&known, &[])
@@ -96,10 +96,10 @@ async fn i8_a_primary_that_is_cut_off_from_its_standby_renews_nothing() -> Teste
             .make_standby_synchronous()
             .await
             .map_err(anyhow::Error::from_boxed)?;
-        let place = Place::on(&primary)
+        let sandbox = Sandbox::on(&primary)
             .leases(leases)
             .with("max_ttl_seconds", "2");
-        let mut a = candidate("a", &place.url(), KEPT_TTL)?;
+        let mut a = candidate("a", &sandbox.url(), KEPT_TTL)?;
         a.until("elected x").await?;
         a.listen(ms(2_500)).await;
         assert_eq!(a.count("lost x").await, 0, "the standby hears, and answers");
@@ -115,11 +115,11 @@ async fn i8_a_primary_that_is_cut_off_from_its_standby_renews_nothing() -> Teste
         standby.promote().await?;
         // A static name is admitted only after the quarantine.
         let client = connect(&standby.url()).await?;
-        let quarantine = place.sql("select {schema}.quarantine()");
+        let quarantine = sandbox.sql("select {schema}.quarantine()");
         while client.query_one(&quarantine, &[]).await?.get::<_, i64>(0) > 0 {
             tokio::time::sleep(ms(20)).await;
         }
-        let mut b = Member::start("b", &place.at(&standby.url()), TTL, &["lead x ttl=1000"])?;
+        let mut b = Member::start("b", &sandbox.at(&standby.url()), TTL, &["lead x ttl=1000"])?;
         b.until("elected x").await?;
         a.listen(ms(1_500)).await;
         assert_eq!(
@@ -127,7 +127,7 @@ async fn i8_a_primary_that_is_cut_off_from_its_standby_renews_nothing() -> Teste
             1,
             "the old primary grants nothing"
         );
-        one_at_a_time(&reigns([&mut a, &mut b], "x").await, 2);
+        one_at_a_time(&holds([&mut a, &mut b], "x").await, 2);
     }
     Ok(())
 }

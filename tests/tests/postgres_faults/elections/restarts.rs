@@ -9,23 +9,23 @@ use tokio::time::{interval, timeout};
 
 use super::TTL;
 use crate::kit::{
-    LONG, Member, Place, Reign, Sessions, Store as _, Tested, first_of, ms, one_at_a_time, reigns,
+    Hold, LONG, Member, Sandbox, Sessions, Store as _, Tested, first_of, holds, ms, one_at_a_time,
 };
 
 /// Longer than any server outage in these tests.
 const LONG_TTL: Duration = Duration::from_secs(10);
 
 /// Starts three members that campaign on a private server.
-async fn three(place: &Place, ttl: Duration) -> Tested<Vec<Member>> {
+async fn three(sandbox: &Sandbox, ttl: Duration) -> Tested<Vec<Member>> {
     let order = format!("lead x ttl={}", ttl.as_millis());
     let mut members = Vec::new();
     for name in ["a", "b", "c"] {
-        members.push(Member::start(name, &place.url(), ttl, &[order.as_str()])?);
+        members.push(Member::start(name, &sandbox.url(), ttl, &[order.as_str()])?);
         if name == "a" {
             members[0].until("elected x").await?;
         }
     }
-    place.until_waiting(2).await?;
+    sandbox.until_waiting(2).await?;
     Ok(members)
 }
 
@@ -45,8 +45,8 @@ async fn e7_after_each_restart_of_the_server_one_leads_and_nobody_has_ended() ->
     let Some(server) = Postgres::start(&[]).await? else {
         return Ok(());
     };
-    let place = Place::on(&server);
-    let mut members = three(&place, TTL).await?;
+    let sandbox = Sandbox::on(&server);
+    let mut members = three(&sandbox, TTL).await?;
     for how in ["fast", "immediate", "crash", "long"] {
         let down = now();
         match how {
@@ -69,7 +69,7 @@ async fn e7_after_each_restart_of_the_server_one_leads_and_nobody_has_ended() ->
             member.listen(ms(700)).await;
         }
     }
-    one_at_a_time(&reigns(&mut members, "x").await, 2);
+    one_at_a_time(&holds(&mut members, "x").await, 2);
     for member in &mut members {
         member.quit().await?;
     }
@@ -83,11 +83,11 @@ async fn e7_a_restart_within_the_ttl_costs_a_pause_and_not_the_term() -> Tested 
     let Some(server) = Postgres::start(&[]).await? else {
         return Ok(());
     };
-    let place = Place::on(&server);
-    let mut members = three(&place, LONG_TTL).await?;
+    let sandbox = Sandbox::on(&server);
+    let mut members = three(&sandbox, LONG_TTL).await?;
     for how in ["fast", "immediate", "crash"] {
         // From here on its death would be detected, so its survival must be recognized too.
-        Sessions::of(&place).await?.proof("a").await?;
+        Sessions::of(&sandbox).await?.proof("a").await?;
         // The server ends sessions one after the other. A leader that is awake may withdraw its proof
         // over the second, and then need not pause (P14).
         members[0].suspend()?;
@@ -117,10 +117,10 @@ async fn i1_a_server_that_begins_anew_under_its_old_start_time_has_one_leader() 
     let Some(server) = Postgres::start(&[]).await? else {
         return Ok(());
     };
-    let place = Place::on(&server);
-    let mut members = three(&place, LONG_TTL).await?;
+    let sandbox = Sandbox::on(&server);
+    let mut members = three(&sandbox, LONG_TTL).await?;
     for _ in 0..3 {
-        let sessions = Sessions::of(&place).await?;
+        let sessions = Sessions::of(&sandbox).await?;
         let victim = sessions
             .client
             .query_one("select pg_backend_pid()", &[])
@@ -158,10 +158,10 @@ async fn leads_on_after_pauses(members: &mut [Member], pauses: usize) -> Tested 
     for member in members.iter_mut() {
         member.listen(ms(100)).await;
     }
-    let all = reigns(members.iter_mut(), "x").await;
+    let all = holds(members.iter_mut(), "x").await;
     one_at_a_time(&all, 1);
     assert_eq!((all.len(), all[0].lost.as_ref()), (1, None), "{all:#?}");
-    assert_eq!(all.iter().flat_map(Reign::paused_for).count(), pauses);
+    assert_eq!(all.iter().flat_map(Hold::paused_for).count(), pauses);
     for member in members {
         member.quit().await?;
     }

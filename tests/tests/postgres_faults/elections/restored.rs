@@ -5,7 +5,7 @@ use coordinator_tests::servers::{Postgres, Stop};
 
 use super::TTL;
 use super::restarts::until_one_leads;
-use crate::kit::{Member, Place, Sessions, Tested, connect, ms, one_at_a_time, reigns};
+use crate::kit::{Member, Sandbox, Sessions, Tested, connect, holds, ms, one_at_a_time};
 
 /// I2: the copy does not know of the last leader. Members that have seen the newer data recognize it as a copy, so no
 /// term overlaps with that leader's.
@@ -15,10 +15,10 @@ async fn i2_an_older_copy_of_the_data_grants_nothing_until_all_trust_has_ended()
         let Some(server) = Postgres::start(&[]).await? else {
             return Ok(());
         };
-        let place = Place::on(&server)
+        let sandbox = Sandbox::on(&server)
             .leases(leases)
             .with("max_ttl_seconds", "4");
-        let start = |name: &str| Member::start(name, &place.url(), TTL * 3, &["lead x ttl=3000"]);
+        let start = |name: &str| Member::start(name, &sandbox.url(), TTL * 3, &["lead x ttl=3000"]);
         let mut members = vec![start("a")?];
         members[0].until("elected x").await?;
         members.push(start("b")?);
@@ -32,7 +32,7 @@ async fn i2_an_older_copy_of_the_data_grants_nothing_until_all_trust_has_ended()
         server.restart(Stop::Fast).await?;
         members.push(start("c")?);
         members[2].until("ready").await?;
-        Sessions::of(&place).await?.proof("b").await?;
+        Sessions::of(&sandbox).await?.proof("b").await?;
         members[0].kill()?;
         // A restart that outlasts the leader's trust ends its term, so the first that was elected may lead no more.
         let (leader, _) = until_one_leads(&mut members[1..]).await?;
@@ -43,7 +43,7 @@ async fn i2_an_older_copy_of_the_data_grants_nothing_until_all_trust_has_ended()
         members[other].skip().await;
         let back = now();
         server.start_again().await?;
-        let known = place.sql("select {schema}.quarantine()");
+        let known = sandbox.sql("select {schema}.quarantine()");
         let client = connect(&server.url()).await?;
         while client.query_one(&known, &[]).await?.get::<_, i64>(0) == 0 {
             assert!(
@@ -58,7 +58,7 @@ async fn i2_an_older_copy_of_the_data_grants_nothing_until_all_trust_has_ended()
             elected.at.saturating_sub(back) >= ms(4_000),
             "no quarantine"
         );
-        one_at_a_time(&reigns(&mut members, "x").await, 3);
+        one_at_a_time(&holds(&mut members, "x").await, 3);
     }
     Ok(())
 }

@@ -1,22 +1,27 @@
 //! Suspended processes and stalled work.
 
 use super::{TTL, campaigning};
-use crate::kit::{Member, Place, Store as _, Tested, ms, one_at_a_time, reigns};
+use crate::kit::{Member, Sandbox, Store as _, Tested, holds, ms, one_at_a_time};
 
 /// E12, P2: suspended waiters are woken in turn, and each delays the take-over briefly, not by a ttl.
 #[tokio::test]
 async fn p2_waiters_that_stand_still_cost_a_moment_each() -> Tested {
-    let Some(place) = Place::shared() else {
+    let Some(sandbox) = Sandbox::shared() else {
         return Ok(());
     };
-    let mut members = campaigning(&place, &["a", "b", "c"]).await?;
-    place.until_waiting(2).await?;
+    let mut members = campaigning(&sandbox, &["a", "b", "c"]).await?;
+    sandbox.until_waiting(2).await?;
     for waiter in &mut members[1..] {
         waiter.suspend()?;
     }
-    members.push(Member::start("d", &place.url(), TTL, &["lead x ttl=1000"])?);
+    members.push(Member::start(
+        "d",
+        &sandbox.url(),
+        TTL,
+        &["lead x ttl=1000"],
+    )?);
     members[3].until("ready").await?;
-    place.until_waiting(3).await?;
+    sandbox.until_waiting(3).await?;
     let killed = members[0].kill()?;
     let elected = members[3].until("elected x").await?;
     let took = elected.at.saturating_sub(killed);
@@ -27,6 +32,6 @@ async fn p2_waiters_that_stand_still_cost_a_moment_each() -> Tested {
         waiter.resume()?;
         waiter.listen(TTL).await;
     }
-    one_at_a_time(&reigns(&mut members, "x").await, 2);
+    one_at_a_time(&holds(&mut members, "x").await, 2);
     Ok(())
 }

@@ -7,16 +7,16 @@ use coordinator_tests::servers::process::now;
 
 use super::{AT_ONCE, TTL};
 use crate::kit::{
-    Member, Place, Reign, Sessions, Store as _, Tested, longest_overlap, ms, one_at_a_time, reigns,
+    Hold, Member, Sandbox, Sessions, Store as _, Tested, holds, longest_overlap, ms, one_at_a_time,
 };
 
 /// A ttl that no test waits out. A successor that starts before it has passed was elected on evidence.
 const LONG_TTL: Duration = Duration::from_secs(10);
 
 /// The usual bound on overlap when all sessions of a leader are terminated: the time until the leader notices.
-const HEARS_WITHIN: Duration = Duration::from_millis(50);
+const RECEIVES_WITHIN: Duration = Duration::from_millis(50);
 /// The worst-case bound: on a busy machine, the leader's process may have to wait for a processor first.
-const HEARS_AT_WORST: Duration = Duration::from_millis(1_500);
+const RECEIVES_AT_WORST: Duration = Duration::from_millis(1_500);
 
 /// Starts a member that campaigns for `x`, and reports its activity every millisecond.
 fn start(name: &str, url: &str, ttl: Duration) -> Tested<Member> {
@@ -28,14 +28,14 @@ fn start(name: &str, url: &str, ttl: Duration) -> Tested<Member> {
 /// without a pause, and when it finally dies, its successor notices at once.
 #[tokio::test]
 async fn e6_a_leader_that_loses_one_session_at_a_time_leads_on_and_its_death_is_seen() -> Tested {
-    let Some(place) = Place::shared() else {
+    let Some(sandbox) = Sandbox::shared() else {
         return Ok(());
     };
-    let mut members = vec![start("a", &place.url(), LONG_TTL)?];
+    let mut members = vec![start("a", &sandbox.url(), LONG_TTL)?];
     members[0].until("elected x").await?;
-    members.push(start("b", &place.url(), LONG_TTL)?);
-    let sessions = Sessions::of(&place).await?;
-    place.until_waiting(1).await?;
+    members.push(start("b", &sandbox.url(), LONG_TTL)?);
+    let sessions = Sessions::of(&sandbox).await?;
+    sandbox.until_waiting(1).await?;
     let mut proof = sessions.proof("a").await?;
     for round in 0..6 {
         let ended = [proof[round % 2]];
@@ -51,7 +51,7 @@ async fn e6_a_leader_that_loses_one_session_at_a_time_leads_on_and_its_death_is_
     let took = elected.at.saturating_sub(killed);
     println!("E6 kill -9 to next, after six sessions were ended: {took:?}");
     assert!(took < AT_ONCE, "{took:?}");
-    one_at_a_time(&reigns(&mut members, "x").await, 2);
+    one_at_a_time(&holds(&mut members, "x").await, 2);
     Ok(())
 }
 
@@ -59,25 +59,25 @@ async fn e6_a_leader_that_loses_one_session_at_a_time_leads_on_and_its_death_is_
 /// election. The overlap lasts only until the old leader notices.
 #[tokio::test]
 async fn e6_a_leader_that_is_taken_for_dead_loses_once_and_another_is_elected() -> Tested {
-    let Some(place) = Place::shared() else {
+    let Some(sandbox) = Sandbox::shared() else {
         return Ok(());
     };
     // Only the test closes connections on this path.
-    let place = place.with("direct", "true");
+    let sandbox = sandbox.with("direct", "true");
     let (mut members, mut proxies) = (Vec::new(), Vec::new());
     for name in ["a", "b"] {
-        let proxy = Proxy::before(place.server()).await?;
-        members.push(start(name, &place.through(&proxy), LONG_TTL)?);
+        let proxy = Proxy::before(sandbox.server()).await?;
+        members.push(start(name, &sandbox.through(&proxy), LONG_TTL)?);
         proxies.push(proxy);
         if name == "a" {
             members[0].until("elected x").await?;
         }
     }
-    let sessions = Sessions::of(&place).await?;
+    let sessions = Sessions::of(&sandbox).await?;
     let mut took = Vec::new();
     for round in 0..10 {
         let (leader, other) = (round % 2, 1 - round % 2);
-        place.until_waiting(1).await?;
+        sandbox.until_waiting(1).await?;
         let [control, _] = sessions.proof(&members[leader].name).await?;
         proxies[leader].refuse().await?;
         let mut all = sessions.all(&members[leader].name).await?;
@@ -95,7 +95,7 @@ async fn e6_a_leader_that_is_taken_for_dead_loses_once_and_another_is_elected() 
     for member in &mut members {
         assert_eq!(member.count("lost x").await, 5, "one for each term");
     }
-    let all = reigns(&mut members, "x").await;
+    let all = holds(&mut members, "x").await;
     println!(
         "E6 all sessions ended to next: p50 {:?}, worst of ten {:?}",
         took[5], took[9]
@@ -115,16 +115,16 @@ async fn e6_a_leader_that_is_taken_for_dead_loses_once_and_another_is_elected() 
 #[tokio::test]
 async fn e6_all_sessions_of_an_awake_leader_are_ended_at_once() -> Tested {
     for policy in ["wait-out", "evidence"] {
-        let Some(place) = Place::shared() else {
+        let Some(sandbox) = Sandbox::shared() else {
             return Ok(());
         };
-        let place = place.with("takeover", policy);
-        let mut members = vec![start("a", &place.url(), LONG_TTL)?];
+        let sandbox = sandbox.with("takeover", policy);
+        let mut members = vec![start("a", &sandbox.url(), LONG_TTL)?];
         members[0].until("elected x").await?;
-        members.push(start("b", &place.url(), LONG_TTL)?);
-        let sessions = Sessions::of(&place).await?;
+        members.push(start("b", &sandbox.url(), LONG_TTL)?);
+        let sessions = Sessions::of(&sandbox).await?;
         for _ in 0..10 {
-            place.until_waiting(1).await?;
+            sandbox.until_waiting(1).await?;
             let leader = usize::from(sessions.holder().await? == members[1].name);
             let (first, second) = members.split_at_mut(1);
             let (old, other) = match leader {
@@ -149,8 +149,8 @@ async fn e6_all_sessions_of_an_awake_leader_are_ended_at_once() -> Tested {
         for member in &mut members {
             member.listen(ms(100)).await;
         }
-        let all = reigns(&mut members, "x").await;
-        let pauses: Vec<_> = all.iter().flat_map(Reign::paused_for).collect();
+        let all = holds(&mut members, "x").await;
+        let pauses: Vec<_> = all.iter().flat_map(Hold::paused_for).collect();
         println!(
             "E6 all sessions of an awake leader ended ten times, {policy}: {} take-overs, {} pauses, longest {:?}",
             all.len() - 1,
@@ -170,17 +170,17 @@ async fn e6_all_sessions_of_an_awake_leader_are_ended_at_once() -> Tested {
 
 /// Asserts that consecutive leaders overlap only for about as long as the old one takes to notice that its sessions
 /// ended, and that tokens rise.
-fn hardly_overlap(reigns: &[Reign], how: &str) {
-    let pairs = reigns.windows(2);
+fn hardly_overlap(holds: &[Hold], how: &str) {
+    let pairs = holds.windows(2);
     let mut all: Vec<_> = pairs.map(|pair| pair[0].overlap(&pair[1])).collect();
     all.sort();
     let middle = all.get(all.len() / 2).copied().unwrap_or_default();
-    let worst = longest_overlap(reigns);
+    let worst = longest_overlap(holds);
     println!("E6 overlap after all sessions were ended, {how}: p50 {middle:?}, worst {worst:?}");
     assert!(
-        middle <= HEARS_WITHIN && worst <= HEARS_AT_WORST,
-        "{reigns:#?}"
+        middle <= RECEIVES_WITHIN && worst <= RECEIVES_AT_WORST,
+        "{holds:#?}"
     );
-    let rise = reigns.windows(2).all(|pair| pair[0].token < pair[1].token);
-    assert!(rise, "tokens do not rise: {reigns:#?}");
+    let rise = holds.windows(2).all(|pair| pair[0].token < pair[1].token);
+    assert!(rise, "tokens do not rise: {holds:#?}");
 }

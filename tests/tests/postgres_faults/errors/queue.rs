@@ -9,8 +9,8 @@ use tokio::time::sleep;
 use tokio_postgres::Client;
 
 use crate::kit::{
-    LONG, Member, Place, Tested, Warnings, all_served, connect, first_of, got, ms, one_at_a_time,
-    one_owner_each, reigns,
+    LONG, Member, Sandbox, Tested, Warnings, all_served, connect, first_of, got, holds, ms,
+    one_at_a_time, one_owner_each,
 };
 
 /// Servers before this version have a queue of 8 GB, and no setting for it.
@@ -78,7 +78,7 @@ impl Full {
 
     /// Asserts that a notifying process logs which session blocks the queue, and that the query in the error finds that
     /// session.
-    async fn is_blamed(&self, place: &Place, refused: &str) -> Tested {
+    async fn is_blamed(&self, sandbox: &Sandbox, refused: &str) -> Tested {
         let row = self.hog.query_one("select pg_backend_pid()", &[]).await?;
         let hog: i32 = row.get(0);
         let query = refused.split('`').find(|text| text.starts_with("select"));
@@ -88,7 +88,7 @@ impl Full {
         assert_eq!(found, Some(hog), "{query}");
 
         let mut warnings = Warnings::listen();
-        let node = Node::builder("g").url(place.url()).ttl(ms(1_000));
+        let node = Node::builder("g").url(sandbox.url()).ttl(ms(1_000));
         let node = node.start().await?;
         let topic = Topic::<Bytes>::named("t".to_owned());
         node.bus().publish(&topic, &Bytes::new()).await.unwrap_err();
@@ -123,22 +123,22 @@ async fn a_full_notification_queue_stops_nothing_but_messages_and_says_what_to_d
         let Some(full) = Full::start().await? else {
             return Ok(());
         };
-        let place = Place::on(&full.server)
+        let sandbox = Sandbox::on(&full.server)
             .with("spill", spill)
             .leases(leases)
             .with("max_ttl_seconds", "2");
         let works = ["lead x ttl=1000", "shards k 6"];
-        let start = |name: &str| Member::start(name, &place.url(), ms(1_000), &works);
+        let start = |name: &str| Member::start(name, &sandbox.url(), ms(1_000), &works);
         let mut members = vec![start("a")?];
         members[0].until("elected x").await?;
-        members[0].tell("subscribe t")?;
+        members[0].send("subscribe t")?;
         members[0].until("subscribed t").await?;
         members.push(start("b")?);
         members[1].until("ready").await?;
         all_served(&mut members).await?;
 
         full.fill().await?;
-        members[1].tell("publish t 1 each=1")?;
+        members[1].send("publish t 1 each=1")?;
         if spill == "always" {
             members[1].until("accepted t 0").await?;
             members[0].until("got t b 0 ").await?;
@@ -149,12 +149,12 @@ async fn a_full_notification_queue_stops_nothing_but_messages_and_says_what_to_d
                 assert!(refused.text.contains(wanted), "{}", refused.text);
             }
             members[1].until("published t all, 1 failed").await?;
-            full.is_blamed(&place, &refused.text).await?;
+            full.is_blamed(&sandbox, &refused.text).await?;
         }
         // One member joins, and one that leads and owns shards leaves.
         members.push(start("c")?);
         members[2].until("ready").await?;
-        members[0].tell("resign x")?;
+        members[0].send("resign x")?;
         first_of(&mut members[1..], "elected x").await?;
         let mut left = members.remove(0);
         left.quit().await?;
@@ -162,13 +162,13 @@ async fn a_full_notification_queue_stops_nothing_but_messages_and_says_what_to_d
         members.insert(0, left);
 
         full.empty().await?;
-        members[2].tell("subscribe t")?;
+        members[2].send("subscribe t")?;
         members[2].until("subscribed t").await?;
-        members[1].tell("publish t 3 from=10")?;
+        members[1].send("publish t 3 from=10")?;
         members[1].until("published t all, 0 failed").await?;
         members[2].until("got t b 12 ").await?;
         assert_eq!(got(&mut members[2], "t").await, [10, 11, 12]);
-        one_at_a_time(&reigns(&mut members, "x").await, 2);
+        one_at_a_time(&holds(&mut members, "x").await, 2);
         one_owner_each(&mut members).await;
         for member in &mut members[1..] {
             assert_eq!(member.count("error").await, 0);

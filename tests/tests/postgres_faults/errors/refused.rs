@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 
 use super::fake::Fake;
 use super::{SECRET, refusal, start_refusal};
-use crate::kit::{LONG, Place, Tested, Warnings, chain, connect};
+use crate::kit::{LONG, Sandbox, Tested, Warnings, chain, connect};
 
 /// The host and port of the shared server.
 pub(super) fn address(url: &str) -> &str {
@@ -132,18 +132,18 @@ async fn a_bad_schema_name_and_a_bad_parameter_are_rejected() -> Tested {
 /// it, and refuses only messages.
 #[tokio::test]
 async fn l6_behind_a_pooler_in_transaction_mode_messages_are_refused_with_the_way_out() -> Tested {
-    let Some(place) = Place::shared() else {
+    let Some(sandbox) = Sandbox::shared() else {
         return Ok(());
     };
     for settings in [
         [("default_pool_size", "2")],
         [("server_reset_query_always", "1")],
     ] {
-        let pooler = PgBouncer::start(place.server(), Pooling::Transaction, &settings).await?;
+        let pooler = PgBouncer::start(sandbox.server(), Pooling::Transaction, &settings).await?;
         let Some(pooler) = pooler else { return Ok(()) };
         let mut warnings = Warnings::listen();
         let node = Node::builder("g")
-            .url(place.at(&pooler.url()))
+            .url(sandbox.at(&pooler.url()))
             .start()
             .await?;
         let warning = warnings.until(&["pooler", "no bus"], LONG).await;

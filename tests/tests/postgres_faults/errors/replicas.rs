@@ -8,7 +8,7 @@ use coordinator_tests::servers::{Postgres, Proxy};
 use tokio::time::timeout;
 
 use super::refusal;
-use crate::kit::{LONG, Member, Place, Sessions, Tested, connect, ms};
+use crate::kit::{LONG, Member, Sandbox, Sessions, Tested, connect, ms};
 
 #[tokio::test]
 async fn a_read_replica_is_refused_and_says_so() -> Tested {
@@ -56,14 +56,14 @@ async fn a_demoted_primary_that_leaves_its_sockets_open_is_left() -> Tested {
     };
     let standby = Postgres::standby_of(&primary, primary.port(), &[]).await?;
     let name = Proxy::to(primary.address())?;
-    let place = Place::on(&primary)
+    let sandbox = Sandbox::on(&primary)
         .with("direct", "true")
         .with("max_ttl_seconds", "2");
     let ttl = Duration::from_secs(1);
-    let mut member = Member::start("a", &place.through(&name), ttl, &["lead x ttl=1000"])?;
+    let mut member = Member::start("a", &sandbox.through(&name), ttl, &["lead x ttl=1000"])?;
     member.until("elected x").await?;
-    let there = Place::on(&standby);
-    let known = place.sql("select from {schema}.row_lease");
+    let there = Sandbox::on(&standby);
+    let known = sandbox.sql("select from {schema}.row_lease");
     let client = connect(&standby.url()).await?;
     while client.query(&known, &[]).await.map_or(0, |rows| rows.len()) == 0 {
         tokio::time::sleep(ms(20)).await;
@@ -72,7 +72,7 @@ async fn a_demoted_primary_that_leaves_its_sockets_open_is_left() -> Tested {
     standby.promote().await?;
     connect(&primary.url())
         .await?
-        .batch_execute(&place.sql(ONLY_READS))
+        .batch_execute(&sandbox.sql(ONLY_READS))
         .await?;
     // Both sessions must move, although one of them never writes.
     Sessions::of(&there).await?.proof("a").await?;

@@ -7,13 +7,13 @@ use tokio::time::timeout;
 
 use super::fake::Fake;
 use super::refused::address;
-use crate::kit::{LONG, Place, Tested, connect};
+use crate::kit::{LONG, Sandbox, Tested, connect};
 
 /// A server on Windows cannot check its client connections, and Amazon's proxy accepts no options. Neither refusal
 /// means that the password is wrong.
 #[tokio::test]
 async fn a_server_that_refuses_an_option_is_used_without_it() -> Tested {
-    let Some(place) = Place::shared() else {
+    let Some(sandbox) = Sandbox::shared() else {
         return Ok(());
     };
     let windows = (
@@ -27,10 +27,10 @@ async fn a_server_that_refuses_an_option_is_used_without_it() -> Tested {
         "Feature not supported: RDS Proxy currently doesn't support command-line options.",
     );
     for ((unwanted, code, words), has_bus) in [(windows, true), (proxy, false)] {
-        let real = address(place.server()).to_owned();
+        let real = address(sandbox.server()).to_owned();
         let fake = Fake::before(real.clone(), unwanted, code, words).await?;
-        let url = place.server().replace(&real, &fake.address().to_string());
-        let config = PostgresConfig::new(url).schema(place.name());
+        let url = sandbox.server().replace(&real, &fake.address().to_string());
+        let config = PostgresConfig::new(url).schema(sandbox.name());
         let config = config.trust_empty_store(true);
         let backend = PostgresBackend::connect(config).await?;
         assert_eq!(backend.outbox("g", "a").is_some(), has_bus);
@@ -60,7 +60,7 @@ async fn a_server_that_is_durable_without_flushing_is_recognized_by_its_settings
 /// Emulates Amazon Aurora without logical replication.
 ///
 /// A built-in function can only be replaced by one that the query planner inlines, and it only inlines SQL functions.
-const TELLS_NO_POSITION: &str = "\
+const REPORTS_NO_POSITION: &str = "\
     create function public.refuses() returns pg_lsn language plpgsql as $$ begin \
         raise exception using errcode = '55000', message = 'wal_level must be set to logical'; end $$; \
     set allow_system_table_mods = on; \
@@ -73,9 +73,9 @@ async fn a_server_that_reports_no_position_of_its_log_is_used() -> Tested {
         return Ok(());
     };
     let client = connect(&server.url()).await?;
-    client.batch_execute(TELLS_NO_POSITION).await?;
-    let told = client.query("select pg_current_wal_flush_lsn()", &[]).await;
-    assert!(told.is_err(), "it tells its position all the same");
+    client.batch_execute(REPORTS_NO_POSITION).await?;
+    let reported = client.query("select pg_current_wal_flush_lsn()", &[]).await;
+    assert!(reported.is_err(), "it tells its position all the same");
     for _ in 0..2 {
         let node = Node::builder("g").url(server.url()).start().await?;
         node.lock("l").acquire().await?.release().await?;
@@ -123,11 +123,11 @@ async fn defaults_of_the_role_reach_no_session_of_ours() -> Tested {
     let start = |name: &'static str| Node::builder("g").member(name).url(url.as_str()).start();
     let (a, b) = (start("a").await?, start("b").await?);
     let topic = Topic::<Bytes>::named("t".to_owned());
-    let mut heard = b.bus().subscribe(&topic).await?;
+    let mut received = b.bus().subscribe(&topic).await?;
     a.bus()
         .publish(&topic, &Bytes::from_static(b"stored"))
         .await?;
-    timeout(LONG, heard.next()).await?;
+    timeout(LONG, received.next()).await?;
     let held = a.lock("l").acquire().await?;
     let waits = b.lock("l");
     let (waited, released) = tokio::join!(timeout(LONG, waits.acquire()), held.release());

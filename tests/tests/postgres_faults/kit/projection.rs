@@ -2,7 +2,7 @@
 
 use tokio_postgres::{Client, Row};
 
-use super::{Place, Tested, connect};
+use super::{Sandbox, Tested, connect};
 use crate::on_servers::effects::Effects;
 
 /// Creates the events of 30 keys on 6 shards, a table of their effects, and the step that applies the next few events
@@ -48,15 +48,15 @@ impl Effects for Projection {
     const EVENTS: u64 = 6 * 2_000;
 
     /// The application connects to its database directly, so its late writes do arrive there.
-    fn command(place: &Place, _url: &str) -> String {
-        let (step, pool) = (place.sql("{schema}.t_step"), place.server());
+    fn command(sandbox: &Sandbox, _url: &str) -> String {
+        let (step, pool) = (sandbox.sql("{schema}.t_step"), sandbox.server());
         format!("project k 6 by={step} pool={pool} drain=1000")
     }
 
-    async fn set_up(place: &Place) -> Tested<Self> {
-        let client = connect(place.server()).await?;
-        client.batch_execute(&place.sql(SETUP)).await?;
-        let schema = place.name().to_owned();
+    async fn set_up(sandbox: &Sandbox) -> Tested<Self> {
+        let client = connect(sandbox.server()).await?;
+        client.batch_execute(&sandbox.sql(SETUP)).await?;
+        let schema = sandbox.name().to_owned();
         Ok(Self { client, schema })
     }
 

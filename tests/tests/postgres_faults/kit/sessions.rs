@@ -6,7 +6,7 @@ use anyhow::Context;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::Client;
 
-use super::{LONG, Place, Tested, connect};
+use super::{LONG, Sandbox, Tested, connect};
 
 /// Selects all sessions with this application name.
 const ALL: &str = "select pid from pg_stat_activity where application_name = $1";
@@ -23,16 +23,16 @@ const PROOF: &str = "\
 /// Inspects and terminates sessions on the server.
 pub(crate) struct Sessions<'a> {
     pub(crate) client: Client,
-    place: &'a Place,
+    sandbox: &'a Sandbox,
     proof: String,
 }
 
 impl<'a> Sessions<'a> {
-    pub(crate) async fn of(place: &'a Place) -> Tested<Self> {
+    pub(crate) async fn of(sandbox: &'a Sandbox) -> Tested<Self> {
         Ok(Self {
-            client: connect(place.server()).await?,
-            place,
-            proof: place.sql(PROOF),
+            client: connect(sandbox.server()).await?,
+            sandbox,
+            proof: sandbox.sql(PROOF),
         })
     }
 
@@ -66,7 +66,7 @@ impl<'a> Sessions<'a> {
 
     /// The member that holds the schema's only lease, whether it still trusts it or not.
     pub(crate) async fn holder(&self) -> Tested<String> {
-        let holder = self.place.sql("select owner from {schema}.row_lease");
+        let holder = self.sandbox.sql("select owner from {schema}.row_lease");
         Ok(self.client.query_one(&holder, &[]).await?.get(0))
     }
 
@@ -78,7 +78,7 @@ impl<'a> Sessions<'a> {
     }
 
     async fn found(&self, query: &str, member: &str) -> Tested<Vec<i32>> {
-        let name = self.place.sessions_of(member);
+        let name = self.sandbox.sessions_of(member);
         let rows = self.client.query(query, &[&name]).await?;
         Ok(rows.iter().map(|row| row.get(0)).collect())
     }

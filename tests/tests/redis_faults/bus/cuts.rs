@@ -4,29 +4,29 @@ use coordinator_tests::servers::{Direction, Mode, Proxy};
 use tokio::time::sleep;
 
 use crate::common::bus::{COUNT, TTL, break_off, pair};
-use crate::kit::{Member, Place, Store as _, Tested, gaps, got, ms, rise};
+use crate::kit::{Member, Sandbox, Store as _, Tested, gaps, got, ms, rise};
 
 /// B8: if the publisher is cut off, each of its messages is still published exactly once.
 #[tokio::test]
 async fn b8_a_durable_publisher_that_is_cut_off_loses_and_doubles_nothing() -> Tested {
-    for place in Place::each_durable() {
-        let proxy = Proxy::before(place.server()).await?;
-        let mut publisher = Member::start("p", &place.through(&proxy), TTL, &[])?;
+    for sandbox in Sandbox::each_durable() {
+        let proxy = Proxy::before(sandbox.server()).await?;
+        let mut publisher = Member::start("p", &sandbox.through(&proxy), TTL, &[])?;
         publisher.until("ready").await?;
-        let mut subscriber = Member::start("s", &place.url(), TTL, &["subscribe t"])?;
+        let mut subscriber = Member::start("s", &sandbox.url(), TTL, &["subscribe t"])?;
         subscriber.until("subscribed").await?;
-        publisher.tell(&format!("publish t {COUNT} every=1 size=40"))?;
+        publisher.send(&format!("publish t {COUNT} every=1 size=40"))?;
         for round in 0..8 {
             sleep(ms(350)).await;
-            break_off(&place, &proxy, round).await?;
+            break_off(&sandbox, &proxy, round).await?;
         }
         publisher.until("published t all, 0 failed").await?;
-        publisher.tell(&format!("publish t 1 from={COUNT}"))?;
+        publisher.send(&format!("publish t 1 from={COUNT}"))?;
         subscriber.until(&format!("got t p {COUNT} ")).await?;
         let numbers = got(&mut subscriber, "t").await;
         rise(&numbers);
         println!(
-            "B8 durable, the publisher cut off, {place}: {} of {} after 8 cuts",
+            "B8 durable, the publisher cut off, {sandbox}: {} of {} after 8 cuts",
             numbers.len(),
             COUNT + 1
         );
@@ -39,23 +39,23 @@ async fn b8_a_durable_publisher_that_is_cut_off_loses_and_doubles_nothing() -> T
 /// that, and it reports what it missed.
 #[tokio::test]
 async fn b8_a_listener_that_only_seems_to_be_connected_is_found_out() -> Tested {
-    for place in Place::each() {
-        let proxy = Proxy::before(place.server()).await?;
-        let [mut publisher, mut subscriber] = pair(&place, &proxy, &["subscribe t"]).await?;
-        publisher.tell("publish t 10")?;
+    for sandbox in Sandbox::each() {
+        let proxy = Proxy::before(sandbox.server()).await?;
+        let [mut publisher, mut subscriber] = pair(&sandbox, &proxy, &["subscribe t"]).await?;
+        publisher.send("publish t 10")?;
         subscriber.until("got t p 9 ").await?;
         proxy.close_server_side().await;
-        publisher.tell("publish t 10 from=10")?;
+        publisher.send("publish t 10 from=10")?;
         publisher.until("published t all, 0 failed").await?;
         let gap = subscriber.until("gap t ").await?;
-        println!("B8 half-open listener, {place}: {}", gap.text);
-        publisher.tell("publish t 10 from=20")?;
+        println!("B8 half-open listener, {sandbox}: {}", gap.text);
+        publisher.send("publish t 10 from=20")?;
         subscriber.until("got t p 29 ").await?;
         let numbers = got(&mut subscriber, "t").await;
         rise(&numbers);
-        let told = gaps(&mut subscriber, "t").await;
-        let missing: u64 = told.values().map(|(_, sum)| sum).sum();
-        assert_eq!(numbers.len() as u64 + missing, 30, "{told:?}");
+        let reported = gaps(&mut subscriber, "t").await;
+        let missing: u64 = reported.values().map(|(_, sum)| sum).sum();
+        assert_eq!(numbers.len() as u64 + missing, 30, "{reported:?}");
     }
     Ok(())
 }
@@ -63,13 +63,13 @@ async fn b8_a_listener_that_only_seems_to_be_connected_is_found_out() -> Tested 
 /// A server that does not confirm a subscription for a while holds up no message of others.
 #[tokio::test]
 async fn b9_a_subscription_that_is_not_confirmed_holds_up_no_message() -> Tested {
-    for place in Place::each() {
-        let proxy = Proxy::before(place.server()).await?;
-        let [mut publisher, mut subscriber] = pair(&place, &proxy, &["subscribe t"]).await?;
+    for sandbox in Sandbox::each() {
+        let proxy = Proxy::before(sandbox.server()).await?;
+        let [mut publisher, mut subscriber] = pair(&sandbox, &proxy, &["subscribe t"]).await?;
         proxy.set(Direction::ToServer, Mode::Hold);
-        subscriber.tell("subscribe u")?;
+        subscriber.send("subscribe u")?;
         // The subscribe command is in flight by the time the first of these messages arrive, or soon after.
-        publisher.tell("publish t 10 every=50")?;
+        publisher.send("publish t 10 every=50")?;
         // This timeout is shorter than that of the subscribe command.
         subscriber.until_within("got t p 9 ", ms(2_000)).await?;
         assert_eq!(subscriber.count("subscribed u").await, 0);

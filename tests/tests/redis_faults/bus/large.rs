@@ -3,19 +3,19 @@
 use coordinator_node::{Bytes, Node, Topic};
 use coordinator_tests::servers::{Direction, Mode, Proxy};
 
-use crate::kit::{Place, RESTART_TTL, Tested, wanted_clients};
+use crate::kit::{RESTART_TTL, Sandbox, Tested, wanted_clients};
 
 /// Large messages use a separate connection, so that no renewal waits behind them.
 #[tokio::test]
 async fn b7_a_large_message_on_a_slow_network_costs_no_lease() -> Tested {
     for client in wanted_clients() {
         for durable in ["false", "true"] {
-            let Some(place) = Place::shared(client) else {
+            let Some(sandbox) = Sandbox::shared(client) else {
                 return Ok(());
             };
-            let place = place.with("durable", durable);
-            let proxy = Proxy::before(place.server()).await?;
-            let url = place.at(&proxy.url(place.server()));
+            let sandbox = sandbox.with("durable", durable);
+            let proxy = Proxy::before(sandbox.server()).await?;
+            let url = sandbox.at(&proxy.url(sandbox.server()));
             let node = Node::builder("g").url(url).ttl(RESTART_TTL).start().await?;
             let held = node.lock("l").acquire().await?;
             proxy.set(Direction::ToServer, Mode::Throttle(1_000_000));

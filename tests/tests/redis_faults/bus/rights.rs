@@ -9,9 +9,9 @@ use coordinator_redis::{RedisBackend, RedisConfig};
 use coordinator_tests::servers::{Proxy, Redis};
 use tokio::time::timeout;
 
-use crate::kit::{LONG, Place, Store as _, Tested, chain, wanted_clients};
+use crate::kit::{LONG, Sandbox, Store as _, Tested, chain, wanted_clients};
 
-const HEARD: Topic = Topic::new("heard");
+const RECEIVED: Topic = Topic::new("heard");
 const TAKEN: Topic = Topic::new("taken");
 const NEVER: Topic = Topic::new("never");
 
@@ -22,8 +22,8 @@ async fn bus(url: &str) -> Tested<Arc<dyn ClusterBus>> {
 }
 
 /// Lets the guest subscribe to these topics, and to no others.
-async fn admit(server: &Redis, place: &Place, topics: &[&Topic]) -> Tested {
-    let ours = place.name();
+async fn admit(server: &Redis, sandbox: &Sandbox, topics: &[&Topic]) -> Tested {
+    let ours = sandbox.name();
     let mut rule = vec!["ACL".to_owned(), "SETUSER".to_owned(), "guest".to_owned()];
     let rights = ["on", ">open-sesame", "~*", "+@all", "resetchannels"];
     rule.extend(rights.map(str::to_owned));
@@ -58,14 +58,14 @@ async fn until_message(feed: &mut Box<dyn Feed>, before: &mut Vec<FeedEvent>) ->
 
 /// The events of a feed up to its next `Connected`, which is the last of them.
 async fn until_connected(feed: &mut Box<dyn Feed>) -> Tested<Vec<FeedEvent>> {
-    let mut told = Vec::new();
-    while told.last() != Some(&FeedEvent::Connected) {
+    let mut reported = Vec::new();
+    while reported.last() != Some(&FeedEvent::Connected) {
         let Some(event) = timeout(LONG, feed.next()).await? else {
-            anyhow::bail!("it has ended, behind {told:?}");
+            anyhow::bail!("it has ended, behind {reported:?}");
         };
-        told.push(event);
+        reported.push(event);
     }
-    Ok(told)
+    Ok(reported)
 }
 
 /// A subscriber to a forbidden channel gets an error that names the channel and says what to do. Others are unaffected.
@@ -79,14 +79,14 @@ async fn a_channel_that_is_refused_is_refused_alone() -> Tested {
         let Some(server) = Redis::start(&[]).await? else {
             return Ok(());
         };
-        let place = Place::on(client, &server);
-        admit(&server, &place, &[&HEARD, &TAKEN]).await?;
-        let ours = bus(&place.url()).await?;
+        let sandbox = Sandbox::on(client, &server);
+        admit(&server, &sandbox, &[&RECEIVED, &TAKEN]).await?;
+        let ours = bus(&sandbox.url()).await?;
         // With several hosts in the URL, the listener uses the code that tracks the primary.
         let at = format!("127.0.0.1:{}", server.port());
         let guest = format!("redis://guest:open-sesame@{}", vec![at; hosts].join(","));
-        let bus = bus(&place.at(&guest)).await?;
-        let mut heard = bus.subscribe(&[HEARD], Start::Now).await?;
+        let bus = bus(&sandbox.at(&guest)).await?;
+        let mut received = bus.subscribe(&[RECEIVED], Start::Now).await?;
         let mut taken = bus.subscribe(&[TAKEN], Start::Now).await?;
         let refused = bus.subscribe(&[NEVER], Start::Now).await;
         let error = refused.map(drop).expect_err("the guest may not");
@@ -95,21 +95,27 @@ async fn a_channel_that_is_refused_is_refused_alone() -> Tested {
         println!("{text}");
         assert!(text.contains("{ours:never}:"), "{text}");
         assert!(text.contains("ACL SETUSER guest "), "{text}");
-        ours.publish(&[frame(&HEARD, 1), frame(&TAKEN, 1)]).await?;
-        assert_eq!(next(&mut heard).await?, (1, vec![]), "it was not cut off");
+        ours.publish(&[frame(&RECEIVED, 1), frame(&TAKEN, 1)])
+            .await?;
+        assert_eq!(
+            next(&mut received).await?,
+            (1, vec![]),
+            "it was not cut off"
+        );
         assert_eq!(next(&mut taken).await?, (1, vec![]));
 
-        admit(&server, &place, &[&HEARD]).await?;
-        until_connected(&mut heard).await?;
-        ours.publish(&[frame(&HEARD, 2), frame(&TAKEN, 2)]).await?;
-        assert_eq!(next(&mut heard).await?.0, 2, "it is heard again");
+        admit(&server, &sandbox, &[&RECEIVED]).await?;
+        until_connected(&mut received).await?;
+        ours.publish(&[frame(&RECEIVED, 2), frame(&TAKEN, 2)])
+            .await?;
+        assert_eq!(next(&mut received).await?.0, 2, "it is heard again");
         let again = bus.subscribe(&[TAKEN], Start::Now).await;
         let text = chain(&again.map(drop).expect_err("the guest may no longer"));
         assert!(text.contains("{ours:taken}:"), "{text}");
 
-        admit(&server, &place, &[&HEARD, &TAKEN]).await?;
-        let told = until_connected(&mut taken).await?;
-        assert_eq!(told, [FeedEvent::Disconnected, FeedEvent::Connected]);
+        admit(&server, &sandbox, &[&RECEIVED, &TAKEN]).await?;
+        let reported = until_connected(&mut taken).await?;
+        assert_eq!(reported, [FeedEvent::Disconnected, FeedEvent::Connected]);
         ours.publish(&[frame(&TAKEN, 3)]).await?;
         assert_eq!(next(&mut taken).await?, (3, vec![]));
     }
@@ -119,32 +125,32 @@ async fn a_channel_that_is_refused_is_refused_alone() -> Tested {
 /// A right that was revoked and restored while the channel was unused does not affect later subscribers.
 #[tokio::test]
 async fn a_channel_that_was_refused_in_between_delivers_like_any_other() -> Tested {
-    for (server, place) in Place::each_on(&[]).await? {
-        admit(&server, &place, &[&HEARD, &TAKEN]).await?;
-        let ours = bus(&place.url()).await?;
+    for (server, sandbox) in Sandbox::each_on(&[]).await? {
+        admit(&server, &sandbox, &[&RECEIVED, &TAKEN]).await?;
+        let ours = bus(&sandbox.url()).await?;
         let guest = format!("redis://guest:open-sesame@127.0.0.1:{}", server.port());
         let proxy = Proxy::before(&guest).await?;
-        let bus = bus(&place.at(&proxy.url(&guest))).await?;
-        let mut heard = bus.subscribe(&[HEARD], Start::Now).await?;
+        let bus = bus(&sandbox.at(&proxy.url(&guest))).await?;
+        let mut received = bus.subscribe(&[RECEIVED], Start::Now).await?;
         let taken = bus.subscribe(&[TAKEN], Start::Now).await?;
         proxy.refuse().await?;
         proxy.close_all().await;
         assert_eq!(
-            timeout(LONG, heard.next()).await?,
+            timeout(LONG, received.next()).await?,
             Some(FeedEvent::Disconnected)
         );
         drop(taken);
-        admit(&server, &place, &[&HEARD]).await?;
+        admit(&server, &sandbox, &[&RECEIVED]).await?;
         proxy.accept().await?;
         assert_eq!(
-            timeout(LONG, heard.next()).await?,
+            timeout(LONG, received.next()).await?,
             Some(FeedEvent::Connected)
         );
-        admit(&server, &place, &[&HEARD, &TAKEN]).await?;
+        admit(&server, &sandbox, &[&RECEIVED, &TAKEN]).await?;
         let mut taken = bus.subscribe(&[TAKEN], Start::Now).await?;
         proxy.close_all().await;
-        let told = until_connected(&mut taken).await?;
-        assert_eq!(told, [FeedEvent::Disconnected, FeedEvent::Connected]);
+        let reported = until_connected(&mut taken).await?;
+        assert_eq!(reported, [FeedEvent::Disconnected, FeedEvent::Connected]);
         ours.publish(&[frame(&TAKEN, 1)]).await?;
         assert_eq!(next(&mut taken).await?, (1, vec![]));
     }
@@ -154,10 +160,10 @@ async fn a_channel_that_was_refused_in_between_delivers_like_any_other() -> Test
 /// A subscriber is told the reason if the listener is down.
 #[tokio::test]
 async fn a_subscription_without_a_listener_fails_with_the_reason() -> Tested {
-    for place in Place::each() {
-        let proxy = Proxy::before(place.server()).await?;
-        let bus = bus(&place.through(&proxy)).await?;
-        let mut feed = bus.subscribe(&[HEARD], Start::Now).await?;
+    for sandbox in Sandbox::each() {
+        let proxy = Proxy::before(sandbox.server()).await?;
+        let bus = bus(&sandbox.through(&proxy)).await?;
+        let mut feed = bus.subscribe(&[RECEIVED], Start::Now).await?;
         proxy.refuse().await?;
         proxy.close_all().await;
         assert_eq!(

@@ -8,7 +8,7 @@ use futures_util::future::try_join_all;
 use tokio::time::timeout;
 
 use crate::kit::{
-    DURABLE, LONG, MEMORY, Member, Place, Store as _, Tested, gaps, got, ms, rise, wanted_clients,
+    DURABLE, LONG, MEMORY, Member, Sandbox, Store as _, Tested, gaps, got, ms, rise, wanted_clients,
 };
 
 const NEWS: Topic<String> = Topic::new("news");
@@ -28,8 +28,8 @@ async fn next(news: &mut Subscription<String>) -> Tested<(String, Cursor)> {
 async fn b18_a_subscriber_that_resumes_from_any_cursor_misses_no_message_of_others() -> Tested {
     const WRITERS: usize = 6;
     const EACH: usize = 25;
-    for place in Place::each_durable() {
-        let start = |_| Node::builder("g").url(place.url()).start();
+    for sandbox in Sandbox::each_durable() {
+        let start = |_| Node::builder("g").url(sandbox.url()).start();
         let nodes = try_join_all((0..WRITERS).map(start)).await?;
         let reader = nodes[0].bus();
         let mut follows = reader.subscribe(&NEWS).start(Start::Oldest).await?;
@@ -61,7 +61,7 @@ async fn b18_a_subscriber_that_resumes_from_any_cursor_misses_no_message_of_othe
         let different: BTreeSet<_> = followed.iter().collect();
         assert_eq!(different.len(), WRITERS * EACH, "none twice");
         println!(
-            "B18 {place}: {} published, none lost, none twice",
+            "B18 {sandbox}: {} published, none lost, none twice",
             followed.len()
         );
         for node in nodes {
@@ -75,35 +75,35 @@ async fn b18_a_subscriber_that_resumes_from_any_cursor_misses_no_message_of_othe
 /// order.
 #[tokio::test]
 async fn b8_a_restart_of_a_server_that_remembers_loses_nothing_that_was_accepted() -> Tested {
-    for (server, place) in Place::each_on(MEMORY).await? {
-        let place = place
+    for (server, sandbox) in Sandbox::each_on(MEMORY).await? {
+        let sandbox = sandbox
             .with("trust_empty_store", "true")
             .with(DURABLE.0, DURABLE.1);
         let mut members = [
-            Member::start("p", &place.url(), LONG, &[])?,
-            Member::start("s", &place.url(), LONG, &["subscribe t"])?,
+            Member::start("p", &sandbox.url(), LONG, &[])?,
+            Member::start("s", &sandbox.url(), LONG, &["subscribe t"])?,
         ];
         members[0].until("ready").await?;
         members[1].until("subscribed").await?;
-        members[0].tell("publish t 1500 every=1 each=1")?;
+        members[0].send("publish t 1500 every=1 each=1")?;
         for _ in 0..3 {
             members[0].listen(ms(350)).await;
             server.restart().await?;
         }
         members[0].until("published t all").await?;
-        members[0].tell("publish t 1 from=1500")?;
+        members[0].send("publish t 1 from=1500")?;
         members[1].until("got t p 1500 ").await?;
         let numbers = got(&mut members[1], "t").await;
         let beginning = "accepted t ";
-        let said = members[0].said().await;
-        let accepted: BTreeSet<u64> = said
+        let output = members[0].output().await;
+        let accepted: BTreeSet<u64> = output
             .iter()
             .filter_map(|event| event.text.strip_prefix(beginning)?.parse().ok())
             .collect();
         let delivered: BTreeSet<u64> = numbers.iter().copied().collect();
         let lost: Vec<_> = accepted.difference(&delivered).collect();
         println!(
-            "B8 three restarts, {place}: {} accepted, {} delivered",
+            "B8 three restarts, {sandbox}: {} accepted, {} delivered",
             accepted.len(),
             delivered.len()
         );
@@ -118,11 +118,11 @@ async fn b8_a_restart_of_a_server_that_remembers_loses_nothing_that_was_accepted
 /// are still there, so none is duplicated.
 #[tokio::test]
 async fn b8_a_cursor_is_good_after_a_restart_of_a_server_that_remembers() -> Tested {
-    for (server, place) in Place::each_on(MEMORY).await? {
-        let place = place
+    for (server, sandbox) in Sandbox::each_on(MEMORY).await? {
+        let sandbox = sandbox
             .with("trust_empty_store", "true")
             .with(DURABLE.0, DURABLE.1);
-        let node = Node::builder("g").url(place.url()).start().await?;
+        let node = Node::builder("g").url(sandbox.url()).start().await?;
         let bus = node.bus();
         let mut news = bus.subscribe(&NEWS).start(Start::Oldest).await?;
         let mut cursor = None;
@@ -135,16 +135,16 @@ async fn b8_a_cursor_is_good_after_a_restart_of_a_server_that_remembers() -> Tes
         bus.publish(&NEWS, &"5".to_owned()).await?;
         let after = Start::After(cursor.expect("five were read"));
         let mut news = bus.subscribe(&NEWS).start(after).await?;
-        let mut told = Vec::new();
-        while told.last().is_none_or(|event| event != "5") {
+        let mut reported = Vec::new();
+        while reported.last().is_none_or(|event| event != "5") {
             match timeout(LONG, news.next()).await? {
-                Some(Incoming::Message(message)) => told.push(message.payload),
-                Some(Incoming::Gap(gap)) => told.push(format!("{:?}", gap.cause)),
+                Some(Incoming::Message(message)) => reported.push(message.payload),
+                Some(Incoming::Gap(gap)) => reported.push(format!("{:?}", gap.cause)),
                 Some(_) => {}
                 None => anyhow::bail!("the subscription ended"),
             }
         }
-        assert_eq!(told, ["LogReset", "5"], "{place}");
+        assert_eq!(reported, ["LogReset", "5"], "{sandbox}");
         node.shutdown().await?;
     }
     Ok(())
@@ -161,22 +161,22 @@ async fn b8_messages_that_a_promoted_replica_lacks_are_reported_as_a_gap() -> Te
         let stream = Proxy::to(primary.address())?;
         let replica = Redis::replica_of(&primary, stream.port(), &[]).await?;
         let front = Proxy::to(primary.address())?;
-        let place = Place::on(client, &primary)
+        let sandbox = Sandbox::on(client, &primary)
             .with("trust_empty_store", "true")
             .with(DURABLE.0, DURABLE.1);
-        let url = place.through(&front);
+        let url = sandbox.through(&front);
         let mut members = [
             Member::start("p", &url, LONG, &[])?,
             Member::start("s", &url, LONG, &["subscribe t"])?,
         ];
         members[0].until("ready").await?;
         members[1].until("subscribed").await?;
-        members[0].tell("publish t 20")?;
+        members[0].send("publish t 20")?;
         members[0].until("published t all, 0 failed").await?;
         members[1].until("got t p 19 ").await?;
         replica.until_caught_up(&primary).await?;
         stream.set(Direction::Both, Mode::Hold);
-        members[0].tell("publish t 20 from=20")?;
+        members[0].send("publish t 20 from=20")?;
         members[0].until("published t all, 0 failed").await?;
         members[1].until("got t p 39 ").await?;
 
@@ -184,12 +184,12 @@ async fn b8_messages_that_a_promoted_replica_lacks_are_reported_as_a_gap() -> Te
         replica.promote().await?;
         front.lead_to(replica.address());
         members[1].until("gap t ").await?;
-        members[0].tell("publish t 20 from=40")?;
+        members[0].send("publish t 20 from=40")?;
         members[0].until("published t all, 0 failed").await?;
-        members[0].tell("publish t 1 from=60")?;
+        members[0].send("publish t 1 from=60")?;
         members[1].until("got t p 60 ").await?;
-        let told = gaps(&mut members[1], "t").await;
-        println!("B8 promoted without the last messages, {client}: gaps {told:?}");
+        let reported = gaps(&mut members[1], "t").await;
+        println!("B8 promoted without the last messages, {client}: gaps {reported:?}");
         let numbers = got(&mut members[1], "t").await;
         let new: Vec<_> = numbers.into_iter().filter(|number| *number >= 40).collect();
         rise(&new);

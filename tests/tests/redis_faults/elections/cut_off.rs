@@ -8,20 +8,24 @@ use tokio::time::timeout;
 use super::AT_ONCE;
 use crate::common::bus::until_it_succeeds;
 use crate::common::elections::candidate;
-use crate::kit::{LONG, MEMORY, Place, RESTART_TTL, Store as _, Tested, ms, one_at_a_time, reigns};
+use crate::kit::{
+    LONG, MEMORY, RESTART_TTL, Sandbox, Store as _, Tested, holds, ms, one_at_a_time,
+};
 
 /// E6: an administrator closes the leader's connections, or the network resets them. A lease does not depend on a
 /// connection: the leader reconnects before its trust ends, and keeps leading.
 #[tokio::test]
 async fn e6_a_leader_whose_connections_are_ended_leads_on() -> Tested {
-    for (server, place) in Place::each_on(MEMORY).await? {
-        let place = place.max_ttl(RESTART_TTL).with("trust_empty_store", "true");
-        let proxy = Proxy::before(place.server()).await?;
+    for (server, sandbox) in Sandbox::each_on(MEMORY).await? {
+        let sandbox = sandbox
+            .max_ttl(RESTART_TTL)
+            .with("trust_empty_store", "true");
+        let proxy = Proxy::before(sandbox.server()).await?;
         let start = |name, url: String| candidate(name, &url, RESTART_TTL);
-        let mut members = vec![start("a", place.through(&proxy))?];
+        let mut members = vec![start("a", sandbox.through(&proxy))?];
         members[0].until("elected x").await?;
-        members.push(start("b", place.url())?);
-        place.until_waiting(1).await?;
+        members.push(start("b", sandbox.url())?);
+        sandbox.until_waiting(1).await?;
         for round in 0..6 {
             match round % 3 {
                 0 => proxy.reset_all().await,
@@ -40,12 +44,12 @@ async fn e6_a_leader_whose_connections_are_ended_leads_on() -> Tested {
         }
         // The waiter is still notified when the leader resigns.
         let resigned = now();
-        members[0].tell("resign x")?;
+        members[0].send("resign x")?;
         let elected = members[1].until("elected x").await?;
         let took = elected.at.saturating_sub(resigned);
-        println!("E6 resigned after six ends of its connections, to next, {place}: {took:?}");
+        println!("E6 resigned after six ends of its connections, to next, {sandbox}: {took:?}");
         assert!(took < AT_ONCE, "{took:?}");
-        one_at_a_time(&reigns(&mut members, "x").await, 2);
+        one_at_a_time(&holds(&mut members, "x").await, 2);
     }
     Ok(())
 }
@@ -54,15 +58,15 @@ async fn e6_a_leader_whose_connections_are_ended_leads_on() -> Tested {
 /// has time for its request, and not for the round trips of a new connection.
 #[tokio::test]
 async fn callers_with_little_time_replace_a_connection_that_ended_alone() -> Tested {
-    for (server, place) in Place::each_alone().await? {
-        let proxy = Proxy::before(place.server()).await?;
-        let backend = coordinator_node::connect(&place.through(&proxy)).await?;
+    for (server, sandbox) in Sandbox::each_alone().await? {
+        let proxy = Proxy::before(sandbox.server()).await?;
+        let backend = coordinator_node::connect(&sandbox.through(&proxy)).await?;
         let (locks, key) = (backend.locks.expect("it has locks"), Key::new("k"));
         locks.holder(&key).await?;
         proxy.set(Direction::Both, Mode::Delay(ms(100)));
         server.ask(&["CLIENT", "KILL", "TYPE", "normal"]).await?;
         let asked = until_it_succeeds(ms(350), || locks.holder(&key));
-        assert!(timeout(LONG, asked).await.is_ok(), "{place}");
+        assert!(timeout(LONG, asked).await.is_ok(), "{sandbox}");
     }
     Ok(())
 }

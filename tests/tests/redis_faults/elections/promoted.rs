@@ -6,7 +6,7 @@ use coordinator_tests::servers::{Direction, Mode, Proxy, Redis};
 use super::{LEAD, TTL};
 use crate::common::elections::candidate;
 use crate::kit::{
-    Member, Place, RESTART_TTL, Store as _, Tested, ms, one_at_a_time, reigns, wanted_clients,
+    Member, RESTART_TTL, Sandbox, Store as _, Tested, holds, ms, one_at_a_time, wanted_clients,
 };
 
 /// E20, I2, I6, I7, K1: the replica that replaces the primary does not know of the last term. A leader that still
@@ -22,14 +22,14 @@ async fn e20_a_replica_that_knows_too_little_grants_nothing_until_all_trust_has_
             let replica = Redis::replica_of(&primary, stream.port(), &[]).await?;
             // Members connect to this proxy, which leads to the primary first and to the replica later.
             let front = Proxy::to(primary.address())?;
-            let place = Place::on(client, &primary).max_ttl(RESTART_TTL);
-            let url = place.through(&front);
+            let sandbox = Sandbox::on(client, &primary).max_ttl(RESTART_TTL);
+            let url = sandbox.through(&front);
             let start = |name: &str| candidate(name, &url, RESTART_TTL);
             let mut members = vec![start("a")?];
             members[0].until("elected x").await?;
             members.push(start("b")?);
             members[1].until("ready").await?;
-            place.until_waiting(1).await?;
+            sandbox.until_waiting(1).await?;
             replica.until_caught_up(&primary).await?;
             // From here on the replica receives nothing, so it will not know of the next term.
             stream.set(Direction::Both, Mode::Hold);
@@ -60,7 +60,7 @@ async fn e20_a_replica_that_knows_too_little_grants_nothing_until_all_trust_has_
             );
             assert!(took < RESTART_TTL + ms(2_500), "{took:?}");
             members[2].listen(ms(300)).await;
-            one_at_a_time(&reigns(&mut members, "x").await, 3);
+            one_at_a_time(&holds(&mut members, "x").await, 3);
         }
     }
     Ok(())
@@ -87,11 +87,11 @@ async fn i8_a_primary_that_is_cut_off_from_the_replica_it_must_have_renews_nothi
         let replica = Redis::replica_of(&primary, stream.port(), &must).await?;
         // The new primary also requires a replica.
         let _its_own = Redis::replica_of(&replica, replica.port(), &[]).await?;
-        let place = Place::on(client, &primary)
+        let sandbox = Sandbox::on(client, &primary)
             .with("trust_empty_store", "true")
             .with("max_ttl_seconds", "2");
         takes_writes(&primary).await?;
-        let mut a = Member::start("a", &place.url(), TTL, &[LEAD])?;
+        let mut a = Member::start("a", &sandbox.url(), TTL, &[LEAD])?;
         a.until("elected x").await?;
         // A replica that is still empty would be trusted to be new.
         replica.until_caught_up(&primary).await?;
@@ -99,14 +99,14 @@ async fn i8_a_primary_that_is_cut_off_from_the_replica_it_must_have_renews_nothi
         stream.set(Direction::Both, Mode::Hold);
         replica.promote().await?;
         takes_writes(&replica).await?;
-        let url = place.at(&replica.url());
+        let url = sandbox.at(&replica.url());
         let mut b = Member::start("b", &url, TTL, &[LEAD])?;
         a.until("lost x").await?;
         let elected = b.until("elected x").await?;
         let took = elected.at.saturating_sub(cut);
         println!("I8 cut off from the replica to the next leader there, {client}: {took:?}");
         assert_eq!(a.count("elected x").await, 1);
-        one_at_a_time(&reigns([&mut a, &mut b], "x").await, 2);
+        one_at_a_time(&holds([&mut a, &mut b], "x").await, 2);
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use coordinator_tests::servers::process::now;
 use super::campaigning;
 use crate::common::elections::campaigning_with;
 use crate::kit::{
-    MEMORY, Place, RESTART_TTL, Tested, first_of, ms, one_at_a_time, reigns, wanted_clients,
+    MEMORY, RESTART_TTL, Sandbox, Tested, first_of, holds, ms, one_at_a_time, wanted_clients,
 };
 
 /// The namespace's longest ttl, and so its quarantine.
@@ -17,9 +17,9 @@ const LONGEST: &str = "2";
 #[tokio::test]
 async fn e7_after_each_restart_of_a_server_that_remembers_one_leads_and_nobody_has_ended() -> Tested
 {
-    for (server, place) in Place::each_on(MEMORY).await? {
-        let place = place.with("max_ttl_seconds", LONGEST);
-        let mut members = campaigning(&place, &["a", "b", "c"]).await?;
+    for (server, sandbox) in Sandbox::each_on(MEMORY).await? {
+        let sandbox = sandbox.with("max_ttl_seconds", LONGEST);
+        let mut members = campaigning(&sandbox, &["a", "b", "c"]).await?;
         for how in ["orderly", "crash"] {
             if how == "orderly" {
                 server.stop().await?;
@@ -32,13 +32,13 @@ async fn e7_after_each_restart_of_a_server_that_remembers_one_leads_and_nobody_h
             }
         }
         members[0].listen(ms(2_500)).await;
-        let all = reigns(&mut members, "x").await;
+        let all = holds(&mut members, "x").await;
         println!(
-            "E7 holds in two restarts with memory, {place}: {}",
+            "E7 holds in two restarts with memory, {sandbox}: {}",
             all.len()
         );
         one_at_a_time(&all, 1);
-        assert!(all.last().is_some_and(|reign| reign.to > now()), "{all:#?}");
+        assert!(all.last().is_some_and(|hold| hold.to > now()), "{all:#?}");
         for member in &mut members {
             member.quit().await?;
         }
@@ -52,10 +52,10 @@ async fn e7_after_each_restart_of_a_server_that_remembers_one_leads_and_nobody_h
 #[tokio::test]
 async fn e20_a_server_that_comes_back_empty_costs_no_term_and_grants_nothing_in_quarantine()
 -> Tested {
-    for (server, place) in Place::each_on(&[]).await? {
-        let place = place.max_ttl(RESTART_TTL);
+    for (server, sandbox) in Sandbox::each_on(&[]).await? {
+        let sandbox = sandbox.max_ttl(RESTART_TTL);
         let mut members =
-            campaigning_with(&place, &["a", "b", "c"].map(|name| (name, RESTART_TTL))).await?;
+            campaigning_with(&sandbox, &["a", "b", "c"].map(|name| (name, RESTART_TTL))).await?;
         for _ in 0..2 {
             let down = now();
             server.restart().await?;
@@ -75,13 +75,13 @@ async fn e20_a_server_that_comes_back_empty_costs_no_term_and_grants_nothing_in_
         let away = now().saturating_sub(down);
         let (_, elected) = first_of(&mut members[1..], "elected x").await?;
         let took = elected.at.saturating_sub(down);
-        println!("E20 empty server to next, with a longest ttl of 3 s, {place}: {took:?}");
+        println!("E20 empty server to next, with a longest ttl of 3 s, {sandbox}: {took:?}");
         assert!(took >= RESTART_TTL, "no quarantine: {took:?}");
         assert!(took < away + RESTART_TTL + ms(2_500), "{took:?}");
         for member in &mut members[1..] {
             member.listen(ms(300)).await;
         }
-        one_at_a_time(&reigns(&mut members, "x").await, 2);
+        one_at_a_time(&holds(&mut members, "x").await, 2);
         for member in &mut members[1..] {
             member.quit().await?;
         }
@@ -92,10 +92,10 @@ async fn e20_a_server_that_comes_back_empty_costs_no_term_and_grants_nothing_in_
 /// E20, I2: `FLUSHALL` has the same effect as a restart without data.
 #[tokio::test]
 async fn e20_a_flush_costs_no_term_and_grants_nothing_in_quarantine() -> Tested {
-    for (server, place) in Place::each_on(&[]).await? {
-        let place = place.max_ttl(RESTART_TTL);
+    for (server, sandbox) in Sandbox::each_on(&[]).await? {
+        let sandbox = sandbox.max_ttl(RESTART_TTL);
         let mut members =
-            campaigning_with(&place, &["a", "b"].map(|name| (name, RESTART_TTL))).await?;
+            campaigning_with(&sandbox, &["a", "b"].map(|name| (name, RESTART_TTL))).await?;
         server.ask(&["FLUSHALL"]).await?;
         members[0].listen(RESTART_TTL + ms(1_000)).await;
         assert_eq!(members[0].count("lost x").await, 0, "it leads on");
@@ -104,10 +104,10 @@ async fn e20_a_flush_costs_no_term_and_grants_nothing_in_quarantine() -> Tested 
         server.ask(&["FLUSHALL"]).await?;
         let elected = members[1].until("elected x").await?;
         let took = elected.at.saturating_sub(down);
-        println!("E20 flush to next, with a longest ttl of 3 s, {place}: {took:?}");
+        println!("E20 flush to next, with a longest ttl of 3 s, {sandbox}: {took:?}");
         assert!(took >= RESTART_TTL, "no quarantine: {took:?}");
         members[1].listen(ms(300)).await;
-        one_at_a_time(&reigns(&mut members, "x").await, 2);
+        one_at_a_time(&holds(&mut members, "x").await, 2);
     }
     Ok(())
 }
@@ -120,14 +120,14 @@ async fn i5_an_empty_server_is_waited_for_unless_it_is_to_be_trusted() -> Tested
             let Some(server) = Redis::start(&[]).await? else {
                 return Ok(());
             };
-            let place = Place::on(client, &server).with("max_ttl_seconds", LONGEST);
-            let place = if trusted {
-                place.with("trust_empty_store", "true")
+            let sandbox = Sandbox::on(client, &server).with("max_ttl_seconds", LONGEST);
+            let sandbox = if trusted {
+                sandbox.with("trust_empty_store", "true")
             } else {
-                place
+                sandbox
             };
             let began = now();
-            let mut members = campaigning(&place, &["a"]).await?;
+            let mut members = campaigning(&sandbox, &["a"]).await?;
             let took = now().saturating_sub(began);
             println!("I5 new server to leader, {client}, trusted {trusted}: {took:?}");
             assert_eq!(took < ms(2_000), trusted, "{took:?}");
@@ -140,10 +140,10 @@ async fn i5_an_empty_server_is_waited_for_unless_it_is_to_be_trusted() -> Tested
 /// I6: a server that keeps restarting without data grants nothing, and no member exits because of it.
 #[tokio::test]
 async fn i6_a_server_that_restarts_faster_than_its_quarantine_grants_nothing() -> Tested {
-    for (server, place) in Place::each_on(&[]).await? {
-        let place = place.max_ttl(RESTART_TTL);
+    for (server, sandbox) in Sandbox::each_on(&[]).await? {
+        let sandbox = sandbox.max_ttl(RESTART_TTL);
         let mut members =
-            campaigning_with(&place, &["a", "b"].map(|name| (name, RESTART_TTL))).await?;
+            campaigning_with(&sandbox, &["a", "b"].map(|name| (name, RESTART_TTL))).await?;
         members[0].kill()?;
         for _ in 0..5 {
             server.restart().await?;
@@ -151,7 +151,7 @@ async fn i6_a_server_that_restarts_faster_than_its_quarantine_grants_nothing() -
         }
         assert_eq!(members[1].count("elected x").await, 0);
         members[1].until("elected x").await?;
-        one_at_a_time(&reigns(&mut members, "x").await, 2);
+        one_at_a_time(&holds(&mut members, "x").await, 2);
         members[1].quit().await?;
     }
     Ok(())

@@ -6,7 +6,7 @@ use coordinator_tests::servers::{Direction, Mode, Proxy, Redis};
 
 use super::{LEAD, TTL};
 use crate::kit::{
-    Member, Place, Store as _, Tested, first_of, ms, one_at_a_time, reigns, until_promoted,
+    Member, Sandbox, Store as _, Tested, first_of, holds, ms, one_at_a_time, until_promoted,
     wanted_clients,
 };
 
@@ -20,16 +20,16 @@ async fn e20_members_follow_sentinels_to_the_promoted_replica() -> Tested {
         };
         let replica = Redis::replica_of(&primary, primary.port(), &[]).await?;
         let sentinels = Sentinels::of(&primary, 3, Sentinels::SHORTEST_SILENCE).await?;
-        let place = Place::on(client, &primary)
+        let sandbox = Sandbox::on(client, &primary)
             .with("max_ttl_seconds", "2")
             .with("trust_empty_store", "true");
-        let url = place.at(&sentinels.url(&primary));
+        let url = sandbox.at(&sentinels.url(&primary));
         let start = |name: &str| Member::start(name, &url, TTL, &[LEAD]);
         let mut members = vec![start("a")?];
         members[0].until("elected x").await?;
         members.push(start("b")?);
         members[1].until("ready").await?;
-        place.until_waiting(1).await?;
+        sandbox.until_waiting(1).await?;
         // Otherwise an empty replica would be trusted to be new.
         replica.until_caught_up(&primary).await?;
 
@@ -56,7 +56,7 @@ async fn e20_members_follow_sentinels_to_the_promoted_replica() -> Tested {
         for member in &mut members {
             member.listen(ms(700)).await;
         }
-        one_at_a_time(&reigns(&mut members, "x").await, 2);
+        one_at_a_time(&holds(&mut members, "x").await, 2);
         for member in &mut members {
             member.quit().await?;
         }
@@ -75,17 +75,17 @@ async fn e20_sentinels_promote_a_replica_that_lacks_the_last_writes() -> Tested 
             };
             let stream = Proxy::to(primary.address())?;
             let replica = Redis::replica_of(&primary, stream.port(), &[]).await?;
-            let place = Place::on(client, &primary)
+            let sandbox = Sandbox::on(client, &primary)
                 .with("max_ttl_seconds", "2")
                 .with("trust_empty_store", "true");
             let sentinels = Sentinels::of(&primary, 3, Sentinels::SHORTEST_SILENCE).await?;
-            let url = place.at(&sentinels.url(&primary));
+            let url = sandbox.at(&sentinels.url(&primary));
             let start = |name: &str| Member::start(name, &url, TTL, &[LEAD]);
             let mut members = vec![start("a")?];
             members[0].until("elected x").await?;
             members.push(start("b")?);
             members[1].until("ready").await?;
-            place.until_waiting(1).await?;
+            sandbox.until_waiting(1).await?;
             replica.until_caught_up(&primary).await?;
             // From here on the replica receives nothing, so it will not know of the next term.
             stream.set(Direction::Both, Mode::Hold);
@@ -115,7 +115,7 @@ async fn e20_sentinels_promote_a_replica_that_lacks_the_last_writes() -> Tested 
             for member in &mut members[left..] {
                 member.listen(ms(300)).await;
             }
-            one_at_a_time(&reigns(&mut members, "x").await, 3);
+            one_at_a_time(&holds(&mut members, "x").await, 3);
         }
     }
     Ok(())
@@ -130,16 +130,16 @@ async fn i8_members_leave_a_primary_that_sentinels_have_replaced_while_it_runs()
             return Ok(());
         };
         let replica = Redis::replica_of(&primary, primary.port(), &[]).await?;
-        let place = Place::on(client, &primary)
+        let sandbox = Sandbox::on(client, &primary)
             .with("max_ttl_seconds", "2")
             .with("trust_empty_store", "true");
         let sentinels = Sentinels::of(&primary, 3, Sentinels::SHORTEST_SILENCE).await?;
-        let url = place.at(&sentinels.url(&primary));
+        let url = sandbox.at(&sentinels.url(&primary));
         let mut members = vec![Member::start("a", &url, TTL, &[LEAD])?];
         members[0].until("elected x").await?;
         members.push(Member::start("b", &url, TTL, &[LEAD])?);
         members[1].until("ready").await?;
-        place.until_waiting(1).await?;
+        sandbox.until_waiting(1).await?;
         replica.until_caught_up(&primary).await?;
         // An operator asks the Sentinels to replace the primary, which is still running.
         let command = ["SENTINEL", "FAILOVER", SENTINEL_NAME];
@@ -152,7 +152,7 @@ async fn i8_members_leave_a_primary_that_sentinels_have_replaced_while_it_runs()
             assert_eq!(member.count("error").await, 0);
         }
         replica.until_info("replication", "role", "master").await?;
-        one_at_a_time(&reigns(&mut members, "x").await, 1);
+        one_at_a_time(&holds(&mut members, "x").await, 1);
         let terms = members[0].count("elected x").await + members[1].count("elected x").await;
         println!("I8 by Sentinel, {client}: {terms} terms around a fail-over on demand");
         for member in &mut members {

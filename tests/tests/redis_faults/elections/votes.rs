@@ -2,14 +2,14 @@
 
 use super::TTL;
 use crate::common::elections::cuts::of_each;
-use crate::kit::{Member, Place, Store as _, Tested, first_of, ms, one_at_a_time, reigns};
+use crate::kit::{Member, Sandbox, Store as _, Tested, first_of, holds, ms, one_at_a_time};
 
 /// E4, by vote among the visible members, with a lease: the take-over is no slower than by lease alone.
 #[tokio::test]
 async fn e4_by_vote_with_a_lease_a_killed_leader_has_a_successor() -> Tested {
-    for place in Place::each() {
+    for sandbox in Sandbox::each() {
         let order = "lead x ttl=1000 voters=live";
-        let start = |name: &str| Member::start(name, &place.url(), TTL, &[order]);
+        let start = |name: &str| Member::start(name, &sandbox.url(), TTL, &[order]);
         let mut members = vec![start("m0")?, start("m1")?, start("m2")?];
         let mut dead = Vec::new();
         let (mut leader, _) = first_of(&mut members, "elected x").await?;
@@ -19,7 +19,7 @@ async fn e4_by_vote_with_a_lease_a_killed_leader_has_a_successor() -> Tested {
             dead.push(killed);
             let (next, elected) = first_of(&mut members, "elected x").await?;
             let took = elected.at.saturating_sub(at);
-            println!("E4 by vote with a lease, kill -9 to next, {place}: {took:?}");
+            println!("E4 by vote with a lease, kill -9 to next, {sandbox}: {took:?}");
             // The promises, then a timeout, and one split vote.
             assert!(took < TTL * 5 + ms(500), "{took:?}");
             leader = next;
@@ -27,7 +27,7 @@ async fn e4_by_vote_with_a_lease_a_killed_leader_has_a_successor() -> Tested {
             members[2].until("ready").await?;
             members[leader].listen(TTL).await;
         }
-        let all = reigns(members.iter_mut().chain(&mut dead), "x").await;
+        let all = holds(members.iter_mut().chain(&mut dead), "x").await;
         one_at_a_time(&all, 6);
     }
     Ok(())

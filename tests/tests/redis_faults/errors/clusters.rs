@@ -9,7 +9,7 @@ use coordinator_tests::servers::redis::Cluster;
 use tokio::time::timeout;
 
 use super::{SECRET, refusal};
-use crate::kit::{LONG, Place, Tested, wanted_clients};
+use crate::kit::{LONG, Sandbox, Tested, wanted_clients};
 
 /// A cluster with slots that have no node reports an error, and works again once they have one.
 #[tokio::test]
@@ -21,8 +21,8 @@ async fn a_cluster_that_is_down_says_so_and_what_to_do() -> Tested {
         anyhow::bail!("there are three");
     };
     for client in wanted_clients() {
-        let place = Place::on(client, first).with("trust_empty_store", "true");
-        let url = place.at(&cluster.url());
+        let sandbox = Sandbox::on(client, first).with("trust_empty_store", "true");
+        let url = sandbox.at(&cluster.url());
         let node = timeout(LONG, Node::builder("g").url(&url).start()).await??;
         timeout(LONG, node.shutdown()).await??;
         // The first knows that two thirds of the slots are gone, and serves nothing.
@@ -57,7 +57,7 @@ async fn a_server_of_another_kind_than_the_url_says_is_reported() -> Tested {
         return Ok(());
     };
     for client in wanted_clients() {
-        let place = Place::on(client, &server);
+        let sandbox = Sandbox::on(client, &server);
         let alone = server.url();
         let password = server.password();
         for (url, advice) in [
@@ -71,7 +71,7 @@ async fn a_server_of_another_kind_than_the_url_says_is_reported() -> Tested {
                 "Sentinel",
             ),
         ] {
-            let (error, text) = refusal(RedisConfig::from_url(&place.at(&url))?).await;
+            let (error, text) = refusal(RedisConfig::from_url(&sandbox.at(&url))?).await;
             assert!(text.contains(advice), "{error:?}: {text}");
         }
     }
@@ -125,10 +125,10 @@ async fn an_application_hands_in_its_own_client_of_fred() -> Tested {
         let topic = Topic::<Bytes>::named("t".to_owned());
         let mut messages = timeout(LONG, node.bus().subscribe(&topic)).await??;
         timeout(LONG, node.bus().publish(&topic, &Bytes::from_static(b"7"))).await??;
-        let heard = timeout(LONG, messages.next()).await?;
+        let received = timeout(LONG, messages.next()).await?;
         assert!(
-            matches!(&heard, Some(Incoming::Message(message)) if message.payload == "7"),
-            "{heard:?}"
+            matches!(&received, Some(Incoming::Message(message)) if message.payload == "7"),
+            "{received:?}"
         );
         timeout(LONG, node.shutdown()).await??;
     }

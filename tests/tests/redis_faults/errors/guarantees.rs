@@ -12,7 +12,7 @@ use coordinator_tests::servers::Redis;
 use tokio::time::{sleep, timeout};
 
 use super::refusal;
-use crate::kit::{LONG, Place, Store as _, Tested, chain, ms, wanted_clients};
+use crate::kit::{LONG, Sandbox, Store as _, Tested, chain, ms, wanted_clients};
 
 /// Closes the connections, so that the backend reads the server's settings again.
 async fn cut(server: &Redis) -> Tested {
@@ -35,9 +35,9 @@ async fn a_demanded_guarantee_is_refused_where_it_is_missing_and_missed_when_it_
         let Some(server) = Redis::start(&memory).await? else {
             return Ok(());
         };
-        let place = Place::on(client, &server).with("trust_empty_store", "true");
+        let sandbox = Sandbox::on(client, &server).with("trust_empty_store", "true");
         let demanding = || {
-            let node = Node::builder("g").url(place.url());
+            let node = Node::builder("g").url(sandbox.url());
             node.require([Guarantee::SurvivesCrash]).start()
         };
         let refused = timeout(LONG, demanding()).await?;
@@ -79,9 +79,9 @@ async fn a_demanded_guarantee_is_refused_where_it_is_missing_and_missed_when_it_
 /// leases are still renewed.
 #[tokio::test]
 async fn d3_a_server_that_begins_to_evict_grants_nothing_until_it_stops() -> Tested {
-    for (server, place) in Place::each_on(&[]).await? {
-        let place = place.with("trust_empty_store", "true");
-        let backend = RedisBackend::connect(RedisConfig::from_url(&place.url())?).await?;
+    for (server, sandbox) in Sandbox::each_on(&[]).await? {
+        let sandbox = sandbox.with("trust_empty_store", "true");
+        let backend = RedisBackend::connect(RedisConfig::from_url(&sandbox.url())?).await?;
         let locks = Backend::from(backend).locks.expect("locks");
         let mut number = 0;
         for (policy, is_granted) in [("allkeys-lru", false), ("noeviction", true)] {
@@ -116,8 +116,8 @@ async fn d3_a_server_that_begins_to_evict_grants_nothing_until_it_stops() -> Tes
 /// I4: a process with a different maximum TTL is refused when it connects, and the error gives both values.
 #[tokio::test]
 async fn i4_another_longest_ttl_is_refused_with_both() -> Tested {
-    for place in Place::each() {
-        let config = RedisConfig::from_url(&place.url())?;
+    for sandbox in Sandbox::each() {
+        let config = RedisConfig::from_url(&sandbox.url())?;
         let first = config.clone().max_ttl(Duration::from_secs(20));
         let _first = RedisBackend::connect(first).await?;
         let (error, text) = refusal(config.max_ttl(Duration::from_secs(7))).await;

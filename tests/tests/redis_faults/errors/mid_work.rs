@@ -1,18 +1,18 @@
 //! Server errors during operation: out of memory, a missing script, a value of the wrong type.
 
 use coordinator_node::{LockConfig, Node};
-use coordinator_servers::Talk;
+use coordinator_servers::RedisConnection;
 use tokio::time::timeout;
 
 use crate::common::elections::candidate;
-use crate::kit::{LONG, Place, RESTART_TTL, Store as _, Tested, chain, ms};
+use crate::kit::{LONG, RESTART_TTL, Sandbox, Store as _, Tested, chain, ms};
 
 /// Scripts that the server has flushed are loaded again.
 #[tokio::test]
 async fn scripts_that_are_flushed_are_loaded_again_and_nobody_notices() -> Tested {
-    for (server, place) in Place::each_on(&[]).await? {
-        let place = place.with("trust_empty_store", "true");
-        let mut member = candidate("a", &place.url(), RESTART_TTL)?;
+    for (server, sandbox) in Sandbox::each_on(&[]).await? {
+        let sandbox = sandbox.with("trust_empty_store", "true");
+        let mut member = candidate("a", &sandbox.url(), RESTART_TTL)?;
         member.until("elected x").await?;
         for _ in 0..10 {
             server.ask(&["SCRIPT", "FLUSH"]).await?;
@@ -29,9 +29,9 @@ async fn scripts_that_are_flushed_are_loaded_again_and_nobody_notices() -> Teste
 /// again.
 #[tokio::test]
 async fn a_server_without_memory_is_reported_and_the_work_goes_on_when_it_has_some() -> Tested {
-    for (server, place) in Place::each_on(&[]).await? {
-        let place = place.with("trust_empty_store", "true");
-        let node = Node::builder("g").url(place.url()).start().await?;
+    for (server, sandbox) in Sandbox::each_on(&[]).await? {
+        let sandbox = sandbox.with("trust_empty_store", "true");
+        let node = Node::builder("g").url(sandbox.url()).start().await?;
         let mut shards = node.shards("k").await?;
         let shard = timeout(LONG, shards.next())
             .await?
@@ -54,20 +54,20 @@ async fn a_server_without_memory_is_reported_and_the_work_goes_on_when_it_has_so
 /// If one of our keys holds a value of another type, the request fails at once, and the error names the key.
 #[tokio::test]
 async fn a_key_that_holds_something_else_is_refused_and_named() -> Tested {
-    for place in Place::each() {
-        let node = Node::builder("g").url(place.url()).start().await?;
+    for sandbox in Sandbox::each() {
+        let node = Node::builder("g").url(sandbox.url()).start().await?;
         let lock = node.lock(LockConfig::new("l"));
         lock.acquire().await?.release().await?;
-        let mut talk = Talk::to(place.server())?;
-        let keys = place.keys("lock")?;
+        let mut connection = RedisConnection::to(sandbox.server())?;
+        let keys = sandbox.keys("lock")?;
         assert_eq!(keys.len(), 1, "{keys:?}");
-        talk.ask(&["DEL", &keys[0]])?;
-        talk.ask(&["SET", &keys[0], "something else"])?;
+        connection.ask(&["DEL", &keys[0]])?;
+        connection.ask(&["SET", &keys[0], "something else"])?;
         let refused = timeout(LONG, lock.acquire()).await?;
         let text = chain(&refused.map(drop).expect_err("it is no lease"));
         println!("{text}");
         assert!(text.contains("WRONGTYPE"), "{text}");
-        talk.ask(&["DEL", &keys[0]])?;
+        connection.ask(&["DEL", &keys[0]])?;
         timeout(LONG, lock.acquire()).await??.release().await?;
         node.shutdown().await?;
     }

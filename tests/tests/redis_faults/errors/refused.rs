@@ -7,7 +7,7 @@ use coordinator_tests::servers::Redis;
 
 use super::fake::Fake;
 use super::{SECRET, refusal, start_refusal};
-use crate::kit::{Place, Tested, wanted_clients, with_client};
+use crate::kit::{Sandbox, Tested, wanted_clients, with_client};
 
 #[tokio::test]
 async fn a_wrong_password_or_none_says_where_to_look() -> Tested {
@@ -15,13 +15,13 @@ async fn a_wrong_password_or_none_says_where_to_look() -> Tested {
         return Ok(());
     };
     for client in wanted_clients() {
-        let place = Place::on(client, &server);
+        let sandbox = Sandbox::on(client, &server);
         for who in [
             format!(":{SECRET}@"),
             format!("nobody:{SECRET}@"),
             String::new(),
         ] {
-            let wrong = place.at(&format!("redis://{who}127.0.0.1:{}", server.port()));
+            let wrong = sandbox.at(&format!("redis://{who}127.0.0.1:{}", server.port()));
             let (error, text) = refusal(RedisConfig::from_url(&wrong)?).await;
             assert!(matches!(error, ConnectError::Refused { .. }), "{error:?}");
             assert!(text.contains("password"), "{text}");
@@ -68,7 +68,7 @@ async fn a_database_that_the_server_lacks_is_reported_and_not_waited_for() -> Te
         return Ok(());
     };
     for client in wanted_clients() {
-        let url = Place::on(client, &server).at(&format!("{}/99", server.url()));
+        let url = Sandbox::on(client, &server).at(&format!("{}/99", server.url()));
         let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
         assert!(matches!(error, ConnectError::Declined { .. }), "{error:?}");
         assert!(!error.is_transient(), "{error:?}");
@@ -153,7 +153,7 @@ async fn a_server_that_lacks_a_command_is_no_refusal_of_the_user() -> Tested {
         return Ok(());
     };
     for client in wanted_clients() {
-        let url = Place::on(client, &server).url();
+        let url = Sandbox::on(client, &server).url();
         let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
         assert!(matches!(error, ConnectError::Rejected { .. }), "{error:?}");
         assert!(text.contains("EVALSHA") && text.contains("proxy"), "{text}");

@@ -6,7 +6,7 @@ use coordinator_tests::servers::Redis;
 use tokio::time::timeout;
 
 use super::{SECRET, refusal, start_refusal};
-use crate::kit::{LONG, Place, Tested, wanted_clients};
+use crate::kit::{LONG, Sandbox, Tested, wanted_clients};
 
 /// Creates a user with only these rights, and returns its URL.
 async fn user(server: &Redis, rights: &[&str]) -> Tested<String> {
@@ -25,8 +25,8 @@ async fn a_user_without_rights_learns_the_missing_ones() -> Tested {
         return Ok(());
     };
     for client in wanted_clients() {
-        let place = Place::on(client, &server);
-        let url = place.at(&user(&server, &["+ping", "+hello", "+client"]).await?);
+        let sandbox = Sandbox::on(client, &server);
+        let url = sandbox.at(&user(&server, &["+ping", "+hello", "+client"]).await?);
         let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
         assert!(matches!(error, ConnectError::Refused { .. }), "{error:?}");
         assert!(!error.is_transient(), "{error:?}");
@@ -35,7 +35,7 @@ async fn a_user_without_rights_learns_the_missing_ones() -> Tested {
             ["~*", "&*", "+@all", "-eval", "-evalsha"],
             ["~other:*", "&*", "+@all", "-flushall", "-flushdb"],
         ] {
-            let url = place.at(&user(&server, &rights).await?);
+            let url = sandbox.at(&user(&server, &rights).await?);
             let (_, text) = start_refusal(&url).await;
             println!("{text}");
             assert!(text.contains("permission"), "{text}");
@@ -52,7 +52,7 @@ async fn each_missing_right_is_reported_at_once_with_the_command_that_gives_it()
     };
     let all = ["~*", "&*", "+@all"];
     for client in wanted_clients() {
-        let place = Place::on(client, &server);
+        let sandbox = Sandbox::on(client, &server);
         for (missing, named) in [
             (&["-publish"][..], "PUBLISH"),
             (&["-hset", "-xadd"], "HSET, XADD"),
@@ -64,7 +64,7 @@ async fn each_missing_right_is_reported_at_once_with_the_command_that_gives_it()
             (&["resetchannels", "&{ours:*"], "PUBLISH"),
             (&["resetchannels", "&ours:wake:*"], "PUBLISH"),
         ] {
-            let url = place.at(&user(&server, &[&all[..], missing].concat()).await?);
+            let url = sandbox.at(&user(&server, &[&all[..], missing].concat()).await?);
             let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
             assert!(matches!(error, ConnectError::Refused { .. }), "{error:?}");
             assert!(text.contains(named), "{missing:?}: {text}");
@@ -89,14 +89,14 @@ async fn a_user_with_the_rights_on_its_own_keys_and_channels_can_do_all_that_a_n
         return Ok(());
     };
     for client in wanted_clients() {
-        let place = Place::on(client, &server)
+        let sandbox = Sandbox::on(client, &server)
             .with("trust_empty_store", "true")
             .with("max_ttl_seconds", "20");
-        let keys = format!("~{{{}:*", place.name());
-        let channels = format!("&{{{}:*", place.name());
-        let wake = format!("&{}:wake:*", place.name());
+        let keys = format!("~{{{}:*", sandbox.name());
+        let channels = format!("&{{{}:*", sandbox.name());
+        let wake = format!("&{}:wake:*", sandbox.name());
         let rights = [&keys, &channels, &wake, "+@all", "-@dangerous", "+info"];
-        let url = place.at(&user(&server, &rights).await?);
+        let url = sandbox.at(&user(&server, &rights).await?);
         let node = Node::builder("g").url(&url).start().await?;
         let lead = node.election(ElectionConfig::new("x"));
         timeout(LONG, lead.campaign()).await??.resign().await?;
@@ -123,8 +123,8 @@ async fn a_right_that_is_taken_away_stops_the_whole_batch() -> Tested {
         return Ok(());
     };
     for client in wanted_clients() {
-        let place = Place::on(client, &server).with("trust_empty_store", "true");
-        let url = place.at(&user(&server, &["~*", "&*", "+@all"]).await?);
+        let sandbox = Sandbox::on(client, &server).with("trust_empty_store", "true");
+        let url = sandbox.at(&user(&server, &["~*", "&*", "+@all"]).await?);
         let backend = RedisBackend::connect(RedisConfig::from_url(&url)?).await?;
         let node = Node::builder("g").backend(backend.clone()).start().await?;
         let held = timeout(LONG, node.lock("l").acquire()).await??;
@@ -158,11 +158,11 @@ async fn a_password_may_have_spaces_quotes_and_more() -> Tested {
         let bytes = password.bytes().map(|byte| format!("%{byte:02x}"));
         let (word, port) = (bytes.collect::<String>(), server.port());
         for client in wanted_clients() {
-            let place = Place::on(client, &server);
-            let url = place.at(&format!("redis://{name}:{word}@127.0.0.1:{port}"));
+            let sandbox = Sandbox::on(client, &server);
+            let url = sandbox.at(&format!("redis://{name}:{word}@127.0.0.1:{port}"));
             let connected = RedisBackend::connect(RedisConfig::from_url(&url)?);
             timeout(LONG, connected).await??;
-            let wrong = place.at(&format!("redis://{name}:{word}x@127.0.0.1:{port}"));
+            let wrong = sandbox.at(&format!("redis://{name}:{word}x@127.0.0.1:{port}"));
             let (error, _) = refusal(RedisConfig::from_url(&wrong)?).await;
             assert!(matches!(error, ConnectError::Refused { .. }), "{error:?}");
         }
@@ -182,14 +182,14 @@ async fn a_user_without_a_password_comes_as_that_user() -> Tested {
         .await?;
     let port = server.port();
     for client in wanted_clients() {
-        let place = Place::on(client, &server);
-        let url = place.at(&format!("redis://open@127.0.0.1:{port}"));
+        let sandbox = Sandbox::on(client, &server);
+        let url = sandbox.at(&format!("redis://open@127.0.0.1:{port}"));
         let connected = RedisBackend::connect(RedisConfig::from_url(&url)?);
         let _backend = timeout(LONG, connected).await??;
         let clients = server.ask(&["CLIENT", "LIST"]).await?.text();
         assert!(clients.contains("user=open"), "{clients}");
         // This is how `redis-cli` writes a password in a URL.
-        let url = place.at(&format!("redis://{SECRET}@127.0.0.1:{port}"));
+        let url = sandbox.at(&format!("redis://{SECRET}@127.0.0.1:{port}"));
         let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
         assert!(matches!(error, ConnectError::Refused { .. }), "{error:?}");
         assert!(text.contains("redis://:password@host"), "{text}");

@@ -6,7 +6,7 @@ use coordinator_tests::servers::Redis;
 use tokio::time::timeout;
 
 use super::refusal;
-use crate::kit::{LONG, Place, Tested, wanted_clients};
+use crate::kit::{LONG, Sandbox, Tested, wanted_clients};
 
 #[tokio::test]
 async fn a_read_only_replica_is_refused_and_says_so() -> Tested {
@@ -15,7 +15,7 @@ async fn a_read_only_replica_is_refused_and_says_so() -> Tested {
     };
     let replica = Redis::replica_of(&primary, primary.port(), &[]).await?;
     for client in wanted_clients() {
-        let url = Place::on(client, &replica).url();
+        let url = Sandbox::on(client, &replica).url();
         let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
         assert!(matches!(error, ConnectError::Replica { .. }), "{error:?}");
         assert!(
@@ -35,8 +35,8 @@ async fn d3_a_server_that_evicts_what_expires_is_used() -> Tested {
         return Ok(());
     };
     for client in wanted_clients() {
-        let place = Place::on(client, &server).with("trust_empty_store", "true");
-        let node = Node::builder("g").url(place.url());
+        let sandbox = Sandbox::on(client, &server).with("trust_empty_store", "true");
+        let node = Node::builder("g").url(sandbox.url());
         let node = node.require([Guarantee::NeverEvicts]).start().await?;
         let held = timeout(LONG, node.lock("l").acquire()).await??;
         for key in server.ask(&["KEYS", "*"]).await?.list() {
@@ -60,8 +60,8 @@ async fn d3_a_server_that_evicts_is_refused_unless_accepted() -> Tested {
             return Ok(());
         };
         for client in wanted_clients() {
-            let place = Place::on(client, &server).with("trust_empty_store", "true");
-            let config = RedisConfig::from_url(&place.url())?;
+            let sandbox = Sandbox::on(client, &server).with("trust_empty_store", "true");
+            let config = RedisConfig::from_url(&sandbox.url())?;
             let (error, text) = refusal(config.clone()).await;
             assert!(matches!(error, ConnectError::Evicts { .. }), "{error:?}");
             assert!(
@@ -70,7 +70,7 @@ async fn d3_a_server_that_evicts_is_refused_unless_accepted() -> Tested {
             );
             // Accepting another policy does not accept this one.
             refusal(config.clone().accept_eviction("allkeys-lfu")).await;
-            let accepted = format!("{}&accept_eviction={policy}", place.url());
+            let accepted = format!("{}&accept_eviction={policy}", sandbox.url());
             for accepted in [
                 config.accept_eviction(policy),
                 RedisConfig::from_url(&accepted)?,

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use coordinator_servers::Talk;
+use coordinator_servers::RedisConnection;
 use coordinator_tests::effects::{EVENTS, Effect, key};
 
-use super::{Place, SHARDS, Tested};
+use super::{SHARDS, Sandbox, Tested};
 use crate::on_servers::effects::Effects;
 
 /// The hash that holds the effects.
@@ -18,13 +18,13 @@ impl Effects for Projection {
     const EVENTS: u64 = EVENTS * SHARDS as u64;
 
     /// The application is also behind the proxy, so writes that it sent before a cut arrive late, after the cut.
-    fn command(place: &Place, url: &str) -> String {
-        let hash = hash(place);
+    fn command(sandbox: &Sandbox, url: &str) -> String {
+        let hash = hash(sandbox);
         format!("effects k {SHARDS} to={hash} store={url} drain=1000")
     }
 
-    async fn set_up(place: &Place) -> Tested<Self> {
-        let (server, hash) = (place.server().to_owned(), hash(place));
+    async fn set_up(sandbox: &Sandbox) -> Tested<Self> {
+        let (server, hash) = (sandbox.server().to_owned(), hash(sandbox));
         Ok(Self { server, hash })
     }
 
@@ -44,7 +44,7 @@ impl Effects for Projection {
 
 impl Projection {
     fn stored(&self) -> Tested<BTreeMap<String, Effect>> {
-        let found = Talk::to(&self.server)?.ask(&["HGETALL", &self.hash])?;
+        let found = RedisConnection::to(&self.server)?.ask(&["HGETALL", &self.hash])?;
         let pairs = found.list().chunks_exact(2);
         let read = pairs.map(|pair| {
             let effect = pair[1].text().parse().map_err(anyhow::Error::msg)?;
@@ -54,8 +54,8 @@ impl Projection {
     }
 }
 
-fn hash(place: &Place) -> String {
-    format!("{}:effects", place.name())
+fn hash(sandbox: &Sandbox) -> String {
+    format!("{}:effects", sandbox.name())
 }
 
 /// The effects that a single process would have produced.

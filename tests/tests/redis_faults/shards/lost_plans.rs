@@ -4,7 +4,7 @@ use coordinator_tests::servers::{Direction, Mode, Proxy, Redis};
 
 use crate::common::shards::{SERVE, TTL};
 use crate::kit::{
-    Member, Place, SHARDS, Tested, all_served, ms, one_owner_each, owned, reigns, wanted_clients,
+    Member, SHARDS, Sandbox, Tested, all_served, holds, ms, one_owner_each, owned, wanted_clients,
 };
 
 /// S12, I2: a replica without the last plans is promoted. A member that owns a shard under a lost plan stops it before
@@ -18,8 +18,8 @@ async fn s12_owners_by_plans_that_a_promoted_replica_lacks_stop_and_join_anew() 
         let stream = Proxy::to(primary.address())?;
         let replica = Redis::replica_of(&primary, stream.port(), &[]).await?;
         let front = Proxy::to(primary.address())?;
-        let place = Place::on(client, &primary).with("max_ttl_seconds", "2");
-        let url = place.through(&front);
+        let sandbox = Sandbox::on(client, &primary).with("max_ttl_seconds", "2");
+        let url = sandbox.through(&front);
         let start = |name: &str| Member::start(name, &url, TTL, &[SERVE]);
         let mut members = vec![start("a")?];
         all_served(&mut members).await?;
@@ -47,7 +47,7 @@ async fn s12_owners_by_plans_that_a_promoted_replica_lacks_stop_and_join_anew() 
         }
         members[0].listen(ms(300)).await;
         one_owner_each(&mut members).await;
-        let first = reigns(&mut members, "k/0").await[0].from;
+        let first = holds(&mut members, "k/0").await[0].from;
         println!(
             "S12 promoted without the last plans, {client}: all served again {:?} after the first grant",
             served.saturating_sub(first)
@@ -62,9 +62,9 @@ async fn s12_owners_by_plans_that_a_promoted_replica_lacks_stop_and_join_anew() 
 /// S12, G4, I6: the server comes back empty: members join again, and no shard has two owners.
 #[tokio::test]
 async fn s12_after_a_flush_every_shard_has_one_owner_again() -> Tested {
-    for (server, place) in Place::each_on(&[]).await? {
-        let place = place.with("max_ttl_seconds", "2");
-        let start = |name: &str| Member::start(name, &place.url(), TTL, &[SERVE]);
+    for (server, sandbox) in Sandbox::each_on(&[]).await? {
+        let sandbox = sandbox.with("max_ttl_seconds", "2");
+        let start = |name: &str| Member::start(name, &sandbox.url(), TTL, &[SERVE]);
         let mut members = vec![start("a")?, start("b")?, start("c")?];
         all_served(&mut members).await?;
         for round in 0..2 {

@@ -68,7 +68,8 @@ async fn nobody_enters_without_the_password() -> Tested {
     let wrong = right.replace(&server.password(), "wrong");
     let ask = |url: String| {
         tokio::task::spawn_blocking(move || {
-            coordinator_servers::Talk::to(&url).and_then(|mut talk| talk.ask(&["PING"]))
+            coordinator_servers::RedisConnection::to(&url)
+                .and_then(|mut connection| connection.ask(&["PING"]))
         })
     };
     assert_eq!(ask(right).await??.text(), "PONG");

@@ -2,7 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use coordinator_servers::Talk;
+use coordinator_servers::RedisConnection;
 use coordinator_tests::servers::redis::fresh_space;
 
 use crate::support::Tested;
@@ -13,12 +13,12 @@ fn the_keys_of_a_test_go_with_it_also_when_it_fails_and_no_others() -> Tested {
         return Ok(());
     };
     assert_ne!(one.name(), other.name());
-    let mut talk = Talk::to(one.url())?;
+    let mut connection = RedisConnection::to(one.url())?;
     for key in [
         format!("{{{}:g}}:a", one.name()),
         format!("{}:b", other.name()),
     ] {
-        talk.ask(&["SET", &key, "1"])?;
+        connection.ask(&["SET", &key, "1"])?;
     }
     assert_eq!((one.keys()?.len(), other.keys()?.len()), (1, 1));
     let gone = format!("{{{}:g}}:a", one.name());
@@ -27,7 +27,7 @@ fn the_keys_of_a_test_go_with_it_also_when_it_fails_and_no_others() -> Tested {
         panic!("as a failed assertion does");
     }));
     assert!(failed.is_err());
-    assert_eq!(talk.ask(&["EXISTS", &gone])?.text(), "0");
+    assert_eq!(connection.ask(&["EXISTS", &gone])?.text(), "0");
     assert_eq!(other.keys()?.len(), 1);
     Ok(())
 }

@@ -57,7 +57,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         world: "shards",
         rules: &["G2"],
         does: "A process joins under a live member's name without waiting for it to end.",
-        caught_by: &["ONE-BEARER"],
+        caught_by: &["ONE-PER-NAME"],
         edits: &[text(
             MEMBERS,
             "return Ok(Joined::Taken(Box::new(incumbent)));",
@@ -69,7 +69,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         world: "shards",
         rules: &["G4"],
         does: "After an outage, the first member to reconnect counts all others as ended.",
-        caught_by: &["MERCY-KEPT"],
+        caught_by: &["OUTAGE-GRACE"],
         edits: &[
             expression(PLANNER, "cut_off", "false").within("if cut_off {"),
             expression(

@@ -6,36 +6,36 @@ use coordinator_node::core::LostCause;
 use coordinator_node::{FencingToken, LeaseView};
 use coordinator_tests::servers::process::{now, report_at};
 
-use crate::say;
+use crate::print_line;
 
 /// This process may act while the value exists. Dropping it reports the end.
-pub(crate) struct Reign {
+pub(crate) struct HoldReporter {
     name: String,
     token: FencingToken,
     view: LeaseView,
 }
 
-impl Reign {
+impl HoldReporter {
     /// Begins with a lease that was just acquired. Returns `None` if it is already lost.
     pub(crate) fn begin(name: &str, view: LeaseView) -> Option<Self> {
         let name = name.to_owned();
         let token = view.token().ok()?;
-        let reign = Self { name, token, view };
-        reign.tell("elected");
-        Some(reign)
+        let reporter = Self { name, token, view };
+        reporter.report("elected");
+        Some(reporter)
     }
 
     /// Reports an action, if the lease is trusted.
     pub(crate) fn act(&self) {
-        self.tell("acts");
+        self.report("acts");
     }
 
     /// Reports whether the lease is trusted. If it is, the timestamp is read *before* the check:
     /// trust at a later moment implies trust at this one, unless a pause ended in between. If it is
     /// paused, the timestamp is read *afterwards*, because it may have been trusted until then.
-    fn tell(&self, verb: &str) {
+    fn report(&self, verb: &str) {
         let at = now();
-        let told = match self.view.token() {
+        let reported = match self.view.token() {
             Ok(_) => {
                 let left = self.view.trust_left().as_nanos();
                 report_at(
@@ -48,7 +48,7 @@ impl Reign {
             }
             Err(_) => return,
         };
-        drop(told);
+        drop(reported);
     }
 
     /// Acts at intervals of `every` until the lease is lost, and reports the loss. With `progress`,
@@ -61,7 +61,7 @@ impl Reign {
             tokio::select! {
                 biased;
                 lost = &mut lost => {
-                    say(format_args!("lost {} {} {}", self.name, self.token, lost.cause));
+                    print_line(format_args!("lost {} {} {}", self.name, self.token, lost.cause));
                     return;
                 }
                 _ = ticks.tick() => self.act(),
@@ -73,8 +73,8 @@ impl Reign {
     }
 }
 
-impl Drop for Reign {
+impl Drop for HoldReporter {
     fn drop(&mut self) {
-        say(format_args!("stopped {} {}", self.name, self.token));
+        print_line(format_args!("stopped {} {}", self.name, self.token));
     }
 }

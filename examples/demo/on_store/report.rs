@@ -16,67 +16,71 @@ pub(super) fn machine_time() -> Duration {
 
 /// One report.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Said {
+pub(super) struct Report {
     /// The timestamp, by the machine's clock.
     pub(super) at: Duration,
-    pub(super) what: What,
+    pub(super) what: ReportKind,
 }
 
-/// The reported event. The node numbers its tenures, and times use the machine's clock.
+/// The reported event. The node numbers its ownerships, and times use the machine's clock.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum What {
+pub(super) enum ReportKind {
     /// No event. It confirms that all earlier events have been reported.
     Tick,
     /// The node has joined.
     Live,
     /// The work on a shard begins.
     Begins {
-        tenure: u64,
+        ownership: u64,
         shard: usize,
         token: u64,
         trusted_until: Duration,
     },
     /// The shard's trust deadline was extended.
-    Trusts { tenure: u64, until: Duration },
+    Trusts { ownership: u64, until: Duration },
     /// The store has answered the claim, and the work resumes from this position.
-    Claimed { tenure: u64, place: usize },
+    Claimed { ownership: u64, place: usize },
     /// One more event is folded.
-    Folded { tenure: u64 },
+    Folded { ownership: u64 },
     /// The transaction that advances the shard to this position has committed.
-    Saved { tenure: u64, place: usize },
+    Saved { ownership: u64, place: usize },
     /// The work on a shard has ended. `drained` means that it ended cleanly.
-    Ended { tenure: u64, drained: bool },
+    Ended { ownership: u64, drained: bool },
     /// The work on a shard failed while the shard was still held. It will be retried.
-    Stumbled { shard: usize, why: String },
+    WorkFailed { shard: usize, why: String },
     /// The node has finished, and left.
     Left,
     /// The node failed with this message.
     Failed(String),
 }
 
-impl fmt::Display for Said {
+impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ", self.at.as_nanos())?;
         match &self.what {
-            What::Tick => f.write_str("tick"),
-            What::Live => f.write_str("live"),
-            What::Begins {
-                tenure,
+            ReportKind::Tick => f.write_str("tick"),
+            ReportKind::Live => f.write_str("live"),
+            ReportKind::Begins {
+                ownership,
                 shard,
                 token,
                 trusted_until,
             } => {
                 let until = trusted_until.as_nanos();
-                write!(f, "begins {tenure} {shard} {token} {until}")
+                write!(f, "begins {ownership} {shard} {token} {until}")
             }
-            What::Trusts { tenure, until } => write!(f, "trusts {tenure} {}", until.as_nanos()),
-            What::Claimed { tenure, place } => write!(f, "claimed {tenure} {place}"),
-            What::Folded { tenure } => write!(f, "folded {tenure}"),
-            What::Saved { tenure, place } => write!(f, "saved {tenure} {place}"),
-            What::Ended { tenure, drained } => write!(f, "ended {tenure} {drained}"),
-            What::Left => f.write_str("left"),
-            What::Stumbled { shard, why } => write!(f, "stumbled {shard} {}", in_a_line(why)),
-            What::Failed(why) => write!(f, "failed {}", in_a_line(why)),
+            ReportKind::Trusts { ownership, until } => {
+                write!(f, "trusts {ownership} {}", until.as_nanos())
+            }
+            ReportKind::Claimed { ownership, place } => write!(f, "claimed {ownership} {place}"),
+            ReportKind::Folded { ownership } => write!(f, "folded {ownership}"),
+            ReportKind::Saved { ownership, place } => write!(f, "saved {ownership} {place}"),
+            ReportKind::Ended { ownership, drained } => write!(f, "ended {ownership} {drained}"),
+            ReportKind::Left => f.write_str("left"),
+            ReportKind::WorkFailed { shard, why } => {
+                write!(f, "stumbled {shard} {}", in_a_line(why))
+            }
+            ReportKind::Failed(why) => write!(f, "failed {}", in_a_line(why)),
         }
     }
 }
@@ -88,58 +92,58 @@ fn in_a_line(why: &str) -> String {
 /// The line is not a valid report.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a node said `{0}`")]
-pub(super) struct Nonsense(String);
+pub(super) struct BadReport(String);
 
-impl FromStr for Said {
-    type Err = Nonsense;
+impl FromStr for Report {
+    type Err = BadReport;
 
-    fn from_str(line: &str) -> Result<Self, Nonsense> {
-        parse(line).ok_or_else(|| Nonsense(line.to_owned()))
+    fn from_str(line: &str) -> Result<Self, BadReport> {
+        parse(line).ok_or_else(|| BadReport(line.to_owned()))
     }
 }
 
-fn parse(line: &str) -> Option<Said> {
+fn parse(line: &str) -> Option<Report> {
     let (at, rest) = line.split_once(' ')?;
     let (word, rest) = rest.split_once(' ').unwrap_or((rest, ""));
     let mut words = Words(rest);
     let what = match word {
-        "tick" => What::Tick,
-        "live" => What::Live,
-        "begins" => What::Begins {
-            tenure: words.next()?,
+        "tick" => ReportKind::Tick,
+        "live" => ReportKind::Live,
+        "begins" => ReportKind::Begins {
+            ownership: words.next()?,
             shard: words.next()?,
             token: words.next()?,
             trusted_until: words.time()?,
         },
-        "trusts" => What::Trusts {
-            tenure: words.next()?,
+        "trusts" => ReportKind::Trusts {
+            ownership: words.next()?,
             until: words.time()?,
         },
-        "claimed" => What::Claimed {
-            tenure: words.next()?,
+        "claimed" => ReportKind::Claimed {
+            ownership: words.next()?,
             place: words.next()?,
         },
-        "folded" => What::Folded {
-            tenure: words.next()?,
+        "folded" => ReportKind::Folded {
+            ownership: words.next()?,
         },
-        "saved" => What::Saved {
-            tenure: words.next()?,
+        "saved" => ReportKind::Saved {
+            ownership: words.next()?,
             place: words.next()?,
         },
-        "ended" => What::Ended {
-            tenure: words.next()?,
+        "ended" => ReportKind::Ended {
+            ownership: words.next()?,
             drained: words.next()?,
         },
-        "left" => What::Left,
-        "stumbled" => What::Stumbled {
+        "left" => ReportKind::Left,
+        "stumbled" => ReportKind::WorkFailed {
             shard: words.next()?,
             why: words.rest(),
         },
-        "failed" => What::Failed(words.rest()),
+        "failed" => ReportKind::Failed(words.rest()),
         _ => return None,
     };
     let at = time(at)?;
-    words.0.is_empty().then_some(Said { at, what })
+    words.0.is_empty().then_some(Report { at, what })
 }
 
 /// The remaining words of a line.
@@ -171,43 +175,49 @@ mod tests {
 
     #[test]
     fn every_report_parses_back() {
-        let tenure = 7;
+        let ownership = 7;
         let until = Duration::new(3, 5);
         for what in [
-            What::Tick,
-            What::Live,
-            What::Begins {
-                tenure,
+            ReportKind::Tick,
+            ReportKind::Live,
+            ReportKind::Begins {
+                ownership,
                 shard: 31,
                 token: 1 << 52,
                 trusted_until: until,
             },
-            What::Trusts { tenure, until },
-            What::Claimed { tenure, place: 0 },
-            What::Folded { tenure },
-            What::Saved { tenure, place: 16 },
-            What::Ended {
-                tenure,
+            ReportKind::Trusts { ownership, until },
+            ReportKind::Claimed {
+                ownership,
+                place: 0,
+            },
+            ReportKind::Folded { ownership },
+            ReportKind::Saved {
+                ownership,
+                place: 16,
+            },
+            ReportKind::Ended {
+                ownership,
                 drained: true,
             },
-            What::Left,
-            What::Stumbled {
+            ReportKind::Left,
+            ReportKind::WorkFailed {
                 shard: 3,
                 why: "pool timed out".into(),
             },
-            What::Failed("no connection left (53300)".into()),
+            ReportKind::Failed("no connection left (53300)".into()),
         ] {
             let at = machine_time();
-            let said = Said { at, what };
-            assert_eq!(said.to_string().parse(), Ok(said));
+            let report = Report { at, what };
+            assert_eq!(report.to_string().parse(), Ok(report));
         }
     }
 
     #[test]
     fn a_failure_is_one_line() {
-        let what = What::Failed("one\ntwo".into());
+        let what = ReportKind::Failed("one\ntwo".into());
         let at = Duration::ZERO;
-        assert_eq!(Said { at, what }.to_string(), "0 failed one; two");
+        assert_eq!(Report { at, what }.to_string(), "0 failed one; two");
     }
 
     #[test]
@@ -221,7 +231,7 @@ mod tests {
             "5 folded",
             "5 ended 1 maybe",
         ] {
-            let error = line.parse::<Said>().unwrap_err().to_string();
+            let error = line.parse::<Report>().unwrap_err().to_string();
             assert_eq!(error, format!("a node said `{line}`"));
         }
     }

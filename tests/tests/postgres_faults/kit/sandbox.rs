@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use coordinator_postgres::PostgresConfig;
 use coordinator_tests::servers::{Postgres, Proxy, Stop, fresh_schema};
 
-use super::{Place, Sessions, Store, Tested, connect, until_answer};
+use super::{Sandbox, Sessions, Store, Tested, connect, until_answer};
 
 /// Counts the processes that wait for a lease in the schema and have not been notified yet.
 const WAITING: &str = "\
@@ -18,7 +18,7 @@ const HEARTBEATS: &str = "select name || ':' || incarnation, beat from {schema}.
 const TRANSACTIONS: &str =
     "select xact_commit + xact_rollback from pg_stat_database where datname = 'postgres'";
 
-impl Store for Place {
+impl Store for Sandbox {
     type Server = Postgres;
 
     const STORM: u64 = 3_000;
@@ -34,23 +34,23 @@ impl Store for Place {
 
     fn each_durable() -> impl Iterator<Item = Self> {
         let cursors = ["watermark", "counter"].into_iter();
-        let place = |cursors| {
+        let sandbox = |cursors| {
             Some(
                 Self::shared()?
                     .with("spill", "always")
                     .with("cursors", cursors),
             )
         };
-        cursors.map_while(place)
+        cursors.map_while(sandbox)
     }
 
     async fn each_alone() -> Tested<Vec<(Postgres, Self)>> {
         let server = Postgres::start(&[]).await?;
-        let places = server.map(|server| {
-            let place = Self::on(&server).with("max_ttl_seconds", "2");
-            (server, place)
+        let sandboxes = server.map(|server| {
+            let sandbox = Self::on(&server).with("max_ttl_seconds", "2");
+            (server, sandbox)
         });
-        Ok(places.into_iter().collect())
+        Ok(sandboxes.into_iter().collect())
     }
 
     async fn requests(server: &Postgres) -> Tested<u64> {
@@ -107,7 +107,7 @@ impl Store for Place {
     }
 }
 
-impl Place {
+impl Sandbox {
     /// A place on the shared server, or `None` if there is no server.
     pub(crate) fn shared() -> Option<Self> {
         let schema = fresh_schema()?;
@@ -122,11 +122,11 @@ impl Place {
 
     /// Selects the kind of leases.
     pub(crate) fn leases(self, kind: &str) -> Self {
-        let place = self.with("leases", kind);
+        let sandbox = self.with("leases", kind);
         match kind {
             // The empty store can be trusted: no schema had this name before (I5).
-            "row" => place.with("trust_empty_store", "true"),
-            _ => place,
+            "row" => sandbox.with("trust_empty_store", "true"),
+            _ => sandbox,
         }
     }
 

@@ -5,12 +5,12 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use anyhow::Context;
-use coordinator_servers::{Reply, Talk};
+use coordinator_servers::{RedisConnection, Reply};
 use coordinator_tests::servers::Redis;
 use coordinator_tests::servers::redis::{fresh_space, wanted_clients};
 use tokio::net::TcpListener;
 
-use super::{Place, Store, Tested, until_answer};
+use super::{Sandbox, Store, Tested, until_answer};
 
 /// The URL parameter that makes topics durable.
 pub(crate) const DURABLE: (&str, &str) = ("durable", "true");
@@ -26,7 +26,7 @@ pub(crate) fn with_client(url: &str, client: &str) -> String {
     }
 }
 
-impl Store for Place {
+impl Store for Sandbox {
     type Server = Redis;
 
     const STORM: u64 = 6_000;
@@ -36,16 +36,16 @@ impl Store for Place {
     }
 
     fn each_durable() -> impl Iterator<Item = Self> {
-        Self::each().map(|place| place.with(DURABLE.0, DURABLE.1))
+        Self::each().map(|sandbox| sandbox.with(DURABLE.0, DURABLE.1))
     }
 
     async fn each_alone() -> Tested<Vec<(Redis, Self)>> {
-        let places = Self::each_on(MEMORY).await?.into_iter();
-        let places = places.map(|(server, place)| {
-            let place = place.with("trust_empty_store", "true");
-            (server, place.with("max_ttl_seconds", "2"))
+        let sandboxes = Self::each_on(MEMORY).await?.into_iter();
+        let sandboxes = sandboxes.map(|(server, sandbox)| {
+            let sandbox = sandbox.with("trust_empty_store", "true");
+            (server, sandbox.with("max_ttl_seconds", "2"))
         });
-        Ok(places.collect())
+        Ok(sandboxes.collect())
     }
 
     async fn requests(server: &Redis) -> Tested<u64> {
@@ -67,9 +67,9 @@ impl Store for Place {
 
     async fn until_waiting(&self, wanted: usize) -> Tested {
         let ask = async || {
-            let (mut talk, mut waiting) = (Talk::to(self.server())?, 0);
+            let (mut connection, mut waiting) = (RedisConnection::to(self.server())?, 0);
             for key in self.keys("line")? {
-                waiting += talk.ask(&["ZCARD", &key])?.text().parse::<usize>()?;
+                waiting += connection.ask(&["ZCARD", &key])?.text().parse::<usize>()?;
             }
             Ok(waiting)
         };
@@ -79,7 +79,8 @@ impl Store for Place {
     async fn holder(&self) -> Tested<String> {
         let keys = self.keys("lock")?;
         let key = keys.first().context("there is no lease")?;
-        let found = Talk::to(self.server())?.ask(&["HMGET", key, "owner", "released"])?;
+        let found =
+            RedisConnection::to(self.server())?.ask(&["HMGET", key, "owner", "released"])?;
         let [owner, released] = found.list() else {
             anyhow::bail!("{found:?}");
         };
@@ -88,21 +89,21 @@ impl Store for Place {
     }
 
     async fn forget(&self, member: &str) -> Tested {
-        let mut talk = Talk::to(self.server())?;
-        let is_its = |life: &String| life.ends_with(&format!(":{member}"));
-        let deleted: Vec<String> = self.lives()?.into_keys().filter(is_its).collect();
+        let mut connection = RedisConnection::to(self.server())?;
+        let is_its = |incarnation: &String| incarnation.ends_with(&format!(":{member}"));
+        let deleted: Vec<String> = self.incarnations()?.into_keys().filter(is_its).collect();
         assert!(!deleted.is_empty(), "{member} is not there");
-        for life in &deleted {
+        for incarnation in &deleted {
             for (kind, command) in [("lives", "HDEL"), ("expiry", "ZREM")] {
                 for key in self.keys(kind)? {
-                    talk.ask(&[command, &key, life])?;
+                    connection.ask(&[command, &key, incarnation])?;
                 }
             }
         }
         // By now it may have rejoined, or the planner may have found it missing and recorded it as evicted (G7).
-        let living = self.lives()?;
-        let is_out = |life: &String| {
-            let record = living.get(life);
+        let living = self.incarnations()?;
+        let is_out = |incarnation: &String| {
+            let record = living.get(incarnation);
             record.is_none_or(|record| record.split(' ').nth(2) == Some("1"))
         };
         assert!(deleted.iter().all(is_out), "{deleted:?}: {living:?}");
@@ -111,18 +112,18 @@ impl Store for Place {
 
     /// The record of an incarnation has the fields instance, fixed, evicted, heartbeats.
     async fn heartbeats(&self) -> Tested<BTreeMap<String, i64>> {
-        let count = |(life, record): (String, String)| {
+        let count = |(incarnation, record): (String, String)| {
             let count = record.split(' ').nth(3).context("no count of heartbeats")?;
-            Ok((life, count.parse()?))
+            Ok((incarnation, count.parse()?))
         };
-        self.lives()?.into_iter().map(count).collect()
+        self.incarnations()?.into_iter().map(count).collect()
     }
 }
 
 /// A ttl that outlasts a restart of the server on a busy machine: a holder has 1.7 s for each renewal.
 pub(crate) const RESTART_TTL: Duration = Duration::from_secs(3);
 
-impl Place {
+impl Sandbox {
     /// Sets the maximum ttl in whole seconds, which is also the length of the quarantine.
     pub(crate) fn max_ttl(self, ttl: Duration) -> Self {
         self.with("max_ttl_seconds", &ttl.as_secs().to_string())
@@ -132,8 +133,8 @@ impl Place {
     pub(crate) fn shared(client: &str) -> Option<Self> {
         let space = fresh_space()?;
         let (server, name) = (space.url().to_owned(), space.name().to_owned());
-        let place = Self::new(server, "namespace", name, Some(Box::new(space)));
-        Some(place.by(client).with("trust_empty_store", "true"))
+        let sandbox = Self::new(server, "namespace", name, Some(Box::new(space)));
+        Some(sandbox.by(client).with("trust_empty_store", "true"))
     }
 
     /// A place on a private server, where an empty store is not trusted.
@@ -143,14 +144,14 @@ impl Place {
 
     /// Like `on`, for each client, each on a new server with these settings.
     pub(crate) async fn each_on(settings: &[(&str, &str)]) -> Tested<Vec<(Redis, Self)>> {
-        let mut places = Vec::new();
+        let mut sandboxes = Vec::new();
         for client in wanted_clients() {
             if let Some(server) = Redis::start(settings).await? {
-                let place = Self::on(client, &server);
-                places.push((server, place));
+                let sandbox = Self::on(client, &server);
+                sandboxes.push((server, sandbox));
             }
         }
-        Ok(places)
+        Ok(sandboxes)
     }
 
     fn by(self, client: &str) -> Self {
@@ -162,21 +163,21 @@ impl Place {
     }
 
     /// The store's record of each incarnation, by `INCARNATION:NAME`.
-    fn lives(&self) -> Tested<BTreeMap<String, String>> {
-        let mut talk = Talk::to(self.server())?;
-        let mut lives = BTreeMap::new();
+    fn incarnations(&self) -> Tested<BTreeMap<String, String>> {
+        let mut connection = RedisConnection::to(self.server())?;
+        let mut incarnations = BTreeMap::new();
         for key in self.keys("lives")? {
-            let found = talk.ask(&["HGETALL", &key])?;
+            let found = connection.ask(&["HGETALL", &key])?;
             let pairs = found.list().chunks_exact(2);
-            lives.extend(pairs.map(|pair| (pair[0].text(), pair[1].text())));
+            incarnations.extend(pairs.map(|pair| (pair[0].text(), pair[1].text())));
         }
-        Ok(lives)
+        Ok(incarnations)
     }
 
     /// The names of all keys of one kind.
     pub(crate) fn keys(&self, kind: &str) -> Tested<Vec<String>> {
-        let mut talk = Talk::to(self.server())?;
-        let found = talk.ask(&["KEYS", &format!("*{}*:{kind}:*", self.name())])?;
+        let mut connection = RedisConnection::to(self.server())?;
+        let found = connection.ask(&["KEYS", &format!("*{}*:{kind}:*", self.name())])?;
         Ok(found.list().iter().map(Reply::text).collect())
     }
 }

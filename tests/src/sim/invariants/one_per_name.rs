@@ -6,8 +6,8 @@ use coordinator_node::core::{Group, Incarnation, MemberId};
 
 use super::{Invariant, Verdict, that};
 use crate::sim::faults::Class;
-use crate::sim::scene::Scene;
-use crate::sim::seen::Seen;
+use crate::sim::state::WorldState;
+use crate::sim::observation::Observation;
 
 /// A member id has one live incarnation: a new one begins only after the previous one has ended.
 ///
@@ -15,55 +15,55 @@ use crate::sim::seen::Seen;
 /// has left, was counted as ended, or has expired by the store's wall clock. The exceptions are a
 /// deleted record and data loss in the store.
 #[derive(Debug, Default)]
-pub struct OneBearer {
-    lives: BTreeMap<(Group, MemberId), (Incarnation, Duration)>,
+pub struct OnePerName {
+    incarnations: BTreeMap<(Group, MemberId), (Incarnation, Duration)>,
 }
 
-impl OneBearer {
+impl OnePerName {
     fn ends(&mut self, group: &Group, id: &MemberId, incarnation: Incarnation) {
-        let bearer = (group.clone(), id.clone());
-        if self.lives.get(&bearer).is_some_and(|life| life.0 == incarnation) {
-            self.lives.remove(&bearer);
+        let incumbent = (group.clone(), id.clone());
+        if self.incarnations.get(&incumbent).is_some_and(|latest| latest.0 == incarnation) {
+            self.incarnations.remove(&incumbent);
         }
     }
 }
 
-impl Invariant for OneBearer {
+impl Invariant for OnePerName {
     fn name(&self) -> &'static str {
-        "ONE-BEARER"
+        "ONE-PER-NAME"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::Store(Event::Joined {
+            Observation::Store(Event::Joined {
                 group,
                 id,
                 incarnation,
             }) => {
-                let life = (*incarnation, scene.wall() + scene.terms.ttl);
-                let last = self.lives.insert((group.clone(), id.clone()), life);
-                let lives = |life: &(Incarnation, Duration)| {
-                    life.0 != *incarnation && scene.wall() < life.1
+                let latest = (*incarnation, state.wall() + state.timing.ttl);
+                let last = self.incarnations.insert((group.clone(), id.clone()), latest);
+                let lives = |latest: &(Incarnation, Duration)| {
+                    latest.0 != *incarnation && state.wall() < latest.1
                 };
-                let last = last.filter(lives).map(|life| life.0);
+                let last = last.filter(lives).map(|latest| latest.0);
                 that(last.is_none(), || {
                     let last = last.unwrap_or_default();
                     format!("{id} {incarnation} joins while {id} {last} is live")
                 })
             }
-            Seen::Store(Event::Beat {
+            Observation::Store(Event::Beat {
                 group,
                 id,
                 incarnation,
                 ttl,
             }) => {
-                let bearer = self.lives.get_mut(&(group.clone(), id.clone()));
-                if let Some(life) = bearer.filter(|life| life.0 == *incarnation) {
-                    life.1 = scene.wall() + *ttl;
+                let incumbent = self.incarnations.get_mut(&(group.clone(), id.clone()));
+                if let Some(latest) = incumbent.filter(|latest| latest.0 == *incarnation) {
+                    latest.1 = state.wall() + *ttl;
                 }
                 Ok(())
             }
-            Seen::Store(Event::Ended {
+            Observation::Store(Event::Ended {
                 group,
                 id,
                 incarnation,
@@ -72,14 +72,14 @@ impl Invariant for OneBearer {
                 self.ends(group, id, *incarnation);
                 Ok(())
             }
-            Seen::Swapped(swap) => {
+            Observation::Swapped(swap) => {
                 for (id, incarnation) in &swap.ended {
                     self.ends(&swap.group, id, *incarnation);
                 }
                 Ok(())
             }
-            Seen::Store(Event::MemoryLost { .. }) | Seen::Fault(Class::RecordDeleted, _) => {
-                self.lives.clear();
+            Observation::Store(Event::MemoryLost { .. }) | Observation::Fault(Class::RecordDeleted, _) => {
+                self.incarnations.clear();
                 Ok(())
             }
             _ => Ok(()),
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn a_second_incarnation_beside_the_first_is_a_violation() {
-        let mut stage = Stage::new(OneBearer::default());
+        let mut stage = Stage::new(OnePerName::default());
         stage.ok(joined(0, 1));
         stage.at(9).ok(beat(0, 1));
         stage.ok(joined(1, 2));

@@ -6,7 +6,7 @@ use std::fmt;
 use coordinator_tests::servers::Proxy;
 
 /// A schema or a namespace on a server, and the URL parameters with which nodes use it.
-pub(crate) struct Place {
+pub(crate) struct Sandbox {
     server: String,
     name: String,
     /// The URL parameters for each node. The first one names the schema or the namespace.
@@ -15,7 +15,7 @@ pub(crate) struct Place {
     _cleaner: Option<Box<dyn Any>>,
 }
 
-impl Place {
+impl Sandbox {
     /// `kind` is the URL parameter that takes `name` for this store.
     pub(crate) fn new(
         server: String,
@@ -65,7 +65,7 @@ impl Place {
 }
 
 /// Shows the store and its parameters, to distinguish the measurements that one test prints.
-impl fmt::Display for Place {
+impl fmt::Display for Sandbox {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (store, _) = self.server.split_once(':').unwrap_or_default();
         write!(formatter, "{store} {}", pairs(&self.parameters[1..]))

@@ -6,7 +6,7 @@ use super::Member;
 
 /// The period in which a member trusted that it held a lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Reign {
+pub(crate) struct Hold {
     pub(crate) member: String,
     pub(crate) token: u64,
     pub(crate) from: Duration,
@@ -18,7 +18,7 @@ pub(crate) struct Reign {
     pub(crate) pauses: Vec<(Duration, Duration)>,
 }
 
-impl Reign {
+impl Hold {
     /// The periods in which it trusted the lease.
     fn spans(&self) -> impl Iterator<Item = (Duration, Duration)> {
         let resumed = self.pauses.iter().map(|(_, end)| *end);
@@ -52,28 +52,25 @@ impl Reign {
 }
 
 /// All holding periods of one name, sorted by start.
-pub(crate) async fn reigns(
-    members: impl IntoIterator<Item = &mut Member>,
-    name: &str,
-) -> Vec<Reign> {
+pub(crate) async fn holds(members: impl IntoIterator<Item = &mut Member>, name: &str) -> Vec<Hold> {
     let mut all = Vec::new();
     for member in members {
         let (who, killed) = (member.name.clone(), member.killed);
         let mut mine = Vec::new();
-        for event in member.said().await {
+        for event in member.output().await {
             note(&mut mine, &who, name, event.at, &event.text);
         }
-        let cut = |mut reign: Reign| {
-            reign.to = killed.map_or(reign.to, |killed| reign.to.min(killed));
-            reign
+        let cut = |mut hold: Hold| {
+            hold.to = killed.map_or(hold.to, |killed| hold.to.min(killed));
+            hold
         };
         all.extend(mine.into_iter().map(cut));
     }
-    all.sort_by_key(|reign| reign.from);
+    all.sort_by_key(|hold| hold.from);
     all
 }
 
-fn note(reigns: &mut Vec<Reign>, member: &str, name: &str, at: Duration, text: &str) {
+fn note(holds: &mut Vec<Hold>, member: &str, name: &str, at: Duration, text: &str) {
     let mut words = text.split(' ');
     let (verb, what) = (words.next(), words.next());
     let token = words.next().and_then(|word| word.parse().ok());
@@ -83,7 +80,7 @@ fn note(reigns: &mut Vec<Reign>, member: &str, name: &str, at: Duration, text: &
     let rest = words.next();
     let left = || Duration::from_nanos(rest.and_then(|word| word.parse().ok()).unwrap_or(0));
     if verb == "elected" {
-        reigns.push(Reign {
+        holds.push(Hold {
             member: member.to_owned(),
             token,
             from: at,
@@ -93,53 +90,53 @@ fn note(reigns: &mut Vec<Reign>, member: &str, name: &str, at: Duration, text: &
         });
         return;
     }
-    let Some(reign) = reigns.iter_mut().rfind(|reign| reign.token == token) else {
+    let Some(hold) = holds.iter_mut().rfind(|hold| hold.token == token) else {
         return;
     };
     match verb {
         "acts" => {
-            reign.to = at + left();
-            if let Some(pause) = reign.unended_pause() {
+            hold.to = at + left();
+            if let Some(pause) = hold.unended_pause() {
                 pause.1 = at;
             }
         }
-        "paused" if reign.unended_pause().is_none() => reign.pauses.push((at, Duration::MAX)),
+        "paused" if hold.unended_pause().is_none() => hold.pauses.push((at, Duration::MAX)),
         "lost" => {
-            reign.to = reign.to.min(at);
-            reign.lost = rest.map(str::to_owned);
+            hold.to = hold.to.min(at);
+            hold.lost = rest.map(str::to_owned);
         }
-        "stopped" => reign.to = reign.to.min(at),
+        "stopped" => hold.to = hold.to.min(at),
         _ => {}
     }
 }
 
 /// The longest period in which two members trusted the lease at once.
-pub(crate) fn longest_overlap(reigns: &[Reign]) -> Duration {
-    let pairs = reigns.iter().enumerate().flat_map(|(place, one)| {
-        let later = reigns[place + 1..].iter();
+pub(crate) fn longest_overlap(holds: &[Hold]) -> Duration {
+    let pairs = holds.iter().enumerate().flat_map(|(sandbox, one)| {
+        let later = holds[sandbox + 1..].iter();
         later.map(move |other| one.overlap(other))
     });
     pairs.max().unwrap_or_default()
 }
 
 /// Asserts that there are `at_least` periods or more, that no two overlap, and that tokens rise.
-pub(crate) fn one_at_a_time(reigns: &[Reign], at_least: usize) {
-    assert!(reigns.len() >= at_least, "only {reigns:?}");
-    let overlap = longest_overlap(reigns);
-    assert!(overlap.is_zero(), "two for {overlap:?}: {reigns:#?}");
-    let rise = reigns.windows(2).all(|pair| pair[0].token < pair[1].token);
-    assert!(rise, "tokens do not rise: {reigns:#?}");
+pub(crate) fn one_at_a_time(holds: &[Hold], at_least: usize) {
+    assert!(holds.len() >= at_least, "only {holds:?}");
+    let overlap = longest_overlap(holds);
+    assert!(overlap.is_zero(), "two for {overlap:?}: {holds:#?}");
+    let rise = holds.windows(2).all(|pair| pair[0].token < pair[1].token);
+    assert!(rise, "tokens do not rise: {holds:#?}");
 }
 
 #[test]
 fn holds_are_read_from_the_output() {
     let second = Duration::from_secs(1);
     let read = |member: &str, lines: &[(u32, &str)]| {
-        let mut reigns = Vec::new();
+        let mut holds = Vec::new();
         for (at, text) in lines {
-            note(&mut reigns, member, "x", second * *at, text);
+            note(&mut holds, member, "x", second * *at, text);
         }
-        reigns
+        holds
     };
     let mut all = read(
         "a",

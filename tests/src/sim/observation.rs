@@ -8,11 +8,11 @@ use coordinator_node::core::{
 };
 
 use super::faults::Class;
-use super::scene::{HoldId, Process, Scene};
+use super::state::{HoldId, Process, WorldState};
 
 /// One event.
 #[derive(Debug, Clone)]
-pub enum Seen {
+pub enum Observation {
     /// A process was started.
     Started(Process),
     /// The process has joined its group.
@@ -76,7 +76,7 @@ pub enum Seen {
     /// A fault begins.
     Fault(Class, Option<usize>),
     /// A fault is healed.
-    Mended(Class, Option<usize>),
+    Healed(Class, Option<usize>),
     /// A call failed with an unexpected error.
     Errs(Process, String),
     /// A task panicked unexpectedly.
@@ -100,7 +100,7 @@ pub enum Seen {
     /// The fleet has not settled, for this reason.
     Waits(String),
     /// A periodic sample.
-    Look,
+    Sample,
 }
 
 /// The outcome of publishing a message.
@@ -111,7 +111,7 @@ pub enum Outcome {
     /// It may or may not have been sent.
     Unknown,
     /// The call was cancelled before it reported an outcome.
-    Untold,
+    Cancelled,
     /// It was not sent.
     NotSent,
 }
@@ -136,90 +136,92 @@ pub struct Swap {
     pub erased: Vec<Member>,
 }
 
-impl Seen {
+impl Observation {
     /// Whether the event appears in the trace. Frequent, uninformative events do not.
-    pub fn is_told(&self) -> bool {
-        !matches!(self, Self::Look | Self::Tasks(_) | Self::Waits(_))
+    pub fn is_reported(&self) -> bool {
+        !matches!(self, Self::Sample | Self::Tasks(_) | Self::Waits(_))
     }
 
     /// Formats the event as a trace line, without its time.
-    pub fn line<'a>(&'a self, scene: &'a Scene) -> Line<'a> {
-        Line(self, scene)
+    pub fn line<'a>(&'a self, state: &'a WorldState) -> Line<'a> {
+        Line(self, state)
     }
 }
 
 /// One line of a trace.
 #[derive(Debug)]
-pub struct Line<'a>(&'a Seen, &'a Scene);
+pub struct Line<'a>(&'a Observation, &'a WorldState);
 
 impl fmt::Display for Line<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self(seen, scene) = self;
+        let Self(seen, state) = self;
         let hold = |id: &HoldId| {
-            let hold = &scene.holds[*id];
+            let hold = &state.holds[*id];
             format!("{} {} #{}", hold.process, hold.what, hold.token)
         };
         match seen {
-            Seen::Started(process) => write!(f, "{process} is started"),
-            Seen::Named(process, group, id) => write!(f, "{process} is {id} of {group}"),
-            Seen::Asked(process) => write!(f, "{process} is asked to shut down"),
-            Seen::ShutDown(process, true) => write!(f, "{process} has shut down"),
-            Seen::ShutDown(process, false) => {
+            Observation::Started(process) => write!(f, "{process} is started"),
+            Observation::Named(process, group, id) => write!(f, "{process} is {id} of {group}"),
+            Observation::Asked(process) => write!(f, "{process} is asked to shut down"),
+            Observation::ShutDown(process, true) => write!(f, "{process} has shut down"),
+            Observation::ShutDown(process, false) => {
                 write!(f, "{process} has shut down, and left work behind")
             }
-            Seen::Ended(process) => write!(f, "{process} has ended"),
-            Seen::Crashed(process) => write!(f, "{process} is killed"),
-            Seen::Frozen(seat) => write!(f, "m{seat} is frozen"),
-            Seen::Thawed(seat) => write!(f, "m{seat} is thawed"),
-            Seen::Begins(id) => write!(f, "{} begins", hold(id)),
-            Seen::Drains(id) => write!(f, "{} is asked to drain", hold(id)),
-            Seen::Lost(id, cause) => write!(f, "{} is lost: {cause}", hold(id)),
-            Seen::Relapses(id, Some(cause)) => write!(f, "{} is lost again: {cause}", hold(id)),
-            Seen::Relapses(id, None) => write!(f, "{} is held again", hold(id)),
-            Seen::Stuck(id, true) => write!(f, "{} is stuck", hold(id)),
-            Seen::Stuck(id, false) => write!(f, "{} goes on", hold(id)),
-            Seen::Stops(id) => write!(f, "{} stops", hold(id)),
-            Seen::Acts {
+            Observation::Ended(process) => write!(f, "{process} has ended"),
+            Observation::Crashed(process) => write!(f, "{process} is killed"),
+            Observation::Frozen(host) => write!(f, "m{host} is frozen"),
+            Observation::Thawed(host) => write!(f, "m{host} is thawed"),
+            Observation::Begins(id) => write!(f, "{} begins", hold(id)),
+            Observation::Drains(id) => write!(f, "{} is asked to drain", hold(id)),
+            Observation::Lost(id, cause) => write!(f, "{} is lost: {cause}", hold(id)),
+            Observation::Relapses(id, Some(cause)) => {
+                write!(f, "{} is lost again: {cause}", hold(id))
+            }
+            Observation::Relapses(id, None) => write!(f, "{} is held again", hold(id)),
+            Observation::Stuck(id, true) => write!(f, "{} is stuck", hold(id)),
+            Observation::Stuck(id, false) => write!(f, "{} goes on", hold(id)),
+            Observation::Stops(id) => write!(f, "{} stops", hold(id)),
+            Observation::Acts {
                 hold: id,
                 trusted,
                 highest,
             } => write!(f, "{} acts, trusted {trusted}, after #{highest}", hold(id)),
-            Seen::Loads(id, position) => write!(f, "{} loads {position}", hold(id)),
-            Seen::Saves(id, position) => write!(f, "{} saved {position}", hold(id)),
-            Seen::Handles(id, event, known) => {
+            Observation::Loads(id, position) => write!(f, "{} loads {position}", hold(id)),
+            Observation::Saves(id, position) => write!(f, "{} saved {position}", hold(id)),
+            Observation::Handles(id, event, known) => {
                 write!(f, "{} handles {event} after {known}", hold(id))
             }
-            Seen::Publishes(process, number) => write!(f, "{process} publishes {number}"),
-            Seen::Published(process, number, outcome) => {
+            Observation::Publishes(process, number) => write!(f, "{process} publishes {number}"),
+            Observation::Published(process, number, outcome) => {
                 write!(f, "{process} published {number}: {outcome:?}")
             }
-            Seen::Subscribes(process) => write!(f, "{process} subscribes"),
-            Seen::Receives(process, origin, number) => {
+            Observation::Subscribes(process) => write!(f, "{process} subscribes"),
+            Observation::Receives(process, origin, number) => {
                 write!(f, "{process} receives {number} of {origin}")
             }
-            Seen::Misses(process, Some(origin)) => {
+            Observation::Misses(process, Some(origin)) => {
                 write!(f, "{process} misses something of {origin}")
             }
-            Seen::Misses(process, None) => write!(f, "{process} misses something"),
-            Seen::Store(event) => write_event(f, event),
-            Seen::Swapped(swap) => write_swap(f, swap),
-            Seen::WallSet(millis) => write!(f, "store: wall clock set by {millis} ms"),
-            Seen::Fault(class, Some(seat)) => write!(f, "fault: {class} of m{seat}"),
-            Seen::Fault(class, None) => write!(f, "fault: {class}"),
-            Seen::Mended(class, Some(seat)) => write!(f, "healed: {class} of m{seat}"),
-            Seen::Mended(class, None) => write!(f, "healed: {class}"),
-            Seen::Errs(process, error) => write!(f, "{process} fails: {error}"),
-            Seen::Panics(message) => write!(f, "panic: {message}"),
-            Seen::Tasks(alive) => write!(f, "{alive} tasks"),
-            Seen::Heals => f.write_str("all faults are healed"),
-            Seen::Settles => f.write_str("everything is served"),
-            Seen::Closes => f.write_str("all are asked to shut down"),
-            Seen::Over => f.write_str("everything has ended"),
-            Seen::Leaves(seat) => write!(f, "m{seat} is asked to leave"),
-            Seen::Returns(seat) => write!(f, "m{seat} comes back"),
-            Seen::Rolls(seat) => write!(f, "m{seat} is restarted"),
-            Seen::Waits(why) => write!(f, "waiting: {why}"),
-            Seen::Look => f.write_str("time passes"),
+            Observation::Misses(process, None) => write!(f, "{process} misses something"),
+            Observation::Store(event) => write_event(f, event),
+            Observation::Swapped(swap) => write_swap(f, swap),
+            Observation::WallSet(millis) => write!(f, "store: wall clock set by {millis} ms"),
+            Observation::Fault(class, Some(host)) => write!(f, "fault: {class} of m{host}"),
+            Observation::Fault(class, None) => write!(f, "fault: {class}"),
+            Observation::Healed(class, Some(host)) => write!(f, "healed: {class} of m{host}"),
+            Observation::Healed(class, None) => write!(f, "healed: {class}"),
+            Observation::Errs(process, error) => write!(f, "{process} fails: {error}"),
+            Observation::Panics(message) => write!(f, "panic: {message}"),
+            Observation::Tasks(alive) => write!(f, "{alive} tasks"),
+            Observation::Heals => f.write_str("all faults are healed"),
+            Observation::Settles => f.write_str("everything is served"),
+            Observation::Closes => f.write_str("all are asked to shut down"),
+            Observation::Over => f.write_str("everything has ended"),
+            Observation::Leaves(host) => write!(f, "m{host} is asked to leave"),
+            Observation::Returns(host) => write!(f, "m{host} comes back"),
+            Observation::Rolls(host) => write!(f, "m{host} is restarted"),
+            Observation::Waits(why) => write!(f, "waiting: {why}"),
+            Observation::Sample => f.write_str("time passes"),
         }
     }
 }

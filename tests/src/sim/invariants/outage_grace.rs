@@ -6,8 +6,8 @@ use coordinator_node::core::{FencingToken, Group, Incarnation, MemberId};
 
 use super::{Invariant, Verdict};
 use crate::sim::faults::Class;
-use crate::sim::scene::Scene;
-use crate::sim::seen::{Seen, Swap};
+use crate::sim::state::WorldState;
+use crate::sim::observation::{Observation, Swap};
 
 /// For one ttl after a store outage no member is counted as ended, so that members can reconnect.
 ///
@@ -16,9 +16,9 @@ use crate::sim::seen::{Seen, Swap};
 /// began, unless it has ended since or a new incarnation of its id has begun. A planner whose clock
 /// jumps during or after the outage is exempt, because it believes that the ttl has passed.
 #[derive(Debug, Default)]
-pub struct MercyKept {
+pub struct OutageGrace {
     /// The current incarnation of each member, and when it expires by the store's wall clock.
-    lives: BTreeMap<(Group, MemberId), (Incarnation, Duration)>,
+    incarnations: BTreeMap<(Group, MemberId), (Incarnation, Duration)>,
     /// Keyed by group too, because planners of two groups may get the same token.
     planners: BTreeMap<(Group, FencingToken), MemberId>,
     outage: Option<Outage>,
@@ -34,25 +34,25 @@ struct Outage {
     ended: Option<Duration>,
 }
 
-impl MercyKept {
+impl OutageGrace {
     /// The outage, if this swap's planner must spare the members that were live when it began.
-    fn spares(&self, scene: &Scene, swap: &Swap) -> Option<Outage> {
+    fn spares(&self, state: &WorldState, swap: &Swap) -> Option<Outage> {
         let outage = self.outage?;
-        let (ended, ttl) = (outage.ended?, scene.terms.ttl);
+        let (ended, ttl) = (outage.ended?, state.timing.ttl);
         let long = ended.saturating_sub(outage.began) >= ttl.mul_f64(1.01);
-        let recent = scene.now < ended + ttl.mul_f64(0.99);
+        let recent = state.now < ended + ttl.mul_f64(0.99);
         let planner = self.planners.get(&(swap.group.clone(), swap.next.planner))?;
-        let mut seats = scene.seats.iter().enumerate();
-        let (at, seat) =
-            seats.find(|(_, facts)| facts.names.get(&facts.life) == Some(planner))?;
+        let mut hosts = state.hosts.iter().enumerate();
+        let (at, host) =
+            hosts.find(|(_, facts)| facts.names.get(&facts.generation) == Some(planner))?;
         let jumped = self.jumped.get(&at).is_some_and(|when| *when >= outage.began);
-        let lived_through = seat.alive && seat.running_since < outage.began && !jumped;
+        let lived_through = host.alive && host.running_since < outage.began && !jumped;
         (long && recent && lived_through).then_some(outage)
     }
 
     /// A swap ends the incarnations that it names for good, so a later swap only repeats that.
-    fn swapped(&mut self, scene: &Scene, swap: &Swap) -> Verdict {
-        let outage = self.spares(scene, swap);
+    fn swapped(&mut self, state: &WorldState, swap: &Swap) -> Verdict {
+        let outage = self.spares(state, swap);
         for (id, incarnation) in &swap.ended {
             let expires = self.end(&swap.group, id, *incarnation);
             if expires.zip(outage).is_some_and(|(expires, outage)| expires > outage.wall) {
@@ -65,12 +65,12 @@ impl MercyKept {
     /// Forgets an incarnation. Returns when it would have expired, unless it had ended before.
     fn end(&mut self, group: &Group, id: &MemberId, incarnation: Incarnation) -> Option<Duration> {
         let name = (group.clone(), id.clone());
-        let (_, expires) = *self.lives.get(&name).filter(|life| life.0 == incarnation)?;
-        self.lives.remove(&name);
+        let (_, expires) = *self.incarnations.get(&name).filter(|latest| latest.0 == incarnation)?;
+        self.incarnations.remove(&name);
         Some(expires)
     }
 
-    fn take(&mut self, scene: &Scene, event: &Event) {
+    fn take(&mut self, state: &WorldState, event: &Event) {
         match event {
             Event::Granted { key, owner, token, .. } => {
                 if let Some((group, _)) = key.as_str().split_once("/planner/") {
@@ -78,51 +78,51 @@ impl MercyKept {
                 }
             }
             Event::Joined { group, id, incarnation } => {
-                let life = (*incarnation, scene.wall() + scene.terms.ttl);
-                self.lives.insert((group.clone(), id.clone()), life);
+                let latest = (*incarnation, state.wall() + state.timing.ttl);
+                self.incarnations.insert((group.clone(), id.clone()), latest);
             }
             Event::Beat { group, id, incarnation, ttl } => {
-                let life = self.lives.get_mut(&(group.clone(), id.clone()));
-                if let Some(life) = life.filter(|life| life.0 == *incarnation) {
-                    life.1 = scene.wall() + *ttl;
+                let latest = self.incarnations.get_mut(&(group.clone(), id.clone()));
+                if let Some(latest) = latest.filter(|latest| latest.0 == *incarnation) {
+                    latest.1 = state.wall() + *ttl;
                 }
             }
             Event::Ended { group, id, incarnation, .. } => {
                 self.end(group, id, *incarnation);
             }
-            Event::MemoryLost { .. } => self.lives.clear(),
+            Event::MemoryLost { .. } => self.incarnations.clear(),
             _ => {}
         }
     }
 }
 
-impl Invariant for MercyKept {
+impl Invariant for OutageGrace {
     fn name(&self) -> &'static str {
-        "MERCY-KEPT"
+        "OUTAGE-GRACE"
     }
 
-    fn see(&mut self, scene: &Scene, seen: &Seen) -> Verdict {
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
         match seen {
-            Seen::Fault(Class::StoreOutage, _) => {
+            Observation::Fault(Class::StoreOutage, _) => {
                 let going_on = self.outage.is_some_and(|outage| outage.ended.is_none());
                 if !going_on {
                     self.outage = Some(Outage {
-                        began: scene.now,
-                        wall: scene.wall(),
+                        began: state.now,
+                        wall: state.wall(),
                         ended: None,
                     });
                 }
             }
-            Seen::Mended(Class::StoreOutage, _) => {
+            Observation::Healed(Class::StoreOutage, _) => {
                 if let Some(outage) = &mut self.outage {
-                    outage.ended = Some(scene.now);
+                    outage.ended = Some(state.now);
                 }
             }
-            Seen::Fault(Class::ClockJump, Some(seat)) => {
-                self.jumped.insert(*seat, scene.now);
+            Observation::Fault(Class::ClockJump, Some(host)) => {
+                self.jumped.insert(*host, state.now);
             }
-            Seen::Store(event) => self.take(scene, event),
-            Seen::Swapped(swap) => return self.swapped(scene, swap),
+            Observation::Store(event) => self.take(state, event),
+            Observation::Swapped(swap) => return self.swapped(state, swap),
             _ => {}
         }
         Ok(())
@@ -135,21 +135,21 @@ mod tests {
     use super::*;
 
     /// `m0` plans, and counts `m1` as ended `after` seconds after a 12 s outage.
-    fn burial(after: u64) -> (Stage, Seen) {
-        let mut stage = Stage::new(MercyKept::default());
+    fn declared_ended(after: u64) -> (Stage, Observation) {
+        let mut stage = Stage::new(OutageGrace::default());
         stage.ok(joined(1, 1));
-        stage.ok(Seen::Store(Event::Granted {
+        stage.ok(Observation::Store(Event::Granted {
             key: "g/planner/orders".into(),
             owner: MemberId::from("m0"),
             instance: coordinator_node::core::Instance::from_bytes([1; 16]),
             token: FencingToken::new(1),
             ttl: Duration::from_secs(10),
         }));
-        stage.at(5).ok(Seen::Fault(Class::StoreOutage, None));
-        stage.at(17).ok(Seen::Mended(Class::StoreOutage, None));
+        stage.at(5).ok(Observation::Fault(Class::StoreOutage, None));
+        stage.at(17).ok(Observation::Healed(Class::StoreOutage, None));
         stage.at(17 + after);
         let mut seen = swapped(None, document(5, &[Some((0, 5))]), &[0]);
-        if let Seen::Swapped(swap) = &mut seen {
+        if let Observation::Swapped(swap) = &mut seen {
             swap.ended.push((MemberId::from("m1"), Incarnation::new(1)));
         }
         (stage, seen)
@@ -157,16 +157,16 @@ mod tests {
 
     #[test]
     fn a_member_live_before_an_outage_and_counted_as_ended_after_it_is_a_violation() {
-        let (mut stage, seen) = burial(1);
+        let (mut stage, seen) = declared_ended(1);
         stage.bad(seen);
-        let (mut later, seen) = burial(11);
+        let (mut later, seen) = declared_ended(11);
         later.ok(seen);
     }
 
     #[test]
     fn a_planner_of_another_group_with_the_same_token_is_another() {
-        let (mut stage, seen) = burial(1);
-        stage.ok(Seen::Store(Event::Granted {
+        let (mut stage, seen) = declared_ended(1);
+        stage.ok(Observation::Store(Event::Granted {
             key: "other/planner/orders".into(),
             owner: MemberId::from("m9"),
             instance: coordinator_node::core::Instance::from_bytes([9; 16]),
@@ -178,9 +178,9 @@ mod tests {
 
     #[test]
     fn repeating_what_an_excused_planner_has_ended_is_no_violation() {
-        let (mut stage, seen) = burial(1);
+        let (mut stage, seen) = declared_ended(1);
         let mut by_a_newcomer = seen.clone();
-        if let Seen::Swapped(swap) = &mut by_a_newcomer {
+        if let Observation::Swapped(swap) = &mut by_a_newcomer {
             swap.next.planner = FencingToken::new(2);
         }
         stage.ok(by_a_newcomer);
@@ -189,7 +189,7 @@ mod tests {
 
     #[test]
     fn a_member_with_a_new_incarnation_is_no_violation() {
-        let (mut stage, seen) = burial(1);
+        let (mut stage, seen) = declared_ended(1);
         stage.ok(joined(1, 2));
         stage.ok(seen);
     }

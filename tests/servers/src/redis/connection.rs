@@ -8,47 +8,47 @@ use super::reply::Reply;
 use crate::error::Error;
 
 /// How long a server may take to answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const MAX_WAIT: Duration = Duration::from_secs(10);
 const PORT: u16 = 6379;
 
 /// A connection to a server.
 #[derive(Debug)]
-pub struct Talk {
+pub struct RedisConnection {
     stream: BufReader<TcpStream>,
 }
 
-impl Talk {
+impl RedisConnection {
     /// Connects to `redis://user:password@host:port/database`, of which all but the host may be
     /// missing. A query string is ignored.
     pub fn to(url: &str) -> Result<Self, Error> {
-        let place = Place::read(url)?;
+        let place = UrlParts::read(url)?;
         let doing = || format!("connect to {}:{}", place.host, place.port);
         let address = (place.host, place.port).to_socket_addrs();
         let address = address.map_err(Error::io(doing()))?.next();
         let address = address.ok_or_else(|| Error::failed(doing(), "no address"))?;
-        let stream = TcpStream::connect_timeout(&address, PATIENCE);
+        let stream = TcpStream::connect_timeout(&address, MAX_WAIT);
         let stream = stream.map_err(Error::io(doing()))?;
-        let bounded = stream.set_read_timeout(Some(PATIENCE));
+        let bounded = stream.set_read_timeout(Some(MAX_WAIT));
         bounded.map_err(Error::io(doing()))?;
-        let mut talk = Self {
+        let mut connection = Self {
             stream: BufReader::new(stream),
         };
         match (place.user, place.password) {
             (_, "") => (),
-            ("", password) => drop(talk.ask(&["AUTH", password])?),
-            (user, password) => drop(talk.ask(&["AUTH", user, password])?),
+            ("", password) => drop(connection.ask(&["AUTH", password])?),
+            (user, password) => drop(connection.ask(&["AUTH", user, password])?),
         }
         if !place.database.is_empty() {
-            talk.ask(&["SELECT", place.database])?;
+            connection.ask(&["SELECT", place.database])?;
         }
-        Ok(talk)
+        Ok(connection)
     }
 
     /// Runs one command, which must succeed.
     pub fn ask(&mut self, command: &[&str]) -> Result<Reply, Error> {
         let doing = || format!("run {}", command.first().copied().unwrap_or_default());
         match self.try_ask(command)? {
-            Reply::Error(said) => Err(Error::failed(doing(), said)),
+            Reply::Error(output) => Err(Error::failed(doing(), output)),
             reply => Ok(reply),
         }
     }
@@ -80,7 +80,7 @@ fn request(command: &[&str]) -> Vec<u8> {
 
 /// The parts of a URL.
 #[derive(Debug, PartialEq, Eq)]
-struct Place<'a> {
+struct UrlParts<'a> {
     user: &'a str,
     password: &'a str,
     host: &'a str,
@@ -88,7 +88,7 @@ struct Place<'a> {
     database: &'a str,
 }
 
-impl<'a> Place<'a> {
+impl<'a> UrlParts<'a> {
     fn read(url: &'a str) -> Result<Self, Error> {
         let unread = || Error::failed("read the URL of a Redis server", "redis://host:port is one");
         let rest = url.strip_prefix("redis://").ok_or_else(unread)?;
@@ -116,8 +116,8 @@ mod tests {
 
     #[test]
     fn a_url_gives_the_user_and_the_address() {
-        let whole = Place::read("redis://u:p@h:1/2?protocol=resp3").unwrap();
-        let expected = Place {
+        let whole = UrlParts::read("redis://u:p@h:1/2?protocol=resp3").unwrap();
+        let expected = UrlParts {
             user: "u",
             password: "p",
             host: "h",
@@ -125,11 +125,11 @@ mod tests {
             database: "2",
         };
         assert_eq!(whole, expected);
-        let short = Place::read("redis://:p@h").unwrap();
+        let short = UrlParts::read("redis://:p@h").unwrap();
         assert_eq!((short.user, short.password), ("", "p"));
         assert_eq!((short.host, short.port), ("h", 6379));
-        assert!(Place::read("postgres://h").is_err());
-        assert!(Place::read("redis://h:port").is_err());
+        assert!(UrlParts::read("postgres://h").is_err());
+        assert!(UrlParts::read("redis://h:port").is_err());
     }
 
     #[test]

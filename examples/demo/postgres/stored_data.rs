@@ -8,10 +8,10 @@ use coordinator_postgres::{FenceError, PostgresBackend, SaveIn};
 use sqlx::{PgPool, PgTransaction};
 
 use crate::ledger::{Ledger, Totals};
-use crate::on_store::Pretended;
+use crate::observer::LateWrite;
+use crate::on_store::FakeGuard;
 use crate::source::Timed;
 use crate::watch::Store;
-use crate::witness::Letter;
 
 /// The tables have no constraint against duplicate events, because the demo must show that none
 /// occur.
@@ -76,13 +76,13 @@ fn numbers(all: impl Iterator<Item = u64>) -> anyhow::Result<Vec<i64>> {
 }
 
 /// The observer's access to the tables.
-pub(crate) struct Books {
+pub(crate) struct StoredData {
     backend: Backend,
     store: StoreId,
     pool: PgPool,
 }
 
-impl Books {
+impl StoredData {
     pub(super) fn new(postgres: &PostgresBackend, pool: PgPool) -> Self {
         Self {
             backend: postgres.clone().into(),
@@ -94,7 +94,7 @@ impl Books {
     /// Returns a shard's checkpoint position. It claims with the highest possible token, so nobody
     /// can write afterwards.
     async fn place(&self, shard: usize) -> anyhow::Result<usize> {
-        let last = Pretended::last(shard, &self.store)?;
+        let last = FakeGuard::last(shard, &self.store)?;
         let mut tx = self.pool.begin().await?;
         let place = match last.load_in(&mut tx).await {
             // The shard has never had an owner.
@@ -106,14 +106,14 @@ impl Books {
     }
 }
 
-impl Store for Books {
+impl Store for StoredData {
     fn backend(&self) -> &Backend {
         &self.backend
     }
 
     /// Uses a transaction like the owner's, so a rejected save must roll back the rows too.
-    async fn write_late(&self, letter: &Letter) -> anyhow::Result<bool> {
-        let late = Pretended::late(letter, &self.store)?;
+    async fn write_late(&self, letter: &LateWrite) -> anyhow::Result<bool> {
+        let late = FakeGuard::late(letter, &self.store)?;
         let mut tx = self.pool.begin().await?;
         sqlx::query(ENTER_FOLDED)
             .bind(i32::try_from(letter.shard)?)
@@ -153,7 +153,7 @@ impl Store for Books {
 
 type Authors = BTreeMap<String, Totals>;
 
-impl Books {
+impl StoredData {
     async fn totals(&self) -> anyhow::Result<BTreeMap<usize, Authors>> {
         let rows: Vec<(i32, String, i64, i64, i64, i64)> = sqlx::query_as(
             "select shard, author, commits, files, insertions, deletions from totals",

@@ -17,8 +17,8 @@ use tokio::time::Instant;
 
 use super::figures::Figures;
 use super::invariants::Invariant;
-use super::scene::{Hold, HoldId, Phase, Process, Scene, Sort, What};
-use super::seen::{Seen, Swap};
+use super::observation::{Observation, Swap};
+use super::state::{HeldName, Hold, HoldId, HoldKind, Phase, Process, WorldState};
 use super::trace::{History, Keep, Trace};
 
 /// How long a guard is still sampled after its work has ended, to check that it stays lost.
@@ -46,16 +46,16 @@ impl fmt::Display for Violation {
     }
 }
 
-/// The witness of one run. Cheap to clone.
+/// The observer of one run. Cheap to clone.
 ///
 /// The store calls it in the middle of an operation, so it must never call the store.
 #[derive(Clone)]
-pub struct Witness(Arc<Mutex<Inner>>);
+pub struct Observer(Arc<Mutex<Inner>>);
 
 struct Inner {
     began: Instant,
-    scene: Scene,
-    eyes: BTreeMap<HoldId, Eye>,
+    state: WorldState,
+    watches: BTreeMap<HoldId, GuardWatch>,
     documents: BTreeMap<(Group, Keyspace), Document>,
     /// Every incarnation as of its join or last heartbeat, even if its record was deleted since.
     records: BTreeMap<(Group, MemberId, Incarnation), Member>,
@@ -66,14 +66,14 @@ struct Inner {
 }
 
 /// Watches one guard.
-struct Eye {
+struct GuardWatch {
     view: LeaseView,
     draining: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     /// The first cause of its loss.
     cause: Option<LostCause>,
 }
 
-impl Eye {
+impl GuardWatch {
     fn lost(&self) -> Option<LostCause> {
         self.view.token().err().map(|lost: Lost| lost.cause)
     }
@@ -96,7 +96,7 @@ impl Eye {
 
 /// The result of a run.
 #[derive(Debug)]
-pub struct Testimony {
+pub struct RunResult {
     /// The first violation.
     pub violation: Option<Violation>,
     /// The statistics.
@@ -105,13 +105,13 @@ pub struct Testimony {
     pub history: History,
 }
 
-impl Witness {
+impl Observer {
     /// Begins to watch.
-    pub fn new(scene: Scene, invariants: Vec<Box<dyn Invariant>>, keep: Keep) -> Self {
+    pub fn new(state: WorldState, invariants: Vec<Box<dyn Invariant>>, keep: Keep) -> Self {
         Self(Arc::new(Mutex::new(Inner {
             began: Instant::now(),
-            scene,
-            eyes: BTreeMap::new(),
+            state,
+            watches: BTreeMap::new(),
             documents: BTreeMap::new(),
             records: BTreeMap::new(),
             invariants,
@@ -130,36 +130,36 @@ impl Witness {
         clippy::needless_pass_by_value,
         reason = "the caller has no further use for the event"
     )]
-    pub fn see(&self, seen: Seen) {
+    pub fn see(&self, seen: Observation) {
         self.lock().see(&seen);
     }
 
-    /// Queries the current scene.
-    pub fn ask<T>(&self, question: impl FnOnce(&Scene) -> T) -> T {
-        question(&self.lock().scene)
+    /// Queries the current world state.
+    pub fn ask<T>(&self, question: impl FnOnce(&WorldState) -> T) -> T {
+        question(&self.lock().state)
     }
 
     /// Records the start of work, if its guard is still trusted. Drop the result when the work ends.
     pub fn begins(
         &self,
         process: Process,
-        what: &What,
-        sort: Sort,
+        what: &HeldName,
+        kind: HoldKind,
         view: LeaseView,
-    ) -> Option<Tenure> {
+    ) -> Option<HoldReporter> {
         let token = view.token().ok()?.get();
-        let hold = self.lock().begin(process, what, sort, token, view);
-        Some(Tenure {
-            witness: self.clone(),
+        let hold = self.lock().begin(process, what, kind, token, view);
+        Some(HoldReporter {
+            observer: self.clone(),
             hold,
         })
     }
 
     /// Samples every guard.
-    pub fn look(&self) {
+    pub fn sample(&self) {
         let mut inner = self.lock();
-        inner.look();
-        inner.see(&Seen::Look);
+        inner.sample();
+        inner.see(&Observation::Sample);
     }
 
     /// Records an event of the store.
@@ -173,11 +173,11 @@ impl Witness {
     }
 
     /// Stops watching and returns the result.
-    pub fn testify(&self) -> Testimony {
+    pub fn finish(&self) -> RunResult {
         let mut inner = self.lock();
-        inner.eyes.clear();
+        inner.watches.clear();
         let trace = std::mem::replace(&mut inner.trace, Trace::new(Keep::Nothing));
-        Testimony {
+        RunResult {
             violation: inner.violation.take(),
             figures: std::mem::take(&mut inner.figures),
             history: trace.finish(),
@@ -185,20 +185,20 @@ impl Witness {
     }
 }
 
-impl fmt::Debug for Witness {
+impl fmt::Debug for Observer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Witness")
     }
 }
 
-/// The handle through which work reports on its tenure. Dropping it records the end of the work.
+/// The handle through which work reports on its hold. Dropping it records the end of the work.
 #[derive(Debug)]
-pub struct Tenure {
-    witness: Witness,
+pub struct HoldReporter {
+    observer: Observer,
     hold: HoldId,
 }
 
-impl Tenure {
+impl HoldReporter {
     /// The id of the hold.
     pub fn hold(&self) -> HoldId {
         self.hold
@@ -206,34 +206,34 @@ impl Tenure {
 
     /// Records that the guard is deliberately hidden from the runtime, which cannot drop it.
     pub fn keeps_guard(&self) {
-        self.witness.lock().scene.holds[self.hold].kept = true;
+        self.observer.lock().state.holds[self.hold].kept = true;
     }
 }
 
-impl Drop for Tenure {
+impl Drop for HoldReporter {
     fn drop(&mut self) {
-        self.witness.see(Seen::Stops(self.hold));
+        self.observer.see(Observation::Stops(self.hold));
     }
 }
 
 impl Inner {
-    fn see(&mut self, seen: &Seen) {
-        if self.violation.is_some() || self.scene.phase == Phase::Over {
+    fn see(&mut self, seen: &Observation) {
+        if self.violation.is_some() || self.state.phase == Phase::Over {
             return;
         }
-        self.scene.now = self.began.elapsed();
-        self.scene.take(seen);
-        self.figures.take(&self.scene, seen);
-        if seen.is_told() {
-            self.trace.write(self.scene.now, seen.line(&self.scene));
+        self.state.now = self.began.elapsed();
+        self.state.take(seen);
+        self.figures.take(&self.state, seen);
+        if seen.is_reported() {
+            self.trace.write(self.state.now, seen.line(&self.state));
         }
         for invariant in &mut self.invariants {
             self.figures.checks += 1;
-            if let Err(what) = invariant.see(&self.scene, seen) {
+            if let Err(what) = invariant.see(&self.state, seen) {
                 self.violation = Some(Violation {
                     invariant: invariant.name(),
                     what,
-                    at: self.scene.now,
+                    at: self.state.now,
                 });
                 return;
             }
@@ -243,15 +243,15 @@ impl Inner {
     fn begin(
         &mut self,
         process: Process,
-        what: &What,
-        sort: Sort,
+        what: &HeldName,
+        kind: HoldKind,
         token: u64,
         view: LeaseView,
     ) -> HoldId {
-        let id = self.scene.holds.len();
-        self.scene.holds.push(Hold {
+        let id = self.state.holds.len();
+        self.state.holds.push(Hold {
             what: what.clone(),
-            sort,
+            kind,
             process,
             token,
             began: self.began.elapsed(),
@@ -263,39 +263,39 @@ impl Inner {
             kept: false,
         });
         let draining = view.draining();
-        let eye = Eye {
+        let watch = GuardWatch {
             view,
             draining: Some(Box::pin(draining)),
             cause: None,
         };
-        self.eyes.insert(id, eye);
+        self.watches.insert(id, watch);
         // Sample the other guards first, so that their trust is current.
-        self.look();
-        self.see(&Seen::Begins(id));
+        self.sample();
+        self.see(&Observation::Begins(id));
         id
     }
 
     /// Samples every guard whose work may still act or has just ended.
-    fn look(&mut self) {
+    fn sample(&mut self) {
         let now = self.began.elapsed();
         let mut news = Vec::new();
-        for (id, eye) in &mut self.eyes {
-            match (eye.cause, eye.lost()) {
+        for (id, watch) in &mut self.watches {
+            match (watch.cause, watch.lost()) {
                 (None, None) => {}
                 (None, Some(cause)) => {
-                    eye.cause = Some(cause);
-                    news.push(Seen::Lost(*id, cause));
+                    watch.cause = Some(cause);
+                    news.push(Observation::Lost(*id, cause));
                 }
                 (Some(first), cause) if cause == Some(first) => {}
-                (Some(_), cause) => news.push(Seen::Relapses(*id, cause)),
+                (Some(_), cause) => news.push(Observation::Relapses(*id, cause)),
             }
-            if eye.drains() {
-                news.push(Seen::Drains(*id));
+            if watch.drains() {
+                news.push(Observation::Drains(*id));
             }
         }
-        let holds = &self.scene.holds;
+        let holds = &self.state.holds;
         let ended = |id: &HoldId| holds[*id].stopped.is_some_and(|at| at + AFTERMATH < now);
-        self.eyes.retain(|id, _| !ended(id));
+        self.watches.retain(|id, _| !ended(id));
         for seen in news {
             self.see(&seen);
         }
@@ -311,9 +311,9 @@ impl Inner {
     ) -> Vec<Member> {
         let named = previous.into_iter().chain([next]);
         let lives = named.flat_map(|document| &document.members);
-        let missing = lives.filter(|(id, life)| members.get(id, *life).is_none());
-        let known = missing.filter_map(|(id, life)| {
-            let place = (group.clone(), id.clone(), *life);
+        let missing = lives.filter(|(id, record_key)| members.get(id, *record_key).is_none());
+        let known = missing.filter_map(|(id, record_key)| {
+            let place = (group.clone(), id.clone(), *record_key);
             self.records.get(&place).cloned()
         });
         known.collect()
@@ -335,8 +335,8 @@ impl Inner {
                 let previous = self.documents.insert(place, next.clone());
                 let members = observed.members(group);
                 let erased = self.erased(group, previous.as_ref(), &next, &members);
-                self.look();
-                self.see(&Seen::Swapped(Box::new(Swap {
+                self.sample();
+                self.see(&Observation::Swapped(Box::new(Swap {
                     group: group.clone(),
                     keyspace: keyspace.clone(),
                     previous,
@@ -353,11 +353,11 @@ impl Inner {
                         self.documents.insert((group, keyspace), kept);
                     }
                 }
-                self.see(&Seen::Store(event.clone()));
+                self.see(&Observation::Store(event.clone()));
             }
             Event::Granted { .. } => {
-                self.look();
-                self.see(&Seen::Store(event.clone()));
+                self.sample();
+                self.see(&Observation::Store(event.clone()));
             }
             Event::Joined {
                 group,
@@ -371,12 +371,12 @@ impl Inner {
                 ..
             } => {
                 if let Some(member) = observed.member(group, id, *incarnation) {
-                    let life = (group.clone(), id.clone(), *incarnation);
-                    self.records.insert(life, member);
+                    let record_key = (group.clone(), id.clone(), *incarnation);
+                    self.records.insert(record_key, member);
                 }
-                self.see(&Seen::Store(event.clone()));
+                self.see(&Observation::Store(event.clone()));
             }
-            other => self.see(&Seen::Store(other.clone())),
+            other => self.see(&Observation::Store(other.clone())),
         }
     }
 }
@@ -386,55 +386,55 @@ fn document(observed: &Observed<'_>, group: &Group, keyspace: &Keyspace) -> Opti
     Document::decode(stored.epoch, &stored.document).ok()
 }
 
-impl Scene {
-    /// Applies an event to the scene.
-    pub fn take(&mut self, seen: &Seen) {
+impl WorldState {
+    /// Applies an event to the world state.
+    pub fn take(&mut self, seen: &Observation) {
         let now = self.now;
         match seen {
-            Seen::Started(process) => {
-                let seat = &mut self.seats[process.seat];
-                seat.life = process.life;
-                seat.alive = true;
-                seat.running_since = now;
+            Observation::Started(process) => {
+                let host = &mut self.hosts[process.host];
+                host.generation = process.generation;
+                host.alive = true;
+                host.running_since = now;
             }
-            Seen::Named(process, _, id) => {
-                let seat = &mut self.seats[process.seat];
-                seat.names.insert(process.life, id.clone());
+            Observation::Named(process, _, id) => {
+                let host = &mut self.hosts[process.host];
+                host.names.insert(process.generation, id.clone());
             }
-            Seen::Ended(process) | Seen::Crashed(process) => self.ends(*process),
-            Seen::Frozen(seat) => self.seats[*seat].frozen = true,
-            Seen::Thawed(seat) => {
-                self.seats[*seat].frozen = false;
-                self.seats[*seat].running_since = now;
+            Observation::Ended(process) | Observation::Crashed(process) => self.ends(*process),
+            Observation::Frozen(host) => self.hosts[*host].frozen = true,
+            Observation::Thawed(host) => {
+                self.hosts[*host].frozen = false;
+                self.hosts[*host].running_since = now;
             }
-            Seen::Begins(id) => self.open.push(*id),
-            Seen::Drains(id) => {
+            Observation::Begins(id) => self.open.push(*id),
+            Observation::Drains(id) => {
                 self.holds[*id].draining.get_or_insert(now);
             }
-            Seen::Lost(id, cause) => {
+            Observation::Lost(id, cause) => {
                 self.holds[*id].lost.get_or_insert(*cause);
             }
-            Seen::Loads(id, _) => self.holds[*id].claimed = true,
-            Seen::Stuck(id, stuck) => self.holds[*id].stuck = stuck.then_some(now),
-            Seen::Stops(id) => {
+            Observation::Loads(id, _) => self.holds[*id].claimed = true,
+            Observation::Stuck(id, stuck) => self.holds[*id].stuck = stuck.then_some(now),
+            Observation::Stops(id) => {
                 self.holds[*id].stopped.get_or_insert(now);
                 self.open.retain(|open| open != id);
             }
-            Seen::WallSet(millis) => self.wall_ahead += millis,
-            Seen::Store(Event::MemoryLost { .. }) => {
+            Observation::WallSet(millis) => self.wall_ahead += millis,
+            Observation::Store(Event::MemoryLost { .. }) => {
                 self.memory_lost = Some(now);
                 // A restart advances the store's clock slightly.
                 self.wall_ahead += 1;
             }
-            Seen::Leaves(seat) => self.seats[*seat].wanted = false,
-            Seen::Returns(seat) => self.seats[*seat].wanted = true,
-            Seen::Heals => {
+            Observation::Leaves(host) => self.hosts[*host].wanted = false,
+            Observation::Returns(host) => self.hosts[*host].wanted = true,
+            Observation::Heals => {
                 self.healed = Some(now);
                 self.enter(Phase::Healed);
             }
-            Seen::Settles => self.enter(Phase::Settled),
-            Seen::Closes => self.enter(Phase::Closing),
-            Seen::Over => self.enter(Phase::Over),
+            Observation::Settles => self.enter(Phase::Settled),
+            Observation::Closes => self.enter(Phase::Closing),
+            Observation::Over => self.enter(Phase::Over),
             _ => {}
         }
     }
@@ -447,9 +447,9 @@ impl Scene {
     /// Stops all holds of a process that is gone.
     fn ends(&mut self, process: Process) {
         let now = self.now;
-        let seat = &mut self.seats[process.seat];
-        if seat.life == process.life {
-            seat.alive = false;
+        let host = &mut self.hosts[process.host];
+        if host.generation == process.generation {
+            host.alive = false;
         }
         let holds = &mut self.holds;
         self.open.retain(|id| {

@@ -14,7 +14,7 @@ use rusqlite::Connection;
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 use tempfile::TempDir;
 
-use crate::kit::{Place, Store, Tested};
+use crate::kit::{Sandbox, Store, Tested};
 
 /// The scenarios that need a network, a replica or a queue of waiters, by a part of their names.
 const NOT_FOR_FILES: &[&str] = &[
@@ -68,7 +68,7 @@ impl Outage {
     }
 }
 
-impl Place {
+impl Sandbox {
     pub(crate) fn in_new_folder() -> Self {
         crate::turn::take(1);
         let folder = TempDir::new_in(coordinator_servers::memory_dir()).unwrap();
@@ -89,7 +89,7 @@ impl Place {
     }
 }
 
-impl Store for Place {
+impl Store for Sandbox {
     type Server = Outage;
 
     const STORM: u64 = 1_000;
@@ -111,7 +111,7 @@ impl Store for Place {
 
     async fn each_alone() -> Tested<Vec<(Outage, Self)>> {
         Self::each()
-            .map(|place| Ok((Outage::of(place.server())?, place)))
+            .map(|sandbox| Ok((Outage::of(sandbox.server())?, sandbox)))
             .collect()
     }
 

@@ -5,34 +5,34 @@ use std::time::Duration;
 
 /// One hold of a lease by one node, from the first to the last time it was reported as trusted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Tenure {
+struct Hold {
     began: Duration,
     last: Duration,
     token: u64,
-    life: String,
+    process_name: String,
 }
 
 /// All holds of all leases.
 #[derive(Debug, Default)]
-pub(super) struct Books {
-    leases: BTreeMap<String, Vec<Tenure>>,
+pub(super) struct HoldLog {
+    leases: BTreeMap<String, Vec<Hold>>,
 }
 
-impl Books {
+impl HoldLog {
     /// Records that a node trusted its hold of `lease` at time `at`.
-    pub(super) fn trusted(&mut self, life: &str, lease: &str, token: u64, at: Duration) {
-        let tenures = self.leases.entry(lease.to_owned()).or_default();
-        let same = |tenure: &&mut Tenure| tenure.token == token && tenure.life == life;
+    pub(super) fn trusted(&mut self, process_name: &str, lease: &str, token: u64, at: Duration) {
+        let holds = self.leases.entry(lease.to_owned()).or_default();
+        let same = |hold: &&mut Hold| hold.token == token && hold.process_name == process_name;
         // Search from the end, because a report usually concerns a recent hold.
-        if let Some(tenure) = tenures.iter_mut().rev().find(same) {
-            tenure.last = tenure.last.max(at);
+        if let Some(hold) = holds.iter_mut().rev().find(same) {
+            hold.last = hold.last.max(at);
             return;
         }
-        tenures.push(Tenure {
+        holds.push(Hold {
             began: at,
             last: at,
             token,
-            life: life.to_owned(),
+            process_name: process_name.to_owned(),
         });
     }
 
@@ -42,31 +42,31 @@ impl Books {
             .leases
             .iter()
             .filter(|(name, _)| name.starts_with(beginning));
-        ours.map(|(_, tenures)| tenures.len()).sum()
+        ours.map(|(_, holds)| holds.len()).sum()
     }
 
     /// Two holders at one moment, and tokens that do not rise: one line for each.
     pub(super) fn violations(&self) -> Vec<String> {
         let mut found = Vec::new();
-        for (lease, tenures) in &self.leases {
-            let mut tenures: Vec<_> = tenures.iter().collect();
-            tenures.sort_by_key(|tenure| tenure.began);
-            for (at, tenure) in tenures.iter().enumerate() {
-                for later in &tenures[at + 1..] {
-                    if later.began <= tenure.last {
-                        let both = tenure.last.min(later.last).saturating_sub(later.began);
+        for (lease, holds) in &self.leases {
+            let mut holds: Vec<_> = holds.iter().collect();
+            holds.sort_by_key(|hold| hold.began);
+            for (at, hold) in holds.iter().enumerate() {
+                for later in &holds[at + 1..] {
+                    if later.began <= hold.last {
+                        let both = hold.last.min(later.last).saturating_sub(later.began);
                         found.push(format!(
                             "{lease} had two holders for {both:?} at {:?}: {} (token {}) and {} (token {})",
-                            later.began, tenure.life, tenure.token, later.life, later.token
+                            later.began, hold.process_name, hold.token, later.process_name, later.token
                         ));
                     }
-                    if later.token <= tenure.token {
+                    if later.token <= hold.token {
                         found.push(format!(
                             "{lease}: token {} of {} came after {} of {}",
-                            later.token, later.life, tenure.token, tenure.life
+                            later.token, later.process_name, hold.token, hold.process_name
                         ));
                     }
-                    if later.began > tenure.last && later.token > tenure.token {
+                    if later.began > hold.last && later.token > hold.token {
                         break;
                     }
                 }
@@ -86,27 +86,27 @@ mod tests {
 
     #[test]
     fn holds_that_follow_each_other_are_right() {
-        let mut books = Books::default();
+        let mut hold_log = HoldLog::default();
         for at in [1, 2, 5] {
-            books.trusted("a", "election", 1, ms(at));
+            hold_log.trusted("a", "election", 1, ms(at));
         }
-        books.trusted("b", "election", 2, ms(6));
-        books.trusted("b", "lock", 1, ms(2));
-        assert_eq!(books.count("ele"), 2);
-        assert!(books.violations().is_empty());
+        hold_log.trusted("b", "election", 2, ms(6));
+        hold_log.trusted("b", "lock", 1, ms(2));
+        assert_eq!(hold_log.count("ele"), 2);
+        assert!(hold_log.violations().is_empty());
     }
 
     #[test]
     fn two_holders_and_falling_tokens_are_found() {
-        let mut books = Books::default();
-        books.trusted("a", "e", 1, ms(1));
-        books.trusted("b", "e", 2, ms(4));
-        books.trusted("a", "e", 1, ms(9));
-        let found = books.violations();
+        let mut hold_log = HoldLog::default();
+        hold_log.trusted("a", "e", 1, ms(1));
+        hold_log.trusted("b", "e", 2, ms(4));
+        hold_log.trusted("a", "e", 1, ms(9));
+        let found = hold_log.violations();
         assert_eq!(found.len(), 1, "{found:?}");
         assert!(found[0].contains("two holders"), "{found:?}");
-        books.trusted("c", "e", 1, ms(20));
-        let found = books.violations();
+        hold_log.trusted("c", "e", 1, ms(20));
+        let found = hold_log.violations();
         assert!(
             found.iter().any(|line| line.contains("came after")),
             "{found:?}"

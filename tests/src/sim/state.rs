@@ -8,32 +8,32 @@ use std::time::Duration;
 
 use coordinator_node::core::{Key, LostCause, MemberId};
 
-use super::bounds::Terms;
+use super::bounds::Timing;
 
 /// The name of a held thing: `g/leader`, `g/orders/3`, or a whole dense keyspace, `g/mails`.
-pub type What = Arc<str>;
+pub type HeldName = Arc<str>;
 
-/// The index of a hold in [`Scene::holds`].
+/// The index of a hold in [`WorldState::holds`].
 pub type HoldId = usize;
 
 /// One process of one member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Process {
-    /// The member's number.
-    pub seat: usize,
+    /// The number of the member, and of its host.
+    pub host: usize,
     /// Counts the member's starts, from 1.
-    pub life: u32,
+    pub generation: u32,
 }
 
 impl fmt::Display for Process {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "m{}.{}", self.seat, self.life)
+        write!(f, "m{}.{}", self.host, self.generation)
     }
 }
 
 /// The kind of a hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Sort {
+pub enum HoldKind {
     /// A lease in the store: an election or a lock.
     Lease(Key),
     /// The promises of a majority.
@@ -54,13 +54,13 @@ pub enum Sort {
     },
 }
 
-/// One tenure: the period in which a member holds something exclusively.
+/// The period in which a member holds something exclusively.
 #[derive(Debug, Clone)]
 pub struct Hold {
     /// The name of the held thing.
-    pub what: What,
+    pub what: HeldName,
     /// The kind of hold.
-    pub sort: Sort,
+    pub kind: HoldKind,
     /// The holder.
     pub process: Process,
     /// The fencing token.
@@ -90,12 +90,12 @@ impl Hold {
     /// Whether the two holds must not exist at the same time.
     pub fn excludes(&self, other: &Self) -> bool {
         self.what == other.what
-            && match (&self.sort, &other.sort) {
+            && match (&self.kind, &other.kind) {
                 // Parts of different cuts generally overlap. Parts of one cut overlap only at the
                 // same index.
                 (
-                    Sort::Part { cut, index, .. },
-                    Sort::Part {
+                    HoldKind::Part { cut, index, .. },
+                    HoldKind::Part {
                         cut: other,
                         index: there,
                         ..
@@ -106,11 +106,11 @@ impl Hold {
     }
 }
 
-/// The known state of one member.
+/// The known state of one member's host.
 #[derive(Debug, Clone, Default)]
-pub struct SeatFacts {
+pub struct HostState {
     /// The number of its current or last process.
-    pub life: u32,
+    pub generation: u32,
     /// Whether that process exists, frozen or not.
     pub alive: bool,
     /// Whether it is frozen.
@@ -127,7 +127,7 @@ pub struct SeatFacts {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
     /// Faults happen.
-    Wild,
+    Faulty,
     /// All faults are healed, and the fleet must converge.
     Healed,
     /// Everything is served, and nothing may change except on request.
@@ -140,7 +140,7 @@ pub enum Phase {
 
 /// The state of the world at one moment.
 #[derive(Debug)]
-pub struct Scene {
+pub struct WorldState {
     /// True time since the beginning.
     pub now: Duration,
     /// The current phase.
@@ -150,60 +150,60 @@ pub struct Scene {
     /// When the last fault was healed.
     pub healed: Option<Duration>,
     /// The timing parameters of the world.
-    pub terms: Terms,
-    /// All tenures ever, in the order of their beginning.
+    pub timing: Timing,
+    /// All holds ever, in the order of their beginning.
     pub holds: Vec<Hold>,
     /// The holds whose work may still act.
     pub open: Vec<HoldId>,
     /// The members, by number.
-    pub seats: Vec<SeatFacts>,
+    pub hosts: Vec<HostState>,
     /// The elections and shards that must have a holder in a healthy fleet.
-    pub wanted: BTreeSet<What>,
+    pub wanted: BTreeSet<HeldName>,
     /// By how much the store's wall clock is ahead of true time, in milliseconds.
     pub wall_ahead: i64,
     /// When the store last lost its memory, or a part of it.
     pub memory_lost: Option<Duration>,
 }
 
-impl Scene {
-    /// The initial scene.
-    pub fn new(terms: Terms, seats: usize, wanted: BTreeSet<What>) -> Self {
+impl WorldState {
+    /// The initial world state.
+    pub fn new(timing: Timing, hosts: usize, wanted: BTreeSet<HeldName>) -> Self {
         Self {
             now: Duration::ZERO,
-            phase: Phase::Wild,
+            phase: Phase::Faulty,
             phase_began: Duration::ZERO,
             healed: None,
-            terms,
+            timing,
             holds: Vec::new(),
             open: Vec::new(),
-            seats: vec![SeatFacts::default(); seats],
+            hosts: vec![HostState::default(); hosts],
             wanted,
             wall_ahead: 0,
             memory_lost: None,
         }
     }
 
-    /// The tenures whose work may still do something.
+    /// The holds whose work may still do something.
     pub fn open_holds(&self) -> impl Iterator<Item = (HoldId, &Hold)> {
         self.open.iter().map(|id| (*id, &self.holds[*id]))
     }
 
     /// Whether a process runs, frozen or not.
     pub fn is_alive(&self, process: Process) -> bool {
-        let seat = &self.seats[process.seat];
-        seat.alive && seat.life == process.life
+        let host = &self.hosts[process.host];
+        host.alive && host.generation == process.generation
     }
 
     /// Whether `what` has a holder that trusts it and is not frozen.
-    pub fn is_served(&self, what: &What) -> bool {
+    pub fn is_served(&self, what: &HeldName) -> bool {
         let serving = |hold: &Hold| {
-            hold.what == *what && hold.is_trusted() && !self.seats[hold.process.seat].frozen
+            hold.what == *what && hold.is_trusted() && !self.hosts[hold.process.host].frozen
         };
         let mut parts = BTreeSet::new();
         for (_, hold) in self.open_holds().filter(|(_, hold)| serving(hold)) {
-            match hold.sort {
-                Sort::Lease(_) | Sort::Vote | Sort::Shard { .. } => return true,
-                Sort::Part { cut, index, count } => {
+            match hold.kind {
+                HoldKind::Lease(_) | HoldKind::Vote | HoldKind::Shard { .. } => return true,
+                HoldKind::Part { cut, index, count } => {
                     parts.insert((cut, count, index));
                 }
             }
@@ -229,17 +229,17 @@ impl Scene {
 
     /// For how long after a moment a process has run without being frozen.
     pub fn awake_since(&self, process: Process, moment: Duration) -> Duration {
-        let seat = &self.seats[process.seat];
-        if !self.is_alive(process) || seat.frozen {
+        let host = &self.hosts[process.host];
+        if !self.is_alive(process) || host.frozen {
             return Duration::ZERO;
         }
-        self.since(moment.max(seat.running_since))
+        self.since(moment.max(host.running_since))
     }
 
     /// Whether the store may still be in quarantine.
     pub fn is_quarantined(&self) -> bool {
         let lost = self.memory_lost;
-        lost.is_some_and(|lost| self.since(lost) <= self.terms.max_ttl)
+        lost.is_some_and(|lost| self.since(lost) <= self.timing.max_ttl)
     }
 
     /// How long ago a moment was.
@@ -249,9 +249,9 @@ impl Scene {
 
     /// The numbers of the members that are alive and wanted.
     pub fn present(&self) -> impl Iterator<Item = usize> {
-        let seats = self.seats.iter().enumerate();
-        seats
-            .filter(|(_, seat)| seat.alive && seat.wanted)
+        let hosts = self.hosts.iter().enumerate();
+        hosts
+            .filter(|(_, host)| host.alive && host.wanted)
             .map(|(at, _)| at)
     }
 }

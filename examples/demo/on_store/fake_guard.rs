@@ -6,18 +6,18 @@ use coordinator_node::{
 };
 
 use crate::fleet::{GROUP, KEYSPACE};
+use crate::observer::LateWrite;
 use crate::watch::shard_id;
-use crate::witness::Letter;
 
 /// A shard guard with an arbitrary token. A real guard only returns its own valid token, so it
 /// cannot show how the store treats a stale one.
-pub(crate) struct Pretended {
+pub(crate) struct FakeGuard {
     lease: Lease,
     keyspace: Keyspace,
     shard: ShardId,
 }
 
-impl Pretended {
+impl FakeGuard {
     /// A guard with the highest possible token. Nobody can write after it.
     pub(crate) fn last(shard: usize, store: &StoreId) -> anyhow::Result<Self> {
         Self::held(
@@ -29,8 +29,13 @@ impl Pretended {
     }
 
     /// A guard with the stale token of a stopped owner.
-    pub(crate) fn late(letter: &Letter, store: &StoreId) -> anyhow::Result<Self> {
-        Self::held(letter.shard, &letter.member, letter.token, store)
+    pub(crate) fn late(late_write: &LateWrite, store: &StoreId) -> anyhow::Result<Self> {
+        Self::held(
+            late_write.shard,
+            &late_write.member,
+            late_write.token,
+            store,
+        )
     }
 
     fn held(
@@ -52,13 +57,13 @@ pub(crate) fn lease_key(shard: usize) -> Key {
     Key::scoped(&Group::from(GROUP), "shard", &format!("{KEYSPACE}/{shard}"))
 }
 
-impl LeaseGuard for Pretended {
+impl LeaseGuard for FakeGuard {
     fn lease(&self) -> Result<&Lease, Lost> {
         Ok(&self.lease)
     }
 }
 
-impl ShardGuard for Pretended {
+impl ShardGuard for FakeGuard {
     fn keyspace(&self) -> &Keyspace {
         &self.keyspace
     }

@@ -11,10 +11,10 @@ use redis::AsyncCommands;
 
 use crate::fleet::{GROUP, KEYSPACE};
 use crate::ledger::{Ledger, Totals};
-use crate::on_store::{Pretended, lease_key};
+use crate::observer::LateWrite;
+use crate::on_store::{FakeGuard, lease_key};
 use crate::source::Timed;
 use crate::watch::{Store, shard_id};
-use crate::witness::Letter;
 
 /// The field that holds the sequence numbers of an entry's events.
 const SEQS: &str = "seqs";
@@ -97,14 +97,14 @@ fn sums(text: &str) -> anyhow::Result<Totals> {
 }
 
 /// The observer's access to the keys.
-pub(crate) struct Books {
+pub(crate) struct StoredData {
     redis: RedisBackend,
     client: redis::Client,
     backend: Backend,
     store: StoreId,
 }
 
-impl Books {
+impl StoredData {
     pub(super) fn new(redis: RedisBackend, client: redis::Client) -> Self {
         Self {
             backend: redis.clone().into(),
@@ -149,14 +149,14 @@ impl Books {
     }
 }
 
-impl Store for Books {
+impl Store for StoredData {
     fn backend(&self) -> &Backend {
         &self.backend
     }
 
     /// Uses one atomic write like the owner's, so a rejection must discard the stream entry too.
-    async fn write_late(&self, letter: &Letter) -> anyhow::Result<bool> {
-        let late = Pretended::late(letter, &self.store)?;
+    async fn write_late(&self, letter: &LateWrite) -> anyhow::Result<bool> {
+        let late = FakeGuard::late(letter, &self.store)?;
         let keys = Keys::of(&self.redis, letter.shard);
         let writes = self.redis.fenced_with_position(&late, 0);
         match writes.xadd(&keys.folded, [(SEQS, "0")]).apply().await {
