@@ -308,7 +308,7 @@ crate::in_real_time! {
     RenewalInTenths => a_renewal_lasts_a_whole_ttl, "lock 2", "whole ttl";
     TokensCount => tokens_follow_the_clock, "lock 3", "store's clock";
     RepeatsAfterExpiry => tokens_rise_over_expiry, "lock 3", "a token above";
-    FloorIgnored => tokens_exceed_the_floor, "lock 3", "floor that the asker";
+    FloorIgnored => tokens_exceed_the_floor, "lock 3", "floor that the caller";
     RenewRevives => an_expired_grant_is_not_renewed, "lock 5", "`renew` of";
     RenewsAnyToken => only_the_grant_itself_is_renewed, "lock 5", "`renew` of";
     GrantsInARace => of_many_claims_at_once_one_is_granted, "lock 1", "one grant";

@@ -33,7 +33,7 @@ macro_rules! state_of_the_process {
 
 state_of_the_process! {
     lock::two_processes_share_their_leases, locks, "lock 1", "which the first holds";
-    members::two_processes_share_their_members, members, "members 3", "who lives in the first";
+    members::two_processes_share_their_members, members, "members 3", "who is live in the first";
     assignments::two_processes_share_their_documents, planning, "assignments 1", "Conflict";
     checkpoints::two_processes_share_their_fences, checkpoints, "checkpoints 1", "Loaded(None)";
     bus::two_processes_hear_each_other, bus, "bus 3", "the frame of the first process";
