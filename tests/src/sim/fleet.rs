@@ -88,7 +88,7 @@ pub struct Fleet {
 impl std::fmt::Debug for Fleet {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Fleet")
-            .field("seats", &self.hosts.len())
+            .field("hosts", &self.hosts.len())
             .finish_non_exhaustive()
     }
 }
