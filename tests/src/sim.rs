@@ -3,7 +3,7 @@
 //!
 //! A seed determines a [world](worlds): its kind, its size, its timing, and the [schedule](faults)
 //! of its faults. After the fault phase all faults are healed, and the fleet must serve again
-//! within a computed [bound](bounds). A [observer] observes every event in true time and passes it
+//! within a computed [bound](bounds). An [observer] records every event in true time and passes it
 //! to the [invariants]. A violation prints a command that replays it exactly.
 
 pub mod bounds;

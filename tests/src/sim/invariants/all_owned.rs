@@ -12,7 +12,7 @@ use crate::sim::observation::Observation;
 ///
 /// S2 to S7, S9, S11, S12, G4, G7; H4, H5, H12. Checked at every sample after the last fault: no
 /// shard and no dense keyspace has been without a trusted, running owner for longer than
-/// [`Timing::owned_within`](crate::sim::bounds::Terms::owned_within).
+/// [`Timing::owned_within`](crate::sim::bounds::Timing::owned_within).
 #[derive(Debug, Default)]
 pub struct AllOwned(Idle);
 

@@ -7,7 +7,7 @@ use crate::sim::observation::Observation;
 ///
 /// S7, S8; H1, H7. After the last fault, the world reports at every sample why it has not
 /// converged. These reports must stop within
-/// [`Timing::balanced_within`](crate::sim::bounds::Terms::balanced_within).
+/// [`Timing::balanced_within`](crate::sim::bounds::Timing::balanced_within).
 #[derive(Debug, Default)]
 pub struct Balanced;
 

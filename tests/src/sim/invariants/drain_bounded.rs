@@ -5,7 +5,7 @@ use crate::sim::observation::Observation;
 /// Work that is asked to finish ends by the drain timeout, even if it does not cooperate.
 ///
 /// S4, W1, W2; H8. Checked at every sample: no work of a running process has been draining for
-/// longer than [`Timing::drained_within`](crate::sim::bounds::Terms::drained_within). Work whose
+/// longer than [`Timing::drained_within`](crate::sim::bounds::Timing::drained_within). Work whose
 /// guard the test has hidden from the runtime is exempt, because only the lease can end it.
 #[derive(Debug, Default)]
 pub struct DrainBounded;

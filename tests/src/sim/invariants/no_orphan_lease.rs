@@ -11,9 +11,9 @@ use crate::sim::observation::Observation;
 /// No lease is renewed without a holder, whether after a cancelled call or after its guard ended.
 ///
 /// W4, W5, W6; E9, E19. Checked at every accepted renewal of an election or lock: its guard exists,
-/// or ended at most [`Timing::let_go_within`](crate::sim::bounds::Terms::let_go_within) ago; or it
+/// or ended at most [`Timing::let_go_within`](crate::sim::bounds::Timing::let_go_within) ago; or it
 /// never had one, and the grant is no older than
-/// [`Timing::unconfirmed_within`](crate::sim::bounds::Terms::unconfirmed_within).
+/// [`Timing::unconfirmed_within`](crate::sim::bounds::Timing::unconfirmed_within).
 #[derive(Debug, Default)]
 pub struct NoOrphanLease {
     /// The last grant of each key that was ever held.

@@ -93,7 +93,7 @@ impl NoSilentLoss {
         };
         that(lost.is_none() || subscriber.knows(origin, state), || {
             let lost = lost.unwrap_or(0);
-            format!("{at} receives message {number} of {origin} with {lost} missing, and got no gap")
+            format!("{at} receives message {number} of {origin} without message {lost}, and got no gap")
         })?;
         let now = Received {
             last: number,

@@ -8,7 +8,7 @@ use crate::sim::observation::Observation;
 /// A shutdown returns within a bounded time, whatever the store and the network do.
 ///
 /// W1; E13. Checked at every sample: no running process has been shutting down for longer than
-/// [`Timing::shut_down_within`](crate::sim::bounds::Terms::shut_down_within).
+/// [`Timing::shut_down_within`](crate::sim::bounds::Timing::shut_down_within).
 #[derive(Debug, Default)]
 pub struct ShutdownBounded {
     asked: BTreeMap<Process, Duration>,

@@ -6,7 +6,7 @@ use crate::sim::observation::Observation;
 ///
 /// W3; E21. Checked at every sample, if the election has a stall limit: no term whose work has
 /// shown no progress is trusted for longer than
-/// [`Timing::stuck_ends_within`](crate::sim::bounds::Terms::stuck_ends_within), plus the drain
+/// [`Timing::stuck_ends_within`](crate::sim::bounds::Timing::stuck_ends_within), plus the drain
 /// timeout while it drains.
 #[derive(Debug, Default)]
 pub struct StuckTermEnds;

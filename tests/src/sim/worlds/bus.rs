@@ -87,11 +87,11 @@ impl World for Messaging {
     }
 
     fn settled(&self, state: &WorldState) -> Result<(), String> {
-        let received = state.since(state.phase_began);
-        if received > self.timing.request * 2 {
+        let elapsed = state.since(state.phase_began);
+        if elapsed > self.timing.request * 2 {
             Ok(())
         } else {
-            Err(format!("messages continue for only {received:?}"))
+            Err(format!("messages continue for only {elapsed:?}"))
         }
     }
 
