@@ -248,7 +248,8 @@ impl MemoryStoreBuilder {
     }
 
     /// Sets how many messages, and how many bytes, may wait for a slow subscriber. Beyond that the
-    /// newest are dropped, and reported as a gap. Default: 65,536 messages, 64 MiB.
+    /// newest are dropped, and reported as a gap; a batch that reaches the limit of bytes is still
+    /// accepted whole. Default: 65,536 messages, 64 MiB.
     pub fn feed_limit(mut self, messages: usize, bytes: usize) -> Self {
         self.settings.feed_limits.frames = messages.max(1);
         self.settings.feed_limits.bytes = bytes;

@@ -43,7 +43,7 @@ pub struct Term {
 /// ```
 pub struct Observer {
     terms: watch::Receiver<Option<Term>>,
-    _task: Option<DropGuard>,
+    task: Option<DropGuard>,
 }
 
 impl Observer {
@@ -66,7 +66,7 @@ impl Observer {
             };
             context.spawn_until_dropped(watcher.run())
         });
-        Self { terms, _task: task }
+        Self { terms, task }
     }
 
     /// The present term, as far as it is known. `None`: nobody leads, or it is not known yet.
@@ -83,6 +83,13 @@ impl Observer {
     /// Waits until a member leads. `None`: the node has shut down. Cancel safe.
     pub async fn leader(&mut self) -> Option<Term> {
         self.terms.wait_for(Option::is_some).await.ok()?.clone()
+    }
+}
+
+// The guard would end the task by itself, but this impl is part of the released API.
+impl Drop for Observer {
+    fn drop(&mut self) {
+        self.task = None;
     }
 }
 

@@ -74,7 +74,8 @@ impl Router {
         Some(owner.clone())
     }
 
-    /// Waits for an assignment that this clone has not seen. `false` after shutdown. Cancel safe.
+    /// Waits for an assignment that this clone has not seen. `false` after shutdown, or when the
+    /// node's runtime has ended. Cancel safe.
     pub async fn changed(&mut self) -> bool {
         tokio::select! {
             biased;
