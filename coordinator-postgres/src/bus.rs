@@ -7,9 +7,7 @@ mod janitor;
 mod large_payloads;
 mod log;
 mod outbox;
-mod packet;
 mod publisher;
-mod router;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,14 +24,13 @@ use coordinator_core::{
 use crate::config::{Cursors, Spill};
 use crate::connections::Connections;
 use crate::error::ConnectError;
+use crate::packet::{self, Charset, Reference};
 use crate::store_error::StoreError;
 use janitor::BusJanitor;
 use log::{Log, LogFeed, ReadState};
 use outbox::CommitWatcher;
 pub use outbox::Outbox;
-use packet::{Charset, Reference};
 use publisher::{Encoding, JobContent, NewLogRow, Publisher};
-use router::Router;
 
 /// The largest payload that one NOTIFY carries, for text with names of ordinary length. Longer
 /// names leave less room, and binary payloads take a third more.
@@ -48,7 +45,6 @@ const LISTENER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct PostgresBus {
     connections: Arc<Connections>,
     publisher: Arc<Publisher>,
-    router: Arc<Router>,
     log: Arc<Log>,
     commit_watcher: Arc<CommitWatcher>,
     janitor: BusJanitor,
@@ -71,11 +67,8 @@ impl PostgresBus {
             log::record_use(&connections).await?;
         }
         let pool = connections.pool.clone();
-        let router = Router::new(large_payloads::fetcher(pool.clone()));
-        let event_router = router.clone();
-        connections
-            .notifier
-            .set_event_handler(Arc::new(move |event| event_router.handle(event)));
+        let fetch = large_payloads::fetcher(pool.clone());
+        connections.notifier.set_fetch(fetch);
         let uses_counter = config.cursors == Cursors::Counter;
         let cursors = match config.spill {
             Spill::Always => config.cursors,
@@ -84,7 +77,6 @@ impl PostgresBus {
         };
         Ok(Some(Self {
             publisher: Arc::new(Publisher::new(connections.clone(), uses_counter)),
-            router,
             log: Arc::new(Log::new(pool.clone(), cursors)),
             commit_watcher: CommitWatcher::new(pool),
             janitor: BusJanitor::start(&connections),
@@ -108,7 +100,7 @@ impl PostgresBus {
                 Err(too_large) if self.spill == Spill::Never || frame.kind == FrameKind::Beacon => {
                     return Err(BusError::rejected("publish", &frame.topic, too_large));
                 }
-                Err(_) if frame.payload.len() <= router::MAX_FRAGMENTED => Encoding::Fragments,
+                Err(_) if frame.payload.len() <= packet::MAX_FRAGMENTED => Encoding::Fragments,
                 Err(_) => Encoding::Reference(self.store_payload(frame).await?),
             });
         }
@@ -182,13 +174,12 @@ impl PostgresBus {
         topics: &[Topic],
     ) -> Result<(LiveFeed, ReadState, bool), StoreError> {
         let down = || StoreError::unavailable("the listening session is down");
-        let mut connected = self.router.connected();
-        let waited =
-            lenient_timeout(LISTENER_TIMEOUT, connected.wait_for(|connected| *connected)).await;
-        waited.map_err(|_| down())?.map_err(|_| down())?;
+        let notifier = &self.connections.notifier;
+        let waited = lenient_timeout(LISTENER_TIMEOUT, notifier.until_connected()).await;
+        waited.map_err(|_| down())?;
         let (state, is_used) = self.wait_until_caught_up(topics).await?;
         // The session may have ended again since the wait.
-        let queue = self.router.add(topics.iter().cloned().collect());
+        let queue = notifier.add_feed(topics.iter().cloned().collect());
         let feed = LiveFeed {
             queue: queue.ok_or_else(down)?,
             connections: self.connections.clone(),

@@ -429,14 +429,7 @@ impl SessionFactory {
     }
 
     async fn set_up_listener(&self, session: Session) -> Result<Session, ConnectError> {
-        let (notifier, own_channel) = (self.notifier.clone(), self.schema.channel());
-        session.on_notification(Box::new(move |news| {
-            if news.channel() == own_channel {
-                notifier.received(news.payload());
-            } else {
-                notifier.received_on_channel(news.channel(), news.payload());
-            }
-        }));
+        self.notifier.receive_from(&session, self.schema.channel());
         let server_info = server_info::handshake(&session, &self.target).await?;
         server_info::refuse_pooler(&session, &server_info, &self.target)?;
         let identity =

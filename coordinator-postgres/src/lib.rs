@@ -19,6 +19,7 @@ mod liveness_reports;
 mod members;
 mod names;
 mod notifier;
+mod packet;
 mod pool;
 mod probe;
 mod query;

@@ -1,14 +1,26 @@
 //! Dispatches the notifications of the listening session to those who wait for them in this
-//! process.
+//! process: it wakes waiters, and delivers the frames of packets to the feeds of their topics.
 //!
 //! A schema uses one channel for all notifications; the first byte of a payload tells the kind.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+mod partial;
+#[cfg(test)]
+mod tests;
 
-use bytes::Bytes;
-use coordinator_backend_kit::{Mutex, NotificationWaiter, Waiters};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use coordinator_backend_kit::{
+    Mutex, NotificationWaiter, PendingPayload, SharedSubscribers, SubscriberQueue, Subscribers,
+    Waiters,
+};
+use coordinator_core::{BadFrame, Bytes, Frame, Topic};
+use tokio::sync::watch;
+
+use crate::packet::{Item, PacketError, PacketReader, Reference};
+use crate::session::Session;
+use partial::PartialMessages;
 
 /// The kind of a notification. The payload is its byte, followed by the subject's id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,38 +58,27 @@ impl NotificationKind {
     }
 }
 
-/// Events of the listening session, for the bus.
-#[derive(Debug, Clone)]
-pub(crate) enum ListenerEvent {
-    /// A payload of no [`NotificationKind`]: a packet of frames.
-    Packet(Bytes),
-    /// A notification on another channel of the server.
-    ChannelMessage { channel: String, payload: Bytes },
-    /// The session listens, for the first time or again.
-    Connected,
-    /// The session has ended: messages sent from now on are missed.
-    Disconnected,
-}
+/// A message whose payload must be fetched.
+pub(crate) type PendingFetch = PendingPayload<Topic, Reference>;
 
-/// Receives the events for the bus. Must not block, and must not call the notifier.
-pub(crate) type EventHandler = Arc<dyn Fn(ListenerEvent) + Send + Sync>;
+/// Starts to fetch the payload of a reference, which it later passes to [`Subscribers::fetched`].
+/// It is called while the subscribers are locked, and must not block.
+pub(crate) type Fetch = Box<dyn Fn(SharedSubscribers<Topic>, PendingFetch) + Send + Sync>;
 
-/// The bus's handler, and whether it knows that the session listens: the server may send before
-/// that.
-#[derive(Default)]
-struct BusListener {
-    is_connected: bool,
-    handler: Option<EventHandler>,
-}
-
-/// Dispatches notifications to waiters, and packets to the bus.
+/// Dispatches notifications to waiters, and frames to feeds.
 #[derive(Default)]
 pub(crate) struct Notifier {
     waiters: Mutex<Waiters<(NotificationKind, String)>>,
+    log_notifications: AtomicU64,
     /// Other channels that we listen on, with the number of their subscribers.
     channels: Mutex<BTreeMap<String, usize>>,
-    bus: Mutex<BusListener>,
-    log_notifications: AtomicU64,
+    subscribers: SharedSubscribers<Topic>,
+    /// Whether the session listens. It changes only while `subscribers` is locked, so that no feed
+    /// misses a change, and no frame of a new session overtakes `Connected`.
+    is_connected: watch::Sender<bool>,
+    /// Locked after `subscribers`.
+    partials: Mutex<PartialMessages>,
+    fetch: OnceLock<Fetch>,
 }
 
 impl Notifier {
@@ -91,13 +92,25 @@ impl Notifier {
         self.waiters.lock().add((kind, subject.to_owned()))
     }
 
-    /// Sets the bus's handler. If the session listens already, the handler is told at once.
-    pub(crate) fn set_event_handler(&self, handler: EventHandler) {
-        let mut bus = self.bus.lock();
-        if bus.is_connected {
-            handler(ListenerEvent::Connected);
-        }
-        bus.handler = Some(handler);
+    /// Sets how payloads are fetched. Call it once, before the first feed is added.
+    pub(crate) fn set_fetch(&self, fetch: Fetch) {
+        self.fetch.get_or_init(|| fetch);
+    }
+
+    /// Waits until the session listens. Cancel safe.
+    pub(crate) async fn until_connected(&self) {
+        let mut is_connected = self.is_connected.subscribe();
+        // `self` owns the sender, so this cannot fail.
+        drop(is_connected.wait_for(|is_connected| *is_connected).await);
+    }
+
+    /// Adds a feed for these topics. Returns `None` if the session does not listen, because the
+    /// feed would miss messages.
+    pub(crate) fn add_feed(&self, topics: BTreeSet<Topic>) -> Option<Arc<SubscriberQueue<Topic>>> {
+        let queue = Arc::new(SubscriberQueue::new(topics));
+        let mut subscribers = self.subscribers.lock();
+        subscribers.add(&queue);
+        self.is_connected.borrow().then_some(queue)
     }
 
     /// The other channels to listen on.
@@ -121,97 +134,117 @@ impl Notifier {
         }
     }
 
-    /// Handles a notification on another channel.
-    pub(crate) fn received_on_channel(&self, channel: &str, payload: &str) {
-        self.deliver(ListenerEvent::ChannelMessage {
-            channel: channel.to_owned(),
-            payload: Bytes::copy_from_slice(payload.as_bytes()),
-        });
-    }
-
-    /// Handles a notification on the schema's channel.
-    pub(crate) fn received(&self, payload: &str) {
-        let mut chars = payload.chars();
-        match chars.next().and_then(NotificationKind::from_byte) {
-            Some(kind) => {
-                if kind == NotificationKind::Log {
-                    self.log_notifications.fetch_add(1, Ordering::Relaxed);
-                }
-                let topic = (kind, chars.as_str().to_owned());
-                self.waiters.lock().notify(&topic, None);
+    /// Receives the notifications of a new session, before it listens on any channel.
+    pub(crate) fn receive_from(self: &Arc<Self>, session: &Session, own_channel: String) {
+        let notifier = self.clone();
+        session.on_notification(Box::new(move |news| {
+            if news.channel() == own_channel {
+                notifier.received(news.payload());
+            } else {
+                notifier.received_on_channel(news.channel(), news.payload());
             }
-            None => self.deliver(ListenerEvent::Packet(Bytes::copy_from_slice(
-                payload.as_bytes(),
-            ))),
-        }
+        }));
     }
 
     /// The session listens now. Notifications may have been missed, so every waiter is woken.
     pub(crate) fn connected(&self) {
         self.waiters.lock().notify_all();
-        self.set_connected(true, ListenerEvent::Connected);
+        self.set_connected(true);
     }
 
-    /// The session has ended. The bus reports that to its feeds, and subscribers get a gap when it
-    /// is back. Waiters sleep on until [`connected`](Self::connected).
+    /// The session has ended. Feeds report that, and subscribers get a gap when it is back. Waiters
+    /// sleep on until [`connected`](Self::connected).
     pub(crate) fn disconnected(&self) {
-        self.set_connected(false, ListenerEvent::Disconnected);
+        self.set_connected(false);
     }
 
-    /// Drops messages that arrive before the bus was told of the session: its feeds are not live
-    /// yet.
-    fn deliver(&self, message: ListenerEvent) {
-        let bus = self.bus.lock();
-        if let Some(handler) = bus.handler.as_ref().filter(|_| bus.is_connected) {
-            handler(message);
+    fn set_connected(&self, is_connected: bool) {
+        let mut subscribers = self.subscribers.lock();
+        // Incomplete messages will not be completed after a cut (U6).
+        self.partials.lock().clear();
+        self.is_connected.send_replace(is_connected);
+        subscribers.set_connected(is_connected);
+    }
+
+    /// Handles a notification on the schema's channel.
+    fn received(&self, payload: &str) {
+        let mut chars = payload.chars();
+        let Some(kind) = chars.next().and_then(NotificationKind::from_byte) else {
+            return self.received_packet(Bytes::copy_from_slice(payload.as_bytes()));
+        };
+        if kind == NotificationKind::Log {
+            self.log_notifications.fetch_add(1, Ordering::Relaxed);
+        }
+        let topic = (kind, chars.as_str().to_owned());
+        self.waiters.lock().notify(&topic, None);
+    }
+
+    fn received_on_channel(&self, channel: &str, payload: &str) {
+        let topic = Topic::channel_named(channel);
+        let frame = Frame::of_channel(topic.clone(), Bytes::copy_from_slice(payload.as_bytes()));
+        self.if_connected(|subscribers| subscribers.deliver(&topic, vec![frame]));
+    }
+
+    /// Parses a packet once for all feeds. The frames before an error are delivered.
+    fn received_packet(&self, packet: Bytes) {
+        self.if_connected(|subscribers| {
+            let mut ready = Vec::new();
+            let read = self.read_packet(packet, subscribers, &mut ready);
+            deliver(subscribers, &mut ready);
+            if let Err(error) = read {
+                let error = error.to_string();
+                tracing::warn!(error, "a packet cannot be read");
+                for feed in subscribers.all() {
+                    feed.malformed(BadFrame::new(error.clone()));
+                }
+            }
+        });
+    }
+
+    /// The server may send before the feeds were told of the new session. Those messages are
+    /// dropped: the feeds are not live yet.
+    fn if_connected(&self, deliver: impl FnOnce(&mut Subscribers<Topic>)) {
+        let mut subscribers = self.subscribers.lock();
+        if *self.is_connected.borrow() {
+            deliver(&mut subscribers);
         }
     }
 
-    /// Calls the handler under the lock, so that no packet of a new session overtakes `Connected`.
-    fn set_connected(&self, is_connected: bool, event: ListenerEvent) {
-        let mut bus = self.bus.lock();
-        bus.is_connected = is_connected;
-        if let Some(handler) = &bus.handler {
-            handler(event);
+    /// Delivers consecutive frames of one topic together. The last ones are left in `ready`.
+    fn read_packet(
+        &self,
+        packet: Bytes,
+        subscribers: &mut Subscribers<Topic>,
+        ready: &mut Vec<Frame>,
+    ) -> Result<(), PacketError> {
+        let mut reader = PacketReader::new(packet)?;
+        while let Some(item) = reader.next(|topic| subscribers.has(topic))? {
+            let whole = match item {
+                Item::Whole(frame) => Some(frame),
+                Item::Fragment(fragment) => self.partials.lock().add(fragment),
+                Item::Reference(reference, frame) => {
+                    deliver(subscribers, ready);
+                    let pending = subscribers.await_payload(&frame.topic.clone(), frame, reference);
+                    if let (Some(pending), Some(fetch)) = (pending, self.fetch.get()) {
+                        fetch(self.subscribers.clone(), pending);
+                    }
+                    None
+                }
+            };
+            if let Some(frame) = whole.and_then(|frame| subscribers.unless_pending(frame)) {
+                if ready.last().is_some_and(|last| last.topic != frame.topic) {
+                    deliver(subscribers, ready);
+                }
+                ready.push(frame);
+            }
         }
+        Ok(())
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use futures_util::FutureExt;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_notification_before_the_wait_ends_it_and_one_of_another_topic_does_not() {
-        let notifier = Notifier::default();
-        let mut mine = notifier.listen(NotificationKind::Lease, "x");
-        let mut other = notifier.listen(NotificationKind::Lease, "y");
-        notifier.received(&NotificationKind::Lease.payload("x"));
-        mine.notified().await;
-        assert!(mine.notified().now_or_never().is_none());
-        assert!(other.notified().now_or_never().is_none());
-        notifier.connected();
-        other.notified().await;
-    }
-
-    #[test]
-    fn the_bus_hears_of_the_session_before_its_first_packet() {
-        let notifier = Notifier::default();
-        let received = Arc::new(Mutex::new(Vec::new()));
-        let notes = received.clone();
-        notifier.set_event_handler(Arc::new(move |event| {
-            notes.lock().push(format!("{event:?}"));
-        }));
-        notifier.received("pre");
-        notifier.connected();
-        notifier.received("p1");
-        notifier.disconnected();
-        notifier.received("post");
-        assert_eq!(
-            *received.lock(),
-            ["Connected", "Packet(b\"p1\")", "Disconnected"]
-        );
+/// Takes frames of one topic, and delivers them to its feeds.
+fn deliver(subscribers: &Subscribers<Topic>, frames: &mut Vec<Frame>) {
+    if let Some(topic) = frames.first().map(|frame| frame.topic.clone()) {
+        subscribers.deliver(&topic, std::mem::take(frames));
     }
 }

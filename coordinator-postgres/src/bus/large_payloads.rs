@@ -8,8 +8,8 @@ use coordinator_core::{Bytes, ErrorKind, Topic};
 use tokio::time::sleep;
 
 use super::MAX_PAYLOAD_BYTES;
-use super::packet::Reference;
-use super::router::{Fetch, PendingFetch};
+use crate::notifier::{Fetch, PendingFetch};
+use crate::packet::Reference;
 use crate::pool::Pool;
 use crate::store_error::StoreError;
 

@@ -20,8 +20,8 @@ use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, Semaphore, SemaphorePerm
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use uuid::Uuid;
 
-use super::packet::{Charset, Packer, Reference};
 use crate::connections::Connections;
+use crate::packet::{Charset, Packer, Reference};
 use crate::store_error::StoreError;
 use connection::Connection;
 use notify_throttle::{NotifyThrottle, NotifyTime};

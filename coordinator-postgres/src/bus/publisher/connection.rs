@@ -10,10 +10,10 @@ use uuid::Uuid;
 
 use super::PublishBatch;
 use super::rows::NewLogRow;
-use crate::bus::packet::Charset;
 use crate::connections::{Connections, timeouts_without_idle_limit};
 use crate::error::ConnectError;
 use crate::notifier::NotificationKind;
+use crate::packet::Charset;
 use crate::query::{Param, column};
 use crate::server_info;
 use crate::session::Session;

@@ -1,48 +1,11 @@
-use std::time::Duration;
-
-use coordinator_core::{Bytes, Frame, FrameKind, Instance, MemberId, Topic};
 use proptest::prelude::*;
 
 use super::*;
 use crate::notifier::NotificationKind;
 
-/// A parsed item.
-#[derive(Debug, Clone, PartialEq)]
-enum Decoded {
-    Frame(Frame),
-    Fragment(u64, u64, Frame),
-    Reference(Reference, u64),
-}
-
-fn read(packet: &str) -> Result<Vec<Decoded>, PacketError> {
+fn read(packet: &str) -> Result<Vec<Item>, PacketError> {
     let mut reader = PacketReader::new(Bytes::copy_from_slice(packet.as_bytes()))?;
-    let mut head = None;
-    let mut decoded = Vec::new();
-    while let Some(item) = reader.next()? {
-        let frame = |head: &Option<StreamHead>, payload| {
-            let head = head.clone().unwrap();
-            let (topic, origin) = (Topic::named(head.topic), MemberId::from(head.origin));
-            let mut frame = Frame::new(topic, origin, head.instance, payload);
-            (frame.stream, frame.sequence) = (head.stream, reader.sequence);
-            frame.age = reader.age;
-            frame
-        };
-        match item {
-            Item::Stream(named) => head = Some(named),
-            Item::Message(blob) => decoded.push(Decoded::Frame(frame(&head, reader.bytes(&blob)?))),
-            Item::Beacon(blob) => {
-                let mut beacon = frame(&head, reader.bytes(&blob)?);
-                beacon.kind = FrameKind::Beacon;
-                decoded.push(Decoded::Frame(beacon));
-            }
-            Item::Fragment { index, count, blob } => {
-                let frame = frame(&head, reader.bytes(&blob)?);
-                decoded.push(Decoded::Fragment(index, count, frame));
-            }
-            Item::Reference(to) => decoded.push(Decoded::Reference(to, reader.sequence)),
-        }
-    }
-    Ok(decoded)
+    std::iter::from_fn(|| reader.next(|_| true).transpose()).collect()
 }
 
 fn message(payload: impl Into<Bytes>) -> Frame {
@@ -125,6 +88,16 @@ fn many_small_messages_share_a_packet() {
 }
 
 #[test]
+fn payloads_of_unwanted_topics_are_skipped_without_being_decoded() {
+    let head = "@BwcHBwcHBwcHBwcHBwcHBw1,1,0;1:a";
+    let packet = format!("p11;{head}1:u=1~!#1,2;1~!&5,9;{head}3:t/x=2:hi");
+    let mut reader = PacketReader::new(packet.into()).unwrap();
+    let mut next = || reader.next(|topic| topic.name() == "t/x");
+    assert_eq!(next(), Ok(Some(Item::Whole(message("hi")))));
+    assert_eq!(next(), Ok(None));
+}
+
+#[test]
 fn each_broken_part_has_an_error_of_its_own() {
     let start = "p11;@BwcHBwcHBwcHBwcHBwcHBw";
     let error = |text: &str| read(text).unwrap_err();
@@ -136,6 +109,7 @@ fn each_broken_part_has_an_error_of_its_own() {
     );
     assert_eq!(error("p1"), PacketError::Truncated { field: "number" });
     assert_eq!(error("p11;=1:x"), PacketError::NoStream);
+    assert_eq!(error("p11;^1,0;=1:x"), PacketError::NoStream);
     assert_eq!(
         error("p11;?"),
         PacketError::UnknownItem { found: b'?', at: 4 }
@@ -223,7 +197,7 @@ proptest! {
             prop_assert!(!packet.contains('\0'));
             seen.extend(read(&packet).unwrap());
         }
-        let expected: Vec<_> = frames.into_iter().map(Decoded::Frame).collect();
+        let expected: Vec<_> = frames.into_iter().map(Item::Whole).collect();
         prop_assert_eq!(seen, expected);
     }
 
@@ -243,13 +217,13 @@ proptest! {
         let decoded: Vec<_> = packets.iter().flat_map(|packet| read(packet).unwrap()).collect();
         let mut whole = Vec::new();
         for decoded in &decoded[1..decoded.len() - 1] {
-            let Decoded::Fragment(_, _, piece) = decoded else { panic!("{decoded:?}") };
+            let Item::Fragment(Fragment { frame: piece, .. }) = decoded else { panic!("{decoded:?}") };
             prop_assert_eq!(piece.sequence, 2);
             whole.extend_from_slice(&piece.payload);
         }
         prop_assert!(packets.iter().all(|packet| packet.len() <= MAX_BYTES));
         prop_assert_eq!(&whole[..], &frame.payload[..]);
-        prop_assert_eq!(decoded.last(), Some(&Decoded::Frame(message("after").sequence(3))));
+        prop_assert_eq!(decoded.last(), Some(&Item::Whole(message("after").sequence(3))));
     }
 
     #[test]
@@ -258,8 +232,9 @@ proptest! {
         packer.reference(&message("").sequence(4), Reference { row, bytes });
         packer.whole(&message("after").sequence(5));
         let decoded = read(&packer.take()[0]).unwrap();
-        prop_assert_eq!(&decoded[0], &Decoded::Reference(Reference { row, bytes }, 4));
-        prop_assert_eq!(&decoded[1], &Decoded::Frame(message("after").sequence(5)));
+        let reference = Item::Reference(Reference { row, bytes }, message("").sequence(4));
+        prop_assert_eq!(&decoded[0], &reference);
+        prop_assert_eq!(&decoded[1], &Item::Whole(message("after").sequence(5)));
     }
 
     #[test]

@@ -1,22 +1,22 @@
-use std::collections::BTreeSet;
-
-use coordinator_core::{FeedEvent, Instance};
+use coordinator_core::{FeedEvent, FrameKind, Instance, MemberId};
+use futures_util::FutureExt;
 
 use super::*;
-use crate::bus::packet::{Charset, Packer};
+use crate::packet::{Charset, Packer};
 
-fn router() -> (Arc<Router>, Arc<Mutex<Vec<PendingFetch>>>) {
+fn notifier() -> (Notifier, Arc<Mutex<Vec<PendingFetch>>>) {
     let requests = Arc::new(Mutex::new(Vec::new()));
     let asked = requests.clone();
     let fetch: Fetch = Box::new(move |_, requests| asked.lock().push(requests));
-    let router = Router::new(fetch);
-    router.handle(ListenerEvent::Connected);
-    (router, requests)
+    let notifier = Notifier::default();
+    notifier.set_fetch(fetch);
+    notifier.connected();
+    (notifier, requests)
 }
 
-fn subscribe(router: &Router, topics: &[&'static str]) -> Arc<SubscriberQueue<Topic>> {
+fn subscribe(notifier: &Notifier, topics: &[&'static str]) -> Arc<SubscriberQueue<Topic>> {
     let topics: BTreeSet<Topic> = topics.iter().map(|topic| Topic::new(topic)).collect();
-    router.add(topics).unwrap()
+    notifier.add_feed(topics).unwrap()
 }
 
 fn message(topic: &'static str, sequence: u64, payload: &str) -> Frame {
@@ -25,11 +25,11 @@ fn message(topic: &'static str, sequence: u64, payload: &str) -> Frame {
     Frame::new(Topic::new(topic), MemberId::from("a"), instance, payload).sequence(sequence)
 }
 
-fn deliver(router: &Router, pack: impl FnOnce(&mut Packer)) {
+fn deliver(notifier: &Notifier, pack: impl FnOnce(&mut Packer)) {
     let mut packer = Packer::new(Charset::Utf8);
     pack(&mut packer);
     for packet in packer.take() {
-        router.handle(ListenerEvent::Packet(packet.into()));
+        notifier.received(&packet);
     }
 }
 
@@ -41,11 +41,48 @@ fn sequences(feed: &SubscriberQueue<Topic>) -> Vec<u64> {
     std::iter::from_fn(next).collect()
 }
 
+#[tokio::test]
+async fn a_notification_before_the_wait_ends_it_and_one_of_another_topic_does_not() {
+    let notifier = Notifier::default();
+    let mut mine = notifier.listen(NotificationKind::Lease, "x");
+    let mut other = notifier.listen(NotificationKind::Lease, "y");
+    notifier.received(&NotificationKind::Lease.payload("x"));
+    mine.notified().await;
+    assert!(mine.notified().now_or_never().is_none());
+    assert!(other.notified().now_or_never().is_none());
+    notifier.connected();
+    other.notified().await;
+}
+
+#[test]
+fn the_bus_hears_of_the_session_before_its_first_packet() {
+    let (notifier, _) = notifier();
+    let feed = subscribe(&notifier, &["a"]);
+    notifier.disconnected();
+    deliver(&notifier, |packer| packer.whole(&message("a", 1, "")));
+    notifier.connected();
+    deliver(&notifier, |packer| packer.whole(&message("a", 2, "")));
+    notifier.disconnected();
+    deliver(&notifier, |packer| packer.whole(&message("a", 3, "")));
+    let (frame, cursor) = (message("a", 2, ""), None);
+    let expected = [
+        FeedEvent::Disconnected,
+        FeedEvent::Connected,
+        FeedEvent::Frame { frame, cursor },
+        FeedEvent::Disconnected,
+    ];
+    let events: Vec<_> = std::iter::from_fn(|| feed.pop()).collect();
+    assert_eq!(events, expected);
+}
+
 #[test]
 fn each_feed_gets_its_topics_once() {
-    let (router, _) = router();
-    let (both, one) = (subscribe(&router, &["a", "b"]), subscribe(&router, &["a"]));
-    deliver(&router, |packer| {
+    let (notifier, _) = notifier();
+    let (both, one) = (
+        subscribe(&notifier, &["a", "b"]),
+        subscribe(&notifier, &["a"]),
+    );
+    deliver(&notifier, |packer| {
         packer.whole(&message("a", 1, ""));
         packer.whole(&message("c", 1, ""));
         packer.whole(&message("b", 7, ""));
@@ -54,17 +91,17 @@ fn each_feed_gets_its_topics_once() {
     assert_eq!(sequences(&both), [1, 7, 2]);
     assert_eq!(sequences(&one), [1, 2]);
     drop(both);
-    deliver(&router, |packer| packer.whole(&message("a", 3, "")));
+    deliver(&notifier, |packer| packer.whole(&message("a", 3, "")));
     assert_eq!(sequences(&one), [3]);
 }
 
 /// U7: a reference holds back its own stream, and no other.
 #[test]
 fn what_follows_a_reference_waits_for_it() {
-    let (router, requests) = router();
-    let feed = subscribe(&router, &["a", "b"]);
+    let (notifier, requests) = notifier();
+    let feed = subscribe(&notifier, &["a", "b"]);
     let to = Reference { row: 5, bytes: 9 };
-    deliver(&router, |packer| {
+    deliver(&notifier, |packer| {
         packer.whole(&message("a", 1, ""));
         packer.reference(&message("a", 2, ""), to);
         packer.whole(&message("a", 3, ""));
@@ -74,31 +111,31 @@ fn what_follows_a_reference_waits_for_it() {
     });
     assert_eq!(sequences(&feed), [1, 1]);
     let requests = requests.lock().clone();
-    router
+    notifier
         .subscribers
         .lock()
         .fetched(&requests[1], Some(Bytes::from_static(b"late")));
     assert!(sequences(&feed).is_empty());
-    router
+    notifier
         .subscribers
         .lock()
         .fetched(&requests[0], Some(Bytes::from_static(b"first")));
     assert_eq!(sequences(&feed), [2, 3, 4, 5]);
-    deliver(&router, |packer| packer.whole(&message("a", 6, "")));
+    deliver(&notifier, |packer| packer.whole(&message("a", 6, "")));
     assert_eq!(sequences(&feed), [6]);
 }
 
 /// U7: a payload that cannot be fetched is reported as missing, and holds up nothing.
 #[test]
 fn a_reference_that_leads_nowhere_lets_the_others_pass() {
-    let (router, requests) = router();
-    let feed = subscribe(&router, &["a"]);
-    deliver(&router, |packer| {
+    let (notifier, requests) = notifier();
+    let feed = subscribe(&notifier, &["a"]);
+    deliver(&notifier, |packer| {
         packer.reference(&message("a", 1, ""), Reference { row: 5, bytes: 9 });
         packer.whole(&message("a", 2, ""));
     });
     let requests = requests.lock().clone();
-    router.subscribers.lock().fetched(&requests[0], None);
+    notifier.subscribers.lock().fetched(&requests[0], None);
     let Some(FeedEvent::Frame { frame, .. }) = feed.pop() else {
         panic!("nothing tells of it")
     };
@@ -109,26 +146,26 @@ fn a_reference_that_leads_nowhere_lets_the_others_pass() {
 /// U6: fragments from before and after a cut are never combined.
 #[test]
 fn a_cut_ends_what_was_in_the_middle() {
-    let (router, requests) = router();
-    let feed = subscribe(&router, &["a"]);
+    let (notifier, requests) = notifier();
+    let feed = subscribe(&notifier, &["a"]);
     let mut packer = Packer::new(Charset::Utf8);
     packer.fragments(&message("a", 1, &"x".repeat(20_000)));
     packer.reference(&message("a", 2, ""), Reference { row: 5, bytes: 9 });
     let packets = packer.take();
-    router.handle(ListenerEvent::Packet(packets[0].clone().into()));
-    router.handle(ListenerEvent::Disconnected);
-    router.handle(ListenerEvent::Connected);
+    notifier.received(&packets[0]);
+    notifier.disconnected();
+    notifier.connected();
     for packet in &packets[1..] {
-        router.handle(ListenerEvent::Packet(packet.clone().into()));
+        notifier.received(packet);
     }
-    router.handle(ListenerEvent::Disconnected);
-    router.handle(ListenerEvent::Connected);
+    notifier.disconnected();
+    notifier.connected();
     let requests = requests.lock().clone();
-    router.subscribers.lock().fetched(
+    notifier.subscribers.lock().fetched(
         &requests[0],
         Some(Bytes::from_static(b"of another session")),
     );
-    deliver(&router, |packer| packer.whole(&message("a", 3, "")));
+    deliver(&notifier, |packer| packer.whole(&message("a", 3, "")));
     let events: Vec<_> = std::iter::from_fn(|| feed.pop()).collect();
     assert!(matches!(events.last(), Some(FeedEvent::Frame { frame, .. }) if frame.sequence == 3));
     let frames = events
@@ -140,14 +177,14 @@ fn a_cut_ends_what_was_in_the_middle() {
 /// B11: one bad packet is reported, and does not affect the others.
 #[test]
 fn rubbish_is_told_and_what_comes_before_and_after_it_arrives() {
-    let (router, _) = router();
-    let feed = subscribe(&router, &["a"]);
+    let (notifier, _) = notifier();
+    let feed = subscribe(&notifier, &["a"]);
     let mut packer = Packer::new(Charset::Utf8);
     packer.whole(&message("a", 1, "x"));
     let packet = packer.take().remove(0) + "?";
-    router.handle(ListenerEvent::Packet(packet.into()));
-    router.handle(ListenerEvent::Packet(Bytes::from_static(b"hello")));
-    deliver(&router, |packer| packer.whole(&message("a", 2, "")));
+    notifier.received(&packet);
+    notifier.received("hello");
+    deliver(&notifier, |packer| packer.whole(&message("a", 2, "")));
     assert_eq!(sequences(&feed), [1]);
     assert!(matches!(feed.pop(), Some(FeedEvent::Malformed(_))));
     assert_eq!(sequences(&feed), [2]);

@@ -3,23 +3,13 @@
 use std::collections::BTreeMap;
 
 use coordinator_backend_kit::StreamId;
-use coordinator_core::Bytes;
+use coordinator_core::Frame;
 
-/// The longest message that is sent in fragments (U6).
-pub(in crate::bus) const MAX_FRAGMENTED: usize = 64 * 1024;
+use crate::packet::{Fragment, MAX_FRAGMENTED};
+
 /// The most streams with an incomplete message. The fragments of one message are sent in one
 /// statement, so more than a few are garbage.
 const MAX_PARTIALS: usize = 64;
-
-/// A fragment of a message.
-#[derive(Debug, Clone)]
-pub(super) struct Fragment {
-    pub(super) sequence: u64,
-    /// Counted from 1.
-    pub(super) index: u64,
-    pub(super) count: u64,
-    pub(super) bytes: Bytes,
-}
 
 /// Incomplete messages, at most one for each stream.
 #[derive(Debug, Default)]
@@ -38,38 +28,33 @@ struct PartialMessage {
 impl PartialMessages {
     /// Adds a fragment, and returns the message if it is complete. A fragment out of order discards
     /// the message; the sequence numbers then reveal the loss.
-    pub(super) fn add(&mut self, stream: &StreamId, fragment: Fragment) -> Option<Bytes> {
-        if fragment.index == 1 {
-            if fragment.count == 1 {
-                self.streams.remove(stream);
-                return Some(fragment.bytes);
-            }
-            if self.streams.len() >= MAX_PARTIALS {
-                self.streams.pop_first();
-            }
-            let partial = PartialMessage {
-                sequence: fragment.sequence,
+    pub(super) fn add(&mut self, fragment: Fragment) -> Option<Frame> {
+        let (index, count, mut frame) = (fragment.index, fragment.count, fragment.frame);
+        let stream = (frame.instance, frame.topic.clone(), frame.stream);
+        let mut partial = self.streams.remove(&stream);
+        if index == 1 {
+            partial = Some(PartialMessage {
+                sequence: frame.sequence,
                 next: 1,
-                count: fragment.count,
+                count,
                 bytes: Vec::new(),
-            };
-            self.streams.insert(stream.clone(), partial);
+            });
         }
-        let partial = self.streams.get_mut(stream)?;
-        let follows = partial.sequence == fragment.sequence
-            && partial.count == fragment.count
-            && partial.next == fragment.index
-            && partial.bytes.len() + fragment.bytes.len() <= MAX_FRAGMENTED;
-        if !follows {
-            self.streams.remove(stream);
-            return None;
+        let mut partial = partial.filter(|partial| {
+            (partial.sequence, partial.next, partial.count) == (frame.sequence, index, count)
+                && partial.bytes.len() + frame.payload.len() <= MAX_FRAGMENTED
+        })?;
+        partial.bytes.extend_from_slice(&frame.payload);
+        if index == count {
+            frame.payload = partial.bytes.into();
+            return Some(frame);
         }
-        partial.bytes.extend_from_slice(&fragment.bytes);
         partial.next += 1;
-        if fragment.index < fragment.count {
-            return None;
+        if self.streams.len() >= MAX_PARTIALS {
+            self.streams.pop_first();
         }
-        self.streams.remove(stream).map(|whole| whole.bytes.into())
+        self.streams.insert(stream, partial);
+        None
     }
 
     pub(super) fn clear(&mut self) {
@@ -79,30 +64,24 @@ impl PartialMessages {
 
 #[cfg(test)]
 mod tests {
-    use coordinator_core::{Instance, Topic};
+    use coordinator_core::{Instance, MemberId, Topic};
 
     use super::*;
 
-    fn stream(number: u64) -> StreamId {
-        (Instance::from_bytes([1; 16]), Topic::new("t"), number)
-    }
-
     fn fragment(sequence: u64, index: u64, count: u64, size: usize) -> Fragment {
+        let (origin, instance) = (MemberId::from("a"), Instance::from_bytes([1; 16]));
+        let frame = Frame::new(Topic::new("t"), origin, instance, vec![b'x'; size].into());
         Fragment {
-            sequence,
             index,
             count,
-            bytes: vec![b'x'; size].into(),
+            frame: frame.sequence(sequence),
         }
     }
 
     fn add(partials: &mut PartialMessages, fragments: &[Fragment]) -> Vec<usize> {
-        let whole = |fragment: &Fragment| partials.add(&stream(1), fragment.clone());
-        fragments
-            .iter()
-            .filter_map(whole)
-            .map(|whole| whole.len())
-            .collect()
+        let whole = |fragment: &Fragment| partials.add(fragment.clone());
+        let whole = fragments.iter().filter_map(whole);
+        whole.map(|whole| whole.payload.len()).collect()
     }
 
     #[test]
@@ -131,7 +110,9 @@ mod tests {
         assert!(add(&mut partials, &fragments).is_empty());
         assert!(partials.streams.is_empty());
         for number in 1..1_000 {
-            assert_eq!(partials.add(&stream(number), fragment(1, 1, 2, 1)), None);
+            let mut first = fragment(1, 1, 2, 1);
+            first.frame.stream = number;
+            assert_eq!(partials.add(first), None);
         }
         assert_eq!(partials.streams.len(), MAX_PARTIALS);
     }

@@ -1,0 +1,610 @@
+//! The packet format: many frames in the text of one NOTIFY (U6).
+//!
+//! | part | form |
+//! |---|---|
+//! | start | `p`, the version `1`, a number that makes the packet unique, `;` |
+//! | `@` | a stream: instance (22 characters of base64url), stream, next sequence, age in microseconds, origin, topic |
+//! | `^` | another position in the same stream: next sequence, age |
+//! | `=` | its next message: a blob |
+//! | `!` | a beacon at that sequence: a blob |
+//! | `#` | fragment i of n of its next message: i, n, a blob |
+//! | `&` | its next message, by reference: the id of the row that holds it, its size in bytes |
+//!
+//! Numbers are decimal, separated by `,` and terminated by `;`. Blobs and names consist of a length
+//! in bytes, then `:` and the text itself, or `~` and base64. Text is sent as it is if it contains
+//! no NUL and the server's encoding can represent it. The packet's number is needed because
+//! Postgres drops a payload that equals an earlier one of the same transaction.
+
+#[cfg(test)]
+mod tests;
+
+use std::fmt::Write as _;
+use std::ops::Range;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
+use coordinator_core::{
+    Bytes, Frame, FrameKind, Instance, MAX_NAME_BYTES, MAX_SCOPED_BYTES, MemberId, Topic,
+};
+
+/// The first character of a packet. No notification kind uses it.
+const MARK: char = 'p';
+/// The version that this build writes, and the only one that it reads.
+const VERSION: char = '1';
+/// The longest payload of one NOTIFY.
+const MAX_BYTES: usize = 7_999;
+/// The longest start of a packet, and the longest item without its blob.
+const MAX_START_BYTES: usize = 23;
+const MAX_ITEM_BYTES: usize = 16;
+/// If payload and names are no longer than this, the message fits a packet even in base64.
+const ALWAYS_FITS_BYTES: usize = 5_500;
+/// The longest message that is sent in fragments (U6).
+pub(crate) const MAX_FRAGMENTED: usize = 64 * 1024;
+/// The length of an instance in base64url.
+const INSTANCE_LETTERS: usize = 22;
+
+/// The text that the server's encoding can represent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Charset {
+    /// Any text without NUL.
+    Utf8,
+    /// Only ASCII: other encodings convert or refuse the rest.
+    Ascii,
+}
+
+impl Charset {
+    /// The character set for a `server_encoding`.
+    pub(crate) fn of(encoding: &str) -> Self {
+        if encoding == "UTF8" {
+            Self::Utf8
+        } else {
+            Self::Ascii
+        }
+    }
+
+    /// The bytes as text, if the server can represent them.
+    fn text(self, bytes: &[u8]) -> Option<&str> {
+        if bytes.contains(&0) {
+            return None;
+        }
+        match self {
+            Self::Ascii if !bytes.is_ascii() => None,
+            Self::Ascii | Self::Utf8 => std::str::from_utf8(bytes).ok(),
+        }
+    }
+
+    /// The encoded length of a blob, without its length field.
+    fn length(self, bytes: &[u8]) -> usize {
+        match self.text(bytes) {
+            Some(text) => text.len(),
+            None => base64::encoded_len(bytes.len(), false).unwrap_or(usize::MAX),
+        }
+    }
+}
+
+/// Checks whether a message fits into a packet of its own.
+pub(crate) fn fits(charset: Charset, frame: &Frame) -> Result<(), TooLarge> {
+    // Small messages fit in any encoding, and need no measuring.
+    let bytes = frame.payload.len() + frame.topic.name().len() + frame.origin.as_str().len();
+    if bytes <= ALWAYS_FITS_BYTES {
+        return Ok(());
+    }
+    let length = charset.length(&frame.payload);
+    let room = room(charset, frame);
+    if length <= room {
+        return Ok(());
+    }
+    let allowed = match charset.text(&frame.payload) {
+        Some(_) => room,
+        None => room / 4 * 3,
+    };
+    Err(TooLarge {
+        given: frame.payload.len(),
+        allowed,
+    })
+}
+
+/// The room for this frame's blob in a packet of its own.
+fn room(charset: Charset, frame: &Frame) -> usize {
+    let mut head = String::new();
+    put_stream(&mut head, charset, frame);
+    MAX_BYTES.saturating_sub(MAX_START_BYTES + MAX_ITEM_BYTES + head.len())
+}
+
+/// The payload does not fit one NOTIFY.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the payload has {given} bytes, and one NOTIFY holds {allowed} of such a message: choose \
+     `Spill::Overflow` or `Spill::Always`, or send less"
+)]
+pub(crate) struct TooLarge {
+    given: usize,
+    allowed: usize,
+}
+
+/// A reference to a stored payload.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Reference {
+    pub(crate) row: i64,
+    pub(crate) bytes: u64,
+}
+
+/// Packs frames into packets.
+#[derive(Debug)]
+pub(crate) struct Packer {
+    charset: Charset,
+    packets: u64,
+    open: String,
+    /// The reader's position after the open packet: the stream, with its next sequence.
+    current: Option<Frame>,
+    full: Vec<String>,
+}
+
+impl Packer {
+    pub(crate) fn new(charset: Charset) -> Self {
+        Self {
+            charset,
+            packets: 0,
+            open: String::new(),
+            current: None,
+            full: Vec::new(),
+        }
+    }
+
+    pub(crate) fn set_charset(&mut self, charset: Charset) {
+        self.charset = charset;
+    }
+
+    /// Takes all packets, including the open one.
+    pub(crate) fn take(&mut self) -> Vec<String> {
+        self.seal();
+        std::mem::take(&mut self.full)
+    }
+
+    /// Adds a whole frame, which must pass [`fits`].
+    pub(crate) fn whole(&mut self, frame: &Frame) {
+        let mark = match frame.kind {
+            FrameKind::Message => '=',
+            FrameKind::Beacon => '!',
+        };
+        let charset = self.charset;
+        self.put(frame, |out| {
+            out.push(mark);
+            put_blob(out, charset, &frame.payload);
+        });
+        self.advance_past(frame, frame.kind);
+    }
+
+    /// Adds a reference to a message.
+    pub(crate) fn reference(&mut self, frame: &Frame, to: Reference) {
+        self.put(frame, |out| {
+            out.push('&');
+            put_numbers(out, &[to.row.unsigned_abs(), to.bytes]);
+        });
+        self.advance_past(frame, FrameKind::Message);
+    }
+
+    /// Adds a message in fragments, each in a packet of its own.
+    pub(crate) fn fragments(&mut self, frame: &Frame) {
+        let charset = self.charset;
+        let pieces = pieces(charset, frame);
+        let count = pieces.len() as u64;
+        for (index, piece) in (1..).zip(pieces) {
+            self.seal();
+            self.put(frame, |out| {
+                out.push('#');
+                put_numbers(out, &[index, count]);
+                put_blob(out, charset, piece);
+            });
+        }
+        self.advance_past(frame, FrameKind::Message);
+    }
+
+    /// Writes an item into the open packet, or into a new one if it does not fit.
+    fn put(&mut self, frame: &Frame, item: impl Fn(&mut String)) {
+        let before = self.open.len();
+        if before > 0 {
+            self.put_stream_change(frame);
+            item(&mut self.open);
+            if self.open.len() <= MAX_BYTES {
+                return;
+            }
+            self.open.truncate(before);
+            self.seal();
+        }
+        self.packets += 1;
+        self.open.reserve(MAX_BYTES);
+        self.open.extend([MARK, VERSION]);
+        put_numbers(&mut self.open, &[self.packets]);
+        put_stream(&mut self.open, self.charset, frame);
+        item(&mut self.open);
+        debug_assert!(self.open.len() <= MAX_BYTES, "too large for any packet");
+    }
+
+    /// Writes the frame's stream and position, as briefly as possible.
+    fn put_stream_change(&mut self, frame: &Frame) {
+        match &self.current {
+            Some(current) if same_stream(current, frame) => {
+                if current.sequence != frame.sequence || current.age != frame.age {
+                    self.open.push('^');
+                    put_numbers(&mut self.open, &[frame.sequence, age_of(frame)]);
+                }
+            }
+            Some(_) | None => put_stream(&mut self.open, self.charset, frame),
+        }
+    }
+
+    /// Updates the reader's position after this frame.
+    fn advance_past(&mut self, frame: &Frame, kind: FrameKind) {
+        let next = match kind {
+            FrameKind::Message => frame.sequence.saturating_add(1),
+            FrameKind::Beacon => frame.sequence,
+        };
+        match &mut self.current {
+            Some(current) if same_stream(current, frame) => {
+                current.sequence = next;
+                current.age = frame.age;
+            }
+            current => {
+                let mut next_frame = frame.clone().sequence(next);
+                next_frame.payload.clear();
+                *current = Some(next_frame);
+            }
+        }
+    }
+
+    fn seal(&mut self) {
+        if !self.open.is_empty() {
+            self.full.push(std::mem::take(&mut self.open));
+        }
+        self.current = None;
+    }
+}
+
+fn same_stream(one: &Frame, other: &Frame) -> bool {
+    one.instance == other.instance
+        && one.stream == other.stream
+        && one.topic == other.topic
+        && one.origin == other.origin
+}
+
+fn age_of(frame: &Frame) -> u64 {
+    // Rounded down: if a stream looks younger, its beginning is expected, so a loss is never missed
+    // (U4).
+    u64::try_from(frame.age.as_micros()).unwrap_or(u64::MAX)
+}
+
+fn put_stream(out: &mut String, charset: Charset, frame: &Frame) {
+    out.push('@');
+    URL_SAFE_NO_PAD.encode_string(frame.instance.to_bytes(), out);
+    put_numbers(out, &[frame.stream, frame.sequence, age_of(frame)]);
+    put_blob(out, charset, frame.origin.as_str().as_bytes());
+    put_blob(out, charset, frame.topic.name().as_bytes());
+}
+
+fn put_numbers(out: &mut String, numbers: &[u64]) {
+    for (index, number) in numbers.iter().enumerate() {
+        if index > 0 {
+            out.push(',');
+        }
+        put_number(out, *number);
+    }
+    out.push(';');
+}
+
+fn put_number(out: &mut String, number: u64) {
+    // Writing to a string cannot fail.
+    _ = write!(out, "{number}");
+}
+
+fn put_blob(out: &mut String, charset: Charset, bytes: &[u8]) {
+    if let Some(text) = charset.text(bytes) {
+        put_number(out, text.len() as u64);
+        out.push(':');
+        out.push_str(text);
+    } else {
+        put_number(out, charset.length(bytes) as u64);
+        out.push('~');
+        STANDARD_NO_PAD.encode_string(bytes, out);
+    }
+}
+
+/// Splits a payload into pieces that fit a packet each. Text is split between characters.
+fn pieces(charset: Charset, frame: &Frame) -> Vec<&[u8]> {
+    let room = room(charset, frame);
+    let text = charset.text(&frame.payload);
+    let mut rest: &[u8] = &frame.payload;
+    let mut pieces = Vec::new();
+    while !rest.is_empty() {
+        let at = match text {
+            Some(_) => between_letters(rest, room),
+            None => rest.len().min(room / 4 * 3),
+        };
+        let (piece, others) = rest.split_at(at);
+        pieces.push(piece);
+        rest = others;
+    }
+    pieces
+}
+
+/// The last index up to `at` that is not inside a UTF-8 character.
+fn between_letters(text: &[u8], at: usize) -> usize {
+    if text.len() <= at {
+        return text.len();
+    }
+    let inside = |at: usize| text.get(at).is_some_and(|byte| byte & 0xC0 == 0x80);
+    (at.saturating_sub(3)..=at)
+        .rev()
+        .find(|at| !inside(*at))
+        .unwrap_or(at)
+}
+
+/// Why a packet cannot be parsed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum PacketError {
+    #[error(
+        "this is no message of Coordinator: to hear what others say, subscribe to `Topic::channel`, with a channel of its own"
+    )]
+    NoPacket { found: Option<char> },
+    #[error("packet version {found:?} is unknown: this build reads {VERSION}")]
+    UnknownVersion { found: Option<char> },
+    #[error("{found:?} at byte {at} is no kind of item")]
+    UnknownItem { found: u8, at: usize },
+    #[error("the packet ends inside its {field}")]
+    Truncated { field: &'static str },
+    #[error("the packet's {field} at byte {at} is no number")]
+    NoNumber { field: &'static str, at: usize },
+    #[error("the packet's {field} is {given}, allowed are {from} to {to}")]
+    OutOfRange {
+        field: &'static str,
+        given: u64,
+        from: u64,
+        to: u64,
+    },
+    #[error("the packet's {field} is neither text nor base64")]
+    NotReadable { field: &'static str },
+    #[error("a message comes before any stream")]
+    NoStream,
+}
+
+/// An item of a packet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Item {
+    /// A message or a beacon.
+    Whole(Frame),
+    Fragment(Fragment),
+    /// A message without its payload.
+    Reference(Reference, Frame),
+}
+
+/// A frame with a part of its payload.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Fragment {
+    /// Counted from 1.
+    pub(crate) index: u64,
+    pub(crate) count: u64,
+    pub(crate) frame: Frame,
+}
+
+/// Parses the items of a packet. Any input yields items or an error, never a panic.
+#[derive(Debug)]
+pub(crate) struct PacketReader {
+    packet: Bytes,
+    at: usize,
+    /// The next frame of the stream, without a payload. `None` before the first stream.
+    next: Option<Frame>,
+    /// Whether the caller wants the stream's topic.
+    is_wanted: bool,
+}
+
+impl PacketReader {
+    /// Payloads share the memory of the packet.
+    pub(crate) fn new(packet: Bytes) -> Result<Self, PacketError> {
+        let letter = |at: usize| packet.get(at).copied().map(char::from);
+        match letter(0) {
+            Some(MARK) => {}
+            found => return Err(PacketError::NoPacket { found }),
+        }
+        match letter(1) {
+            Some(VERSION) => {}
+            found => return Err(PacketError::UnknownVersion { found }),
+        }
+        let mut reader = Self {
+            packet,
+            at: 2,
+            next: None,
+            is_wanted: false,
+        };
+        reader.number("number", b';')?;
+        Ok(reader)
+    }
+
+    /// Parses the next item of a topic that the caller `wants`. `None` at the end. Every process
+    /// receives every packet, so the payloads of other topics are not even decoded.
+    pub(crate) fn next(
+        &mut self,
+        wants: impl Fn(&Topic) -> bool,
+    ) -> Result<Option<Item>, PacketError> {
+        while let Some(&mark) = self.packet.get(self.at) {
+            let at = self.at;
+            self.at += 1;
+            let item = match mark {
+                b'@' => {
+                    let first = self.stream()?;
+                    self.is_wanted = wants(&first.topic);
+                    self.next = Some(first);
+                    None
+                }
+                b'^' => {
+                    let position = self.position()?;
+                    let next = self.next.as_mut().ok_or(PacketError::NoStream)?;
+                    (next.sequence, next.age) = position;
+                    None
+                }
+                b'=' => self.whole(FrameKind::Message)?,
+                b'!' => self.whole(FrameKind::Beacon)?,
+                b'#' => self.fragment()?,
+                b'&' => self.reference()?,
+                found => return Err(PacketError::UnknownItem { found, at }),
+            };
+            if item.is_some() {
+                return Ok(item);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Parses the head of a stream, and returns its first frame without a payload.
+    fn stream(&mut self) -> Result<Frame, PacketError> {
+        let field = "instance";
+        let letters = self.take(field, INSTANCE_LETTERS)?;
+        let letters = self.packet.get(letters).unwrap_or_default();
+        let bytes = URL_SAFE_NO_PAD.decode(letters).unwrap_or_default();
+        let bytes: [u8; 16] = (bytes.try_into()).map_err(|_| PacketError::NotReadable { field })?;
+        let stream = self.positive_number("stream", b',')?;
+        let (sequence, age) = self.position()?;
+        let origin = MemberId::new(self.name("origin", MAX_NAME_BYTES)?);
+        let topic = Topic::named(self.name("topic", MAX_SCOPED_BYTES)?);
+        let mut frame = Frame::new(topic, origin, Instance::from_bytes(bytes), Bytes::new());
+        (frame.stream, frame.sequence, frame.age) = (stream, sequence, age);
+        Ok(frame)
+    }
+
+    /// Parses a sequence number and an age.
+    fn position(&mut self) -> Result<(u64, Duration), PacketError> {
+        let sequence = self.positive_number("sequence", b',')?;
+        Ok((sequence, Duration::from_micros(self.number("age", b';')?)))
+    }
+
+    fn whole(&mut self, kind: FrameKind) -> Result<Option<Item>, PacketError> {
+        let payload = self.blob("payload", self.is_wanted)?;
+        let frame = self.frame(payload, kind == FrameKind::Message)?;
+        Ok(frame.map(|mut frame| {
+            frame.kind = kind;
+            Item::Whole(frame)
+        }))
+    }
+
+    fn fragment(&mut self) -> Result<Option<Item>, PacketError> {
+        let index = self.positive_number("fragment", b',')?;
+        let count = self.positive_number("fragments", b';')?;
+        check_range("fragment", index, 1, count)?;
+        let piece = self.blob("fragment", self.is_wanted)?;
+        let frame = self.frame(piece, index == count)?;
+        Ok(frame.map(|frame| {
+            Item::Fragment(Fragment {
+                index,
+                count,
+                frame,
+            })
+        }))
+    }
+
+    fn reference(&mut self) -> Result<Option<Item>, PacketError> {
+        let row = self.number("row", b',')?;
+        let bytes = self.number("size", b';')?;
+        check_range("row", row, 0, i64::MAX.unsigned_abs())?;
+        let row = i64::try_from(row).unwrap_or(i64::MAX);
+        let frame = self.frame(Bytes::new(), true)?;
+        Ok(frame.map(|frame| Item::Reference(Reference { row, bytes }, frame)))
+    }
+
+    /// Makes the next frame of the stream, if the stream is wanted.
+    fn frame(&mut self, payload: Bytes, uses_number: bool) -> Result<Option<Frame>, PacketError> {
+        let next = self.next.as_mut().ok_or(PacketError::NoStream)?;
+        if !self.is_wanted {
+            return Ok(None);
+        }
+        let mut frame = next.clone();
+        frame.payload = payload;
+        if uses_number {
+            next.sequence = next.sequence.saturating_add(1);
+        }
+        Ok(Some(frame))
+    }
+
+    fn name(&mut self, field: &'static str, limit: usize) -> Result<String, PacketError> {
+        let bytes = self.blob(field, true)?;
+        check_range(field, bytes.len() as u64, 1, limit as u64)?;
+        let text = std::str::from_utf8(&bytes);
+        let text = text.map_err(|_| PacketError::NotReadable { field })?;
+        Ok(text.to_owned())
+    }
+
+    /// Parses a blob. One that is not wanted is skipped, and returned empty.
+    fn blob(&mut self, field: &'static str, is_wanted: bool) -> Result<Bytes, PacketError> {
+        let (length, end) = self.number_until(field)?;
+        let encoded = match end {
+            b':' => false,
+            b'~' => true,
+            _ => return Err(PacketError::NoNumber { field, at: self.at }),
+        };
+        let length = usize::try_from(length).map_err(|_| PacketError::Truncated { field })?;
+        let range = self.take(field, length)?;
+        if !is_wanted {
+            return Ok(Bytes::new());
+        }
+        if !encoded {
+            return Ok(self.packet.slice(range));
+        }
+        let decoded = STANDARD_NO_PAD.decode(self.packet.get(range).unwrap_or_default());
+        Ok(decoded
+            .map_err(|_| PacketError::NotReadable { field })?
+            .into())
+    }
+
+    fn take(&mut self, field: &'static str, length: usize) -> Result<Range<usize>, PacketError> {
+        let end = self.at.checked_add(length);
+        let end = end.filter(|end| *end <= self.packet.len());
+        let range = self.at..end.ok_or(PacketError::Truncated { field })?;
+        self.at = range.end;
+        Ok(range)
+    }
+
+    fn positive_number(&mut self, field: &'static str, end: u8) -> Result<u64, PacketError> {
+        let number = self.number(field, end)?;
+        check_range(field, number, 1, u64::MAX)?;
+        Ok(number)
+    }
+
+    fn number(&mut self, field: &'static str, end: u8) -> Result<u64, PacketError> {
+        let at = self.at;
+        match self.number_until(field)? {
+            (number, found) if found == end => Ok(number),
+            _ => Err(PacketError::NoNumber { field, at }),
+        }
+    }
+
+    /// Parses a number, and returns it with the byte behind it.
+    fn number_until(&mut self, field: &'static str) -> Result<(u64, u8), PacketError> {
+        let start = self.at;
+        let mut number: u64 = 0;
+        while let Some(&byte) = self.packet.get(self.at) {
+            self.at += 1;
+            if !byte.is_ascii_digit() {
+                return if self.at == start + 1 {
+                    Err(PacketError::NoNumber { field, at: start })
+                } else {
+                    Ok((number, byte))
+                };
+            }
+            let more = number.checked_mul(10);
+            let more = more.and_then(|tens| tens.checked_add(u64::from(byte - b'0')));
+            number = more.ok_or(PacketError::NoNumber { field, at: start })?;
+        }
+        Err(PacketError::Truncated { field })
+    }
+}
+
+fn check_range(field: &'static str, given: u64, from: u64, to: u64) -> Result<(), PacketError> {
+    if (from..=to).contains(&given) {
+        return Ok(());
+    }
+    Err(PacketError::OutOfRange {
+        field,
+        given,
+        from,
+        to,
+    })
+}
