@@ -9,7 +9,6 @@ mod tls;
 mod url;
 
 use std::fmt;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -29,7 +28,6 @@ pub(crate) use url::pairs_of_text;
 
 use crate::query::{Param, typed};
 use crate::store_error::StoreError;
-use backend_pid::BackendPid;
 
 /// Handles each notification, on the session's own task. Must not block.
 type NotificationHandler = Box<dyn Fn(Notification) + Send + Sync>;
@@ -64,7 +62,7 @@ impl Session {
     /// Starts the task that reads the socket.
     fn start<S, T>(
         (client, connection): (Client, Connection<S, T>),
-        pid: &BackendPid,
+        pid: Option<i32>,
         addresses: SocketAddrs,
         socket: Socket,
     ) -> Self
@@ -89,7 +87,7 @@ impl Session {
         });
         Self {
             client,
-            pid: Some(pid.load(Ordering::Relaxed)).filter(|pid| *pid != 0),
+            pid,
             addresses,
             ended,
             handler,

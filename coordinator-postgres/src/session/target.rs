@@ -11,7 +11,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::{Config, NoTls};
 
 use super::Session;
-use super::backend_pid::{BackendPid, BackendPidSniffer};
+use super::backend_pid::backend_pid;
 use super::socket::{ConnectedSocket, HostAddress};
 use super::url::ConnectionParams;
 use crate::error::{ConnectError, server_message};
@@ -194,13 +194,9 @@ impl Target {
             addresses,
             duplicate,
         } = dialled.map_err(unreachable)?;
-        let pid = BackendPid::default();
         let config = &config_for(config, address);
         let uses_tls = config.get_ssl_mode() != SslMode::Disable;
-        let expects_tls_reply =
-            uses_tls && config.get_ssl_negotiation() == SslNegotiation::Postgres;
-        let stream = BackendPidSniffer::new(stream, pid.clone(), expects_tls_reply);
-        let is_direct = uses_tls && !expects_tls_reply;
+        let is_direct = uses_tls && config.get_ssl_negotiation() != SslNegotiation::Postgres;
         let refused = |error: tokio_postgres::Error| {
             if is_direct && error.as_db_error().is_none() {
                 let (host, text) = (address.to_string(), with_causes(&error));
@@ -211,13 +207,15 @@ impl Target {
         };
         #[cfg(feature = "tls")]
         if uses_tls {
-            let connector = self.tls.connector(address, pid.clone());
+            let connector = self.tls.connector(address);
             let connected = config.connect_raw(stream, connector).await;
             let connected = connected.map_err(refused)?;
-            return Ok(Session::start(connected, &pid, addresses, duplicate));
+            let pid = backend_pid(&connected.0).await;
+            return Ok(Session::start(connected, pid, addresses, duplicate));
         }
         let connected = config.connect_raw(stream, NoTls).await.map_err(refused)?;
-        Ok(Session::start(connected, &pid, addresses, duplicate))
+        let pid = backend_pid(&connected.0).await;
+        Ok(Session::start(connected, pid, addresses, duplicate))
     }
 }
 

@@ -1,9 +1,6 @@
 //! TLS with rustls. As in libpq, `prefer` and `require` encrypt; `verify-ca` and `verify-full` also
 //! authenticate the server.
 
-use std::future::Future;
-use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
 
 use coordinator_backend_kit::{root_certificates, with_client_certificate};
@@ -16,10 +13,9 @@ use rustls::crypto::{
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use tokio_postgres::config::{Config, SslMode, SslNegotiation};
-use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
+use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::backend_pid::{BackendPid, BackendPidSniffer};
 use super::socket::{HostAddress, SocketStream};
 use super::url::TlsOptions;
 use crate::error::ConnectError;
@@ -29,6 +25,8 @@ use crate::error::ConnectError;
 pub(super) struct Tls {
     config: Arc<ClientConfig>,
 }
+
+type Connector = <MakeRustlsConnect as MakeTlsConnect<SocketStream>>::TlsConnect;
 
 impl Tls {
     pub(super) fn new(config: &Config, options: &TlsOptions) -> Result<Self, ConnectError> {
@@ -69,13 +67,14 @@ impl Tls {
     }
 
     /// The connector for one host.
-    pub(super) fn connector(&self, address: &HostAddress, pid: BackendPid) -> Connector {
+    pub(super) fn connector(&self, address: &HostAddress) -> Connector {
         let name = match address {
-            HostAddress::Tcp { name, .. } => name.clone(),
-            HostAddress::Unix(_) => String::new(),
+            HostAddress::Tcp { name, .. } => name,
+            HostAddress::Unix(_) => "",
         };
-        let config = self.config.clone();
-        Connector { config, name, pid }
+        let mut make = MakeRustlsConnect::new((*self.config).clone());
+        let Ok(connector) = MakeTlsConnect::<SocketStream>::make_tls_connect(&mut make, name);
+        connector
     }
 }
 
@@ -89,33 +88,6 @@ fn verifier(
         return Err("no root certificate was found: name a file by `sslrootcert`".into());
     }
     Ok(WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build()?)
-}
-
-/// Encrypts one connection, and reads the backend's PID inside it.
-#[derive(Debug)]
-pub(super) struct Connector {
-    config: Arc<ClientConfig>,
-    name: String,
-    pid: BackendPid,
-}
-
-type Rustls = MakeRustlsConnect;
-type Encrypted = <Rustls as MakeTlsConnect<SocketStream>>::Stream;
-
-impl TlsConnect<BackendPidSniffer<SocketStream>> for Connector {
-    type Stream = BackendPidSniffer<Encrypted>;
-    type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Stream>> + Send>>;
-
-    fn connect(self, stream: BackendPidSniffer<SocketStream>) -> Self::Future {
-        Box::pin(async move {
-            let mut make = Rustls::new((*self.config).clone());
-            let connect = MakeTlsConnect::<SocketStream>::make_tls_connect(&mut make, &self.name);
-            let connect = connect.map_err(io::Error::other)?;
-            let stream = connect.connect(stream.into_inner()).await?;
-            Ok(BackendPidSniffer::new(stream, self.pid, false))
-        })
-    }
 }
 
 /// Verifies handshake signatures and, with a `chain_verifier`, who signed the certificate. The host
