@@ -1,7 +1,6 @@
 //! The bus: NOTIFY for messages that fit, rows for those that are too large or must be durable. A
 //! process publishes in one of the two ways, and receives what others publish in either (U20).
 
-mod best_effort;
 mod channels;
 mod janitor;
 mod large_payloads;
@@ -17,13 +16,15 @@ use coordinator_backend_kit::{
     RequestError as _, SubscriberQueue, check_batch, check_topic, lenient_timeout,
 };
 use coordinator_core::{
-    BusError, Capabilities, ClusterBus, ErrorKind, Feed, Frame, FrameKind, Start, Topic,
+    BusError, Capabilities, ClusterBus, ErrorKind, Feed, FeedEvent, Frame, FrameKind, Start, Topic,
     async_trait,
 };
+use futures_util::future::BoxFuture;
 
 use crate::config::{Cursors, Spill};
 use crate::connections::Connections;
 use crate::error::ConnectError;
+use crate::notifier::NotificationKind;
 use crate::packet::{self, Charset, Reference};
 use crate::store_error::StoreError;
 use janitor::BusJanitor;
@@ -46,7 +47,8 @@ pub(crate) struct PostgresBus {
     connections: Arc<Connections>,
     publisher: Arc<Publisher>,
     log: Arc<Log>,
-    commit_watcher: Arc<CommitWatcher>,
+    /// `None` unless messages are stored.
+    commit_watcher: Option<CommitWatcher>,
     janitor: BusJanitor,
     spill: Spill,
     /// Serializes LISTEN and UNLISTEN: otherwise a subscriber that leaves could silence one that
@@ -69,16 +71,17 @@ impl PostgresBus {
         let pool = connections.pool.clone();
         let fetch = large_payloads::fetcher(pool.clone());
         connections.notifier.set_fetch(fetch);
-        let uses_counter = config.cursors == Cursors::Counter;
         let cursors = match config.spill {
             Spill::Always => config.cursors,
             // This process keeps no cursors, and there may be nobody who numbers the rows.
             Spill::Overflow | Spill::Never => Cursors::Watermark,
         };
+        let publisher = Arc::new(Publisher::new(connections.clone()));
+        let watcher = || CommitWatcher::start(pool.clone(), publisher.clone());
         Ok(Some(Self {
-            publisher: Arc::new(Publisher::new(connections.clone(), uses_counter)),
-            log: Arc::new(Log::new(pool.clone(), cursors)),
-            commit_watcher: CommitWatcher::new(pool),
+            commit_watcher: (config.spill == Spill::Always).then(watcher),
+            publisher,
+            log: Arc::new(Log::new(pool, cursors)),
             janitor: BusJanitor::start(&connections),
             spill: config.spill,
             listen_mutex: Arc::default(),
@@ -152,6 +155,25 @@ impl PostgresBus {
         };
         let state = self.log.start_state(topics, start).await?;
         Ok(Box::new(LogFeed::new(self.log.clone(), state, live)))
+    }
+
+    /// Opens a feed of the messages that are sent, which also reads the log as soon as any process
+    /// stores messages (U20).
+    async fn open_best_effort_feed(&self, topics: &[Topic]) -> Result<Box<dyn Feed>, StoreError> {
+        // Subscribe before checking for a log, so that no message is missed between.
+        let mut notifications = LogFeed::subscribe(&self.connections, topics);
+        let first_use = log::first_use_subject();
+        notifications.push(self.connections.listen(NotificationKind::Log, first_use));
+        let (live, state, is_used) = self.open_live_feed(topics).await?;
+        let (log, queue) = (self.log.clone(), live.queue.clone());
+        if is_used {
+            return Ok(Box::new(LogFeed::new(log, state, live)));
+        }
+        let takeover = Box::pin(async move {
+            log::until_used(&live.connections, notifications).await;
+            Box::new(LogFeed::new(log, state, live))
+        });
+        Ok(Box::new(BestEffortFeed::Live { queue, takeover }))
     }
 
     /// Opens a live feed. Also returns the state of the log at its start, and whether anybody
@@ -245,7 +267,7 @@ impl ClusterBus for PostgresBus {
             self.open_log_feed(topics, &start).await
         } else {
             start.must_be_now()?;
-            best_effort::open(self, topics).await
+            self.open_best_effort_feed(topics).await
         };
         feed.map_err(|error| error.into_bus_error("subscribe to", &any))
     }
@@ -267,4 +289,35 @@ struct LiveFeed {
     queue: Arc<SubscriberQueue<Topic>>,
     /// Keeps the sessions open as long as the feed lives.
     connections: Arc<Connections>,
+}
+
+/// A best-effort subscription that began while nobody stored messages. Until somebody does, it does
+/// not read the log, and so costs the store nothing.
+enum BestEffortFeed {
+    Live {
+        queue: Arc<SubscriberQueue<Topic>>,
+        /// Yields the feed that takes over the queue once messages are stored.
+        takeover: BoxFuture<'static, Box<LogFeed>>,
+    },
+    WithLog(Box<LogFeed>),
+}
+
+#[async_trait]
+impl Feed for BestEffortFeed {
+    async fn next(&mut self) -> Option<FeedEvent> {
+        loop {
+            let (queue, takeover) = match self {
+                Self::Live { queue, takeover } => (queue, takeover),
+                Self::WithLog(feed) => return feed.next().await,
+            };
+            if let Some(event) = queue.pop() {
+                return Some(event);
+            }
+            tokio::select! {
+                biased;
+                () = queue.arrived() => {}
+                feed = takeover => *self = Self::WithLog(feed),
+            }
+        }
+    }
 }

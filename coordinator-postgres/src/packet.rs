@@ -152,10 +152,6 @@ impl Packer {
         }
     }
 
-    pub(crate) fn set_charset(&mut self, charset: Charset) {
-        self.charset = charset;
-    }
-
     /// Takes all packets, including the open one.
     pub(crate) fn take(&mut self) -> Vec<String> {
         self.seal();

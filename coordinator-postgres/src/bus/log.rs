@@ -11,7 +11,7 @@ mod statements;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_backend_kit::Mutex;
+use coordinator_backend_kit::{Mutex, NotificationWaiter};
 use coordinator_core::{Start, Topic};
 use tokio_postgres::Row;
 use uuid::Uuid;
@@ -40,7 +40,7 @@ macro_rules! is_used {
         "exists (select from {schema}.log_kept) or exists (select from {schema}.log)"
     };
 }
-pub(super) const IS_USED: &str = concat!("select ", is_used!());
+const IS_USED: &str = concat!("select ", is_used!());
 /// The same, with the current head of the log.
 pub(super) const LOG_HEAD: &str = concat!(
     "select ",
@@ -95,6 +95,23 @@ impl Log {
 /// The start state after everything that is committed now, from a row of [`LOG_HEAD`].
 pub(super) fn state_from_row(topics: &[Topic], row: &Row) -> ReadState {
     ReadState::after_snapshot(topics, row.get(1), row.get(2), LogIdentity::of(row.get(3)))
+}
+
+/// Waits until anybody stores messages. The store is asked only after one of the notifications.
+pub(super) async fn until_used(
+    connections: &Arc<Connections>,
+    mut notifications: Vec<NotificationWaiter>,
+) {
+    loop {
+        LogFeed::any_notified(&mut notifications).await;
+        // In a task, so that the answer is read even while nobody polls the feed.
+        let connections = connections.clone();
+        let asked = tokio::spawn(async move { connections.call_row(IS_USED, &[]).await });
+        // Assumes a log after an error: reading it in vain loses nothing.
+        if !matches!(asked.await, Ok(Ok(row)) if !row.get::<_, bool>(0)) {
+            return;
+        }
+    }
 }
 
 /// Refuses a log that was restored from a dump: its rows would stay invisible until this server's

@@ -10,7 +10,6 @@ use coordinator_core::{BusError, Frame, Group, Instance, MemberId, Payload, Topi
 
 use super::PostgresBus;
 use super::publisher::NewLogRow;
-use crate::config::Spill;
 use crate::query::PortableParam;
 use crate::store_error::StoreError;
 use crate::transaction::{PgTx, query_one};
@@ -24,9 +23,9 @@ const INSERT: &str = "insert into {schema}.log \
 /// if it rolls back.
 ///
 /// Created by [`PostgresBackend::outbox`](crate::PostgresBackend::outbox), for a backend whose
-/// messages are durable ([`Spill::Always`]). Nothing needs to be done after the commit: the
-/// message's row is part of the transaction, and this process watches for the commit and wakes the
-/// subscribers. If it dies meanwhile, they find the message within a second.
+/// messages are durable ([`Spill::Always`](crate::Spill::Always)). Nothing needs to be done after
+/// the commit: the message's row is part of the transaction, and this process watches for the
+/// commit and wakes the subscribers. If it dies meanwhile, they find the message within a second.
 ///
 /// Messages of one transaction keep their order. Messages of different transactions arrive in the
 /// order in which the transactions began to write.
@@ -74,9 +73,9 @@ impl Outbox {
         message: &T,
     ) -> Result<(), BusError> {
         let rejected = |error| BusError::rejected("publish", topic.untyped(), error);
-        if self.bus.spill != Spill::Always {
+        let Some(commit_watcher) = &self.bus.commit_watcher else {
             return Err(rejected(NOT_DURABLE.into()));
-        }
+        };
         topic.check().map_err(|bad| rejected(bad.into()))?;
         let payload = message.encode().map_err(rejected)?;
         let scoped_topic = Topic::named(scoped(&self.group, "topic", topic.name()));
@@ -87,9 +86,7 @@ impl Outbox {
         let row = NewLogRow::new(&frame).map_err(|bad| rejected(bad.into()))?;
         let xid = self.insert(tx, &row).await;
         let xid = xid.map_err(|error| error.into_bus_error("publish", &topic.untyped()))?;
-        self.bus
-            .commit_watcher
-            .add(&self.bus.publisher, xid, row.topic);
+        commit_watcher.add(xid, row.topic);
         Ok(())
     }
 

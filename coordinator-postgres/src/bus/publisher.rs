@@ -1,10 +1,11 @@
 //! The publishing session, shared by all publishers of a process. Messages that are published
-//! during a round trip leave together in the next one.
+//! during a round trip leave together in the next one. A node's queue sends one batch at a time,
+//! but each election by vote, the heartbeats and every other node of this backend publish beside
+//! it, and must not wait for a round trip each.
 //!
 //! There is no sending task: a publisher that finds the session free sends for all who wait. So a
 //! single message leaves at once, without a task switch.
 
-mod connection;
 mod notify_throttle;
 mod rows;
 
@@ -18,12 +19,17 @@ use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, Semaphore, SemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio_postgres::{Row, Statement};
 use uuid::Uuid;
 
-use crate::connections::Connections;
+use crate::config::Cursors;
+use crate::connections::{Connections, timeouts_without_idle_limit};
+use crate::error::ConnectError;
 use crate::packet::{Charset, Packer, Reference};
+use crate::query::{Param, column};
+use crate::server_info;
+use crate::session::Session;
 use crate::store_error::StoreError;
-use connection::Connection;
 use notify_throttle::{NotifyThrottle, NotifyTime};
 pub(super) use rows::{NewLogRow, topic_id};
 
@@ -38,6 +44,20 @@ const MIN_BYTES_PER_SECOND: usize = 4 * 1024 * 1024;
 /// longer: the dial may have met an outage.
 const MAX_GRACE: Duration = Duration::from_secs(2);
 
+/// Returns no rows: one for each packet would be useless traffic.
+const NOTIFY: &str = "select 1 from unnest($2::text[]) as packet \
+    where pg_catalog.pg_notify($1, packet) is null";
+
+/// For a single message. Without an array the round trip is a tenth shorter.
+const NOTIFY_ONE: &str = "select pg_catalog.pg_notify($1, $2)";
+
+const STORE_PAYLOAD: &str = "insert into {schema}.spill (payload) values ($1) returning id";
+
+/// A message that is reported as stored must survive a crash of the server (U9).
+const SETUP: &str = "select pg_catalog.current_setting('server_encoding'), \
+    case pg_catalog.current_setting('synchronous_commit') when 'off' \
+    then pg_catalog.set_config('synchronous_commit', 'local', false) end";
+
 /// How a frame is sent: whole in a packet, split into fragments, or as a reference to a stored
 /// payload.
 #[derive(Debug, Clone, Copy)]
@@ -51,8 +71,10 @@ pub(super) enum Encoding {
 #[derive(Debug)]
 struct Job {
     content: JobContent,
-    answer: oneshot::Sender<Result<(), StoreError>>,
+    answer: AnswerSender,
 }
+
+type AnswerSender = oneshot::Sender<Result<(), StoreError>>;
 
 /// The content of a request to send.
 #[derive(Debug)]
@@ -62,7 +84,7 @@ pub(super) enum JobContent {
     Rows(Vec<NewLogRow>),
     /// Notifies the readers of rows that others have stored on these topics. With a counter, the
     /// rows are numbered first.
-    Notifications(Vec<Uuid>),
+    Notifications(BTreeSet<Uuid>),
 }
 
 /// The content of one round trip.
@@ -78,34 +100,36 @@ struct PublishBatch {
 #[derive(Debug)]
 pub(super) struct Publisher {
     connections: Arc<Connections>,
-    connection: Mutex<Option<Arc<Connection>>>,
-    dialling: AsyncMutex<Dial<Connection, StoreError>>,
+    connection: AsyncMutex<ConnectionSlot>,
     waiting: Mutex<Vec<Job>>,
     /// Held during a round trip, so that batches keep their order (U2).
-    packer: Arc<AsyncMutex<Packer>>,
+    turn: Arc<AsyncMutex<()>>,
     room: Semaphore,
-    uses_counter: bool,
     throttle: NotifyThrottle,
 }
 
+/// The last connection, and the attempt to open the next.
+#[derive(Debug, Default)]
+struct ConnectionSlot {
+    last: Option<Arc<Connection>>,
+    dialling: Dial<Connection, StoreError>,
+}
+
 impl Publisher {
-    /// `uses_counter`: whether rows are numbered after they are stored (U12).
-    pub(super) fn new(connections: Arc<Connections>, uses_counter: bool) -> Self {
+    pub(super) fn new(connections: Arc<Connections>) -> Self {
         Self {
             connections,
-            connection: Mutex::default(),
-            dialling: AsyncMutex::default(),
+            connection: AsyncMutex::default(),
             waiting: Mutex::default(),
-            packer: Arc::new(AsyncMutex::new(Packer::new(Charset::Ascii))),
+            turn: Arc::default(),
             room: Semaphore::new(MAX_WAITING_BYTES),
-            uses_counter,
             throttle: NotifyThrottle::default(),
         }
     }
 
     /// The character set of the server. Connects first if necessary.
     pub(super) async fn charset(&self) -> Result<Charset, StoreError> {
-        Ok(self.connection().await?.charset())
+        Ok(self.connection().await?.charset)
     }
 
     /// Reserves room in the queue (U8).
@@ -117,7 +141,14 @@ impl Publisher {
 
     /// Stores a large payload, and returns the id of its row (U7).
     pub(super) async fn store_payload(&self, payload: &[u8]) -> Result<i64, StoreError> {
-        self.connection().await?.store_payload(payload).await
+        let connection = self.connection().await?;
+        let rows = connection
+            .query(&connection.store_payload, &[&payload])
+            .await?;
+        let row = rows
+            .first()
+            .ok_or_else(|| StoreError::unreadable("nothing"))?;
+        Ok(row.get(0))
     }
 
     /// If this call is dropped, its content is not sent later: it would be stale by then (E16).
@@ -127,41 +158,46 @@ impl Publisher {
             content,
             answer: sender,
         });
-        let dropped = || StoreError::indeterminate("the one who sent it gave up");
-        // The previous sender may have sent this as well.
         let answer = tokio::select! {
             biased;
             answer = &mut answer => answer,
-            packer = self.packer.clone().lock_owned() => {
-                if let Ok(answer) = answer.try_recv() {
-                    Ok(answer)
-                } else {
-                    self.flush(packer).await;
-                    answer.await
+            turn = self.turn.clone().lock_owned() => {
+                // The previous sender may have sent this as well.
+                if answer.is_empty() {
+                    self.flush(turn).await;
                 }
+                answer.await
             }
         };
-        answer.map_err(|_| dropped())?
+        answer.map_err(|_| StoreError::indeterminate("the one who sent it gave up"))?
+    }
+
+    /// Notifies the readers of these topics, and of the deferred ones. A failure loses nothing,
+    /// because readers also poll.
+    pub(super) async fn notify_readers(self: &Arc<Self>, topics: BTreeSet<Uuid>) {
+        if let Err(error) = self.submit(JobContent::Notifications(topics)).await {
+            tracing::debug!(%error, "stored, but subscribers were not notified");
+        }
     }
 
     /// Sends everything that waits, in one round trip.
-    async fn flush(self: &Arc<Self>, mut packer: OwnedMutexGuard<Packer>) {
+    async fn flush(self: &Arc<Self>, turn: OwnedMutexGuard<()>) {
         let connection = self.connection().await;
         let jobs = std::mem::take(&mut *self.waiting.lock());
         let connection = match connection {
             Ok(connection) => connection,
             Err(error) => return answer_all(jobs.into_iter().map(|job| job.answer), &Err(error)),
         };
-        packer.set_charset(connection.charset());
-        let (mut batch, answers) = pack_jobs(&mut packer, jobs);
-        batch.notify_topics = self.topics_to_notify(std::mem::take(&mut batch.notify_topics));
-        let uses_counter = self.uses_counter;
+        let (mut batch, answers) = pack_jobs(connection.charset, jobs);
+        if batch.packets.is_empty() {
+            batch.notify_topics = self.topics_to_notify(batch.notify_topics);
+        }
         let in_flight = InFlight {
             connection: connection.clone(),
             started: Instant::now(),
             round_trip: Some(Box::pin(async move {
-                answer_all(answers, &transmit(&connection, &batch, uses_counter).await);
-                drop(packer);
+                answer_all(answers, &connection.send(&batch).await);
+                drop(turn);
             })),
         };
         in_flight.complete().await;
@@ -177,7 +213,8 @@ impl Publisher {
                 tokio::spawn(async move {
                     sleep_until(at).await;
                     if let Some(publisher) = publisher.upgrade() {
-                        publisher.notify_deferred().await;
+                        publisher.throttle.timer_fired();
+                        publisher.notify_readers(BTreeSet::new()).await;
                     }
                 });
                 BTreeSet::new()
@@ -185,105 +222,29 @@ impl Publisher {
         }
     }
 
-    async fn notify_deferred(self: &Arc<Self>) {
-        self.throttle.timer_fired();
-        if let Err(error) = self.submit(JobContent::Notifications(Vec::new())).await {
-            // Readers also poll.
-            tracing::debug!(%error, "stored, but subscribers were not notified");
-        }
-    }
-
     /// Returns the open connection, or opens one.
     async fn connection(&self) -> Result<Arc<Connection>, StoreError> {
-        if let Some(connection) = self.current_connection() {
-            return Ok(connection);
-        }
-        let mut dialling = self.dialling.lock().await;
-        if let Some(connection) = self.current_connection() {
-            return Ok(connection);
+        let ConnectionSlot { last, dialling } = &mut *self.connection.lock().await;
+        last.take_if(|connection| connection.session.is_ended());
+        if let Some(connection) = last {
+            return Ok(connection.clone());
         }
         let dial = || {
             let connections = self.connections.clone();
             async move { Connection::dial(&connections).await }
         };
         let mut connection = dialling.run(dial).await?;
-        if connection.is_ended() {
+        if connection.session.is_ended() {
             // An earlier caller's dial may have ended long ago.
             connection = dialling.run(dial).await?;
         }
-        Ok(self.connection.lock().insert(Arc::new(connection)).clone())
-    }
-
-    fn current_connection(&self) -> Option<Arc<Connection>> {
-        let mut current = self.connection.lock();
-        if current.as_ref().is_some_and(|known| known.is_ended()) {
-            *current = None;
-        }
-        current.clone()
+        Ok(last.insert(Arc::new(connection)).clone())
     }
 }
-
-async fn transmit(
-    connection: &Connection,
-    batch: &PublishBatch,
-    uses_counter: bool,
-) -> Result<(), StoreError> {
-    let bytes: usize = batch.rows.iter().map(|row| row.payload.len()).sum();
-    let large = u64::try_from(bytes / MIN_BYTES_PER_SECOND).unwrap_or(u64::MAX);
-    let limit = SEND_TIMEOUT + Duration::from_secs(large);
-    let sent = timeout(limit, connection.send(batch, uses_counter)).await;
-    sent.unwrap_or_else(|_| {
-        connection.close();
-        Err(StoreError::indeterminate(format!(
-            "no answer within {limit:?}"
-        )))
-    })
-}
-
-/// A round trip that outlasts a caller who gives up.
-///
-/// A session that hangs would block the next round trip, and must be closed. But the caller may
-/// have spent most of its time waiting for the dial. If that closed the session, each new one could
-/// meet the same fate. So the round trip gets as much time as a new session would cost.
-struct InFlight {
-    connection: Arc<Connection>,
-    started: Instant,
-    /// `None` once it has completed.
-    round_trip: Option<BoxFuture<'static, ()>>,
-}
-
-impl InFlight {
-    async fn complete(mut self) {
-        if let Some(round_trip) = &mut self.round_trip {
-            round_trip.await;
-        }
-        self.round_trip = None;
-    }
-}
-
-impl Drop for InFlight {
-    fn drop(&mut self) {
-        let Some(mut round_trip) = self.round_trip.take() else {
-            return;
-        };
-        let connection = self.connection.clone();
-        let Ok(runtime) = Handle::try_current() else {
-            return connection.close();
-        };
-        let deadline = self.started + connection.dial_time().min(MAX_GRACE);
-        runtime.spawn(async move {
-            // By reference: the round trip keeps the next one out until the session is closed.
-            if timeout_at(deadline, &mut round_trip).await.is_err() {
-                connection.close();
-            }
-        });
-    }
-}
-
-type AnswerSender = oneshot::Sender<Result<(), StoreError>>;
 
 /// Packs the jobs whose callers still wait.
-fn pack_jobs(packer: &mut Packer, jobs: Vec<Job>) -> (PublishBatch, Vec<AnswerSender>) {
+fn pack_jobs(charset: Charset, jobs: Vec<Job>) -> (PublishBatch, Vec<AnswerSender>) {
+    let mut packer = Packer::new(charset);
     let mut batch = PublishBatch::default();
     let mut answers = Vec::with_capacity(jobs.len());
     for Job { content, answer } in jobs {
@@ -317,5 +278,182 @@ fn answer_all(answers: impl IntoIterator<Item = AnswerSender>, answer: &Result<(
         let answer = answer.as_ref().copied().map_err(StoreError::duplicate);
         // Fails if the caller gave up.
         drop(sender.send(answer));
+    }
+}
+
+/// A round trip that outlasts a caller who gives up.
+///
+/// A session that hangs would block the next round trip, and must be closed. But the caller may
+/// have spent most of its time waiting for the dial. If that closed the session, each new one could
+/// meet the same fate. So the round trip gets as much time as a new session would cost.
+struct InFlight {
+    connection: Arc<Connection>,
+    started: Instant,
+    /// `None` once it has completed.
+    round_trip: Option<BoxFuture<'static, ()>>,
+}
+
+impl InFlight {
+    async fn complete(mut self) {
+        if let Some(round_trip) = &mut self.round_trip {
+            round_trip.await;
+        }
+        self.round_trip = None;
+    }
+}
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        let Some(mut round_trip) = self.round_trip.take() else {
+            return;
+        };
+        let connection = self.connection.clone();
+        let Ok(runtime) = Handle::try_current() else {
+            return connection.close();
+        };
+        let deadline = self.started + connection.dial_time.min(MAX_GRACE);
+        runtime.spawn(async move {
+            // By reference: the round trip keeps the next one out until the session is closed.
+            if timeout_at(deadline, &mut round_trip).await.is_err() {
+                connection.close();
+            }
+        });
+    }
+}
+
+/// A statement. Behind a pooler it cannot be prepared: the next one may meet another session.
+#[derive(Debug)]
+enum Sql {
+    Prepared(Statement),
+    Text(String),
+}
+
+/// One connection of the publishing session. Its methods for the log are in `rows.rs`.
+#[derive(Debug)]
+struct Connection {
+    session: Session,
+    /// How long it took to open and prepare the session.
+    dial_time: Duration,
+    channel: String,
+    charset: Charset,
+    /// Whether rows are numbered after they are stored (U12).
+    uses_counter: bool,
+    notify: Sql,
+    notify_one: Sql,
+    insert: Sql,
+    insert_one: Sql,
+    number: Sql,
+    store_payload: Sql,
+}
+
+impl Connection {
+    async fn dial(connections: &Connections) -> Result<Self, StoreError> {
+        let started = Instant::now();
+        // Poolers refuse our settings.
+        let timeouts = connections.listener();
+        let timeouts = timeouts.map(|_| timeouts_without_idle_limit(&connections.config));
+        let dialled = connections.target.dial(timeouts).await;
+        let session = dialled.map_err(StoreError::unavailable)?;
+        let limit = connections.config.connect_timeout;
+        let prepared = timeout(limit, Self::prepare(session, connections, started)).await;
+        let silent =
+            |_| StoreError::unavailable(format!("a new session gave no answer within {limit:?}"));
+        prepared.map_err(silent)?.map_err(StoreError::unavailable)
+    }
+
+    async fn prepare(
+        session: Session,
+        connections: &Connections,
+        started: Instant,
+    ) -> Result<Self, ConnectError> {
+        server_info::handshake(&session, &connections.target).await?;
+        let failed = |error| ConnectError::failed("prepare the bus's session", error);
+        let client = session.client();
+        let is_pooled = connections.listener().is_none();
+        let (charset, insert) = if is_pooled {
+            // No packets are sent here, and no setting may stay in a session that others get next.
+            (
+                Charset::Ascii,
+                format!("{} {}", rows::INSERT, rows::DURABLY),
+            )
+        } else {
+            let rows = client.query_typed(SETUP, &[]).await.map_err(failed)?;
+            let encoding = rows.first().map_or("", |row| row.get(0));
+            (Charset::of(encoding), rows::INSERT.to_owned())
+        };
+        let prepare = async |statement: &str| {
+            let text = connections.sql(statement);
+            if is_pooled {
+                return Ok(Sql::Text(text));
+            }
+            client.prepare(&text).await.map(Sql::Prepared)
+        };
+        Ok(Self {
+            charset,
+            uses_counter: connections.config.cursors == Cursors::Counter,
+            channel: connections.schema.channel(),
+            notify: prepare(NOTIFY).await.map_err(failed)?,
+            notify_one: prepare(NOTIFY_ONE).await.map_err(failed)?,
+            insert: prepare(&insert).await.map_err(failed)?,
+            insert_one: prepare(rows::INSERT_ONE).await.map_err(failed)?,
+            number: prepare(rows::NUMBER).await.map_err(failed)?,
+            store_payload: prepare(STORE_PAYLOAD).await.map_err(failed)?,
+            dial_time: started.elapsed(),
+            session,
+        })
+    }
+
+    fn close(&self) {
+        // The driver notices the closed socket only later, and the next sender asks at once.
+        self.session.abandon("it answers no more");
+        self.session.close();
+    }
+
+    /// Sends a batch, and closes the session if no answer comes in time. A process sends either
+    /// packets or rows, so this takes one round trip.
+    async fn send(&self, batch: &PublishBatch) -> Result<(), StoreError> {
+        let bytes: usize = batch.rows.iter().map(|row| row.payload.len()).sum();
+        let large = u64::try_from(bytes / MIN_BYTES_PER_SECOND).unwrap_or(u64::MAX);
+        let limit = SEND_TIMEOUT + Duration::from_secs(large);
+        let sent = timeout(limit, async {
+            self.notify(&batch.packets).await?;
+            if batch.rows.is_empty() && batch.notify_topics.is_empty() {
+                return Ok(());
+            }
+            self.store(&batch.rows, &batch.notify_topics).await
+        });
+        sent.await.unwrap_or_else(|_| {
+            self.close();
+            Err(StoreError::indeterminate(format!(
+                "no answer within {limit:?}"
+            )))
+        })
+    }
+
+    async fn notify(&self, payloads: &[String]) -> Result<(), StoreError> {
+        let channel = &self.channel;
+        match payloads {
+            [] => Ok(()),
+            [one] => self.execute(&self.notify_one, &[channel, one]).await,
+            _ => {
+                let payloads = column(payloads, String::as_str);
+                self.execute(&self.notify, &[channel, &payloads]).await
+            }
+        }
+    }
+
+    async fn execute(&self, sql: &Sql, parameters: &[&dyn Param]) -> Result<(), StoreError> {
+        self.query(sql, parameters).await.map(drop)
+    }
+
+    async fn query(&self, sql: &Sql, parameters: &[&dyn Param]) -> Result<Vec<Row>, StoreError> {
+        match sql {
+            Sql::Prepared(statement) => {
+                let values = column(parameters, |parameter| parameter.typed().0);
+                let answer = self.session.client().query(statement, &values).await;
+                answer.map_err(|error| self.session.call_error(error))
+            }
+            Sql::Text(text) => self.session.query(text, parameters).await,
+        }
     }
 }

@@ -2,15 +2,16 @@
 //! committed (U13).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
+use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
-use crate::bus::publisher::{JobContent, Publisher};
+use crate::bus::publisher::Publisher;
 use crate::pool::Pool;
 use crate::store_error::StoreError;
 
@@ -23,76 +24,66 @@ const MAX_WATCHED: usize = 10_000;
 const STATUS: &str = "select one, pg_catalog.pg_xact_status(one::text::xid8) \
     from unnest($1::text[]) as one";
 
-/// Transactions that wrote messages, and were open at the last check.
+/// The task that watches the transactions. Dropping this stops it.
 #[derive(Debug)]
 pub(in crate::bus) struct CommitWatcher {
-    pool: Arc<Pool>,
-    schedule: CheckSchedule,
+    schedule: Arc<CheckSchedule>,
+    _task: AbortOnDropHandle<()>,
 }
 
 impl CommitWatcher {
-    pub(in crate::bus) fn new(pool: Arc<Pool>) -> Arc<Self> {
-        let schedule = CheckSchedule::default();
-        Arc::new(Self { pool, schedule })
+    pub(in crate::bus) fn start(pool: Arc<Pool>, publisher: Arc<Publisher>) -> Self {
+        let schedule = Arc::<CheckSchedule>::default();
+        let task = tokio::spawn(watch(schedule.clone(), pool, publisher));
+        Self {
+            schedule,
+            _task: AbortOnDropHandle::new(task),
+        }
     }
 
     /// Watches a transaction that wrote a message on a topic.
-    pub(in crate::bus) fn add(self: &Arc<Self>, publisher: &Arc<Publisher>, xid: u64, topic: Uuid) {
-        if self.schedule.add(xid, topic) {
-            tokio::spawn(self.clone().run(Arc::downgrade(publisher)));
-        }
+    pub(in crate::bus) fn add(&self, xid: u64, topic: Uuid) {
+        self.schedule.add(xid, topic);
     }
+}
 
-    /// Checks the transactions, until there are none.
-    async fn run(self: Arc<Self>, publisher: Weak<Publisher>) {
-        while let Some(due) = self.schedule.until_due().await {
-            let ended = self.ended(due).await.unwrap_or_else(|error| {
-                tracing::debug!(%error, "cannot look after the outbox's transactions");
-                BTreeMap::new()
-            });
-            let Some(publisher) = publisher.upgrade() else {
-                return;
-            };
-            let topics = self.schedule.remove_ended(&ended);
-            if topics.is_empty() {
-                continue;
-            }
-            if let Err(error) = publisher.submit(JobContent::Notifications(topics)).await {
-                // Readers also poll.
-                tracing::debug!(%error, "committed, but subscribers were not notified");
-            }
+async fn watch(schedule: Arc<CheckSchedule>, pool: Arc<Pool>, publisher: Arc<Publisher>) {
+    loop {
+        let due = schedule.until_due().await;
+        match check(&schedule, &pool, due).await {
+            Ok(topics) if topics.is_empty() => {}
+            Ok(topics) => publisher.notify_readers(topics).await,
+            Err(error) => tracing::debug!(%error, "cannot look after the outbox's transactions"),
         }
     }
+}
 
-    /// Returns those that have ended, and whether they were committed.
-    async fn ended(&self, due: Vec<String>) -> Result<BTreeMap<u64, bool>, StoreError> {
-        let mut ended = BTreeMap::new();
-        for row in self.pool.rows(STATUS, &[&due]).await? {
-            let xid = row.try_get::<&str>(0)?.parse().unwrap_or(0);
-            match row.try_get(1)? {
-                Some("in progress") => {}
-                // `None`: it ended so long ago that the server has forgotten it. Readers have
-                // polled since.
-                Some("committed") | None => drop(ended.insert(xid, true)),
-                Some(_) => drop(ended.insert(xid, false)),
-            }
+/// Removes the transactions that have ended. Returns the topics of those that were committed.
+async fn check(
+    schedule: &CheckSchedule,
+    pool: &Pool,
+    due: Vec<String>,
+) -> Result<BTreeSet<Uuid>, StoreError> {
+    let mut topics = BTreeSet::new();
+    for row in pool.rows(STATUS, &[&due]).await? {
+        let xid = row.try_get::<&str>(0)?.parse().unwrap_or(0);
+        match row.try_get(1)? {
+            Some("in progress") => {}
+            // `None`: it ended so long ago that the server has forgotten it. Readers have polled
+            // since.
+            Some("committed") | None => topics.extend(schedule.remove(xid)),
+            Some(_) => drop(schedule.remove(xid)),
         }
-        Ok(ended)
     }
+    Ok(topics)
 }
 
 /// When each transaction is checked next.
 #[derive(Debug, Default)]
 struct CheckSchedule {
-    open: Mutex<OpenTransactions>,
+    /// Transactions that wrote messages, and were open at the last check.
+    open: Mutex<BTreeMap<u64, WatchedTransaction>>,
     added: Notify,
-}
-
-#[derive(Debug, Default)]
-struct OpenTransactions {
-    transactions: BTreeMap<u64, WatchedTransaction>,
-    /// Whether a task is running.
-    has_task: bool,
 }
 
 #[derive(Debug)]
@@ -103,12 +94,11 @@ struct WatchedTransaction {
 }
 
 impl CheckSchedule {
-    /// Returns whether the caller must start the task.
-    fn add(&self, xid: u64, topic: Uuid) -> bool {
+    fn add(&self, xid: u64, topic: Uuid) {
         let mut open = self.open.lock();
-        if open.transactions.len() < MAX_WATCHED || open.transactions.contains_key(&xid) {
+        if open.len() < MAX_WATCHED || open.contains_key(&xid) {
             let soon = Instant::now() + MIN_PAUSE;
-            let watched = open.transactions.entry(xid).or_insert(WatchedTransaction {
+            let watched = open.entry(xid).or_insert(WatchedTransaction {
                 topics: BTreeSet::new(),
                 next_check: soon,
                 pause: MIN_PAUSE,
@@ -119,34 +109,29 @@ impl CheckSchedule {
             watched.next_check = watched.next_check.min(soon);
         }
         self.added.notify_one();
-        !std::mem::replace(&mut open.has_task, true)
     }
 
-    /// Waits for the next check, which a new transaction brings forward. `None`: nothing is left.
-    async fn until_due(&self) -> Option<Vec<String>> {
+    /// Waits for the next check, which a new transaction brings forward.
+    async fn until_due(&self) -> Vec<String> {
         loop {
+            let next = self.open.lock().values().map(|one| one.next_check).min();
+            let Some(next) = next else {
+                self.added.notified().await;
+                continue;
+            };
             tokio::select! {
                 biased;
-                () = sleep_until(self.next()?) => return Some(self.due()),
+                () = sleep_until(next) => return self.due(),
                 () = self.added.notified() => {}
             }
         }
-    }
-
-    /// The time of the next check. `None`: nothing is left, and the next `add` starts a new task.
-    fn next(&self) -> Option<Instant> {
-        let mut open = self.open.lock();
-        let watched = open.transactions.values();
-        let next = watched.map(|watched| watched.next_check).min();
-        open.has_task = next.is_some();
-        next
     }
 
     /// The transactions to check now. Schedules their next checks.
     fn due(&self) -> Vec<String> {
         let now = Instant::now();
         let mut open = self.open.lock();
-        let due = open.transactions.iter_mut();
+        let due = open.iter_mut();
         let due = due.filter(|(_, watched)| watched.next_check <= now);
         due.map(|(xid, watched)| {
             watched.pause = (watched.pause * 2).min(MAX_PAUSE);
@@ -156,18 +141,10 @@ impl CheckSchedule {
         .collect()
     }
 
-    /// Removes ended transactions. Returns the topics of those that were committed.
-    fn remove_ended(&self, ended: &BTreeMap<u64, bool>) -> Vec<Uuid> {
-        let mut open = self.open.lock();
-        let mut topics = BTreeSet::new();
-        for (xid, committed) in ended {
-            if let Some(watched) = open.transactions.remove(xid)
-                && *committed
-            {
-                topics.extend(watched.topics);
-            }
-        }
-        topics.into_iter().collect()
+    /// Stops watching a transaction, and returns its topics.
+    fn remove(&self, xid: u64) -> BTreeSet<Uuid> {
+        let watched = self.open.lock().remove(&xid);
+        watched.map(|watched| watched.topics).unwrap_or_default()
     }
 }
 
@@ -189,7 +166,7 @@ mod tests {
             Instant::now()
         };
         let (due, added) = tokio::join!(schedule.until_due(), add);
-        assert_eq!(due.unwrap(), ["2"]);
+        assert_eq!(due, ["2"]);
         assert_eq!(added.elapsed(), MIN_PAUSE);
     }
 }
