@@ -12,7 +12,6 @@ mod request_error;
 mod safe_name;
 mod store_adapter;
 mod store_error;
-mod subscriber_queue;
 mod subscribers;
 #[cfg(feature = "tls")]
 mod tls;
@@ -34,8 +33,9 @@ pub use store_adapter::{
     check_position,
 };
 pub use store_error::StoreError;
-pub use subscriber_queue::SubscriberQueue;
-pub use subscribers::{PendingPayload, SharedSubscribers, StreamId, Subscribers, payload_timeout};
+pub use subscribers::{
+    PendingPayload, SharedSubscribers, StreamId, SubscriberQueue, Subscribers, payload_timeout,
+};
 #[cfg(feature = "tls")]
 pub use tls::{TlsFile, TlsFileError, root_certificates, with_client_certificate};
 pub use waiters::{NotificationWaiter, Waiters};
