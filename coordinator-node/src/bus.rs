@@ -1,7 +1,6 @@
 //! The cluster bus: typed messages to every member of the group, with reports of missing ones.
 
 mod feed;
-mod flusher;
 mod message;
 mod outgoing;
 mod queue;
@@ -23,11 +22,10 @@ use tracing::warn;
 use crate::context::Context;
 use crate::tasks::Handle;
 use feed::{Reader, TopicFeed};
-use flusher::Flusher;
 #[cfg(feature = "json")]
 pub use message::Json;
 pub use message::{Incoming, Malformed, Message};
-use outgoing::{Entry, Outgoing, PublishReceipt, ShutDown};
+use outgoing::{Entry, Flusher, Outgoing, PublishReceipt, ShutDown};
 use queue::Queue;
 pub use subscribe::{Subscribe, Subscription};
 
@@ -214,7 +212,7 @@ async fn finish(begun: Result<Begun, BoxError>, topic: Topic) -> Result<(), BusE
         }
         Err(error) => return Err(BusError::rejected("publish", topic, error)),
     };
-    receipt.await.map_err(failed)
+    receipt.accepted().await.map_err(failed)
 }
 
 /// The state that all handles, subscriptions and tasks of the bus share: one flusher, and one feed

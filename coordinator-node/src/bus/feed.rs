@@ -11,6 +11,8 @@ use coordinator_core::{
 use futures_util::FutureExt;
 use rand::RngExt;
 use rand::rngs::StdRng;
+use tokio::task::coop::consume_budget;
+use tokio::task::yield_now;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, trace, warn};
@@ -238,10 +240,7 @@ impl Reader {
         self.pause = FIRST_PAUSE;
         self.live();
         info!(group = %self.context.group, topic = %self.shared.topic, "subscribed");
-        while self.read_chunk(&mut *feed).await {
-            // A feed that is always ready must not keep other tasks from running.
-            tokio::task::yield_now().await;
-        }
+        while self.read_chunk(&mut *feed).await {}
         info!(group = %self.context.group, topic = %self.shared.topic, "the feed ended");
         None
     }
@@ -274,7 +273,8 @@ impl Reader {
         let mut next = feed.next().await;
         let now = self.context.steady();
         let mut events = Vec::with_capacity(room.min(8));
-        let (mut counted, mut bytes, mut going) = (0, 0, true);
+        let (mut counted, mut bytes) = (0, 0);
+        let (mut going, mut is_full) = (true, false);
         loop {
             match next {
                 Some(FeedEvent::Disconnected) => {
@@ -297,7 +297,8 @@ impl Reader {
             }
             bytes += events.get(counted..).map_or(0, total);
             counted = events.len();
-            if counted >= room || bytes >= CHUNK_BYTES {
+            is_full = counted >= room || bytes >= CHUNK_BYTES;
+            if is_full {
                 break;
             }
             match feed.next().now_or_never() {
@@ -306,6 +307,13 @@ impl Reader {
             }
         }
         self.deliver(events);
+        // A feed that is always ready must not keep other tasks from running. One that ran dry is
+        // about to wait anyway, and a yield would cost each single message a turn of the scheduler.
+        if is_full {
+            yield_now().await;
+        } else {
+            consume_budget().await;
+        }
         going
     }
 

@@ -4,7 +4,7 @@ use super::{Mutant, expression, statement, text};
 
 const PUBLISHER: &str = "coordinator-core/src/machine/stream/publisher.rs";
 const RECEIVER: &str = "coordinator-core/src/machine/stream/receiver.rs";
-const FLUSHER: &str = "coordinator-node/src/bus/flusher.rs";
+const FLUSHER: &str = "coordinator-node/src/bus/outgoing.rs";
 const QUEUE: &str = "coordinator-node/src/bus/queue.rs";
 
 pub(super) const MUTANTS: &[Mutant] = &[
