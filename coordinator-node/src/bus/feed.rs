@@ -11,7 +11,6 @@ use coordinator_core::{
 use futures_util::FutureExt;
 use rand::RngExt;
 use rand::rngs::StdRng;
-use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -274,7 +273,7 @@ impl Reader {
         let now = self.context.steady();
         let mut events = Vec::with_capacity(room.min(8));
         let (mut counted, mut bytes) = (0, 0);
-        let (mut going, mut is_full) = (true, false);
+        let mut going = true;
         loop {
             match next {
                 Some(FeedEvent::Disconnected) => {
@@ -297,8 +296,7 @@ impl Reader {
             }
             bytes += events.get(counted..).map_or(0, total);
             counted = events.len();
-            is_full = counted >= room || bytes >= CHUNK_BYTES;
-            if is_full {
+            if counted >= room || bytes >= CHUNK_BYTES {
                 break;
             }
             match feed.next().now_or_never() {
@@ -307,13 +305,9 @@ impl Reader {
             }
         }
         self.deliver(events);
-        // A feed that is always ready must not keep other tasks from running. One that ran dry is
-        // about to wait anyway, and a yield would cost each single message a turn of the scheduler.
-        if is_full {
-            yield_now().await;
-        } else {
-            consume_budget().await;
-        }
+        // Also when the feed ran dry, because another thread may fill it at once. The subscriber
+        // that was just woken may be able to run only on this thread, and would seem slow.
+        yield_now().await;
         going
     }
 

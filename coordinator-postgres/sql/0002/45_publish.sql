@@ -47,7 +47,7 @@ create function {schema}.packet_blob(bytes bytea) returns text language sql immu
     select length(letters) || '~' || letters from translate(encode(bytes, 'base64'), chr(10) || '=', '') as letters
 $$;
 
--- Notifies with a packet, in the format of `src/bus/packet.rs`. A message that does not fit is stored, and
+-- Notifies with a packet, in the format of `src/packet.rs`. A message that does not fit is stored, and
 -- sent by reference (U7).
 create function {schema}.send_packet(wire bytea, origin bytea, instance uuid, sequence bigint, message bytea) returns void
 language plpgsql volatile as $$

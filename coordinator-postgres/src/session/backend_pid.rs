@@ -14,19 +14,27 @@ use tokio_postgres::tls::{ChannelBinding, TlsConnect, TlsStream};
 
 /// The code of the protocol's `CancelRequest`. The PID follows it.
 const CANCEL_REQUEST: [u8; 4] = 80_877_102_u32.to_be_bytes();
+/// The only answer that the driver reads: to its request for TLS, which it may insist on.
+const ACCEPTS_TLS: &[u8] = b"S";
 
 /// `None` if the server named no process.
 pub(super) async fn backend_pid(client: &Client) -> Option<i32> {
     let (token, mut written) = (client.cancel_token(), Vec::new());
-    let recorded = token.cancel_query_raw(Recorder(&mut written), NoEncryption);
-    recorded.await.ok()?;
+    let recorder = Recorder {
+        written: &mut written,
+        answers: ACCEPTS_TLS,
+    };
+    token.cancel_query_raw(recorder, NoEncryption).await.ok()?;
     let mut windows = written.windows(8);
     let pid = windows.find_map(|bytes| bytes.strip_prefix(&CANCEL_REQUEST))?;
     Some(i32::from_be_bytes(pid.try_into().ok()?)).filter(|pid| *pid != 0)
 }
 
 /// Stands in for a connection, and keeps what is written to it.
-struct Recorder<'a>(&'a mut Vec<u8>);
+struct Recorder<'a> {
+    written: &'a mut Vec<u8>,
+    answers: &'a [u8],
+}
 
 impl AsyncWrite for Recorder<'_> {
     fn poll_write(
@@ -34,7 +42,7 @@ impl AsyncWrite for Recorder<'_> {
         _: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.0.extend_from_slice(bytes);
+        self.written.extend_from_slice(bytes);
         Poll::Ready(Ok(bytes.len()))
     }
 
@@ -47,15 +55,13 @@ impl AsyncWrite for Recorder<'_> {
     }
 }
 
-/// The driver reads only the answer to its request for TLS, which it may insist on. `S` accepts it.
 impl AsyncRead for Recorder<'_> {
     fn poll_read(
-        self: Pin<&mut Self>,
-        _: &mut Context<'_>,
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        buffer.put_slice(b"S");
-        Poll::Ready(Ok(()))
+        Pin::new(&mut self.answers).poll_read(context, buffer)
     }
 }
 
@@ -75,5 +81,38 @@ impl<'a> TlsConnect<Recorder<'a>> for NoEncryption {
 
     fn connect(self, recorder: Recorder<'a>) -> Self::Future {
         ready(Ok(recorder))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio_postgres::Config;
+    use tokio_postgres::config::{SslMode, SslNegotiation};
+
+    use super::*;
+
+    /// `AuthenticationOk`, `BackendKeyData` with the PID 4711, and `ReadyForQuery`.
+    const GREETING: &[u8] = b"R\0\0\0\x08\0\0\0\0K\0\0\0\x0c\0\0\x12\x67key!Z\0\0\0\x05I";
+
+    /// An update of the driver may change what it writes. Every session would then seem pooled.
+    #[tokio::test]
+    async fn the_pid_is_found_with_each_way_to_negotiate_tls() -> anyhow::Result<()> {
+        for (mode, negotiation, answer) in [
+            (SslMode::Disable, SslNegotiation::Postgres, &b""[..]),
+            (SslMode::Prefer, SslNegotiation::Postgres, b"N"),
+            (SslMode::Require, SslNegotiation::Postgres, ACCEPTS_TLS),
+            (SslMode::Require, SslNegotiation::Direct, b""),
+        ] {
+            let mut config = Config::new();
+            config
+                .user("me")
+                .ssl_mode(mode)
+                .ssl_negotiation(negotiation);
+            let (written, answers) = (&mut Vec::new(), &[answer, GREETING].concat());
+            let connects = config.connect_raw(Recorder { written, answers }, NoEncryption);
+            let (client, _connection) = connects.await?;
+            assert_eq!(backend_pid(&client).await, Some(4711), "{mode:?}");
+        }
+        Ok(())
     }
 }
