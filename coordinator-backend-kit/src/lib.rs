@@ -8,7 +8,6 @@ mod listeners;
 mod mutex;
 #[cfg(feature = "records")]
 mod records;
-mod request_error;
 mod safe_name;
 mod store_adapter;
 mod store_error;
@@ -26,7 +25,6 @@ pub use listeners::Listeners;
 pub use mutex::Mutex;
 #[cfg(feature = "records")]
 pub use records::{IDENTITY_RECORD, LEASE_PREFIX, Record, RecordBackend, RecordStore, USED_RECORD};
-pub use request_error::RequestError;
 pub use safe_name::{MAX_SAFE_NAME_BYTES, safe_name};
 pub use store_adapter::{
     AssignmentRequests, CheckpointRequests, LeaseRequests, MemberRequests, StoreAdapter, StoreInfo,

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use coordinator_core::{
     Acquisition, AssignmentError, AssignmentStore, BadRequest, BoxError, Checkpoint,
-    CheckpointError, CheckpointStore, Claim, Epoch, ErrorKind, Eviction, FencingToken, Group,
-    Guarantees, Heartbeat, HeartbeatOutcome, Holder, Incarnation, Join, Joined, Key, Keyspace,
-    Leave, Load, LockBackend, LockCapabilities, LockError, MAX_POSITION_BYTES, MemberId,
-    MembershipError, MembershipStore, PlannerFence, Position, Release, Renewal, Save, ShardId,
-    Snapshot, StoreId, StoredCheckpoint, StoredDocument, Swap, Swapped, Versions, async_trait,
-    check_key, check_keyspace, check_member,
+    CheckpointError, CheckpointStore, Claim, Epoch, Eviction, FencingToken, Group, Guarantees,
+    Heartbeat, HeartbeatOutcome, Holder, Incarnation, Join, Joined, Key, Keyspace, Leave, Load,
+    LockBackend, LockCapabilities, LockError, MAX_POSITION_BYTES, MemberId, MembershipError,
+    MembershipStore, PlannerFence, Position, Release, Renewal, Save, ShardId, Snapshot, StoreId,
+    StoredCheckpoint, StoredDocument, Swap, Swapped, Versions, async_trait, check_key,
+    check_keyspace, check_member,
 };
 
-use crate::request_error::RequestError;
+use crate::store_error::StoreError;
 
 /// The facts about a store that all parts of its backend share.
 pub trait StoreInfo: Send + Sync + 'static {
@@ -28,36 +28,32 @@ pub trait StoreInfo: Send + Sync + 'static {
 
 /// The requests behind a [`LockBackend`]: each has the contract of the method of the same name.
 pub trait LeaseRequests: Send + Sync + 'static {
-    /// Why a request has no answer.
-    type Error: RequestError + Send;
-
     /// See [`LockBackend::acquire`].
     fn acquire(
         &self,
         claim: &Claim,
-    ) -> impl Future<Output = Result<Acquisition, Self::Error>> + Send;
+    ) -> impl Future<Output = Result<Acquisition, StoreError>> + Send;
     /// See [`LockBackend::renew`].
     fn renew(
         &self,
         claim: &Claim,
         token: FencingToken,
-    ) -> impl Future<Output = Result<Renewal, Self::Error>> + Send;
+    ) -> impl Future<Output = Result<Renewal, StoreError>> + Send;
     /// See [`LockBackend::release`].
     fn release(
         &self,
         claim: &Claim,
         token: FencingToken,
         next: Option<&MemberId>,
-    ) -> impl Future<Output = Result<Release, Self::Error>> + Send;
+    ) -> impl Future<Output = Result<Release, StoreError>> + Send;
     /// See [`LockBackend::holder`].
-    fn holder(&self, key: &Key)
-    -> impl Future<Output = Result<Option<Holder>, Self::Error>> + Send;
+    fn holder(&self, key: &Key) -> impl Future<Output = Result<Option<Holder>, StoreError>> + Send;
     /// See [`LockBackend::wait_turn`]. By default, it never completes.
-    fn wait_turn(&self, _claim: &Claim) -> impl Future<Output = Result<(), Self::Error>> + Send {
+    fn wait_turn(&self, _claim: &Claim) -> impl Future<Output = Result<(), StoreError>> + Send {
         std::future::pending()
     }
     /// See [`LockBackend::changed`]. By default, it never completes.
-    fn changed(&self, _key: &Key) -> impl Future<Output = Result<(), Self::Error>> + Send {
+    fn changed(&self, _key: &Key) -> impl Future<Output = Result<(), StoreError>> + Send {
         std::future::pending()
     }
     /// See [`LockBackend::alarm`]. By default, it never completes.
@@ -65,7 +61,7 @@ pub trait LeaseRequests: Send + Sync + 'static {
         &self,
         _claim: &Claim,
         _token: FencingToken,
-    ) -> impl Future<Output = Result<(), Self::Error>> + Send {
+    ) -> impl Future<Output = Result<(), StoreError>> + Send {
         std::future::pending()
     }
     /// See [`LockBackend::capabilities`].
@@ -76,89 +72,79 @@ pub trait LeaseRequests: Send + Sync + 'static {
     fn holders(
         &self,
         _prefix: &Key,
-    ) -> impl Future<Output = Result<Option<BTreeMap<Key, Holder>>, Self::Error>> + Send {
+    ) -> impl Future<Output = Result<Option<BTreeMap<Key, Holder>>, StoreError>> + Send {
         async { Ok(None) }
     }
 }
 
 /// The requests behind a [`MembershipStore`]: each has the contract of the method of the same name.
 pub trait MemberRequests: Send + Sync + 'static {
-    /// Why a request has no answer.
-    type Error: RequestError + Send;
-
     /// See [`MembershipStore::join`].
-    fn join(&self, join: &Join) -> impl Future<Output = Result<Joined, Self::Error>> + Send;
+    fn join(&self, join: &Join) -> impl Future<Output = Result<Joined, StoreError>> + Send;
     /// See [`MembershipStore::heartbeat`].
     fn heartbeat(
         &self,
         heartbeat: &Heartbeat,
-    ) -> impl Future<Output = Result<HeartbeatOutcome, Self::Error>> + Send;
+    ) -> impl Future<Output = Result<HeartbeatOutcome, StoreError>> + Send;
     /// See [`MembershipStore::leave`].
     fn leave(
         &self,
         group: &Group,
         id: &MemberId,
         incarnation: Incarnation,
-    ) -> impl Future<Output = Result<Leave, Self::Error>> + Send;
+    ) -> impl Future<Output = Result<Leave, StoreError>> + Send;
     /// See [`MembershipStore::evict`].
     fn evict(
         &self,
         group: &Group,
         id: &MemberId,
         incarnation: Incarnation,
-    ) -> impl Future<Output = Result<Eviction, Self::Error>> + Send;
+    ) -> impl Future<Output = Result<Eviction, StoreError>> + Send;
     /// See [`MembershipStore::snapshot`].
-    fn snapshot(&self, group: &Group)
-    -> impl Future<Output = Result<Snapshot, Self::Error>> + Send;
+    fn snapshot(&self, group: &Group) -> impl Future<Output = Result<Snapshot, StoreError>> + Send;
     /// See [`MembershipStore::changed`].
     fn changed(
         &self,
         group: &Group,
         known: Versions,
-    ) -> impl Future<Output = Result<(), Self::Error>> + Send;
+    ) -> impl Future<Output = Result<(), StoreError>> + Send;
 }
 
 /// The requests behind an [`AssignmentStore`]: each has the contract of the method of the same name.
 pub trait AssignmentRequests: Send + Sync + 'static {
-    /// Why a request has no answer.
-    type Error: RequestError + Send;
-
     /// See [`AssignmentStore::load`].
     fn load(
         &self,
         group: &Group,
         keyspace: &Keyspace,
-    ) -> impl Future<Output = Result<Option<StoredDocument>, Self::Error>> + Send;
+    ) -> impl Future<Output = Result<Option<StoredDocument>, StoreError>> + Send;
     /// See [`AssignmentStore::lead`].
     fn lead(
         &self,
         group: &Group,
         keyspace: &Keyspace,
         token: FencingToken,
-    ) -> impl Future<Output = Result<PlannerFence, Self::Error>> + Send;
+    ) -> impl Future<Output = Result<PlannerFence, StoreError>> + Send;
     /// See [`AssignmentStore::swap`].
-    fn swap(&self, swap: &Swap) -> impl Future<Output = Result<Swapped, Self::Error>> + Send;
+    fn swap(&self, swap: &Swap) -> impl Future<Output = Result<Swapped, StoreError>> + Send;
     /// See [`AssignmentStore::changed`].
     fn changed(
         &self,
         group: &Group,
         keyspace: &Keyspace,
         known: Option<Epoch>,
-    ) -> impl Future<Output = Result<(), Self::Error>> + Send;
+    ) -> impl Future<Output = Result<(), StoreError>> + Send;
     /// See [`AssignmentStore::keyspaces`]. The default, `None`, says that the store cannot do it.
     fn keyspaces(
         &self,
         _group: &Group,
-    ) -> impl Future<Output = Result<Option<BTreeSet<Keyspace>>, Self::Error>> + Send {
+    ) -> impl Future<Output = Result<Option<BTreeSet<Keyspace>>, StoreError>> + Send {
         async { Ok(None) }
     }
 }
 
 /// The requests behind a [`CheckpointStore`]: each has the contract of the method of the same name.
 pub trait CheckpointRequests: Send + Sync + 'static {
-    /// Why a request has no answer.
-    type Error: RequestError + Send;
-
     /// See [`CheckpointStore::load`].
     fn load(
         &self,
@@ -166,18 +152,18 @@ pub trait CheckpointRequests: Send + Sync + 'static {
         keyspace: &Keyspace,
         shard: ShardId,
         token: FencingToken,
-    ) -> impl Future<Output = Result<Load, Self::Error>> + Send;
+    ) -> impl Future<Output = Result<Load, StoreError>> + Send;
     /// See [`CheckpointStore::save`].
     fn save(
         &self,
         checkpoint: &Checkpoint,
-    ) -> impl Future<Output = Result<Save, Self::Error>> + Send;
+    ) -> impl Future<Output = Result<Save, StoreError>> + Send;
     /// See [`CheckpointStore::list`]. The default, `None`, says that the store cannot do it.
     fn list(
         &self,
         _group: &Group,
         _keyspace: &Keyspace,
-    ) -> impl Future<Output = Result<Option<BTreeMap<ShardId, StoredCheckpoint>>, Self::Error>> + Send
+    ) -> impl Future<Output = Result<Option<BTreeMap<ShardId, StoredCheckpoint>>, StoreError>> + Send
     {
         async { Ok(None) }
     }
@@ -188,7 +174,7 @@ pub trait CheckpointRequests: Send + Sync + 'static {
         _keyspace: &Keyspace,
         _shard: ShardId,
         _new: &StoredCheckpoint,
-    ) -> impl Future<Output = Result<Option<bool>, Self::Error>> + Send {
+    ) -> impl Future<Output = Result<Option<bool>, StoreError>> + Send {
         async { Ok(None) }
     }
 }
@@ -214,23 +200,23 @@ impl<R, S: StoreInfo> StoreAdapter<R, S> {
 }
 
 /// Sends a request if it has passed its check.
-async fn checked<T, E: RequestError>(
+async fn checked<T>(
     check: Result<(), impl Into<BoxError>>,
-    request: impl Future<Output = Result<T, E>>,
-) -> Result<T, (ErrorKind, BoxError)> {
-    check.map_err(|bad| (ErrorKind::Rejected, bad.into()))?;
-    request.await.map_err(E::into_parts)
+    request: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, StoreError> {
+    check.map_err(StoreError::rejected)?;
+    request.await
 }
 
 /// Like [`checked`], for a request that a store need not implement.
-async fn optional<T, E: RequestError>(
+async fn optional<T>(
     check: Result<(), impl Into<BoxError>>,
-    request: impl Future<Output = Result<Option<T>, E>>,
-) -> Result<T, (ErrorKind, BoxError)> {
+    request: impl Future<Output = Result<Option<T>, StoreError>>,
+) -> Result<T, StoreError> {
     let reason = "this backend does not implement that";
     checked(check, request)
         .await?
-        .ok_or_else(|| (ErrorKind::Rejected, reason.into()))
+        .ok_or_else(|| StoreError::rejected(reason))
 }
 
 /// Checks that a position is short enough to be stored.

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::StoreError;
 use tokio::sync::oneshot;
 use tokio::task::consume_budget;
 use tokio::time::sleep;
@@ -29,14 +30,14 @@ impl Connection {
     ///
     /// Without faults the request is handled at once. Otherwise a task of its own carries it, so
     /// that it arrives even if the member is paused or crashes after sending it.
-    pub(crate) async fn request<T, F>(&self, operation: F) -> Result<T, Failure>
+    pub(crate) async fn request<T, F>(&self, operation: F) -> Result<T, StoreError>
     where
         F: FnOnce(&mut State) -> Result<T, Failure> + Send + 'static,
         T: Send + 'static,
     {
         let delivery = self.prepare_request().await?;
         if delivery.is_undisturbed() {
-            return operation(&mut self.server.state.lock());
+            return Ok(operation(&mut self.server.state.lock())?);
         }
         let (send, reply) = oneshot::channel();
         let (server, link) = (self.server.clone(), self.link.clone());
@@ -57,8 +58,8 @@ impl Connection {
             biased;
             // If the request or its reply was lost, the member cannot know that, and waits for the
             // timeout.
-            Ok(answer) = reply => answer,
-            failure = self.reply_timeout() => Err(failure),
+            Ok(answer) = reply => Ok(answer?),
+            failure = self.reply_timeout() => Err(failure.into()),
         }
     }
 
@@ -122,7 +123,7 @@ impl Connection {
     pub(crate) async fn wait_for_hint(
         &self,
         hint: impl Future<Output = ()> + Send,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), StoreError> {
         let next_break = self.link.next_break();
         self.prepare_request().await?;
         let arrived = async {
@@ -136,7 +137,7 @@ impl Connection {
         };
         tokio::select! {
             biased;
-            () = next_break => self.check_connected(),
+            () = next_break => Ok(self.check_connected()?),
             () = arrived => Ok(()),
         }
     }

@@ -3,8 +3,7 @@
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
-use coordinator_backend_kit::{Mutex, Refusal, RequestError};
-use coordinator_core::{BoxError, ErrorKind};
+use coordinator_backend_kit::{Mutex, Refusal, StoreError};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
@@ -176,14 +175,13 @@ pub(crate) enum Failure {
     Refused(#[from] Refusal),
 }
 
-impl RequestError for Failure {
-    fn into_parts(self) -> (ErrorKind, BoxError) {
-        let kind = match self {
-            Self::Cut | Self::Stopped | Self::Crashed => ErrorKind::Unavailable,
-            Self::NoReply(_) => ErrorKind::Indeterminate,
-            Self::Refused(refusal) => return (refusal.kind(), refusal.into()),
-        };
-        (kind, self.into())
+impl From<Failure> for StoreError {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Cut | Failure::Stopped | Failure::Crashed => Self::unavailable(failure),
+            Failure::NoReply(_) => Self::indeterminate(failure),
+            Failure::Refused(refusal) => refusal.into(),
+        }
     }
 }
 

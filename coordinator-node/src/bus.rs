@@ -14,7 +14,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_backend_kit::{Mutex, RequestError, StoreError};
+use coordinator_backend_kit::{Mutex, StoreError};
 use coordinator_core::{BoxError, BusError, Bytes, ClusterBus, Payload, Start, Topic, scoped};
 use tokio::time::timeout;
 use tracing::warn;

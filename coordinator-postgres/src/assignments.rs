@@ -15,8 +15,8 @@ use crate::connections::Connections;
 use crate::members::{group_id, member_id};
 use crate::names::id_of;
 use crate::notifier::NotificationKind;
-use crate::query::{Param, column};
-use crate::store_error::{StoreError, unsigned};
+use crate::query::{Param, ReadColumn as _, column};
+use crate::store_error::{StoreError, quarantined, unsigned};
 
 const LOAD: &str = "select epoch, document from {schema}.assignment \
     where id = $1 and group_name = $2 and keyspace = $3";
@@ -44,14 +44,12 @@ impl Assignments {
 
     async fn epoch(&self, id: &Uuid) -> Result<Option<Epoch>, StoreError> {
         let rows = self.connections.call(EPOCH, &[id]).await?;
-        let epoch: Option<i64> = rows.first().map_or(Ok(None), |row| row.try_get(0))?;
+        let epoch: Option<i64> = rows.first().map_or(Ok(None), |row| row.read(0))?;
         Ok(epoch.map(|epoch| Epoch::new(unsigned(epoch))))
     }
 }
 
 impl AssignmentRequests for Assignments {
-    type Error = StoreError;
-
     async fn load(
         &self,
         group: &Group,
@@ -77,7 +75,7 @@ impl AssignmentRequests for Assignments {
             &i64::from(token),
         ];
         let row = self.connections.call_row(LEAD, &parameters).await?;
-        Ok(match row.try_get::<_, Option<i64>>(0)? {
+        Ok(match row.read::<Option<i64>>(0)? {
             Some(token) => PlannerFence::Fenced {
                 by: FencingToken::new(unsigned(token)),
             },
@@ -132,17 +130,17 @@ impl AssignmentRequests for Assignments {
     async fn keyspaces(&self, group: &Group) -> Result<Option<BTreeSet<Keyspace>>, StoreError> {
         let id = group_id(group);
         let rows = self.connections.call(KEYSPACES, &[&id]).await?;
-        let name = |row: &Row| row.try_get::<_, &str>(0).map(Keyspace::from);
+        let name = |row: &Row| row.read::<&str>(0).map(Keyspace::from);
         Ok(Some(rows.iter().map(name).collect::<Result<_, _>>()?))
     }
 }
 
 /// Reads a document from two columns, starting at `first`.
 fn stored(row: &Row, first: usize) -> Result<Option<StoredDocument>, StoreError> {
-    let Some(epoch) = row.try_get::<_, Option<i64>>(first)? else {
+    let Some(epoch) = row.read::<Option<i64>>(first)? else {
         return Ok(None);
     };
-    let document: &[u8] = row.try_get(first + 1)?;
+    let document: &[u8] = row.read(first + 1)?;
     Ok(Some(StoredDocument {
         epoch: Epoch::new(unsigned(epoch)),
         document: Bytes::copy_from_slice(document),
@@ -150,8 +148,8 @@ fn stored(row: &Row, first: usize) -> Result<Option<StoredDocument>, StoreError>
 }
 
 fn swapped(row: &Row, swap: &Swap) -> Result<Swapped, StoreError> {
-    let verdict: &str = row.try_get(0)?;
-    let number: Option<i64> = row.try_get(1)?;
+    let verdict: &str = row.read(0)?;
+    let number: Option<i64> = row.read(1)?;
     let value = unsigned(number.unwrap_or_default());
     Ok(match verdict {
         "stored" => Swapped::Stored(Epoch::new(value)),
@@ -162,7 +160,7 @@ fn swapped(row: &Row, swap: &Swap) -> Result<Swapped, StoreError> {
             by: FencingToken::new(value),
         },
         "living" => Swapped::NotEnded(living(row, swap)?),
-        "quarantined" => return Err(StoreError::quarantined(number)),
+        "quarantined" => return Err(quarantined(number)),
         "numbers" => return Err(StoreError::rejected(Refusal::NumbersExhausted)),
         other => return Err(StoreError::unreadable(other)),
     })
@@ -170,7 +168,7 @@ fn swapped(row: &Row, swap: &Swap) -> Result<Swapped, StoreError> {
 
 /// The members at the positions that the store returned, counted from 1.
 fn living(row: &Row, swap: &Swap) -> Result<Vec<coordinator_core::MemberLife>, StoreError> {
-    let positions: Vec<i32> = row.try_get(2)?;
+    let positions: Vec<i32> = row.read(2)?;
     let lives = positions.into_iter().filter_map(|position| {
         let index = usize::try_from(position).ok()?.checked_sub(1)?;
         swap.ended.get(index).cloned()

@@ -12,9 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_backend_kit::{
-    RequestError as _, SubscriberQueue, check_batch, check_topic, lenient_timeout,
-};
+use coordinator_backend_kit::{SubscriberQueue, check_batch, check_topic, lenient_timeout};
 use coordinator_core::{
     BusError, Capabilities, ClusterBus, ErrorKind, Feed, FeedEvent, Frame, FrameKind, Start, Topic,
     async_trait,
@@ -184,7 +182,7 @@ impl PostgresBus {
     ) -> Result<(LiveFeed, ReadState, bool), StoreError> {
         match self.try_open_live_feed(topics).await {
             // The session had ended unnoticed. There will be another one soon.
-            Err(error) if error.kind != ErrorKind::Rejected => {
+            Err(error) if error.kind() != ErrorKind::Rejected => {
                 self.try_open_live_feed(topics).await
             }
             listens => listens,

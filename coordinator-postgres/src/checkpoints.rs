@@ -11,7 +11,7 @@ use coordinator_core::{
 
 use crate::assignments::keyspace_id;
 use crate::connections::Connections;
-use crate::query::Param;
+use crate::query::{Param, ReadColumn as _};
 use crate::row_lock_retry::RowLockRetry;
 use crate::store_error::{StoreError, unsigned};
 
@@ -43,8 +43,6 @@ impl Checkpoints {
 }
 
 impl CheckpointRequests for Checkpoints {
-    type Error = StoreError;
-
     async fn load(
         &self,
         group: &Group,
@@ -59,12 +57,12 @@ impl CheckpointRequests for Checkpoints {
         let mut retry = RowLockRetry::default();
         loop {
             let row = self.connections.call_row(LOAD, &parameters).await?;
-            if let Some(by) = row.try_get::<_, Option<i64>>(1)? {
+            if let Some(by) = row.read::<Option<i64>>(1)? {
                 let by = FencingToken::new(unsigned(by));
                 return Ok(Load::Fenced { by });
             }
-            if !row.try_get::<_, bool>(0)? {
-                let saved: Option<&str> = row.try_get(2)?;
+            if !row.read::<bool>(0)? {
+                let saved: Option<&str> = row.read(2)?;
                 return Ok(Load::Loaded(saved.map(Position::new)));
             }
             if retry.is_first() {
@@ -90,8 +88,8 @@ impl CheckpointRequests for Checkpoints {
         let mut retry = RowLockRetry::default();
         loop {
             let row = self.connections.call_row(SAVE, &parameters).await?;
-            let by: Option<i64> = row.try_get(1)?;
-            match row.try_get(0)? {
+            let by: Option<i64> = row.read(1)?;
+            match row.read(0)? {
                 "saved" => return Ok(Save::Saved),
                 "superseded" => return Ok(Save::Superseded),
                 "fenced" => {
@@ -112,10 +110,10 @@ impl CheckpointRequests for Checkpoints {
         let id = keyspace_id(group, keyspace);
         let mut list = BTreeMap::new();
         for row in self.connections.call(LIST, &[&id]).await? {
-            let shard = u16::try_from(row.try_get::<_, i32>(0)?)
+            let shard = u16::try_from(row.read::<i32>(0)?)
                 .map_err(|_| StoreError::unreadable("the number of a shard"))?;
-            let fence = FencingToken::new(unsigned(row.try_get(1)?));
-            let position = row.try_get::<_, Option<&str>>(2)?.map(Position::new);
+            let fence = FencingToken::new(unsigned(row.read(1)?));
+            let position = row.read::<Option<&str>>(2)?.map(Position::new);
             list.insert(ShardId::new(shard), StoredCheckpoint { fence, position });
         }
         Ok(Some(list))

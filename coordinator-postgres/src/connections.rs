@@ -362,7 +362,7 @@ impl SessionFactory {
         let withdrawn = self.reports.withdraw(&session).await;
         withdrawn.map_err(|error| ConnectError::NotNow {
             host: self.target.hosts_for_display(),
-            source: error.source,
+            source: error.into_cause(),
         })?;
         self.terminate_previous(&session).await;
         let identity =

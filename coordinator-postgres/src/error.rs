@@ -189,7 +189,7 @@ impl ConnectError {
                 let server_error = server_error.map(|server_error| kind_of_error(&server_error.0));
                 let called = source.downcast_ref::<StoreError>();
                 server_error
-                    .or(called.map(|error| error.kind))
+                    .or(called.map(StoreError::kind))
                     .is_some_and(|kind| kind != ErrorKind::Rejected)
             }
             _ => false,

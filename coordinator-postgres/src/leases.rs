@@ -22,9 +22,9 @@ use crate::connections::Connections;
 use crate::liveness::Liveness;
 use crate::names::id_of;
 use crate::notifier::NotificationKind;
-use crate::query::Param;
+use crate::query::{Param, ReadColumn as _};
 use crate::row_lock_retry::RowLockRetry;
-use crate::store_error::{StoreError, microseconds};
+use crate::store_error::{StoreError, microseconds, quarantined};
 use batches::{LeaseAnswer, Operation, Request, RequestBatcher};
 use writers::BlockingWriters;
 
@@ -124,7 +124,7 @@ impl LeaseStore {
                 "was_released" => {
                     return Err(StoreError::rejected(Refusal::ClaimReleased));
                 }
-                "quarantined" => return Err(StoreError::quarantined(answer.quarantine)),
+                "quarantined" => return Err(quarantined(answer.quarantine)),
                 "numbers" => return Err(StoreError::rejected(Refusal::NumbersExhausted)),
                 // Another key has the same id.
                 "taken" => return Err(self.id_collision(&claim.key).await?),
@@ -181,7 +181,7 @@ impl LeaseStore {
             &microseconds(claim.ttl),
         ];
         let row = self.connections.call_row(statement, &parameters).await?;
-        Ok(row.try_get::<_, String>(0)?)
+        row.read(0)
     }
 
     async fn try_renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, StoreError> {
@@ -254,8 +254,6 @@ impl LeaseStore {
 }
 
 impl LeaseRequests for LeaseStore {
-    type Error = StoreError;
-
     async fn acquire(&self, claim: &Claim) -> Result<Acquisition, StoreError> {
         let is_granted = |answer: &Acquisition| matches!(answer, Acquisition::Granted(_));
         let asked = self.try_acquire(claim);
@@ -329,7 +327,7 @@ impl LeaseRequests for LeaseStore {
                     other => return Err(StoreError::unreadable(other)),
                 },
                 // A waiter that left the queue now would not be notified when the lease is released.
-                Err(error) if error.kind != ErrorKind::Rejected => RETRY_INTERVAL,
+                Err(error) if error.kind() != ErrorKind::Rejected => RETRY_INTERVAL,
                 Err(error) => return Err(error),
             };
             // An expired lease causes no notification.
@@ -392,7 +390,7 @@ impl LeaseRequests for LeaseStore {
         let rows = self.connections.call(HOLDERS, &[&prefix.as_str()]).await?;
         let mut holders = BTreeMap::new();
         for row in &rows {
-            let key: &str = row.try_get(7)?;
+            let key: &str = row.read(7)?;
             holders.insert(key.into(), LeaseAnswer::read(row)?.holder());
         }
         Ok(Some(holders))

@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use crate::config::PostgresConfig;
 use crate::names::Schema;
-use crate::query::Param;
+use crate::query::{Param, ReadColumn as _};
 use crate::session::Session;
 use crate::store_error::{StoreError, milliseconds};
 
@@ -160,7 +160,7 @@ impl LivenessReports {
         ];
         let rows = session.query(&self.statement, &parameters).await?;
         match rows.first() {
-            Some(row) => Ok((row.try_get(0)?, row.try_get(1)?)),
+            Some(row) => Ok((row.read(0)?, row.read(1)?)),
             None => Ok((String::new(), false)),
         }
     }

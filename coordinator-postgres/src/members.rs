@@ -16,8 +16,8 @@ use crate::connections::Connections;
 use crate::liveness::Liveness;
 use crate::names::id_of;
 use crate::notifier::NotificationKind;
-use crate::query::Param;
-use crate::store_error::{StoreError, microseconds, unsigned};
+use crate::query::{Param, ReadColumn as _};
+use crate::store_error::{StoreError, microseconds, quarantined, unsigned};
 use rows::{FlatProfile, FlatReport, MembersAnswer};
 
 // Statements that return members take the memory and the versions that the caller knows: the answer contains only what has changed since.
@@ -137,15 +137,13 @@ impl Members {
             return Ok(Versions::default());
         };
         Ok(Versions {
-            members: Version::new(unsigned(row.try_get(0)?)),
-            reports: Version::new(unsigned(row.try_get(1)?)),
+            members: Version::new(unsigned(row.read(0)?)),
+            reports: Version::new(unsigned(row.read(1)?)),
         })
     }
 }
 
 impl MemberRequests for Members {
-    type Error = StoreError;
-
     async fn join(&self, join: &Join) -> Result<Joined, StoreError> {
         let profile = FlatProfile::of(&join.profile);
         let floor = join.floor.map(i64::from);
@@ -189,7 +187,7 @@ impl MemberRequests for Members {
                 Ok(Joined::Taken(Box::new(incumbent)))
             }
             "full" => Err(StoreError::rejected(Refusal::GroupFull)),
-            "quarantined" => Err(StoreError::quarantined(answer.quarantine)),
+            "quarantined" => Err(quarantined(answer.quarantine)),
             "numbers" => Err(StoreError::rejected(Refusal::NumbersExhausted)),
             other => Err(StoreError::unreadable(other)),
         }
@@ -259,7 +257,7 @@ impl MemberRequests for Members {
         let parameters: [&dyn Param; _] = [&life.0, &life.1, &life.2];
         let row = self.connections.call_row(LEAVE, &parameters).await?;
         self.instances.lock().remove(&life);
-        let has_left: bool = row.try_get(0)?;
+        let has_left: bool = row.read(0)?;
         Ok(if has_left {
             Leave::Left
         } else {
@@ -281,7 +279,7 @@ impl MemberRequests for Members {
             &i64::from(incarnation),
         ];
         let row = self.connections.call_row(EVICT, &parameters).await?;
-        match row.try_get(0)? {
+        match row.read(0)? {
             "marked" => Ok(Eviction::Marked),
             "entered" => Ok(Eviction::Entered),
             "ended" => Ok(Eviction::Ended),

@@ -6,7 +6,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{FromSql, ToSql, Type};
 use uuid::Uuid;
 
-use crate::store_error::{ErrorWithAdvice, StoreError, kind_of};
+use crate::store_error::{ErrorWithAdvice, StoreError, classify, kind_of};
 
 #[cfg(feature = "sqlx")]
 type SqlxQuery = sqlx::query::Query<'static, sqlx::Postgres, sqlx::postgres::PgArguments>;
@@ -77,6 +77,18 @@ pub(crate) fn for_sqlx(statement: &str, params: &[&dyn PortableParam]) -> SqlxQu
     params
         .iter()
         .fold(query, |query, param| param.bind_to(query))
+}
+
+/// Reads the rows of this crate's own sessions.
+pub(crate) trait ReadColumn {
+    /// The value of a column. An error counts as that of a request whose answer cannot be read.
+    fn read<'a, T: FromSql<'a>>(&'a self, column: usize) -> Result<T, StoreError>;
+}
+
+impl ReadColumn for tokio_postgres::Row {
+    fn read<'a, T: FromSql<'a>>(&'a self, column: usize) -> Result<T, StoreError> {
+        self.try_get(column).map_err(classify)
+    }
 }
 
 /// A row of either client library.

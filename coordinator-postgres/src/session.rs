@@ -27,7 +27,7 @@ pub(crate) use target::{Target, Timeouts};
 pub(crate) use url::pairs_of_text;
 
 use crate::query::{Param, typed};
-use crate::store_error::StoreError;
+use crate::store_error::{StoreError, classify};
 
 /// Handles each notification, on the session's own task. Must not block.
 type NotificationHandler = Box<dyn Fn(Notification) + Send + Sync>;
@@ -174,7 +174,7 @@ impl Session {
         } else if error.as_db_error().is_none() && self.is_ended() {
             return self.closed_error();
         }
-        error.into()
+        classify(error)
     }
 
     /// The error for a session that has ended.

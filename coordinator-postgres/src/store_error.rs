@@ -1,90 +1,29 @@
-//! The error of a request to the store, classified by how to go on, and conversions that all parts
-//! share.
+//! Classifies the errors of the driver and of the server, and converts numbers for all parts.
 
 use std::fmt;
 use std::time::Duration;
 
-use coordinator_backend_kit::RequestError;
-use coordinator_core::{BoxError, ErrorKind};
+pub(crate) use coordinator_backend_kit::StoreError;
+use coordinator_core::ErrorKind;
+use coordinator_core::rules::Refusal;
 use tokio_postgres::error::{DbError, Severity, SqlState};
 
-/// Why a request has no result.
-#[derive(Debug)]
-pub(crate) struct StoreError {
-    pub(crate) kind: ErrorKind,
-    pub(crate) source: BoxError,
+/// Classifies the error of a call.
+pub(crate) fn classify(error: tokio_postgres::Error) -> StoreError {
+    let severity = error.as_db_error().and_then(DbError::parsed_severity);
+    let kind = match severity {
+        // The error has ended the session. A pooler also uses this severity for a server that it
+        // cannot reach, or that refuses it.
+        Some(Severity::Fatal | Severity::Panic) => ErrorKind::Indeterminate,
+        _ => kind_of_error(&error),
+    };
+    StoreError::new(kind, ErrorWithAdvice(error))
 }
 
-impl StoreError {
-    fn new(kind: ErrorKind, source: impl Into<BoxError>) -> Self {
-        let source = source.into();
-        Self { kind, source }
-    }
-
-    /// The request had no effect, and may be retried.
-    pub(crate) fn unavailable(source: impl Into<BoxError>) -> Self {
-        Self::new(ErrorKind::Unavailable, source)
-    }
-
-    /// The request may have taken effect.
-    pub(crate) fn indeterminate(source: impl Into<BoxError>) -> Self {
-        Self::new(ErrorKind::Indeterminate, source)
-    }
-
-    /// The request had no effect, and a retry would fail as well.
-    pub(crate) fn rejected(source: impl Into<BoxError>) -> Self {
-        Self::new(ErrorKind::Rejected, source)
-    }
-
-    /// The store has lost its memory, and grants nothing for so many milliseconds (I2).
-    pub(crate) fn quarantined(milliseconds: Option<i64>) -> Self {
-        let ends_within = Duration::from_millis(unsigned(milliseconds.unwrap_or_default()));
-        Self::new(ErrorKind::Quarantined { ends_within }, "quarantined")
-    }
-
-    /// The store's answer is unknown to this build.
-    pub(crate) fn unreadable(answer: &str) -> Self {
-        Self::indeterminate(format!(
-            "the store answered `{answer}`, which this build does not know"
-        ))
-    }
-
-    /// A copy, for another caller whose request was in the same statement.
-    pub(crate) fn duplicate(&self) -> Self {
-        Self::new(self.kind, self.source.to_string())
-    }
-}
-
-impl RequestError for StoreError {
-    fn into_parts(self) -> (ErrorKind, BoxError) {
-        (self.kind, self.source)
-    }
-}
-
-impl fmt::Display for StoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.source.fmt(f)
-    }
-}
-
-impl std::error::Error for StoreError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        // The source's message is our own already.
-        self.source.source()
-    }
-}
-
-impl From<tokio_postgres::Error> for StoreError {
-    fn from(error: tokio_postgres::Error) -> Self {
-        let severity = error.as_db_error().and_then(DbError::parsed_severity);
-        let kind = match severity {
-            // The error has ended the session. A pooler also uses this severity for a server that
-            // it cannot reach, or that refuses it.
-            Some(Severity::Fatal | Severity::Panic) => ErrorKind::Indeterminate,
-            _ => kind_of_error(&error),
-        };
-        Self::new(kind, ErrorWithAdvice(error))
-    }
+/// The store has lost its memory, and grants nothing for so many milliseconds (I2).
+pub(crate) fn quarantined(milliseconds: Option<i64>) -> StoreError {
+    let ends_within = Duration::from_millis(unsigned(milliseconds.unwrap_or_default()));
+    Refusal::Quarantined(ends_within).into()
 }
 
 /// The kind of an error, without regard to whether it has ended the session.

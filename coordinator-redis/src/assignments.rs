@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{AssignmentRequests, Refusal};
+use coordinator_backend_kit::{AssignmentRequests, Refusal, StoreError};
 use coordinator_core::{
     Document, Epoch, FencingToken, Group, Keyspace, MemberLife, PlannerFence, StoredDocument, Swap,
     Swapped,
@@ -16,7 +16,6 @@ use crate::notifier::NotificationTopic;
 use crate::reply::{Value, or_empty, part, quarantined, verdict};
 use crate::requests::Requests;
 use crate::script::{Script, script};
-use crate::store_error::StoreError;
 
 static LOAD: Script = script!(without_identity_check, [], "assignment_load");
 static EPOCH: Script = script!(without_identity_check, [], "assignment_epoch");
@@ -47,8 +46,6 @@ impl Requests {
 }
 
 impl AssignmentRequests for Requests {
-    type Error = StoreError;
-
     async fn load(
         &self,
         group: &Group,

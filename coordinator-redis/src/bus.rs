@@ -14,14 +14,13 @@ mod subscribe_barrier;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{DialOnce, RequestError as _, check_topic};
+use coordinator_backend_kit::{DialOnce, StoreError, check_topic};
 use coordinator_core::{
     BusError, Capabilities, ClusterBus, Feed, FeedEvent, Frame, Start, Topic, async_trait,
 };
 
 use crate::connections::Connections;
 use crate::names::Names;
-use crate::store_error::StoreError;
 use channels::Channels;
 use database::DatabaseHeader;
 use live_feed::LiveFeed;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use coordinator_backend_kit::CheckpointRequests;
+use coordinator_backend_kit::{CheckpointRequests, StoreError};
 use coordinator_core::{
     Checkpoint, FencingToken, Group, Keyspace, Load, Position, Save, ShardId, StoredCheckpoint,
 };
@@ -14,7 +14,6 @@ use crate::reply::{Value, part, verdict};
 use crate::requests::Requests;
 use crate::scan::scan;
 use crate::script::{Script, lua, script};
-use crate::store_error::StoreError;
 
 const COMMON: &str = lua!("checkpoint_common");
 static LOAD: Script = script!(without_identity_check, [COMMON], "checkpoint_load");
@@ -42,8 +41,6 @@ impl Requests {
 }
 
 impl CheckpointRequests for Requests {
-    type Error = StoreError;
-
     async fn load(
         &self,
         group: &Group,

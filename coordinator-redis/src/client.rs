@@ -30,13 +30,13 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use coordinator_backend_kit::StoreError;
 
 use crate::config::{ClientKind, RedisConfig};
 use crate::endpoint::{Endpoint, Host, Login, Topology};
 use crate::error::ConnectError;
 use crate::reply::Value;
 use crate::script::Script;
-use crate::store_error::StoreError;
 
 pub(crate) use event_queue::{EventReceiver, EventSender, event_queue};
 pub(crate) use listener_command::SubscriptionControl;

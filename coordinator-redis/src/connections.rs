@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{DialOnce, Mutex, StoreInfo};
+use coordinator_backend_kit::{DialOnce, Mutex, StoreError, StoreInfo};
 use coordinator_core::{Guarantees, KnownMembers, StoreId};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch::Sender;
@@ -23,7 +23,7 @@ use crate::pubsub_mode;
 use crate::reply::Value;
 use crate::script::Script;
 use crate::server_info::{self, ServerInfo};
-use crate::store_error::{StoreError, unusable};
+use crate::store_error::unusable;
 
 /// Bounds of `max_ttl`.
 const MIN_MAX_TTL: Duration = Duration::from_secs(1);

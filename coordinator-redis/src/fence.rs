@@ -4,7 +4,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{RequestError as _, check_position};
+use coordinator_backend_kit::{StoreError, check_position};
 use coordinator_core::{
     FencingToken, Key, Lease, LeaseGuard, LockError, Lost, ShardGuard, StoreId,
 };
@@ -17,7 +17,6 @@ use crate::locks::{group_of, lease_key};
 use crate::netstring::netstrings;
 use crate::reply::{Value, part, verdict};
 use crate::script::{Script, lua, script};
-use crate::store_error::StoreError;
 
 static WRITE: Script = script!(
     without_identity_check,

@@ -10,6 +10,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use bytes::Bytes;
+use coordinator_backend_kit::StoreError;
 use rand::RngExt as _;
 use tokio::time::sleep;
 
@@ -21,7 +22,6 @@ use crate::members::{MEMBER_COMMON, member_keys};
 use crate::names::Tag;
 use crate::reply::{part, verdict};
 use crate::script::{Script, script};
-use crate::store_error::StoreError;
 
 /// Bounds of the interval between two cleanups.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);

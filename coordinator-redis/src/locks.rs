@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{LeaseRequests, NotificationWaiter, Refusal};
+use coordinator_backend_kit::{LeaseRequests, NotificationWaiter, Refusal, StoreError};
 use coordinator_core::{
     Acquisition, Claim, FencingToken, Holder, Key, LockCapabilities, MemberId, Release, Renewal,
 };
@@ -20,7 +20,6 @@ use crate::reply::{Value, hex, microseconds, or_empty, part, quarantined, verdic
 use crate::requests::Requests;
 use crate::scan::scan;
 use crate::script::{Script, lua, script};
-use crate::store_error::StoreError;
 use wait_queue::WaiterGuard;
 
 const COMMON: &str = lua!("lock_common");
@@ -106,8 +105,6 @@ impl Requests {
 }
 
 impl LeaseRequests for Requests {
-    type Error = StoreError;
-
     async fn acquire(&self, claim: &Claim) -> Result<Acquisition, StoreError> {
         self.connections.check_may_grant()?;
         let lease_keys = LeaseKeys::of(&self.connections, &claim.key);

@@ -3,7 +3,7 @@
 pub(crate) mod encoding;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{MemberRequests, Refusal};
+use coordinator_backend_kit::{MemberRequests, Refusal, StoreError};
 use coordinator_core::{
     Eviction, Group, Heartbeat, HeartbeatOutcome, Incarnation, Join, Joined, KnownSince, Leave,
     MemberId, MemoryId, Profile, Snapshot, Version, Versions,
@@ -14,7 +14,6 @@ use crate::notifier::NotificationTopic;
 use crate::reply::{Value, hex, microseconds, or_empty, part, quarantined, verdict};
 use crate::requests::Requests;
 use crate::script::{Script, lua, script};
-use crate::store_error::StoreError;
 
 /// The functions that all scripts on members share.
 pub(crate) const MEMBER_COMMON: &str = concat!(lua!("fields"), lua!("member_common"));
@@ -100,8 +99,6 @@ impl Requests {
 }
 
 impl MemberRequests for Requests {
-    type Error = StoreError;
-
     async fn join(&self, join: &Join) -> Result<Joined, StoreError> {
         let since = self.connections.known_members.since(&join.group);
         let mut args = vec![

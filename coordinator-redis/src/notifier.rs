@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use coordinator_backend_kit::{Mutex, NotificationWaiter, Waiters};
+use coordinator_backend_kit::{Mutex, NotificationWaiter, StoreError, Waiters};
 use coordinator_core::{Key, Keyspace};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::client::{ListenEvent, Listener};
 use crate::names::Tag;
-use crate::store_error::StoreError;
+use crate::store_error::closed;
 
 /// The number of a ticket's notification when it is that waiter's turn.
 pub(crate) const TURN: u64 = 1;
@@ -161,7 +161,7 @@ impl Notifier {
             self.commands
                 .send(SubscribeCommand { channel, confirmed })
                 .ok();
-            answer.await.map_err(|_| StoreError::closed())??;
+            answer.await.map_err(|_| closed())??;
         }
         Ok(waiter)
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use coordinator_backend_kit::StoreError;
 use coordinator_core::{Group, Guarantees, KnownMembers, Snapshot};
 
 use crate::client::{self, PubSubMode, StoreClient};
@@ -14,7 +15,7 @@ use crate::members::{MEMBER_COMMON, encoding, known_args, member_keys};
 use crate::names::{Names, Tag};
 use crate::script::{IDENTITY, Script, lua, script};
 use crate::server_info::{self, ServerInfo};
-use crate::store_error::{StoreError, unusable};
+use crate::store_error::unusable;
 use crate::{connections, pubsub_mode};
 
 const DRY_RUN: &str = lua!("dry_run");

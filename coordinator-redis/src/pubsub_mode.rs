@@ -10,13 +10,13 @@
 
 use std::time::Duration;
 
+use coordinator_backend_kit::StoreError;
 use tokio::sync::watch;
 
 use crate::client::{PubSubMode, StoreClient};
 use crate::config::RedisConfig;
 use crate::error::ConnectError;
 use crate::guarantees::Settings;
-use crate::store_error::StoreError;
 
 /// After this time, all processes that can reach the store know a decision: each queries the store
 /// twice as often.

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use coordinator_backend_kit::{Refusal, StoreError};
 use coordinator_core::{FencingToken, Instance};
-
-use crate::store_error::StoreError;
 
 /// An answer of a server.
 #[derive(Debug, Clone, PartialEq)]
@@ -117,7 +116,7 @@ pub(crate) fn part(parts: &[Value], index: usize) -> Result<&Value, StoreError> 
 /// The error for a quarantine. The verdict's only part is its length in milliseconds.
 pub(crate) fn quarantined(parts: &[Value]) -> StoreError {
     match part(parts, 0).and_then(Value::number) {
-        Ok(milliseconds) => StoreError::Quarantined(Duration::from_millis(milliseconds)),
+        Ok(milliseconds) => Refusal::Quarantined(Duration::from_millis(milliseconds)).into(),
         Err(error) => error,
     }
 }

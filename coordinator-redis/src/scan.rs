@@ -1,12 +1,12 @@
 //! Reads a large key in pages, so that no script holds up the server.
 
 use bytes::Bytes;
+use coordinator_backend_kit::StoreError;
 
 use crate::connections::Connections;
 use crate::names::Tag;
 use crate::reply::{Value, part, verdict};
 use crate::script::Script;
-use crate::store_error::StoreError;
 
 /// Collects the rows of a script that takes a cursor before `args`, and returns the next cursor and
 /// a page. A row may come twice.

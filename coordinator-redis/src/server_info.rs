@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use coordinator_backend_kit::StoreError;
 
 use crate::client::{PubSubMode, StoreClient};
 use crate::config::RedisConfig;
@@ -13,7 +14,7 @@ use crate::names::Names;
 use crate::pubsub_mode;
 use crate::reply::{Value, part};
 use crate::script::{Script, script};
-use crate::store_error::{StoreError, unusable};
+use crate::store_error::{OtherMaxTtl, denied, unusable, with_acl_hint};
 
 static OPEN: Script = script!(with_identity_check, [], "open");
 
@@ -86,24 +87,21 @@ pub(crate) fn check(
     client: &StoreClient,
     config: &RedisConfig,
 ) -> Result<ServerInfo, ConnectError> {
-    let info = match answer {
-        Ok(info) => info,
-        Err(StoreError::OtherMaxTtl { stored }) => {
-            return Err(ConnectError::OtherMaxTtl {
-                namespace: config.namespace.clone(),
-                stored: Duration::from_millis(stored.parse().unwrap_or_default()),
-                ours: config.max_ttl,
-            });
-        }
-        Err(error) => return Err(unusable(&client.address(), error)),
-    };
+    let info = answer.map_err(|error| match error.cause_as() {
+        Some(OtherMaxTtl(stored)) => ConnectError::OtherMaxTtl {
+            namespace: config.namespace.clone(),
+            stored: Duration::from_millis(stored.parse().unwrap_or_default()),
+            ours: config.max_ttl,
+        },
+        None => unusable(&client.address(), error),
+    })?;
     if info.missing.is_empty() {
         return Ok(info);
     }
     let missing = info.missing.join(", ");
     let text = format!("it may not run {missing} on keys or to channels of the namespace");
-    let denied = StoreError::Denied(text.into()).with_acl_hint(None, &client.acl_hint);
-    Err(unusable(&client.address(), denied))
+    let error = with_acl_hint(denied(text), None, &client.acl_hint);
+    Err(unusable(&client.address(), error))
 }
 
 pub(crate) fn parse(answer: &Value) -> Result<ServerInfo, StoreError> {

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_backend_kit::{NotificationWaiter, RequestError as _, check_batch, check_topic};
+use coordinator_backend_kit::{NotificationWaiter, check_batch, check_topic};
 use coordinator_core::{
     BusError, Capabilities, ClusterBus, Feed, FeedEvent, Frame, Gap, GapCause, Start, Topic,
     async_trait,

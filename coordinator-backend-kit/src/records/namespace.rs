@@ -7,7 +7,7 @@ use coordinator_core::rules::{BadRecord, RequestContext};
 use coordinator_core::{Bytes, Guarantees, MemoryId, Moment, StoreId};
 use serde_json::{Value, json};
 
-use super::store::{IDENTITY_RECORD, Record, RecordStore, USED_RECORD};
+use super::store::{IDENTITY_RECORD, Record, RecordStore, USED_RECORD, read_failed, swap_failed};
 use crate::lenient_timeout::lenient_timeout;
 use crate::mutex::Mutex;
 use crate::store_adapter::StoreInfo;
@@ -143,7 +143,7 @@ impl Namespace {
     }
 
     pub(super) async fn load(&self, name: &str) -> Result<Option<Record>, StoreError> {
-        self.store.load(name).await.map_err(StoreError::unavailable)
+        self.store.load(name).await.map_err(read_failed)
     }
 
     pub(super) async fn swap(
@@ -153,11 +153,11 @@ impl Namespace {
         value: Bytes,
     ) -> Result<bool, StoreError> {
         let swapped = self.store.swap(name, expected, value).await;
-        swapped.map_err(StoreError::indeterminate)
+        swapped.map_err(swap_failed)
     }
 
     pub(super) async fn now(&self) -> Result<Moment, StoreError> {
-        let now = self.store.now().await.map_err(StoreError::unavailable)?;
+        let now = self.store.now().await.map_err(read_failed)?;
         let since = now.duration_since(UNIX_EPOCH);
         since
             .map(Moment::since_origin)

@@ -136,8 +136,6 @@ fn acquire(lease: &mut LeaseRecord, claim: &Claim, at: Attempt) -> Result<Acquis
 }
 
 impl LeaseRequests for Tables {
-    type Error = StoreError;
-
     async fn acquire(&self, claim: &Claim) -> Answer<Acquisition> {
         Ok(self.on_lease(claim, acquire).await??)
     }
@@ -207,8 +205,6 @@ impl LeaseRequests for Tables {
 }
 
 impl MemberRequests for Tables {
-    type Error = StoreError;
-
     async fn join(&self, join: &Join) -> Answer<Joined> {
         let request = join.clone();
         let joined = self.on_group(&join.group, move |members, at| {
@@ -269,8 +265,6 @@ impl MemberRequests for Tables {
 }
 
 impl AssignmentRequests for Tables {
-    type Error = StoreError;
-
     async fn load(&self, group: &Group, keyspace: &Keyspace) -> Answer<Option<StoredDocument>> {
         let key = [group.as_str(), keyspace.as_str()];
         self.assignments.apply(&key, |it, _| it.load()).await
@@ -341,8 +335,6 @@ impl AssignmentRequests for Tables {
 }
 
 impl CheckpointRequests for Tables {
-    type Error = StoreError;
-
     async fn load(
         &self,
         group: &Group,

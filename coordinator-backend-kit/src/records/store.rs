@@ -99,3 +99,15 @@ pub trait RecordStore: Send + Sync + 'static {
         Guarantees::unknown()
     }
 }
+
+/// Classifies the error of a call that changes nothing, unless the store has done so.
+pub(super) fn read_failed(error: BoxError) -> StoreError {
+    let classified = error.downcast();
+    classified.map_or_else(StoreError::unavailable, |classified| *classified)
+}
+
+/// Classifies the error of a swap, unless the store has done so.
+pub(super) fn swap_failed(error: BoxError) -> StoreError {
+    let classified = error.downcast();
+    classified.map_or_else(StoreError::indeterminate, |classified| *classified)
+}

@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use super::namespace::{Identity, Namespace, damaged, in_time};
+use super::store::read_failed;
 use crate::mutex::Mutex;
 use crate::safe_name::{KEPT_BYTES, safe_name};
 use crate::store_error::StoreError;
@@ -92,7 +93,7 @@ impl<R: Kind> Table<R> {
         start.extend(safe_name(prefix).chars().take(KEPT_BYTES));
         let names = async {
             let names = namespace.store.names(&start).await;
-            names.map_err(StoreError::unavailable)
+            names.map_err(read_failed)
         };
         let (names, identity, now) =
             in_time(async { tokio::try_join!(names, namespace.identity(false), namespace.now()) })
@@ -123,7 +124,7 @@ impl<R: Kind> Table<R> {
         // A watch may have died with its connection, so none lasts for ever.
         let limit = limit.unwrap_or(self.namespace.max_ttl);
         let changed = tokio::time::timeout(limit, changed).await;
-        changed.unwrap_or(Ok(())).map_err(StoreError::unavailable)
+        changed.unwrap_or(Ok(())).map_err(read_failed)
     }
 
     fn enqueue(self: &Arc<Self>, key: &[&str], request: Request<R>) {
@@ -269,8 +270,8 @@ impl<R: Kind> Writer<R> {
             Ok(_) => Err(StoreError::indeterminate(
                 "the store has lost data during the request",
             )),
-            // As text, because its own kind would say that nothing was written.
-            Err(error) => Err(StoreError::indeterminate(error.to_string())),
+            // Its own kind would say that nothing was written.
+            Err(error) => Err(StoreError::indeterminate(error)),
         }
     }
 }

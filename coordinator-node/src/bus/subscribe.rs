@@ -7,7 +7,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use coordinator_backend_kit::RequestError;
 use coordinator_core::{BoxError, BusError, Gap, GapCause, MemberId, Payload, Start, Topic};
 use futures_core::Stream;
 use tokio::task::coop::poll_proceed;

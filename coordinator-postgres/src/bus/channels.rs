@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use coordinator_backend_kit::RequestError as _;
 use coordinator_core::{BusError, Feed, FeedEvent, Frame, FrameKind, Topic, async_trait};
 use futures_util::future::try_join_all;
 use tokio::sync::Mutex;

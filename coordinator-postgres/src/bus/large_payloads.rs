@@ -35,7 +35,7 @@ async fn fetch_payload(
         // The pool may still hand out connections to the previous server.
         loop {
             match fetch(request.reference, &pool).await {
-                Err(error) if error.kind == ErrorKind::Unavailable => {
+                Err(error) if error.kind() == ErrorKind::Unavailable => {
                     tracing::debug!(%error, "a spilled message is not there yet");
                     sleep(RETRY_PAUSE).await;
                 }

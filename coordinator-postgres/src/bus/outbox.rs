@@ -5,7 +5,6 @@ mod commit_watcher;
 use std::fmt;
 use std::sync::Arc;
 
-use coordinator_backend_kit::RequestError as _;
 use coordinator_core::{BusError, Frame, Group, Instance, MemberId, Payload, Topic, scoped};
 
 use super::PostgresBus;

@@ -275,9 +275,8 @@ fn pack_jobs(charset: Charset, jobs: Vec<Job>) -> (PublishBatch, Vec<AnswerSende
 
 fn answer_all(answers: impl IntoIterator<Item = AnswerSender>, answer: &Result<(), StoreError>) {
     for sender in answers {
-        let answer = answer.as_ref().copied().map_err(StoreError::duplicate);
         // Fails if the caller gave up.
-        drop(sender.send(answer));
+        drop(sender.send(answer.clone()));
     }
 }
 

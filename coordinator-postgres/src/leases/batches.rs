@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
 use crate::connections::Connections;
-use crate::query::{Param, column};
+use crate::query::{Param, ReadColumn as _, column};
 use crate::row_lock_retry::RowLockRetry;
 use crate::store_error::{StoreError, unsigned};
 
@@ -104,7 +104,7 @@ pub(super) struct LeaseAnswer {
 impl LeaseAnswer {
     /// Reads a row whose first column is the request's index.
     pub(super) fn read(row: &Row) -> Result<Self, StoreError> {
-        let verdict = row.try_get(1)?;
+        let verdict = row.read(1)?;
         if row.len() == 2 {
             return Ok(Self {
                 verdict,
@@ -113,11 +113,11 @@ impl LeaseAnswer {
         }
         Ok(Self {
             verdict,
-            token: row.try_get(2)?,
-            owner: row.try_get(3)?,
-            instance: row.try_get(4)?,
-            free_in: row.try_get(5)?,
-            quarantine: row.try_get(6)?,
+            token: row.read(2)?,
+            owner: row.read(3)?,
+            instance: row.read(4)?,
+            free_in: row.read(5)?,
+            quarantine: row.read(6)?,
         })
     }
 
@@ -226,7 +226,7 @@ async fn send_all(
         // All statements lock rows in this order, to avoid deadlocks.
         batch.sort_by_key(|(request, _)| request.id);
         let answers = send_batch(&connections, statement, &batch).await;
-        let is_rejected = |error: &StoreError| error.kind == ErrorKind::Rejected;
+        let is_rejected = |error: &StoreError| error.kind() == ErrorKind::Rejected;
         if batch.len() > 1 && !renews && answers.as_ref().is_err_and(is_rejected) {
             // One request may have failed all others, with a name that the database's encoding
             // lacks. This cannot happen to renewals, whose names were accepted before.
@@ -254,7 +254,7 @@ fn reply(
                 let answer = answers.get(index).cloned().flatten();
                 answer.ok_or_else(|| StoreError::unreadable("nothing"))
             }
-            Err(error) => Err(error.duplicate()),
+            Err(error) => Err(error.clone()),
         };
         if reply.send(answer).is_err()
             && let Some(abandoned) = abandoned
@@ -290,7 +290,7 @@ async fn send_batch(
     let rows = connections.call(statement, &parameters).await?;
     let mut answers = vec![None; batch.len()];
     for row in &rows {
-        let index: i64 = row.try_get(0)?;
+        let index: i64 = row.read(0)?;
         let index = usize::try_from(index - 1)
             .ok()
             .and_then(|index| answers.get_mut(index));

@@ -16,7 +16,7 @@ use uuid::Uuid;
 use crate::connections::Connections;
 use crate::error::ConnectError;
 use crate::notifier::NotificationKind;
-use crate::query::Param;
+use crate::query::{Param, ReadColumn as _};
 use crate::server_info;
 use crate::session::{Session, Timeouts};
 use crate::store_error::{StoreError, milliseconds};
@@ -80,7 +80,7 @@ async fn watch_next(
     let subject = Uuid::from_u128(u128::from(own.cast_unsigned()));
     let mut ring_changed = connections.listen(NotificationKind::Lease, subject);
     let row = connections.call_row(NEXT_PROCESS, &[&own]).await?;
-    let next: Option<i64> = row.try_get(0)?;
+    let next: Option<i64> = row.read(0)?;
     // True if our own lock changed, false if the ring did.
     let changed = async {
         tokio::select! {
@@ -91,7 +91,7 @@ async fn watch_next(
     let Some(next) = next else {
         // The process that marked the last other one dead may have failed before it ended its members.
         let all_ended = connections.call_row(END_DEAD_MEMBERS, &[]).await?;
-        let all_ended: bool = all_ended.try_get(0)?;
+        let all_ended: bool = all_ended.read(0)?;
         let pause = if all_ended {
             WATCH_INTERVAL
         } else {

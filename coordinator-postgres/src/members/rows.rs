@@ -11,7 +11,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::FromSql;
 use uuid::Uuid;
 
-use crate::query::column;
+use crate::query::{ReadColumn as _, column};
 use crate::store_error::{StoreError, unsigned};
 
 /// A profile, as parameters.
@@ -77,11 +77,11 @@ impl MembersAnswer {
             // Happens only if the group's row was deleted during the call.
             return Err(StoreError::unreadable("nothing"));
         };
-        let memory: Option<String> = first.try_get(3)?;
+        let memory: Option<String> = first.read(3)?;
         Ok(Self {
-            verdict: first.try_get(0)?,
-            quarantine: first.try_get(1)?,
-            begun: first.try_get(2)?,
+            verdict: first.read(0)?,
+            quarantine: first.read(1)?,
+            begun: first.read(2)?,
             news: news(rows, memory.as_deref())?,
             memory,
         })
@@ -106,10 +106,10 @@ fn news(rows: &[Row], memory: Option<&str>) -> Result<Option<GroupNews>, StoreEr
         return Ok(None);
     };
     let number = |index| -> Result<u64, StoreError> {
-        let number: Option<i64> = first.try_get(index)?;
+        let number: Option<i64> = first.read(index)?;
         Ok(unsigned(number.unwrap_or_default()))
     };
-    let Some(is_whole) = first.try_get(6)? else {
+    let Some(is_whole) = first.read(6)? else {
         return Ok(None);
     };
     let mut lives = Vec::with_capacity(rows.len());
@@ -139,7 +139,7 @@ struct Columns<'a> {
 impl<'a> Columns<'a> {
     fn take<T: FromSql<'a>>(&mut self) -> Result<T, StoreError> {
         self.next += 1;
-        Ok(self.row.try_get(self.next - 1)?)
+        self.row.read(self.next - 1)
     }
 }
 

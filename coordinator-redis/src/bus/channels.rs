@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{DialOnce, RequestError as _, SharedSubscribers};
+use coordinator_backend_kit::{DialOnce, SharedSubscribers, StoreError};
 use coordinator_core::{BusError, Feed, Frame, FrameKind, Topic};
 
 use super::live_feed::LiveFeed;
 use super::pubsub_connection::{MessageHandler, PubSubConnection};
 use crate::client::PubSubMode;
 use crate::connections::Connections;
-use crate::store_error::StoreError;
 
 /// Receives raw channels. They have a connection of their own, because in a Cluster the bus may use
 /// sharded channels.

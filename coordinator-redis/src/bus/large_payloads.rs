@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{SharedSubscribers, lenient_timeout, payload_timeout};
+use coordinator_backend_kit::{SharedSubscribers, StoreError, lenient_timeout, payload_timeout};
 use coordinator_core::relay::Reference;
 
 use super::MAX_PAYLOAD_BYTES;
 use super::router::{Fetch, PendingFetch};
 use crate::connections::Connections;
 use crate::reply::Value;
-use crate::store_error::StoreError;
 
 /// How long a payload is stored. The server deletes it by itself.
 const TTL: Duration = Duration::from_secs(60);

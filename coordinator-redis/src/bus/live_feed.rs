@@ -4,12 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{SharedSubscribers, SubscriberQueue};
+use coordinator_backend_kit::{SharedSubscribers, StoreError, SubscriberQueue};
 use coordinator_core::{Feed, FeedEvent, async_trait};
 
 use super::pubsub_connection::{ChannelSubscription, PubSubConnection};
 use crate::connections::Connections;
-use crate::store_error::StoreError;
 
 /// A subscription to the messages that are sent from now on.
 pub(super) struct LiveFeed {

@@ -10,6 +10,7 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use bytes::Bytes;
+use coordinator_backend_kit::StoreError;
 use coordinator_core::Topic;
 use coordinator_core::relay::Packer;
 
@@ -18,7 +19,6 @@ use crate::connections::Connections;
 use crate::names::Tag;
 use crate::reply::{Value, part};
 use crate::script::{Script, lua, script};
-use crate::store_error::StoreError;
 pub(super) use feed::LogFeed;
 use position::{EntryId, LogPosition};
 pub(super) use stream_inbox::LogRouter;

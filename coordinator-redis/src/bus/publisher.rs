@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coordinator_backend_kit::{RequestError as _, check_batch};
+use coordinator_backend_kit::{StoreError, check_batch};
 use coordinator_core::relay::Packer;
 use coordinator_core::{BusError, Frame, FrameKind, Topic};
 use futures_util::future::join_all;
@@ -16,7 +16,7 @@ use super::database::DatabaseHeader;
 use super::log::Log;
 use super::{MAX_INLINE_BYTES, MAX_PAYLOAD_BYTES, large_payloads};
 use crate::connections::Connections;
-use crate::store_error::StoreError;
+use crate::store_error::closed;
 
 /// How many bytes may wait to be sent (U8). Further callers wait until there is room.
 const MAX_WAITING_BYTES: usize = 16 * 1024 * 1024;
@@ -57,7 +57,7 @@ impl Publisher {
         let bytes: usize = batch.iter().map(|frame| frame.payload.len()).sum();
         let bytes = u32::try_from(bytes.min(MAX_WAITING_BYTES)).unwrap_or(u32::MAX);
         let room = self.capacity.acquire_many(bytes).await;
-        let _reserved = room.map_err(|_| failed(StoreError::closed()))?;
+        let _reserved = room.map_err(|_| failed(closed()))?;
         let by_topic = self.pack(batch).await?;
         match &self.log {
             None => self.send(by_topic).await.map_err(failed),

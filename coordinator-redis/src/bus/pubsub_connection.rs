@@ -12,14 +12,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{Mutex, lenient_timeout};
+use coordinator_backend_kit::{Mutex, StoreError, lenient_timeout};
 use futures_util::future::join_all;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::subscribe_barrier::{OnReady, SubscribeBarrier, marker};
 use crate::client::{ListenEvent, Listener, PubSubModeReceiver, StoreClient, SubscriptionControl};
 use crate::names::Names;
-use crate::store_error::StoreError;
+use crate::store_error::closed;
 
 /// How long `subscribe` waits for the connection, and for each answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -123,7 +123,7 @@ impl PubSubConnection {
         let mut state = self.state.clone();
         self.with_timeout(async {
             let up = state.wait_for(|state| *state == State::Up).await;
-            up.map(drop).map_err(|_| StoreError::closed())
+            up.map(drop).map_err(|_| closed())
         })
         .await?;
         let marker_channels = self.barrier.marker_channels(&channels);
@@ -134,7 +134,7 @@ impl PubSubConnection {
         let channels = channels.into_iter().chain(marker_channels).collect();
         let (reply, answer) = oneshot::channel();
         self.commands.send(Command::Subscribe(channels, reply)).ok();
-        let answer = async { answer.await.map_err(|_| StoreError::closed())? };
+        let answer = async { answer.await.map_err(|_| closed())? };
         let subscription = self.with_timeout(answer).await?;
         self.wait_for_markers(marked, on_ready).await?;
         Ok(subscription)

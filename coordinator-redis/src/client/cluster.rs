@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use coordinator_backend_kit::Mutex;
+use coordinator_backend_kit::{Mutex, StoreError};
 use futures_util::future::{join_all, try_join_all};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -29,7 +29,7 @@ use crate::endpoint::{Endpoint, Host};
 use crate::error::{ConnectError, combined_error};
 use crate::reply::Value;
 use crate::script::Script;
-use crate::store_error::{Redirect, StoreError};
+use crate::store_error::Redirect;
 use slot_map::{ClusterView, SlotMap};
 use slots::slot;
 
@@ -103,7 +103,7 @@ impl Cluster {
             map.slot_moved(to.slot, host);
         }
         let client = map.client(host);
-        client.map_err(|error| StoreError::Unavailable(error.into()))
+        client.map_err(StoreError::unavailable)
     }
 
     /// Follows the redirects of a request. A request that is redirected has had no effect.
@@ -120,11 +120,11 @@ impl Cluster {
             // Both commands go into one write, so that nothing comes between them.
             let asking = to.once.then(|| vec![Bytes::from_static(b"ASKING")]);
             let commands = asking.into_iter().chain([command.to_vec()]).collect();
-            let answers = self.refresher.observe(node.pipeline(commands).await)?;
-            match answers.into_iter().next_back() {
-                Some(Err(StoreError::Redirected(next))) => to = next,
-                Some(answer) => return self.refresher.observe(answer),
-                None => return Err(StoreError::unreadable("nothing")),
+            let answer = self.refresher.observe(node.pipeline(commands).await)?.pop();
+            let answer = answer.ok_or_else(|| StoreError::unreadable("nothing"))?;
+            match Redirect::of(&answer) {
+                Some(next) => to = next,
+                None => return self.refresher.observe(answer),
             }
         }
         Err(StoreError::unavailable(
@@ -151,13 +151,13 @@ impl Cluster {
         let asked = groups.into_values().map(async |(node, indexes)| {
             let group = indexes.iter().map(|index| commands[*index].clone());
             let replies = self.refresher.observe(node.pipeline(group.collect()).await);
-            let replies = replies.unwrap_or_else(|error| error.repeated(indexes.len()));
+            let replies = replies.unwrap_or_else(|error| vec![Err(error); indexes.len()]);
             indexes.into_iter().zip(replies).collect::<Vec<_>>()
         });
         for (index, answer) in join_all(asked).await.into_iter().flatten() {
-            answers[index] = match answer {
-                Err(StoreError::Redirected(to)) => self.follow_redirect(to, &commands[index]).await,
-                answer => self.refresher.observe(answer),
+            answers[index] = match Redirect::of(&answer) {
+                Some(to) => self.follow_redirect(to, &commands[index]).await,
+                None => self.refresher.observe(answer),
             };
         }
         answers
@@ -224,9 +224,9 @@ impl Client for Cluster {
     ) -> Result<Value, StoreError> {
         let key = keys.first().map(Bytes::as_ref).unwrap_or_default();
         let (_, node) = self.node(slot(key))?;
-        let to = match node.eval(script, keys.clone(), args.clone()).await {
-            Err(StoreError::Redirected(to)) => to,
-            answer => return self.refresher.observe(answer),
+        let answer = node.eval(script, keys.clone(), args.clone()).await;
+        let Some(to) = Redirect::of(&answer) else {
+            return self.refresher.observe(answer);
         };
         // Send the whole script, because the other node may not know its hash.
         self.follow_redirect(to, &script.by_text(&keys, &args))

@@ -2,11 +2,12 @@
 
 use std::fmt;
 
-use coordinator_core::BoxError;
+use coordinator_backend_kit::StoreError;
+use coordinator_core::{BoxError, ErrorKind};
 
 use crate::endpoint::Host;
 use crate::error::ConnectError;
-use crate::store_error::{Redirect, StoreError};
+use crate::store_error::{OtherMaxTtl, Redirect, denied};
 
 /// Errors that had no effect and may pass, or not occur on another server, by their codes or the
 /// beginnings of their texts; and what to do about them.
@@ -67,14 +68,14 @@ pub(super) fn classify(
 ) -> Option<(StoreError, bool)> {
     let (code, detail) = script_error(detail).unwrap_or((code, detail));
     if let Some(redirect) = redirect(code, detail) {
-        return Some((StoreError::Redirected(redirect), false));
+        return Some((StoreError::unavailable(redirect), false));
     }
     if code == "OTHERTTL" {
-        let stored = detail.to_owned();
-        return Some((StoreError::OtherMaxTtl { stored }, false));
+        let stored = OtherMaxTtl(detail.to_owned());
+        return Some((StoreError::rejected(stored), false));
     }
     if is_denial(code, detail) {
-        return Some((StoreError::Denied(whole.to_string().into()), false));
+        return Some((denied(whole.to_string()), false));
     }
     let is_it = |known: &str| known == code || detail.starts_with(known);
     let (_, advice) = TRANSIENT_ERRORS.iter().find(|(known, _)| is_it(known))?;
@@ -134,7 +135,10 @@ pub(super) fn connect_error(
     detail: &str,
     source: BoxError,
 ) -> ConnectError {
-    if let Some((StoreError::Unavailable(source), _)) = classify(code, detail, &source) {
+    if let Some((error, _)) = classify(code, detail, &source)
+        && error.kind() == ErrorKind::Unavailable
+    {
+        let source = error.into_cause();
         return ConnectError::Unusable { host, source };
     }
     if is_refusal(code) {
@@ -202,6 +206,7 @@ pub(super) fn broken_off(host: String, error: BoxError) -> ConnectError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store_error::is_denied;
 
     #[test]
     fn a_redirection_without_a_host_means_the_one_that_was_asked() {
@@ -319,10 +324,8 @@ mod tests {
             let (code, detail) = said.split_once(' ').expect("a code");
             let old = before_7(&format!("-{said}"));
             for (code, detail) in [(code, detail), ("ERR", &old)] {
-                let found = classify(code, detail, &said);
-                let Some((StoreError::Unavailable(_), ends)) = found else {
-                    panic!("{said}: {found:?}");
-                };
+                let (error, ends) = classify(code, detail, &said).expect(said);
+                assert_eq!(error.kind(), ErrorKind::Unavailable, "{said}");
                 assert_eq!(ends, said.starts_with("READONLY"), "{said}");
             }
         }
@@ -332,7 +335,7 @@ mod tests {
         for said in [denied, by_valkey, &before_7(denied)] {
             let found = classify("ERR", said, &said);
             assert!(
-                matches!(found, Some((StoreError::Denied(_), false))),
+                matches!(&found, Some((error, false)) if is_denied(error)),
                 "{said}: {found:?}"
             );
         }

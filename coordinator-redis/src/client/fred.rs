@@ -7,6 +7,7 @@ mod value;
 
 use std::sync::Arc;
 
+use coordinator_backend_kit::StoreError;
 use fred::interfaces::ClientLike as _;
 use fred::types::config::Config;
 
@@ -16,7 +17,6 @@ use super::{Client, ClientFactory, PubSubMode, ServerKind};
 use crate::config::RedisConfig;
 use crate::endpoint::{Endpoint, Host};
 use crate::error::ConnectError;
-use crate::store_error::StoreError;
 use connect_options::ConnectOptions;
 use connection::Connection;
 use listen_connection::{Sink, Stream};

@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use coordinator_backend_kit::StoreError;
 
 use super::{Answers, EventSender, PubSubMode, ServerKind};
 use crate::config::RedisConfig;
 use crate::error::ConnectError;
 use crate::reply::Value;
-use crate::store_error::StoreError;
 
 /// Without probes, a listener cannot tell silence from a dead peer (U5).
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(5);

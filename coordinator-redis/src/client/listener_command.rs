@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use coordinator_backend_kit::StoreError;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::store_error::StoreError;
+use crate::store_error::{closed, with_acl_hint};
 
 /// How many commands may wait.
 const MAX_WAITING: usize = 64;
@@ -38,7 +39,7 @@ pub(crate) struct SubscriptionControl {
 
 impl SubscriptionControl {
     /// Returns when the server has confirmed the subscription. A denied channel does not affect the
-    /// others: [`StoreError::Denied`].
+    /// others.
     pub(crate) async fn subscribe(&self, channel: Bytes) -> Result<(), StoreError> {
         self.send(channel, true).await
     }
@@ -55,10 +56,10 @@ impl SubscriptionControl {
             reply,
         };
         let sent = self.sender.send(command).await;
-        sent.map_err(|_| StoreError::closed())?;
-        let answer = answer.await.map_err(|_| StoreError::closed())?;
+        sent.map_err(|_| closed())?;
+        let answer = answer.await.map_err(|_| closed())?;
         answer.map_err(|error| match &self.acl_hint {
-            Some(hint) => error.with_acl_hint(Some(&channel), hint),
+            Some(hint) => with_acl_hint(error, Some(&channel), hint),
             None => error,
         })
     }

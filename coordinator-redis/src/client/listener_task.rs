@@ -10,7 +10,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator_backend_kit::lenient_timeout;
+use coordinator_backend_kit::{StoreError, lenient_timeout};
 use coordinator_core::Backoff;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, sleep};
@@ -19,7 +19,7 @@ use super::library::{Connector, MessageStream as _, SubscribeError, Subscription
 use super::listener_command::{ListenerCommand, command_queue};
 use super::outage::Outage;
 use super::{EventSender, ListenEvent, Listener, PubSubMode, event_queue};
-use crate::store_error::StoreError;
+use crate::store_error::is_denied;
 
 /// How long the answer to a probe may take (U5).
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -121,7 +121,7 @@ impl<C: Connector> ListenerTask<C> {
         for channel in self.channels.clone() {
             match self.in_time(sink.set_subscribed(&channel, true)).await {
                 Ok(()) => {}
-                Err(SubscribeError::Refused(StoreError::Denied(why))) => {
+                Err(SubscribeError::Refused(why)) if is_denied(&why) => {
                     self.channels.remove(&channel);
                     self.denied.insert(channel.clone());
                     let why = why.to_string().into();
@@ -157,7 +157,7 @@ impl<C: Connector> ListenerTask<C> {
         let (outcome, answer) = match changed.await {
             Ok(()) => (Ok(()), Ok(())),
             Err(SubscribeError::Refused(error)) => (Ok(()), Err(error)),
-            Err(SubscribeError::Broken(error)) => (Err(error.duplicate()), Err(error)),
+            Err(SubscribeError::Broken(error)) => (Err(error.clone()), Err(error)),
         };
         command.reply.send(answer).ok();
         outcome

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use coordinator_backend_kit::Mutex;
+use coordinator_backend_kit::{Mutex, StoreError};
 use tokio::sync::watch;
 
 use super::refresher::Refresher;
@@ -21,7 +21,6 @@ use crate::endpoint::{Endpoint, Host, Topology};
 use crate::error::{ConnectError, combined_error};
 use crate::reply::Value;
 use crate::script::Script;
-use crate::store_error::StoreError;
 
 /// How often to check the primary if nothing has failed.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -237,7 +236,7 @@ impl Client for PrimaryClient {
     ) -> Vec<Result<(), StoreError>> {
         let answers = match self.primary() {
             Ok(primary) => primary.publish(mode, batch).await,
-            Err(error) => error.repeated(batch.len()),
+            Err(error) => vec![Err(error); batch.len()],
         };
         answers
             .into_iter()

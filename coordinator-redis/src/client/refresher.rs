@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::StoreError;
+use coordinator_core::ErrorKind;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
-
-use crate::store_error::StoreError;
 
 /// The minimum pause between two refreshes, whatever fails.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
@@ -40,7 +40,8 @@ impl Refresher {
 
     /// Requests a refresh if a call has failed, because another server may have taken over.
     pub(super) fn observe<T>(&self, answer: Result<T, StoreError>) -> Result<T, StoreError> {
-        if let Err(StoreError::Unavailable(_) | StoreError::Indeterminate(_)) = &answer {
+        let kind = answer.as_ref().map_err(StoreError::kind);
+        if let Err(ErrorKind::Unavailable | ErrorKind::Indeterminate) = kind {
             self.request();
         }
         answer

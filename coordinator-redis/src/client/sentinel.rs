@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use coordinator_backend_kit::StoreError;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
@@ -11,7 +12,7 @@ use super::{Client, ClientFactory, ServerKind};
 use crate::endpoint::Host;
 use crate::error::{ConnectError, combined_error};
 use crate::reply::{Value, part};
-use crate::store_error::StoreError;
+use crate::store_error::unusable;
 
 /// How long a Sentinel may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -96,7 +97,7 @@ impl Sentinels {
         let address = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", &self.name];
         let state = ["SENTINEL", "MASTER", &self.name];
         let answers = match sentinel.query(&[&address, &state]).await {
-            Err(StoreError::Rejected(error)) if error.to_string().contains("No such master") => {
+            Err(error) if error.to_string().contains("No such master") => {
                 return Err(self.unknown());
             }
             answers => answers?,
@@ -125,16 +126,14 @@ impl Sentinels {
 
 fn failed(sentinel: &dyn Client, error: StoreError) -> ConnectError {
     let host = sentinel.address();
-    match error {
-        StoreError::Rejected(error) if error.to_string().contains("unknown command") => {
-            ConnectError::OtherKind {
-                host,
-                found: "no Sentinel",
-                wanted: "redis://",
-            }
-        }
-        other => crate::store_error::unusable(&host, other),
+    if error.to_string().contains("unknown command") {
+        return ConnectError::OtherKind {
+            host,
+            found: "no Sentinel",
+            wanted: "redis://",
+        };
     }
+    unusable(&host, error)
 }
 
 /// The answer that counts, if there is one. When Sentinels are set up anew, they count promotions

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use coordinator_backend_kit::{Dial, Mutex};
+use coordinator_backend_kit::{Dial, Mutex, StoreError};
 use tokio::time::Instant;
 
 use super::library::{CallConnection, Connector};
@@ -13,7 +13,6 @@ use super::{Answers, Client, Listener, PubSubMode, PubSubModeReceiver, ServerKin
 use crate::error::ConnectError;
 use crate::reply::Value;
 use crate::script::Script;
-use crate::store_error::StoreError;
 
 /// How long calls fail at once after a failed attempt to connect.
 const FAIL_FAST_FOR: Duration = Duration::from_millis(50);
@@ -144,7 +143,7 @@ impl<C: Connector> Client for ServerClient<C> {
     ) -> Vec<Result<(), StoreError>> {
         let count = batch.len();
         let sent = self.call(|to| async move { to.publish(mode, batch).await });
-        sent.await.unwrap_or_else(|error| error.repeated(count))
+        sent.await.unwrap_or_else(|error| vec![Err(error); count])
     }
 
     async fn pipeline(&self, commands: Vec<Vec<Bytes>>) -> Answers<Value> {

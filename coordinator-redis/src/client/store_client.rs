@@ -4,11 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use coordinator_backend_kit::StoreError;
 
 use super::{Client, Listener, PubSubMode, PubSubModeReceiver, ServerReply};
 use crate::reply::Value;
 use crate::script::Script;
-use crate::store_error::StoreError;
+use crate::store_error::with_acl_hint;
 
 /// A client of the whole store. Its methods are those of [`Client`].
 #[derive(Clone)]
@@ -72,7 +73,7 @@ impl StoreClient {
     }
 
     fn with_hint<T>(&self, answer: Result<T, StoreError>) -> Result<T, StoreError> {
-        answer.map_err(|error| error.with_acl_hint(None, &self.acl_hint))
+        answer.map_err(|error| with_acl_hint(error, None, &self.acl_hint))
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use coordinator_backend_kit::StoreError;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesUnordered, SelectAll, unfold};
@@ -18,7 +19,7 @@ use super::{
     Client, EventSender, ListenEvent, Listener, PubSubMode, PubSubModeReceiver,
     SubscriptionControl, event_queue,
 };
-use crate::store_error::{Redirect, StoreError};
+use crate::store_error::{Redirect, is_denied};
 
 /// The pause before failed subscriptions are tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -124,7 +125,7 @@ impl ChannelState {
 
     fn fail_waiters(&mut self, error: &StoreError) {
         for reply in self.waiters.drain(..) {
-            reply.send(Err(error.duplicate())).ok();
+            reply.send(Err(error.clone())).ok();
         }
     }
 }
@@ -404,21 +405,21 @@ impl SubscriptionRouter {
                 entry.state = SubscribeState::Subscribed;
                 self.note_allowed(id, channel, Denial::OnRequest);
             }
-            Err(denied @ StoreError::Denied(_)) if entry.was_subscribed => {
+            Err(denied) if is_denied(&denied) && entry.was_subscribed => {
                 // The other channels are still subscribed.
                 entry.state = SubscribeState::Subscribed;
                 entry.fail_waiters(&denied);
                 self.note_denied(id, channel, denied.to_string().into(), Denial::OnRequest);
             }
-            // The callers keep waiting: the server names the node to ask, or the next refresh will.
-            Err(StoreError::Redirected(to)) => {
-                entry.reset();
-                self.routes.slot_moved(&to);
-                self.schedule_retry();
-            }
             Err(error) => {
                 entry.reset();
-                self.handle_failure(&error);
+                let Some(to) = error.cause_as::<Redirect>() else {
+                    return self.handle_failure(&error);
+                };
+                // The callers keep waiting: the server names the node to ask, or the next refresh
+                // will.
+                self.routes.slot_moved(to);
+                self.schedule_retry();
             }
         }
     }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator_core::Claim;
+use coordinator_backend_kit::StoreError;
+use coordinator_core::{Claim, ErrorKind};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
@@ -12,7 +13,6 @@ use super::{LEAVE, LeaseKeys, WAIT};
 use crate::connections::Connections;
 use crate::notifier::{NotificationTopic, TURN};
 use crate::reply::{hex, microseconds, part, verdict};
-use crate::store_error::StoreError;
 
 /// Bounds of the time for which a free lease is reserved for the first waiter. After that it is the
 /// next waiter's turn.
@@ -67,10 +67,12 @@ impl WaiterGuard {
             let span = match guard.poll_queue(claim, poll_interval).await {
                 Ok(QueueStatus::TryNow) => break,
                 Ok(QueueStatus::Wait(span)) => span,
-                // Retry instead of failing: after an error the caller would wait until the lease
-                // expires, although it may be free by now.
-                Err(StoreError::Unavailable(_) | StoreError::Indeterminate(_)) => RETRY_AFTER,
-                Err(error) => return Err(error),
+                Err(error) => match error.kind() {
+                    // Retry instead of failing: after an error the caller would wait until the lease
+                    // expires, although it may be free by now.
+                    ErrorKind::Unavailable | ErrorKind::Indeterminate => RETRY_AFTER,
+                    ErrorKind::Quarantined { .. } | ErrorKind::Rejected => return Err(error),
+                },
             };
             // Any other notification, and a timeout, lead to another poll.
             if timeout(span.min(poll_interval), waiter.notified()).await == Ok(Some(TURN)) {

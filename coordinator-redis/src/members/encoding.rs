@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use coordinator_backend_kit::StoreError;
 use coordinator_core::{
     EndReason, Epoch, GroupNews, Incarnation, Instance, Keyspace, KeyspaceReport, Member, MemberId,
     MemberState, MemoryId, Profile, Report, ShardId, Version, Versions,
@@ -11,7 +12,6 @@ use coordinator_core::{
 
 use crate::netstring::{netstrings, parse_netstrings};
 use crate::reply::Value;
-use crate::store_error::StoreError;
 
 /// The first field of a profile: the version of its layout.
 const LAYOUT_VERSION: &str = "1";

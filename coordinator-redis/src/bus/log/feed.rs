@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use coordinator_backend_kit::StoreError;
 use coordinator_core::{FeedEvent, Gap, GapCause, Start, Topic};
 use futures_util::future::{join_all, try_join_all};
 use tokio::task::JoinHandle;
@@ -17,7 +18,6 @@ use super::stream_inbox::{LogRouter, StreamInbox};
 use super::stream_reader::{ReadEvent, StreamReader};
 use super::{Log, Page};
 use crate::bus::pubsub_connection::{ChannelSubscription, PubSubConnection};
-use crate::store_error::StoreError;
 
 /// How often to read the logs without a notice.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);

@@ -3,12 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use coordinator_backend_kit::StoreError;
+use coordinator_core::ErrorKind;
+
 use super::slots::SLOT_COUNT;
 use crate::client::{Client, ClientFactory, ServerKind};
 use crate::endpoint::Host;
 use crate::error::ConnectError;
 use crate::reply::{Value, part};
-use crate::store_error::StoreError;
+use crate::store_error::unusable;
 
 /// One node's view of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,7 +31,7 @@ impl ClusterView {
         node.ensure_connected().await?;
         let asked = node.query(&[&["CLUSTER", "INFO"], &["CLUSTER", "SLOTS"]]);
         match asked.await.and_then(|answers| Self::read(host, &answers)) {
-            Err(StoreError::Rejected(_)) if is_sentinel(node).await => {
+            Err(error) if error.kind() == ErrorKind::Rejected && is_sentinel(node).await => {
                 Err(ConnectError::sentinel(&node.address()))
             }
             view => view.map_err(|error| failed(node, error)),
@@ -85,16 +88,14 @@ async fn is_sentinel(node: &dyn Client) -> bool {
 
 fn failed(node: &dyn Client, error: StoreError) -> ConnectError {
     let host = node.address();
-    match error {
-        StoreError::Rejected(error) if error.to_string().contains("cluster support disabled") => {
-            ConnectError::OtherKind {
-                host,
-                found: "no node of a cluster",
-                wanted: "redis://",
-            }
-        }
-        other => crate::store_error::unusable(&host, other),
+    if error.to_string().contains("cluster support disabled") {
+        return ConnectError::OtherKind {
+            host,
+            found: "no node of a cluster",
+            wanted: "redis://",
+        };
     }
+    unusable(&host, error)
 }
 
 /// The known map, and clients of its nodes.

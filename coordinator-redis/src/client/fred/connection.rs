@@ -10,7 +10,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{Mutex, lenient_timeout};
+use coordinator_backend_kit::{Mutex, StoreError, lenient_timeout};
 use fred::bytes_utils::Str;
 use fred::clients::Client;
 use fred::error::{Error, ErrorKind};
@@ -28,7 +28,6 @@ use crate::client::library::CallConnection;
 use crate::client::{Answers, PubSubMode, error_codes, is_replica};
 use crate::error::ConnectError;
 use crate::reply::Value;
-use crate::store_error::StoreError;
 
 /// Boxed, because the library's futures take kilobytes each.
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;

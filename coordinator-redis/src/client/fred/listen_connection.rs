@@ -16,6 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use coordinator_backend_kit::StoreError;
+use coordinator_core::ErrorKind;
 use fred::types::{Message, Resp3Frame as Frame, Value};
 use tokio::sync::broadcast::{self, error::RecvError};
 
@@ -24,7 +26,7 @@ use super::connection::Connection;
 use super::value::{error_text, read, server_error};
 use crate::client::library::{MessageStream, PROBE_INTERVAL, SubscribeError, SubscriptionSink};
 use crate::client::{EventSender, ListenEvent, PubSubMode};
-use crate::store_error::StoreError;
+use crate::store_error::{Redirect, is_denied};
 
 /// How long it may take to notice that the server has dropped a sharded channel.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
@@ -117,12 +119,14 @@ impl SubscriptionSink for Sink {
             done = done => done,
             () = ended => Err(StoreError::unavailable("the listening connection was lost")),
         };
-        done.map_err(|error| match (&error, self.mode) {
-            (StoreError::Denied(_), _)
-            | (StoreError::Redirected(_) | StoreError::Rejected(_), PubSubMode::Sharded) => {
+        let is_redirected = Redirect::of(&done).is_some();
+        done.map_err(|error| {
+            let is_answer = is_redirected || error.kind() == ErrorKind::Rejected;
+            if is_denied(&error) || (is_answer && self.mode == PubSubMode::Sharded) {
                 SubscribeError::Refused(error)
+            } else {
+                SubscribeError::Broken(error)
             }
-            _ => SubscribeError::Broken(error),
         })
     }
 
@@ -130,7 +134,7 @@ impl SubscriptionSink for Sink {
     async fn probe(&mut self, channels: usize) -> Result<(), StoreError> {
         if self.mode == PubSubMode::Plain {
             match confirm(&self.connection, &mut self.last_ping).await {
-                Err(StoreError::Denied(_)) => return Ok(()),
+                Err(error) if is_denied(&error) => return Ok(()),
                 confirmed => confirmed?,
             }
         }
@@ -157,7 +161,7 @@ impl Sink {
             self.connection.set_subscribed(channel.clone(), subscribe),
             confirm(&self.connection, &mut self.last_ping),
         );
-        wished.map_err(|error| StoreError::Unavailable(error.into()))?;
+        wished.map_err(StoreError::unavailable)?;
         confirmed
     }
 

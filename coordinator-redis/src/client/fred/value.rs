@@ -1,11 +1,11 @@
 //! Converts a server's answers and errors.
 
 use bytes::Bytes;
+use coordinator_backend_kit::StoreError;
 use fred::types::Resp3Frame as Frame;
 
 use crate::client::error_codes::classify;
 use crate::reply::Value;
-use crate::store_error::StoreError;
 
 /// The text of an answer that is an error.
 pub(super) fn error_text(frame: &Frame) -> Option<String> {
@@ -29,7 +29,7 @@ pub(super) fn library_error(error: fred::error::Error) -> (StoreError, bool) {
     // On this error, the library closes the connection and fails all other calls with the same
     // text.
     if code.is_empty() || code == "CLUSTERDOWN" {
-        return (StoreError::Indeterminate(error.into()), true);
+        return (StoreError::indeterminate(error), true);
     }
     server_error(error.details())
 }
@@ -84,18 +84,21 @@ mod tests {
 
     #[test]
     fn errors_are_of_the_class_that_callers_may_act_by() {
+        use coordinator_core::ErrorKind as Kind;
         use fred::error::{Error, ErrorKind};
 
+        use crate::store_error::OtherMaxTtl;
+
         let (error, is_broken) = server_error("READONLY You can't write");
-        assert!(matches!(error, StoreError::Unavailable(_)) && is_broken);
+        assert!(error.kind() == Kind::Unavailable && is_broken);
         let (error, is_broken) = server_error("OTHERTTL 30000");
-        assert!(matches!(error, StoreError::OtherMaxTtl { stored } if stored == "30000"));
+        assert!(matches!(error.cause_as(), Some(OtherMaxTtl(stored)) if stored == "30000"));
         assert!(!is_broken);
         let (error, is_broken) = server_error("WRONGTYPE Operation");
-        assert!(matches!(error, StoreError::Rejected(_)) && !is_broken);
+        assert!(error.kind() == Kind::Rejected && !is_broken);
         for cut in ["Connection closed.", "CLUSTERDOWN The cluster is down"] {
             let (error, is_broken) = library_error(Error::new(ErrorKind::IO, cut));
-            assert!(matches!(error, StoreError::Indeterminate(_)) && is_broken);
+            assert!(error.kind() == Kind::Indeterminate && is_broken);
         }
     }
 }

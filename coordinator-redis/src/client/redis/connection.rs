@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use coordinator_backend_kit::StoreError;
 use redis::aio::{ConnectionLike as _, MultiplexedConnection};
 use redis::{Cmd, Pipeline, RedisError};
 
@@ -10,7 +11,6 @@ use super::errors::failed;
 use crate::client::library::CallConnection;
 use crate::client::{Answers, PubSubMode, is_replica};
 use crate::reply::Value;
-use crate::store_error::StoreError;
 
 pub(super) struct Connection {
     multiplexed: MultiplexedConnection,

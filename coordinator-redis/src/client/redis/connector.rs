@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use coordinator_backend_kit::lenient_timeout;
+use coordinator_backend_kit::{StoreError, lenient_timeout};
 use redis::aio::{MultiplexedConnection, PubSub};
 use redis::{AsyncConnectionConfig, Client, RedisError};
 use tokio::sync::mpsc::unbounded_channel;
@@ -18,7 +18,6 @@ use crate::client::library::{Connector, Limits};
 use crate::client::tls::TIMEOUT_MESSAGE;
 use crate::client::{PubSubMode, ServerKind};
 use crate::error::ConnectError;
-use crate::store_error::StoreError;
 
 /// How to connect.
 #[derive(Clone)]

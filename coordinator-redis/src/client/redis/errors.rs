@@ -1,10 +1,11 @@
 //! Classifies the errors of the `redis` crate and of the server.
 
+use coordinator_backend_kit::StoreError;
 use redis::{ErrorKind, RedisError, ServerErrorKind};
 
 use crate::client::error_codes::{self, classify};
 use crate::error::ConnectError;
-use crate::store_error::StoreError;
+use crate::store_error::is_denied;
 
 /// Classifies the error of a call. Also returns whether to close the connection.
 pub(super) fn failed(error: RedisError) -> (StoreError, bool) {
@@ -13,22 +14,20 @@ pub(super) fn failed(error: RedisError) -> (StoreError, bool) {
         return known;
     }
     match error.kind() {
-        ErrorKind::Io | ErrorKind::Parse => (StoreError::Indeterminate(error.into()), true),
-        ErrorKind::ClusterConnectionNotFound => (StoreError::Unavailable(error.into()), true),
+        ErrorKind::Io | ErrorKind::Parse => (StoreError::indeterminate(error), true),
+        ErrorKind::ClusterConnectionNotFound => (StoreError::unavailable(error), true),
         _ if error.is_connection_dropped() || error.is_timeout() => {
-            (StoreError::Indeterminate(error.into()), true)
+            (StoreError::indeterminate(error), true)
         }
-        _ => (StoreError::Rejected(error.into()), false),
+        _ => (StoreError::rejected(error), false),
     }
 }
 
 /// Classifies the error of an attempt to connect: nothing was sent.
 pub(super) fn connect_failed(error: RedisError) -> StoreError {
     match failed(error).0 {
-        StoreError::Indeterminate(error) | StoreError::Rejected(error) => {
-            StoreError::Unavailable(error)
-        }
-        other => other,
+        error if is_denied(&error) => error,
+        error => StoreError::unavailable(error.into_cause()),
     }
 }
 

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coordinator_backend_kit::Mutex;
+use coordinator_backend_kit::{Mutex, StoreError};
 use futures_util::StreamExt as _;
 use redis::aio::{MultiplexedConnection, PubSubSink, PubSubStream};
 use redis::{PushInfo, PushKind, RedisError, Value};
@@ -19,7 +19,7 @@ use super::connection::request;
 use super::errors::connect_failed;
 use crate::client::library::{MessageStream, SubscribeError, SubscriptionSink};
 use crate::client::{EventSender, ListenEvent, PubSubMode};
-use crate::store_error::StoreError;
+use crate::store_error::is_denied;
 
 /// The half that subscribes.
 pub(super) enum Sink {
@@ -122,7 +122,7 @@ fn first(data: &[Value]) -> Option<&[u8]> {
 fn classify(error: RedisError, mode: PubSubMode) -> SubscribeError {
     let is_answer = error.code().is_some();
     match connect_failed(error) {
-        denied @ StoreError::Denied(_) => SubscribeError::Refused(denied),
+        error if is_denied(&error) => SubscribeError::Refused(error),
         other if is_answer && mode == PubSubMode::Sharded => SubscribeError::Refused(other),
         other => SubscribeError::Broken(other),
     }

@@ -77,7 +77,7 @@ impl Scene {
 }
 
 fn denied() -> StoreError {
-    StoreError::Denied("NOPERM".into())
+    crate::store_error::denied("NOPERM")
 }
 
 fn denied_event() -> ListenEvent {
@@ -101,7 +101,7 @@ async fn a_channel_that_is_refused_is_asked_for_anew_by_who_comes() {
         connection.answer("+c", Err(denied())),
     );
     asked.await.expect("the server is asked");
-    assert!(matches!(again.await.unwrap(), Err(StoreError::Denied(_))));
+    assert!(again.await.unwrap().is_err_and(|error| is_denied(&error)));
     let again = scene.subscribe();
     let (_again, confirms) = connection.next_command().await;
     connection.send(ListenEvent::Allowed(CHANNEL));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use coordinator_backend_kit::StoreError;
 use tokio::sync::mpsc;
 
 use crate::client::listener_command::{ListenerCommand, command_queue};
@@ -14,7 +15,7 @@ use crate::client::{
 use crate::error::ConnectError;
 use crate::reply::Value;
 use crate::script::Script;
-use crate::store_error::StoreError;
+use crate::store_error::closed;
 
 /// A client of the fake server. Published messages reach the last listener.
 #[derive(Debug)]
@@ -80,7 +81,7 @@ impl Client for FakeClient {
         _: Vec<Bytes>,
         _: Vec<Bytes>,
     ) -> Result<Value, StoreError> {
-        Err(StoreError::closed())
+        Err(closed())
     }
 
     async fn publish(
@@ -99,7 +100,7 @@ impl Client for FakeClient {
     }
 
     async fn pipeline(&self, _: Vec<Vec<Bytes>>) -> Answers<Value> {
-        Err(StoreError::closed())
+        Err(closed())
     }
 
     async fn listen(self: Arc<Self>, _: PubSubModeReceiver) -> Result<Listener, StoreError> {
