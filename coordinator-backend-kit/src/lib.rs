@@ -6,6 +6,7 @@ mod dial;
 mod lenient_timeout;
 mod listeners;
 mod mutex;
+mod outage;
 #[cfg(feature = "records")]
 mod records;
 mod safe_name;
@@ -23,6 +24,7 @@ pub use dial::{Dial, DialOnce};
 pub use lenient_timeout::{TimedOut, lenient_timeout};
 pub use listeners::Listeners;
 pub use mutex::Mutex;
+pub use outage::Outage;
 #[cfg(feature = "records")]
 pub use records::{IDENTITY_RECORD, LEASE_PREFIX, Record, RecordBackend, RecordStore, USED_RECORD};
 pub use safe_name::{MAX_SAFE_NAME_BYTES, safe_name};

@@ -4,9 +4,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::Outage;
 use coordinator_core::Backoff;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, info, warn};
 
@@ -16,6 +17,9 @@ use crate::store_error::StoreError;
 
 /// How long a call waits for a session that is being dialled.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
+/// The pauses between attempts to connect are short: a leader that waits for a server to come back
+/// has only a part of its TTL left.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 
 /// Whether there is a session.
 #[derive(Debug, Clone)]
@@ -104,9 +108,6 @@ impl fmt::Debug for ReconnectingSession {
     }
 }
 
-/// The same warning is repeated after this time.
-const REPEAT_WARNING_AFTER: Duration = Duration::from_secs(60);
-
 async fn keep_open(
     name: &'static str,
     mut session: Arc<Session>,
@@ -131,26 +132,18 @@ async fn redial(
     dialler: &impl Dialler,
     state: &watch::Sender<SessionState>,
 ) -> Arc<Session> {
-    // The pauses are short: a leader that waits for a server to come back has only a part of its
-    // TTL left.
-    let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
-    let mut last_warning: Option<(Instant, String)> = None;
+    let mut outage = Outage::begin(BACKOFF);
     loop {
         let error = match Box::pin(dialler.dial()).await {
             Ok(session) => return Arc::new(session),
             Err(error) => error,
         };
-        let source = std::error::Error::source(&error).map(ToString::to_string);
         let why = error.to_string();
-        let is_old = |(at, warning): &(Instant, String)| {
-            *warning == why && at.elapsed() < REPEAT_WARNING_AFTER
-        };
-        if !last_warning.as_ref().is_some_and(is_old) {
+        if outage.should_report(&why) {
+            let source = std::error::Error::source(&error).map(ToString::to_string);
             warn!(session = name, %error, source, "cannot connect: trying again until it works");
-            last_warning = Some((Instant::now(), why.clone()));
         }
         state.send_replace(SessionState::Down(why.into()));
-        let pause = backoff.next(&mut rand::rng());
-        sleep(pause).await;
+        outage.pause().await;
     }
 }

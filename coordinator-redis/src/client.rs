@@ -12,7 +12,6 @@ mod fred;
 mod library;
 mod listener_command;
 mod listener_task;
-mod outage;
 mod primary;
 mod pubsub;
 mod redis;

@@ -10,14 +10,13 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{StoreError, lenient_timeout};
+use coordinator_backend_kit::{Outage, StoreError, lenient_timeout};
 use coordinator_core::Backoff;
 use tokio::sync::mpsc;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{MissedTickBehavior, interval};
 
 use super::library::{Connector, MessageStream as _, SubscribeError, SubscriptionSink};
 use super::listener_command::{ListenerCommand, command_queue};
-use super::outage::Outage;
 use super::{EventSender, ListenEvent, Listener, PubSubMode, event_queue};
 use crate::store_error::is_denied;
 
@@ -93,19 +92,21 @@ impl<C: Connector> ListenerTask<C> {
     /// listener was dropped.
     async fn reconnect(&mut self, mut error: StoreError) -> Option<Connection<C>> {
         let host = self.connector.address();
-        let (mut outage, mut backoff) = (Outage::default(), BACKOFF);
+        let (mut outage, mut attempts) = (Outage::begin(BACKOFF), 0_u64);
         loop {
+            attempts += 1;
             let why = error.to_string();
-            outage.failed(&host, &why);
+            if outage.should_report(&why) {
+                tracing::warn!(host, why, attempts, since = ?outage.elapsed(), "nothing is heard from Redis: connecting again until it works");
+            }
             self.events.send(ListenEvent::Disconnected(why.into()));
             if self.commands.is_closed() || self.events.is_closed() {
                 return None;
             }
-            let pause = backoff.next(&mut rand::rng());
-            sleep(pause).await;
+            outage.pause().await;
             match self.connect().await {
                 Ok(connection) => {
-                    outage.recovered(&host);
+                    tracing::info!(host, attempts, after = ?outage.elapsed(), "Redis is heard again");
                     self.events.send(ListenEvent::Connected);
                     return Some(connection);
                 }
