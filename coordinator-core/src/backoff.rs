@@ -26,11 +26,17 @@ impl Backoff {
 
     /// How long to wait after one more failure.
     pub fn next(&mut self, random: &mut impl Rng) -> Duration {
+        self.next_without_jitter()
+            .mul_f64(random.random::<f64>())
+            .max(Duration::from_millis(1))
+    }
+
+    /// The next of `first`, twice that, and so on up to `most`: for polls that need not be spread,
+    /// and for callers that spread their waits in another way.
+    pub fn next_without_jitter(&mut self) -> Duration {
         let grown = self.first.saturating_mul(1 << self.failures.min(20));
         self.failures = self.failures.saturating_add(1);
-        let most = grown.min(self.most);
-        most.mul_f64(random.random::<f64>())
-            .max(Duration::from_millis(1))
+        grown.min(self.most)
     }
 
     /// Starts over after a success.
@@ -56,5 +62,12 @@ mod tests {
         }
         backoff.reset();
         assert!(backoff.next(&mut random) <= Duration::from_millis(50));
+    }
+
+    #[test]
+    fn without_jitter_waits_double_exactly() {
+        let mut backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(10));
+        let waits = [(); 5].map(|()| backoff.next_without_jitter().as_millis());
+        assert_eq!(waits, [2, 4, 8, 10, 10]);
     }
 }

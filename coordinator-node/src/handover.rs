@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
-use coordinator_core::{Bytes, FencingToken, Instance, Key, MemberId, Moment, Topic, scoped};
+use coordinator_core::{
+    Backoff, Bytes, FencingToken, Instance, Key, MemberId, Moment, Topic, scoped,
+};
 use tracing::{debug, info};
 
 use crate::bus::{Bus, Incoming};
@@ -235,7 +237,7 @@ impl Handovers {
     }
 
     async fn listen(self: Arc<Self>) {
-        let mut pause = Duration::from_millis(100);
+        let mut backoff = Backoff::new(Duration::from_millis(100), CANDIDACY_INTERVAL);
         loop {
             if let Ok(mut messages) = self.bus.subscribe_raw(&self.topic).await {
                 while let Some(incoming) = messages.next().await {
@@ -251,8 +253,7 @@ impl Handovers {
                     }
                 }
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(CANDIDACY_INTERVAL);
+            tokio::time::sleep(backoff.next_without_jitter()).await;
         }
     }
 }

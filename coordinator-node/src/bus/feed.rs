@@ -6,7 +6,8 @@ use std::time::Duration;
 use coordinator_backend_kit::{Mutex, StoreError};
 use coordinator_core::machine::stream::{Receipt, Receiver};
 use coordinator_core::{
-    BusError, ClusterBus, Cursor, ErrorKind, Feed, FeedEvent, Frame, GapCause, Moment, Start, Topic,
+    Backoff, BusError, ClusterBus, Cursor, ErrorKind, Feed, FeedEvent, Frame, GapCause, Moment,
+    Start, Topic,
 };
 use futures_util::FutureExt;
 use rand::RngExt;
@@ -31,8 +32,7 @@ const CHUNK_BYTES: usize = 1024 * 1024;
 /// How long `subscribe` waits for the feed to be live.
 const LIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
 
 /// The state of a feed.
 #[derive(Debug, Clone)]
@@ -165,7 +165,7 @@ pub(super) struct Reader {
     bus: Arc<dyn ClusterBus>,
     shared: Arc<TopicFeed>,
     gaps: GapDetector,
-    pause: Duration,
+    backoff: Backoff,
     random: StdRng,
 }
 
@@ -184,7 +184,7 @@ impl Reader {
                 cursor: None,
                 was_live: false,
             },
-            pause: FIRST_PAUSE,
+            backoff: BACKOFF,
             random: context.fork_random(),
             context,
             bus,
@@ -216,9 +216,8 @@ impl Reader {
             if matches!(*self.shared.status.borrow(), Status::Live) {
                 self.shared.status.send_replace(Status::Down(None));
             }
-            let half = self.pause / 2;
+            let half = self.backoff.next_without_jitter() / 2;
             let pause = half + half.mul_f64(self.random.random());
-            self.pause = (self.pause * 2).min(LONGEST_PAUSE);
             tokio::time::sleep(pause).await;
         }
     }
@@ -236,7 +235,7 @@ impl Reader {
             Ok(feed) => feed,
             Err(error) => return self.refused(error),
         };
-        self.pause = FIRST_PAUSE;
+        self.backoff.reset();
         self.live();
         info!(group = %self.context.group, topic = %self.shared.topic, "subscribed");
         while self.read_chunk(&mut *feed).await {}

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::backoff::Backoff;
 use crate::errors::ErrorKind;
 use crate::time::Moment;
 
@@ -13,8 +14,7 @@ pub const RETRY_FOR: Duration = Duration::from_secs(5);
 /// sooner. The first attempt may use half of the time.
 const BYTES_A_SECOND: usize = 4 * 1024 * 1024;
 
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 /// The step that follows a failed attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub enum After {
 pub struct Retry {
     deadline: Moment,
     frames: usize,
-    pause: Duration,
+    backoff: Backoff,
     doubt: Doubt,
 }
 
@@ -58,7 +58,7 @@ impl Retry {
         Self {
             deadline: now + RETRY_FOR,
             frames,
-            pause: FIRST_PAUSE,
+            backoff: BACKOFF,
             doubt: Doubt::Nothing,
         }
     }
@@ -111,9 +111,8 @@ impl Retry {
 
     /// A random pause between half the present one and all of it. The next one is twice as long.
     fn next_pause(&mut self, random: u64) -> Duration {
-        let half = self.pause / 2;
+        let half = self.backoff.next_without_jitter() / 2;
         let spread = u64::try_from(half.as_nanos()).unwrap_or(u64::MAX).max(1);
-        self.pause = (self.pause * 2).min(LONGEST_PAUSE);
         half + Duration::from_nanos(random % spread)
     }
 }

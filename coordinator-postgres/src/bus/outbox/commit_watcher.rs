@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
+use coordinator_core::Backoff;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
@@ -90,7 +91,8 @@ struct CheckSchedule {
 struct WatchedTransaction {
     topics: BTreeSet<Uuid>,
     next_check: Instant,
-    pause: Duration,
+    /// The pauses after the first one.
+    pauses: Backoff,
 }
 
 impl CheckSchedule {
@@ -101,11 +103,11 @@ impl CheckSchedule {
             let watched = open.entry(xid).or_insert(WatchedTransaction {
                 topics: BTreeSet::new(),
                 next_check: soon,
-                pause: MIN_PAUSE,
+                pauses: Backoff::new(MIN_PAUSE * 2, MAX_PAUSE),
             });
             watched.topics.insert(topic);
             // The transaction is active, so it may commit soon: check it often again.
-            watched.pause = MIN_PAUSE;
+            watched.pauses.reset();
             watched.next_check = watched.next_check.min(soon);
         }
         self.added.notify_one();
@@ -134,8 +136,7 @@ impl CheckSchedule {
         let due = open.iter_mut();
         let due = due.filter(|(_, watched)| watched.next_check <= now);
         due.map(|(xid, watched)| {
-            watched.pause = (watched.pause * 2).min(MAX_PAUSE);
-            watched.next_check = now + watched.pause;
+            watched.next_check = now + watched.pauses.next_without_jitter();
             xid.to_string()
         })
         .collect()

@@ -3,18 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_core::Backoff;
 use tokio::time::Instant;
 
 use super::POLL_INTERVAL;
 use crate::bus::log::Log;
 
 /// The pauses between polls while there are rows that may not be delivered yet.
-const MIN_PAUSE: Duration = Duration::from_millis(2);
-const MAX_PAUSE: Duration = Duration::from_millis(250);
+const WAITING_PAUSES: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(250));
 /// Publishers number their rows at once. Only after this delay do readers number them (U12).
 const NUMBERING_DELAY: Duration = Duration::from_millis(50);
-/// The first pause after an error. It grows up to `POLL_INTERVAL`.
-const MIN_ERROR_PAUSE: Duration = Duration::from_millis(50);
+/// The pauses after errors.
+const ERROR_PAUSES: Backoff = Backoff::new(Duration::from_millis(50), POLL_INTERVAL);
 /// How long the watermark may stand still before a warning (U16).
 const STALL_WARNING_AFTER: Duration = Duration::from_secs(5);
 
@@ -22,7 +22,8 @@ const STALL_WARNING_AFTER: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct PollSchedule {
     next_poll: Instant,
-    pause: Duration,
+    waiting_pauses: Backoff,
+    error_pauses: Backoff,
     numbers_first: bool,
 }
 
@@ -30,7 +31,8 @@ impl PollSchedule {
     pub(super) fn starting_now() -> Self {
         Self {
             next_poll: Instant::now(),
-            pause: MIN_PAUSE,
+            waiting_pauses: WAITING_PAUSES,
+            error_pauses: ERROR_PAUSES,
             numbers_first: false,
         }
     }
@@ -49,27 +51,23 @@ impl PollSchedule {
     }
 
     pub(super) fn failed(&mut self) {
-        self.pause = (self.pause * 2).clamp(MIN_ERROR_PAUSE, POLL_INTERVAL);
-        self.next_poll = Instant::now() + self.pause;
+        self.next_poll = Instant::now() + self.error_pauses.next_without_jitter();
     }
 
     /// Schedules the next poll after all deliverable rows were read. `waiting`: there are rows that
     /// may not be delivered yet.
     pub(super) fn polled(&mut self, waiting: bool, uses_counter: bool, moved: bool) {
+        self.error_pauses.reset();
+        if !waiting || moved {
+            self.waiting_pauses.reset();
+        }
         let pause = match (waiting, uses_counter) {
-            (false, _) => {
-                self.pause = MIN_PAUSE;
-                POLL_INTERVAL
-            }
+            (false, _) => POLL_INTERVAL,
             (true, true) => {
                 self.numbers_first = true;
                 NUMBERING_DELAY
             }
-            (true, false) => {
-                let pause = if moved { MIN_PAUSE } else { self.pause };
-                self.pause = (pause * 2).min(MAX_PAUSE);
-                pause
-            }
+            (true, false) => self.waiting_pauses.next_without_jitter(),
         };
         self.next_poll = Instant::now() + pause;
     }
