@@ -1,6 +1,7 @@
 //! The bus: packets on pub/sub channels or, if messages are durable, in streams whose new entries
 //! are announced on channels (section 8). A process publishes in one way, and receives both.
 
+mod channel_users;
 mod channels;
 mod database;
 mod large_payloads;

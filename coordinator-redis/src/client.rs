@@ -38,7 +38,7 @@ use crate::reply::Value;
 use crate::script::Script;
 
 pub(crate) use event_queue::{EventReceiver, EventSender, event_queue};
-pub(crate) use listener_command::SubscriptionControl;
+pub(crate) use listener_command::{Confirmation, SubscriptionControl, has_failed};
 pub(crate) use pubsub::{PubSubMode, PubSubModeReceiver};
 pub(crate) use store_client::StoreClient;
 

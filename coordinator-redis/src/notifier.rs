@@ -5,18 +5,19 @@
 //! Each group has one channel. Each process has one as well, for its places in wait queues. The
 //! first byte of a payload tells the kind of its subject.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use coordinator_backend_kit::{Mutex, NotificationWaiter, StoreError, Waiters};
 use coordinator_core::{Key, Keyspace};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::watch;
 
-use crate::client::{ListenEvent, Listener};
+use crate::client::{
+    Confirmation, EventReceiver, ListenEvent, Listener, SubscriptionControl, has_failed,
+};
 use crate::names::Tag;
-use crate::store_error::closed;
 
 /// The number of a ticket's notification when it is that waiter's turn.
 pub(crate) const TURN: u64 = 1;
@@ -87,7 +88,8 @@ fn parse(payload: &[u8]) -> Option<(Bytes, Option<u64>)> {
 #[derive(Debug)]
 pub(crate) struct Notifier {
     state: Arc<Mutex<NotifierState>>,
-    commands: mpsc::UnboundedSender<SubscribeCommand>,
+    /// Commands are queued under the lock of `state`, so that they keep the order of its changes.
+    control: SubscriptionControl,
     own_channel: Bytes,
     next_ticket: AtomicU64,
     reconnects: watch::Receiver<u64>,
@@ -96,33 +98,19 @@ pub(crate) struct Notifier {
 #[derive(Debug, Default)]
 struct NotifierState {
     waiters: Waiters<NotificationTopic>,
-    /// The subscribed channels.
-    subscribed: BTreeSet<Bytes>,
-}
-
-/// A channel to subscribe to, and the caller that waits for the confirmation.
-#[derive(Debug)]
-struct SubscribeCommand {
-    channel: Bytes,
-    confirmed: oneshot::Sender<Result<(), StoreError>>,
+    /// The requested channels.
+    channels: BTreeMap<Bytes, Confirmation>,
 }
 
 impl Notifier {
     /// Receives notifications over this connection. `own_channel` is the channel of this process.
     pub(crate) fn start(listener: Listener, own_channel: Bytes) -> Self {
         let state = Arc::<Mutex<NotifierState>>::default();
-        let (commands, queue) = mpsc::unbounded_channel();
         let (reconnected, reconnects) = watch::channel(0);
-        let task = NotifierTask {
-            state: state.clone(),
-            own_channel: own_channel.clone(),
-            listener,
-            reconnected,
-        };
-        tokio::spawn(task.run(queue));
+        tokio::spawn(receive(listener.events, state.clone(), reconnected));
         Self {
             state,
-            commands,
+            control: listener.control,
             own_channel,
             next_ticket: AtomicU64::new(0),
             reconnects,
@@ -150,96 +138,72 @@ impl Notifier {
         topic: NotificationTopic,
     ) -> Result<NotificationWaiter, StoreError> {
         let channel = topic.channel.clone();
-        let (waiter, is_subscribed) = {
+        let (waiter, confirmation) = {
             let mut state = self.state.lock();
             let waiter = state.waiters.add(topic);
-            (waiter, state.subscribed.contains(&channel))
+            (waiter, self.subscribe(&mut state, channel))
         };
-        if !is_subscribed {
-            let (confirmed, answer) = oneshot::channel();
-            // If the task has ended, `answer` fails, too.
-            self.commands
-                .send(SubscribeCommand { channel, confirmed })
-                .ok();
-            answer.await.map_err(|_| closed())??;
-        }
+        confirmation.await?;
         Ok(waiter)
+    }
+
+    /// Subscribes to a channel, unless that is done or under way.
+    fn subscribe(&self, state: &mut NotifierState, channel: Bytes) -> Confirmation {
+        if let Some(known) = state.channels.get(&channel)
+            && !has_failed(known)
+        {
+            return known.clone();
+        }
+        let confirmation = self.control.subscribe(channel.clone());
+        state.channels.insert(channel, confirmation.clone());
+        for unused in state.take_unused(&self.own_channel) {
+            drop(self.control.unsubscribe(unused));
+        }
+        confirmation
     }
 }
 
 impl NotifierState {
     /// Once there are many channels, returns those without waiters, to be unsubscribed.
     fn take_unused(&mut self, own_channel: &Bytes) -> Vec<Bytes> {
-        if self.subscribed.len() < MANY_CHANNELS {
+        if self.channels.len() < MANY_CHANNELS {
             return Vec::new();
         }
         let channels = self.waiters.topics().map(|topic| &topic.channel);
         let used: BTreeSet<&Bytes> = channels.chain([own_channel]).collect();
-        let is_unused = |channel: &Bytes| !used.contains(channel);
-        self.subscribed.extract_if(.., is_unused).collect()
+        let is_unused = |channel: &Bytes, _: &mut Confirmation| !used.contains(channel);
+        let unused = self.channels.extract_if(.., is_unused);
+        unused.map(|(channel, _)| channel).collect()
     }
 }
 
-/// Receives notifications and wakes the waiters.
-struct NotifierTask {
+/// Wakes the waiters, until the notifier is dropped and its listener ends.
+async fn receive(
+    mut events: EventReceiver,
     state: Arc<Mutex<NotifierState>>,
-    own_channel: Bytes,
-    listener: Listener,
     reconnected: watch::Sender<u64>,
-}
-
-impl NotifierTask {
-    /// Ends when the last handle of the notifier is dropped.
-    async fn run(mut self, mut queue: mpsc::UnboundedReceiver<SubscribeCommand>) {
-        loop {
-            tokio::select! {
-                event = self.listener.events.next() => match event {
-                    Some(event) => self.handle_event(event),
-                    None => break,
-                },
-                command = queue.recv() => match command {
-                    Some(command) => self.handle_command(command).await,
-                    None => break,
-                },
-            }
-        }
-    }
-
-    fn handle_event(&self, event: ListenEvent) {
+) {
+    while let Some(event) = events.next().await {
+        let mut state = state.lock();
         match event {
             ListenEvent::Message { channel, payload } => {
                 if let Some((subject, number)) = parse(&payload) {
                     let topic = NotificationTopic { channel, subject };
-                    self.state.lock().waiters.notify(&topic, number);
+                    state.waiters.notify(&topic, number);
                 }
             }
             ListenEvent::Connected => {
-                self.state.lock().waiters.notify_all();
-                self.reconnected.send_modify(|count| *count += 1);
+                state.waiters.notify_all();
+                reconnected.send_modify(|count| *count += 1);
             }
-            ListenEvent::Allowed(_) => self.state.lock().waiters.notify_all(),
+            ListenEvent::Allowed(_) => state.waiters.notify_all(),
             // The waiters have timers, and all are woken when the connection is back.
             ListenEvent::Disconnected(_) | ListenEvent::SlotMoved(_) => {}
             // The next waiter for this channel subscribes again, and gets the reason as an error.
             ListenEvent::Denied { channel, why } => {
-                self.state.lock().subscribed.remove(&channel);
+                state.channels.remove(&channel);
                 let channel = String::from_utf8_lossy(&channel);
                 tracing::warn!(%channel, why = &*why, "changes are not heard of any more, and are polled for");
-            }
-        }
-    }
-
-    async fn handle_command(&self, command: SubscribeCommand) {
-        let control = &self.listener.control;
-        let subscribed = control.subscribe(command.channel.clone()).await;
-        if subscribed.is_ok() {
-            self.state.lock().subscribed.insert(command.channel);
-        }
-        command.confirmed.send(subscribed).ok();
-        let unused = self.state.lock().take_unused(&self.own_channel);
-        for channel in unused {
-            if let Err(error) = control.unsubscribe(channel).await {
-                tracing::debug!(?error, "a channel that nobody needs is still heard");
             }
         }
     }
@@ -247,7 +211,11 @@ impl NotifierTask {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
+
     use super::*;
+    use crate::client::tests::fake::FakeClient;
+    use crate::client::{Client as _, PubSubMode};
 
     #[test]
     fn a_payload_names_what_it_is_about() {
@@ -272,13 +240,33 @@ mod tests {
             subject: Bytes::new(),
         };
         let waiter = state.waiters.add(used);
-        state.subscribed.insert(own_channel.clone());
+        let confirmed = async { Ok(()) }.boxed().shared();
+        state
+            .channels
+            .insert(own_channel.clone(), confirmed.clone());
         for number in 0..MANY_CHANNELS - 1 {
             assert_eq!(state.take_unused(&own_channel), Vec::<Bytes>::new());
-            state.subscribed.insert(number.to_string().into());
+            state
+                .channels
+                .insert(number.to_string().into(), confirmed.clone());
         }
         assert_eq!(state.take_unused(&own_channel).len(), MANY_CHANNELS - 2);
-        assert_eq!(state.subscribed.len(), 2);
+        assert_eq!(state.channels.len(), 2);
         drop(waiter);
+    }
+
+    /// The holder of a lock listens, and may release it before the server has answered.
+    #[tokio::test]
+    async fn a_waiter_that_gives_up_has_subscribed_for_the_next_unless_that_failed() {
+        let (client, mut connections) = FakeClient::new();
+        let listener = client.listen(PubSubMode::Plain.fixed()).await.unwrap();
+        let mut server = connections.recv().await.unwrap();
+        let notifier = Notifier::start(listener, "own".into());
+        let listen = || notifier.listen(NotificationTopic::ticket("c".into(), ""));
+        for answer in [Err(StoreError::unavailable("cut")), Ok(())] {
+            assert!(listen().now_or_never().is_none());
+            server.answer("+c", answer).await;
+        }
+        assert!(listen().now_or_never().is_some_and(|waiter| waiter.is_ok()));
     }
 }

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use coordinator_backend_kit::{SharedSubscribers, StoreError, SubscriberQueue};
 use coordinator_core::{Feed, FeedEvent, async_trait};
 
-use super::pubsub_connection::{ChannelSubscription, PubSubConnection};
+use super::channel_users::ChannelSubscription;
+use super::pubsub_connection::PubSubConnection;
 use crate::connections::Connections;
 
 /// A subscription to the messages that are sent from now on.

@@ -7,17 +7,17 @@
 //! nodes, that point is behind the last of several markers (U17). The client probes silent
 //! connections (U5).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{Mutex, StoreError, lenient_timeout};
-use futures_util::future::join_all;
-use tokio::sync::{mpsc, oneshot, watch};
+use coordinator_backend_kit::{StoreError, lenient_timeout};
+use tokio::sync::watch;
 
+use super::channel_users::{ChannelSubscription, ChannelUsers, DeniedChannels};
 use super::subscribe_barrier::{OnReady, SubscribeBarrier, marker};
-use crate::client::{ListenEvent, Listener, PubSubModeReceiver, StoreClient, SubscriptionControl};
+use crate::client::{EventReceiver, ListenEvent, PubSubModeReceiver, StoreClient};
 use crate::names::Names;
 use crate::store_error::closed;
 
@@ -34,11 +34,11 @@ pub(super) trait MessageHandler: Send + Sync {
     fn set_subscribed(&self, channel: &Bytes, subscribed: bool);
 }
 
-/// The connection. It closes when the last handle is dropped.
+/// The connection. It closes when it and all of its subscriptions are dropped.
 pub(super) struct PubSubConnection {
     client: StoreClient,
     mode: PubSubModeReceiver,
-    commands: mpsc::UnboundedSender<Command>,
+    users: Arc<ChannelUsers>,
     barrier: Arc<SubscribeBarrier>,
     state: watch::Receiver<State>,
 }
@@ -49,28 +49,6 @@ enum State {
     Up,
     /// Disconnected, for this reason.
     Down(Arc<str>),
-}
-
-enum Command {
-    Subscribe(
-        BTreeSet<Bytes>,
-        oneshot::Sender<Result<ChannelSubscription, StoreError>>,
-    ),
-    Unsubscribe(BTreeSet<Bytes>),
-}
-
-/// Keeps channels subscribed until it is dropped.
-pub(super) struct ChannelSubscription {
-    channels: BTreeSet<Bytes>,
-    commands: mpsc::UnboundedSender<Command>,
-}
-
-impl Drop for ChannelSubscription {
-    fn drop(&mut self) {
-        let channels = std::mem::take(&mut self.channels);
-        // If the task has ended, so have all subscriptions.
-        self.commands.send(Command::Unsubscribe(channels)).ok();
-    }
 }
 
 impl PubSubConnection {
@@ -86,27 +64,20 @@ impl PubSubConnection {
         if let Some(own) = barrier.shared_channel() {
             listener.control.subscribe(own.clone()).await?;
         }
-        let (commands, queue) = mpsc::unbounded_channel();
         let (state, states) = watch::channel(State::Up);
-        let denied = Arc::new(Mutex::default());
-        let refs = ChannelRefs {
-            channels: listener.control.clone(),
-            ref_counts: BTreeMap::new(),
-            denied: Arc::clone(&denied),
-            commands: commands.downgrade(),
-        };
+        let denied = DeniedChannels::default();
+        let users = ChannelUsers::new(listener.control, denied.clone());
         let task = EventTask {
-            listener,
             handler,
             barrier: barrier.clone(),
             denied,
             state,
         };
-        tokio::spawn(task.run(refs, queue));
+        tokio::spawn(task.run(listener.events));
         Ok(Self {
             client,
             mode,
-            commands,
+            users,
             barrier,
             state: states,
         })
@@ -132,10 +103,7 @@ impl PubSubConnection {
             None => marker_channels.clone(),
         };
         let channels = channels.into_iter().chain(marker_channels).collect();
-        let (reply, answer) = oneshot::channel();
-        self.commands.send(Command::Subscribe(channels, reply)).ok();
-        let answer = async { answer.await.map_err(|_| closed())? };
-        let subscription = self.with_timeout(answer).await?;
+        let subscription = self.with_timeout(self.users.subscribe(channels)).await?;
         self.wait_for_markers(marked, on_ready).await?;
         Ok(subscription)
     }
@@ -194,28 +162,16 @@ impl PubSubConnection {
 
 /// Handles the events of the connection.
 struct EventTask {
-    listener: Listener,
     handler: Arc<dyn MessageHandler>,
     barrier: Arc<SubscribeBarrier>,
     denied: DeniedChannels,
     state: watch::Sender<State>,
 }
 
-/// The channels that the user may no longer receive.
-type DeniedChannels = Arc<Mutex<BTreeSet<Bytes>>>;
-
 impl EventTask {
-    /// Handles events and commands concurrently: a server that is slow to confirm a channel delays
-    /// neither messages nor the report of a disconnection.
-    async fn run(mut self, refs: ChannelRefs, queue: mpsc::UnboundedReceiver<Command>) {
-        let received = async {
-            while let Some(event) = self.listener.events.next().await {
-                self.handle_event(event);
-            }
-        };
-        tokio::select! {
-            () = received => {}
-            () = refs.run(queue) => {}
+    async fn run(self, mut events: EventReceiver) {
+        while let Some(event) = events.next().await {
+            self.handle_event(event);
         }
         self.set_state(State::Down("it has ended".into()));
     }
@@ -259,76 +215,6 @@ impl EventTask {
     fn report_denied(&self) {
         for channel in &*self.denied.lock() {
             self.handler.set_subscribed(channel, false);
-        }
-    }
-}
-
-/// Subscribes and unsubscribes channels, one command at a time.
-struct ChannelRefs {
-    channels: SubscriptionControl,
-    /// The number of subscriptions that use each channel.
-    ref_counts: BTreeMap<Bytes, usize>,
-    denied: DeniedChannels,
-    commands: mpsc::WeakUnboundedSender<Command>,
-}
-
-impl ChannelRefs {
-    async fn run(mut self, mut queue: mpsc::UnboundedReceiver<Command>) {
-        while let Some(command) = queue.recv().await {
-            match command {
-                Command::Subscribe(channels, reply) => self.add(channels, reply).await,
-                Command::Unsubscribe(channels) => self.remove(&channels).await,
-            }
-        }
-    }
-
-    async fn add(
-        &mut self,
-        channels: BTreeSet<Bytes>,
-        reply: oneshot::Sender<Result<ChannelSubscription, StoreError>>,
-    ) {
-        let Some(commands) = self.commands.upgrade() else {
-            return;
-        };
-        let mut subscription = ChannelSubscription {
-            channels: BTreeSet::new(),
-            commands,
-        };
-        let subscribed = join_all(channels.into_iter().map(async |channel| {
-            let is_subscribed =
-                self.ref_counts.contains_key(&channel) && !self.denied.lock().contains(&channel);
-            if !is_subscribed {
-                self.channels.subscribe(channel.clone()).await?;
-            }
-            Ok(channel)
-        }));
-        let mut denied = None;
-        for subscribed in subscribed.await {
-            match subscribed {
-                Ok(channel) => {
-                    *self.ref_counts.entry(channel.clone()).or_default() += 1;
-                    subscription.channels.insert(channel);
-                }
-                Err(error) => denied = Some(error),
-            }
-        }
-        // If one channel is refused, the whole subscribe call fails.
-        reply.send(denied.map_or(Ok(subscription), Err)).ok();
-    }
-
-    async fn remove(&mut self, channels: &BTreeSet<Bytes>) {
-        for channel in channels {
-            let Some(count) = self.ref_counts.get_mut(channel) else {
-                continue;
-            };
-            *count -= 1;
-            if *count > 0 {
-                continue;
-            }
-            self.ref_counts.remove(channel);
-            if let Err(error) = self.channels.unsubscribe(channel.clone()).await {
-                tracing::debug!(?error, "a channel that nobody needs is still heard");
-            }
         }
     }
 }

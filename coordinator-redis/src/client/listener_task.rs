@@ -52,7 +52,7 @@ struct ListenerTask<C> {
     channels: BTreeSet<Bytes>,
     /// The channels that were subscribed, and that the user may no longer receive.
     denied: BTreeSet<Bytes>,
-    commands: mpsc::Receiver<ListenerCommand>,
+    commands: mpsc::UnboundedReceiver<ListenerCommand>,
     events: EventSender,
 }
 
@@ -160,7 +160,12 @@ impl<C: Connector> ListenerTask<C> {
             Err(SubscribeError::Refused(error)) => (Ok(()), Err(error)),
             Err(SubscribeError::Broken(error)) => (Err(error.clone()), Err(error)),
         };
-        command.reply.send(answer).ok();
+        if let Err(Err(error)) = command.reply.send(answer) {
+            tracing::debug!(
+                ?error,
+                "a change of subscriptions has failed, and nobody waits for it"
+            );
+        }
         outcome
     }
 
@@ -190,8 +195,11 @@ impl<C: Connector> ListenerTask<C> {
         // An unwanted channel is forgotten whatever the answer, so that a later denial is reported
         // again.
         if !subscribe {
-            self.channels.remove(&channel);
             self.end_denial(&channel);
+            // The subscription may have failed. Then the server has nothing to undo.
+            if !self.channels.remove(&channel) {
+                return Ok(());
+            }
         }
         let request = self.in_time(sink.set_subscribed(&channel, subscribe));
         let answer = self.while_forwarding(stream, request).await;

@@ -59,7 +59,7 @@ pub(super) fn open(
         why: Arc::from("the server was lost"),
         channels: BTreeMap::new(),
         servers: BTreeMap::new(),
-        connection_count: 0,
+        last_attempt: 0,
         events: SelectAll::new(),
         in_flight: FuturesUnordered::new(),
         retry_at: None,
@@ -73,21 +73,16 @@ pub(super) fn open(
 struct ChannelState {
     /// The server that has the channel, if it is known.
     server_id: Option<ServerId>,
-    state: SubscribeState,
+    /// The number of the attempt to subscribe on that server, once it is asked. Answers to earlier
+    /// attempts do not count: the connection may be another one, or have unsubscribed since.
+    attempt: Option<u64>,
+    /// Whether the server has answered, possibly with a denial.
+    is_answered: bool,
     /// Was subscribed before, so losing it must be reported as a gap.
     was_subscribed: bool,
     denial: Denial,
     /// The callers that wait for a confirmation.
     waiters: Vec<Reply>,
-}
-
-/// The progress of a subscription on its server.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-enum SubscribeState {
-    #[default]
-    NotAsked,
-    Asked,
-    Subscribed,
 }
 
 /// Whether the user was denied the channel, and who tries it again.
@@ -104,7 +99,7 @@ enum Denial {
 
 impl ChannelState {
     fn reset(&mut self) {
-        (self.server_id, self.state) = (None, SubscribeState::NotAsked);
+        (self.server_id, self.attempt, self.is_answered) = (None, None, false);
         if self.is_denied() {
             self.denial = Denial::OnRequest;
         }
@@ -114,9 +109,9 @@ impl ChannelState {
         self.denial != Denial::None
     }
 
-    /// Whether the server has answered, possibly with a denial.
-    fn is_answered(&self) -> bool {
-        self.state == SubscribeState::Subscribed
+    /// The number of the attempt, if the server has answered it.
+    fn answered_attempt(&self) -> Option<u64> {
+        self.attempt.filter(|_| self.is_answered)
     }
 
     fn is_wanted(&self) -> bool {
@@ -131,29 +126,11 @@ impl ChannelState {
 }
 
 /// A connection that receives messages from one server. Dropping it closes the connection.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct ServerSubscription {
-    /// Unique among all connections of the router.
-    connection_number: u64,
     /// `None` while the connection is being opened.
     connection: Option<OpenConnection>,
     is_connected: bool,
-}
-
-/// Requests the subscription of a channel on its server, if the connection to that is open.
-fn request(
-    servers: &BTreeMap<ServerId, ServerSubscription>,
-    channel: &Bytes,
-    entry: &ChannelState,
-) -> Option<BoxFuture<'static, Completion>> {
-    let id = entry.server_id?;
-    let server = servers.get(&id)?;
-    let control = server.connection.as_ref()?.control.clone();
-    let (connection_number, channel) = (server.connection_number, channel.clone());
-    Some(Box::pin(async move {
-        let result = control.subscribe(channel.clone()).await;
-        Completion::Subscribed(id, connection_number, channel, result)
-    }))
 }
 
 #[derive(Debug)]
@@ -162,15 +139,32 @@ struct OpenConnection {
     _open: oneshot::Sender<()>,
 }
 
+/// Requests the subscription of a channel on its server, if the connection to that is open.
+fn request(
+    servers: &BTreeMap<ServerId, ServerSubscription>,
+    channel: &Bytes,
+    entry: &ChannelState,
+    attempt: u64,
+) -> Option<BoxFuture<'static, Completion>> {
+    let id = entry.server_id?;
+    let connection = servers.get(&id)?.connection.as_ref()?;
+    let (answer, channel) = (
+        connection.control.subscribe(channel.clone()),
+        channel.clone(),
+    );
+    Some(Box::pin(async move {
+        Completion::Subscribed(id, attempt, channel, answer.await)
+    }))
+}
+
 /// The events of one server. `None`: its listener has ended.
 type EventStream = BoxStream<'static, (ServerId, Option<ListenEvent>)>;
 
 /// The result of a background operation.
 enum Completion {
     Opened(ServerId, Result<Listener, StoreError>),
-    /// The number is that of the connection that was asked.
+    /// The number is that of the attempt.
     Subscribed(ServerId, u64, Bytes, Result<(), StoreError>),
-    Unsubscribed,
 }
 
 struct SubscriptionRouter {
@@ -183,8 +177,7 @@ struct SubscriptionRouter {
     why: Arc<str>,
     channels: BTreeMap<Bytes, ChannelState>,
     servers: BTreeMap<ServerId, ServerSubscription>,
-    /// How many connections were opened.
-    connection_count: u64,
+    last_attempt: u64,
     events: SelectAll<EventStream>,
     in_flight: FuturesUnordered<BoxFuture<'static, Completion>>,
     /// When to try again after a failure.
@@ -194,7 +187,7 @@ struct SubscriptionRouter {
 impl SubscriptionRouter {
     async fn run(
         mut self,
-        mut commands: mpsc::Receiver<ListenerCommand>,
+        mut commands: mpsc::UnboundedReceiver<ListenerCommand>,
         mut changed: watch::Receiver<u64>,
     ) {
         let mut mode_may_change = true;
@@ -202,8 +195,6 @@ impl SubscriptionRouter {
         retries.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let retry_at = self.retry_at;
-            let mut entries = self.channels.values();
-            let is_denied = entries.any(|entry| entry.denial == Denial::OnRequest);
             tokio::select! {
                 Some((id, event)) = self.events.next() => if !self.handle_event(id, event) {
                     continue;
@@ -224,7 +215,7 @@ impl SubscriptionRouter {
                         self.report_disconnected(Arc::from("messages may have spread in another way"));
                     }
                 }
-                _ = retries.tick(), if is_denied => self.retry_denied(),
+                _ = retries.tick() => self.retry_denied(),
                 () = sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => {
                     self.retry_at = None;
                 }
@@ -323,9 +314,11 @@ impl SubscriptionRouter {
         if command.subscribe {
             let entry = self.channels.entry(channel.clone()).or_default();
             entry.waiters.push(reply);
-            if entry.is_denied() && entry.is_answered() {
+            if entry.is_denied()
+                && let Some(attempt) = entry.answered_attempt()
+            {
                 self.in_flight
-                    .extend(request(&self.servers, &channel, entry));
+                    .extend(request(&self.servers, &channel, entry, attempt));
             }
             return;
         }
@@ -342,25 +335,21 @@ impl SubscriptionRouter {
     /// Tries denied channels again, because the user may have got the right.
     fn retry_denied(&mut self) {
         for (channel, entry) in &self.channels {
-            if entry.denial == Denial::OnRequest && entry.is_answered() {
+            if entry.denial == Denial::OnRequest
+                && let Some(attempt) = entry.answered_attempt()
+            {
                 self.in_flight
-                    .extend(request(&self.servers, channel, entry));
+                    .extend(request(&self.servers, channel, entry, attempt));
             }
         }
     }
 
     /// Unsubscribes in the background: messages that still arrive do no harm.
-    fn unsubscribe(&mut self, id: Option<ServerId>, channel: Bytes) {
+    fn unsubscribe(&self, id: Option<ServerId>, channel: Bytes) {
         if let Some(server) = id.and_then(|id| self.servers.get(&id))
             && let Some(connection) = &server.connection
         {
-            let control = connection.control.clone();
-            self.in_flight.push(Box::pin(async move {
-                if let Err(error) = control.unsubscribe(channel).await {
-                    tracing::debug!(?error, "a channel that nobody needs is still heard");
-                }
-                Completion::Unsubscribed
-            }));
+            drop(connection.control.unsubscribe(channel));
         }
     }
 
@@ -384,30 +373,32 @@ impl SubscriptionRouter {
                 self.forget_server(id);
                 self.handle_failure(&error);
             }
-            Completion::Subscribed(id, connection_number, channel, result) => {
-                // The answer may belong to an earlier connection.
-                let server = self.servers.get(&id);
-                if server.is_some_and(|server| server.connection_number == connection_number) {
-                    self.handle_answer(id, channel, result);
-                }
+            Completion::Subscribed(id, attempt, channel, answer) => {
+                self.handle_answer(id, attempt, channel, answer);
             }
-            Completion::Unsubscribed => {}
         }
     }
 
     /// Handles a server's answer to the request for a subscription.
-    fn handle_answer(&mut self, id: ServerId, channel: Bytes, answer: Result<(), StoreError>) {
-        let Some(entry) = self.channel_on(id, &channel) else {
+    fn handle_answer(
+        &mut self,
+        id: ServerId,
+        attempt: u64,
+        channel: Bytes,
+        answer: Result<(), StoreError>,
+    ) {
+        let entry = self.channel_on(id, &channel);
+        let Some(entry) = entry.filter(|entry| entry.attempt == Some(attempt)) else {
             return;
         };
         match answer {
             Ok(()) => {
-                entry.state = SubscribeState::Subscribed;
+                entry.is_answered = true;
                 self.note_allowed(id, channel, Denial::OnRequest);
             }
             Err(denied) if is_denied(&denied) && entry.was_subscribed => {
                 // The other channels are still subscribed.
-                entry.state = SubscribeState::Subscribed;
+                entry.is_answered = true;
                 entry.fail_waiters(&denied);
                 self.note_denied(id, channel, denied.to_string().into(), Denial::OnRequest);
             }
@@ -449,7 +440,7 @@ impl SubscriptionRouter {
         let mut is_connected = true;
         for entry in self.channels.values_mut() {
             let server = entry.server_id.and_then(|id| self.servers.get(&id));
-            if server.is_some_and(|server| server.is_connected) && entry.is_answered() {
+            if server.is_some_and(|server| server.is_connected) && entry.is_answered {
                 if !entry.is_denied() {
                     entry.was_subscribed = true;
                     for reply in entry.waiters.drain(..) {
@@ -502,15 +493,10 @@ impl SubscriptionRouter {
                 None => is_lost = true,
                 Some((id, client)) => {
                     self.servers.entry(id).or_insert_with(|| {
-                        self.connection_count += 1;
                         self.in_flight.push(Box::pin(async move {
                             Completion::Opened(id, client.listen(mode.fixed()).await)
                         }));
-                        ServerSubscription {
-                            connection_number: self.connection_count,
-                            connection: None,
-                            is_connected: false,
-                        }
+                        ServerSubscription::default()
                     });
                 }
             }
@@ -528,10 +514,11 @@ impl SubscriptionRouter {
     /// Subscribes to the channels whose servers have an open connection.
     fn subscribe_pending(&mut self) {
         for (channel, entry) in &mut self.channels {
-            if entry.state == SubscribeState::NotAsked
-                && let Some(completion) = request(&self.servers, channel, entry)
+            let attempt = self.last_attempt + 1;
+            if entry.attempt.is_none()
+                && let Some(completion) = request(&self.servers, channel, entry, attempt)
             {
-                entry.state = SubscribeState::Asked;
+                (entry.attempt, self.last_attempt) = (Some(attempt), attempt);
                 self.in_flight.push(completion);
             }
         }

@@ -17,7 +17,8 @@ use super::position::{self, LogPosition};
 use super::stream_inbox::{LogRouter, StreamInbox};
 use super::stream_reader::{ReadEvent, StreamReader};
 use super::{Log, Page};
-use crate::bus::pubsub_connection::{ChannelSubscription, PubSubConnection};
+use crate::bus::channel_users::ChannelSubscription;
+use crate::bus::pubsub_connection::PubSubConnection;
 
 /// How often to read the logs without a notice.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);

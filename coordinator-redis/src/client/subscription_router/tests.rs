@@ -150,3 +150,22 @@ async fn a_channel_that_was_refused_is_admitted_where_it_has_moved() {
     }
     assert_eq!(told.first().map(String::as_str), Some("disconnected"));
 }
+
+/// A caller may give up before the answer. The next one must not take that answer for its own,
+/// because the server unsubscribes between the two.
+#[tokio::test(start_paused = true)]
+async fn a_confirmation_from_before_an_unsubscribe_does_not_count() {
+    let mut scene = Scene::new();
+    let mut connection = scene.subscribed().await;
+    let (control, other) = (&scene.listener.control, Bytes::from_static(b"d"));
+    drop(control.subscribe(other.clone()));
+    let (_first, confirms_first) = connection.next_command().await;
+    drop(control.unsubscribe(other.clone()));
+    let mut again = Box::pin(control.subscribe(other));
+    connection.answer("-d", Ok(())).await;
+    let (_second, confirms_second) = connection.next_command().await;
+    confirms_first(Ok(()));
+    assert!(timeout(Duration::from_secs(1), &mut again).await.is_err());
+    confirms_second(Ok(()));
+    again.await.unwrap();
+}

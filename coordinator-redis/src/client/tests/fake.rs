@@ -28,7 +28,7 @@ pub(crate) struct FakeClient {
 #[derive(Debug)]
 pub(crate) struct FakeConnection {
     event_sender: Arc<EventSender>,
-    commands: mpsc::Receiver<ListenerCommand>,
+    commands: mpsc::UnboundedReceiver<ListenerCommand>,
 }
 
 impl FakeClient {
