@@ -2,24 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use coordinator_backend_kit::AssignmentRequests;
+use coordinator_backend_kit::{AssignmentRequests, StoreError};
 use coordinator_core::{
     Epoch, FencingToken, Group, Keyspace, PlannerFence, StoredDocument, Swap, Swapped,
 };
 
 use crate::connection::Connection;
-use crate::faults::Failure;
 use crate::history::Event;
 use crate::notifier::Subject;
 
 impl AssignmentRequests for Connection {
-    type Error = Failure;
-
     async fn load(
         &self,
         group: &Group,
         keyspace: &Keyspace,
-    ) -> Result<Option<StoredDocument>, Failure> {
+    ) -> Result<Option<StoredDocument>, StoreError> {
         let (group, keyspace) = (group.clone(), keyspace.clone());
         self.request(move |state| Ok(state.data.document(&group, &keyspace)))
             .await
@@ -30,7 +27,7 @@ impl AssignmentRequests for Connection {
         group: &Group,
         keyspace: &Keyspace,
         token: FencingToken,
-    ) -> Result<PlannerFence, Failure> {
+    ) -> Result<PlannerFence, StoreError> {
         let key = (group.clone(), keyspace.clone());
         self.request(move |state| {
             let record = state.data.assignments.entry(key).or_default();
@@ -39,7 +36,7 @@ impl AssignmentRequests for Connection {
         .await
     }
 
-    async fn swap(&self, swap: &Swap) -> Result<Swapped, Failure> {
+    async fn swap(&self, swap: &Swap) -> Result<Swapped, StoreError> {
         let swap = swap.clone();
         self.request(move |state| {
             let context = state.context();
@@ -72,7 +69,7 @@ impl AssignmentRequests for Connection {
         group: &Group,
         keyspace: &Keyspace,
         known: Option<Epoch>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), StoreError> {
         let subject = Subject::Keyspace(group.clone(), keyspace.clone());
         self.wait_for_change(subject, |data| {
             data.document(group, keyspace).map(|stored| stored.epoch) != known
@@ -80,7 +77,7 @@ impl AssignmentRequests for Connection {
         .await
     }
 
-    async fn keyspaces(&self, group: &Group) -> Result<Option<BTreeSet<Keyspace>>, Failure> {
+    async fn keyspaces(&self, group: &Group) -> Result<Option<BTreeSet<Keyspace>>, StoreError> {
         let group = group.clone();
         self.request(move |state| {
             let keys = state.data.assignments.keys().filter(|key| key.0 == group);

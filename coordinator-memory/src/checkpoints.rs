@@ -2,25 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use coordinator_backend_kit::CheckpointRequests;
+use coordinator_backend_kit::{CheckpointRequests, StoreError};
 use coordinator_core::{
     Checkpoint, FencingToken, Group, Keyspace, Load, Save, ShardId, StoredCheckpoint,
 };
 
 use crate::connection::Connection;
-use crate::faults::Failure;
 use crate::history::Event;
 
 impl CheckpointRequests for Connection {
-    type Error = Failure;
-
     async fn load(
         &self,
         group: &Group,
         keyspace: &Keyspace,
         shard: ShardId,
         token: FencingToken,
-    ) -> Result<Load, Failure> {
+    ) -> Result<Load, StoreError> {
         let (group, keyspace) = (group.clone(), keyspace.clone());
         self.request(move |state| {
             let key = (group.clone(), keyspace.clone(), shard);
@@ -39,7 +36,7 @@ impl CheckpointRequests for Connection {
         .await
     }
 
-    async fn save(&self, checkpoint: &Checkpoint) -> Result<Save, Failure> {
+    async fn save(&self, checkpoint: &Checkpoint) -> Result<Save, StoreError> {
         let new = checkpoint.clone();
         self.request(move |state| {
             let key = (new.group.clone(), new.keyspace.clone(), new.shard);
@@ -62,7 +59,7 @@ impl CheckpointRequests for Connection {
         &self,
         group: &Group,
         keyspace: &Keyspace,
-    ) -> Result<Option<BTreeMap<ShardId, StoredCheckpoint>>, Failure> {
+    ) -> Result<Option<BTreeMap<ShardId, StoredCheckpoint>>, StoreError> {
         let key = |shard| (group.clone(), keyspace.clone(), ShardId::new(shard));
         let keys = key(0)..=key(u16::MAX);
         self.request(move |state| {
@@ -79,7 +76,7 @@ impl CheckpointRequests for Connection {
         keyspace: &Keyspace,
         shard: ShardId,
         new: &StoredCheckpoint,
-    ) -> Result<Option<bool>, Failure> {
+    ) -> Result<Option<bool>, StoreError> {
         let (key, new) = ((group.clone(), keyspace.clone(), shard), new.clone());
         self.request(move |state| {
             let record = state.data.checkpoints.entry(key).or_default();

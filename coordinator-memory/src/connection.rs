@@ -32,12 +32,12 @@ impl Connection {
     /// that it arrives even if the member is paused or crashes after sending it.
     pub(crate) async fn request<T, F>(&self, operation: F) -> Result<T, StoreError>
     where
-        F: FnOnce(&mut State) -> Result<T, Failure> + Send + 'static,
+        F: FnOnce(&mut State) -> Result<T, StoreError> + Send + 'static,
         T: Send + 'static,
     {
         let delivery = self.prepare_request().await?;
         if delivery.is_undisturbed() {
-            return Ok(operation(&mut self.server.state.lock())?);
+            return operation(&mut self.server.state.lock());
         }
         let (send, reply) = oneshot::channel();
         let (server, link) = (self.server.clone(), self.link.clone());
@@ -59,44 +59,44 @@ impl Connection {
             // If the request or its reply was lost, the member cannot know that, and waits for the
             // timeout.
             Ok(answer) = reply => Ok(answer?),
-            failure = self.reply_timeout() => Err(failure.into()),
+            failure = self.reply_timeout() => Err(failure),
         }
     }
 
     /// Checks that a request can be sent, and draws how it will be delivered.
-    async fn prepare_request(&self) -> Result<Delivery, Failure> {
+    async fn prepare_request(&self) -> Result<Delivery, StoreError> {
         self.check_running().await?;
         let faults = self.link.faults();
         if faults.cut_requests {
-            return Err(Failure::Cut);
+            return Err(Failure::Cut.into());
         }
         Ok(faults.draw_request(&self.link.random))
     }
 
     /// Waits while the process is paused. Fails if the process has crashed, or the store is
     /// stopped.
-    pub(crate) async fn check_running(&self) -> Result<(), Failure> {
+    pub(crate) async fn check_running(&self) -> Result<(), StoreError> {
         self.process.pause_switch.until_running().await;
         // Requests that are answered at once must not starve other tasks.
         consume_budget().await;
         self.check_both_ends()
     }
 
-    fn check_both_ends(&self) -> Result<(), Failure> {
+    fn check_both_ends(&self) -> Result<(), StoreError> {
         if self.process.pause_switch.is_crashed() {
-            return Err(Failure::Crashed);
+            return Err(Failure::Crashed.into());
         }
         if self.server.is_stopped() {
-            return Err(Failure::Stopped);
+            return Err(Failure::Stopped.into());
         }
         Ok(())
     }
 
     /// Waits for the request timeout.
-    pub(crate) async fn reply_timeout(&self) -> Failure {
+    pub(crate) async fn reply_timeout(&self) -> StoreError {
         let timeout = self.server.settings.request_timeout;
         sleep(timeout).await;
-        Failure::NoReply(timeout)
+        Failure::NoReply(timeout).into()
     }
 
     /// Waits for a notification about `subject`, unless that has changed already. Cancel safe.
@@ -104,7 +104,7 @@ impl Connection {
         &self,
         subject: Subject,
         has_changed: impl FnOnce(&StoreData) -> bool + Send,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), StoreError> {
         let notify = self.server.state.lock().notifier.get(subject);
         let change = async {
             // Created before the check, so that no change in between is missed.
@@ -144,11 +144,11 @@ impl Connection {
 
     /// Checks the connection after a break. If it works again, the wait ends as if a hint had come:
     /// something may have changed during the break.
-    fn check_connected(&self) -> Result<(), Failure> {
+    fn check_connected(&self) -> Result<(), StoreError> {
         self.check_both_ends()?;
         let faults = self.link.faults();
         if faults.cut_requests || faults.blocks_replies() {
-            return Err(Failure::Cut);
+            return Err(Failure::Cut.into());
         }
         Ok(())
     }

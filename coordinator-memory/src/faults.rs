@@ -3,7 +3,7 @@
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
-use coordinator_backend_kit::{Mutex, Refusal, StoreError};
+use coordinator_backend_kit::{Mutex, StoreError};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
@@ -170,9 +170,6 @@ pub(crate) enum Failure {
     /// Sent, but no reply came in time.
     #[error("no reply came within {0:?}")]
     NoReply(Duration),
-    /// The rules refuse the request.
-    #[error(transparent)]
-    Refused(#[from] Refusal),
 }
 
 impl From<Failure> for StoreError {
@@ -180,7 +177,6 @@ impl From<Failure> for StoreError {
         match failure {
             Failure::Cut | Failure::Stopped | Failure::Crashed => Self::unavailable(failure),
             Failure::NoReply(_) => Self::indeterminate(failure),
-            Failure::Refused(refusal) => refusal.into(),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coordinator_backend_kit::{RequestError as _, check_batch, check_topic};
+use coordinator_backend_kit::{StoreError, check_batch, check_topic};
 use coordinator_core::{
     BusError, Capabilities, ClusterBus, Feed, FeedEvent, Frame, Start, Topic, async_trait,
 };
@@ -22,7 +22,7 @@ impl ClusterBus for Connection {
         };
         let limit = self.server.settings.payload_limit;
         check_batch(batch, limit.unwrap_or(usize::MAX))?;
-        let failed = |failure: Failure| failure.into_bus_error("publish", &first.topic);
+        let failed = |error: StoreError| error.into_bus_error("publish", &first.topic);
         let faults = self.reach_bus().await.map_err(failed)?;
         let delivery = faults.draw_publish(&self.link.random);
         if !delivery.request_lost {
@@ -40,7 +40,7 @@ impl ClusterBus for Connection {
         for topic in topics {
             check_topic("subscribe to", topic)?;
         }
-        let failed = |failure: Failure| failure.into_bus_error("subscribe to", &any);
+        let failed = |error: StoreError| error.into_bus_error("subscribe to", &any);
         self.reach_bus().await.map_err(failed)?;
         let topics = topics.iter().cloned().collect();
         let (link, process) = (self.link.clone(), self.process.pause_switch.clone());
@@ -63,11 +63,11 @@ impl ClusterBus for Connection {
 
 impl Connection {
     /// Checks that the bus can be reached, and returns the faults of the link.
-    async fn reach_bus(&self) -> Result<Faults, Failure> {
+    async fn reach_bus(&self) -> Result<Faults, StoreError> {
         self.check_running().await?;
         let faults = self.link.faults();
         if faults.cut_bus {
-            return Err(Failure::Cut);
+            return Err(Failure::Cut.into());
         }
         Ok(faults)
     }

@@ -2,23 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use coordinator_backend_kit::LeaseRequests;
+use coordinator_backend_kit::{LeaseRequests, StoreError};
 use coordinator_core::{
     Acquisition, Claim, FencingToken, Holder, Key, LockCapabilities, MemberId, Release, Renewal,
 };
 use tokio::time::sleep;
 
 use crate::connection::Connection;
-use crate::faults::Failure;
 use crate::history::Event;
 use crate::notifier::Subject;
 use crate::state::State;
 use crate::wait_for_turn::wait_for_turn;
 
 impl LeaseRequests for Connection {
-    type Error = Failure;
-
-    async fn acquire(&self, claim: &Claim) -> Result<Acquisition, Failure> {
+    async fn acquire(&self, claim: &Claim) -> Result<Acquisition, StoreError> {
         let claim = claim.clone();
         self.request(move |state| {
             let answer = state.acquire(&claim);
@@ -30,7 +27,7 @@ impl LeaseRequests for Connection {
         .await
     }
 
-    async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, Failure> {
+    async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, StoreError> {
         let claim = claim.clone();
         self.request(move |state| {
             let context = state.context();
@@ -54,7 +51,7 @@ impl LeaseRequests for Connection {
         claim: &Claim,
         token: FencingToken,
         next: Option<&MemberId>,
-    ) -> Result<Release, Failure> {
+    ) -> Result<Release, StoreError> {
         let (claim, next) = (claim.clone(), next.cloned());
         self.request(move |state| {
             let now = state.now();
@@ -75,18 +72,18 @@ impl LeaseRequests for Connection {
         .await
     }
 
-    async fn holder(&self, key: &Key) -> Result<Option<Holder>, Failure> {
+    async fn holder(&self, key: &Key) -> Result<Option<Holder>, StoreError> {
         let key = key.clone();
         self.request(move |state| Ok(state.data.holder(&key, state.now())))
             .await
     }
 
-    async fn wait_turn(&self, claim: &Claim) -> Result<(), Failure> {
+    async fn wait_turn(&self, claim: &Claim) -> Result<(), StoreError> {
         self.wait_for_hint(wait_for_turn(self.server.clone(), claim.clone()))
             .await
     }
 
-    async fn changed(&self, key: &Key) -> Result<(), Failure> {
+    async fn changed(&self, key: &Key) -> Result<(), StoreError> {
         let subject = Subject::Key(key.clone());
         let notify = self.server.state.lock().notifier.get(subject);
         let change = async {
@@ -112,7 +109,7 @@ impl LeaseRequests for Connection {
         LockCapabilities::new().wakes().fair()
     }
 
-    async fn holders(&self, prefix: &Key) -> Result<Option<BTreeMap<Key, Holder>>, Failure> {
+    async fn holders(&self, prefix: &Key) -> Result<Option<BTreeMap<Key, Holder>>, StoreError> {
         let prefix = prefix.clone();
         self.request(move |state| Ok(Some(state.data.holders(&prefix, state.now()))))
             .await
@@ -121,7 +118,7 @@ impl LeaseRequests for Connection {
 
 impl State {
     /// Grants the lease if it is free, and not reserved for another waiter.
-    fn acquire(&mut self, claim: &Claim) -> Result<Acquisition, Failure> {
+    fn acquire(&mut self, claim: &Claim) -> Result<Acquisition, StoreError> {
         let context = self.context();
         let before = self.data.holder(&claim.key, context.now);
         if before.is_none() && context.quarantine.is_none() {

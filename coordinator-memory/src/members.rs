@@ -1,21 +1,18 @@
 //! The requests on the members of groups.
 
-use coordinator_backend_kit::MemberRequests;
+use coordinator_backend_kit::{MemberRequests, StoreError};
 use coordinator_core::{
     EndReason, Eviction, Group, Heartbeat, HeartbeatOutcome, Incarnation, Join, Joined, Leave,
     MemberId, Snapshot, Versions,
 };
 
 use crate::connection::Connection;
-use crate::faults::Failure;
 use crate::history::Event;
 use crate::notifier::Subject;
 use crate::state::State;
 
 impl MemberRequests for Connection {
-    type Error = Failure;
-
-    async fn join(&self, join: &Join) -> Result<Joined, Failure> {
+    async fn join(&self, join: &Join) -> Result<Joined, StoreError> {
         let join = join.clone();
         self.request(move |state| {
             let context = state.context();
@@ -40,7 +37,7 @@ impl MemberRequests for Connection {
         .await
     }
 
-    async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, Failure> {
+    async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<HeartbeatOutcome, StoreError> {
         let beat = heartbeat.clone();
         self.request(move |state| {
             let (now, before) = (state.now(), state.data.versions(&beat.group));
@@ -62,7 +59,7 @@ impl MemberRequests for Connection {
         group: &Group,
         id: &MemberId,
         incarnation: Incarnation,
-    ) -> Result<Leave, Failure> {
+    ) -> Result<Leave, StoreError> {
         let (group, id) = (group.clone(), id.clone());
         self.request(move |state| {
             let now = state.now();
@@ -86,7 +83,7 @@ impl MemberRequests for Connection {
         group: &Group,
         id: &MemberId,
         incarnation: Incarnation,
-    ) -> Result<Eviction, Failure> {
+    ) -> Result<Eviction, StoreError> {
         let (group, id) = (group.clone(), id.clone());
         self.request(move |state| {
             let context = state.context();
@@ -104,13 +101,13 @@ impl MemberRequests for Connection {
         .await
     }
 
-    async fn snapshot(&self, group: &Group) -> Result<Snapshot, Failure> {
+    async fn snapshot(&self, group: &Group) -> Result<Snapshot, StoreError> {
         let group = group.clone();
         self.request(move |state| Ok(state.data.snapshot(&group, state.now())))
             .await
     }
 
-    async fn changed(&self, group: &Group, known: Versions) -> Result<(), Failure> {
+    async fn changed(&self, group: &Group, known: Versions) -> Result<(), StoreError> {
         let subject = Subject::Group(group.clone());
         self.wait_for_change(subject, |data| data.versions(group) != known)
             .await
