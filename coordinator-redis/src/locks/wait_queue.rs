@@ -22,6 +22,10 @@ const MAX_TURN: Duration = Duration::from_secs(1);
 /// swallow a wake-up.
 const MIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The second waiter is notified together with the first. It polls this much later, so that it does
+/// not slow down the hand-over. Well below half of [`MIN_TURN`], when a reservation first changes.
+const POLL_DELAY: Duration = Duration::from_millis(20);
+
 /// When to repeat a failed poll, unless the connection is back earlier.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
@@ -75,7 +79,11 @@ impl WaiterGuard {
                 },
             };
             // Any other notification, and a timeout, lead to another poll.
-            if timeout(span.min(poll_interval), waiter.notified()).await == Ok(Some(TURN)) {
+            let is_turn = async {
+                waiter.notified().await == Some(TURN)
+                    || timeout(POLL_DELAY, waiter.notified()).await == Ok(Some(TURN))
+            };
+            if timeout(span.min(poll_interval), is_turn).await == Ok(true) {
                 break;
             }
         }
