@@ -139,7 +139,8 @@ struct OpenConnection {
     _open: oneshot::Sender<()>,
 }
 
-/// Requests the subscription of a channel on its server, if the connection to that is open.
+/// Requests the subscription of a channel on its server, if that is connected. A connection reads no
+/// requests while it is down, so they would pile up.
 fn request(
     servers: &BTreeMap<ServerId, ServerSubscription>,
     channel: &Bytes,
@@ -147,7 +148,8 @@ fn request(
     attempt: u64,
 ) -> Option<BoxFuture<'static, Completion>> {
     let id = entry.server_id?;
-    let connection = servers.get(&id)?.connection.as_ref()?;
+    let server = servers.get(&id).filter(|server| server.is_connected)?;
+    let connection = server.connection.as_ref()?;
     let (answer, channel) = (
         connection.control.subscribe(channel.clone()),
         channel.clone(),
@@ -469,7 +471,7 @@ impl SubscriptionRouter {
         let unwanted = |_: &Bytes, entry: &mut ChannelState| !entry.is_wanted();
         let unwanted: Vec<_> = self.channels.extract_if(.., unwanted).collect();
         for (channel, entry) in unwanted {
-            self.unsubscribe(entry.server_id, channel);
+            self.unsubscribe(entry.attempt.and(entry.server_id), channel);
         }
     }
 
@@ -511,7 +513,7 @@ impl SubscriptionRouter {
         }
     }
 
-    /// Subscribes to the channels whose servers have an open connection.
+    /// Subscribes to the channels whose servers are connected.
     fn subscribe_pending(&mut self) {
         for (channel, entry) in &mut self.channels {
             let attempt = self.last_attempt + 1;

@@ -22,13 +22,13 @@ impl ChannelRoutes for TwoServers {
     fn request_recheck(&self) {}
 }
 
-struct Scene {
+struct Setup {
     servers: Arc<TwoServers>,
     connections: [mpsc::UnboundedReceiver<FakeConnection>; 2],
     listener: Listener,
 }
 
-impl Scene {
+impl Setup {
     fn new() -> Self {
         let ((one, first), (other, second)) = (FakeClient::new(), FakeClient::new());
         let servers = Arc::new(TwoServers {
@@ -55,7 +55,7 @@ impl Scene {
 
     async fn next(&mut self) -> String {
         let next = timeout(Duration::from_secs(60), self.listener.events.next()).await;
-        match next.expect("it is told").expect("it goes on") {
+        match next.expect("an event comes").expect("it goes on") {
             ListenEvent::Message { .. } => "message",
             ListenEvent::Disconnected(_) => "disconnected",
             ListenEvent::Connected => "connected",
@@ -90,74 +90,74 @@ fn denied_event() -> ListenEvent {
 
 /// A caller that asks for a denied channel gets the server's current answer.
 #[tokio::test(start_paused = true)]
-async fn a_channel_that_is_refused_is_asked_for_anew_by_who_comes() {
-    let mut scene = Scene::new();
-    let mut connection = scene.subscribed().await;
+async fn a_channel_that_is_refused_is_requested_again_for_a_new_caller() {
+    let mut setup = Setup::new();
+    let mut connection = setup.subscribed().await;
     connection.send(denied_event());
-    assert_eq!(scene.next().await, "denied");
-    let again = scene.subscribe();
+    assert_eq!(setup.next().await, "denied");
+    let again = setup.subscribe();
     let asked = timeout(
         RETRY_DENIED_INTERVAL,
         connection.answer("+c", Err(denied())),
     );
     asked.await.expect("the server is asked");
     assert!(again.await.unwrap().is_err_and(|error| is_denied(&error)));
-    let again = scene.subscribe();
+    let again = setup.subscribe();
     let (_again, confirms) = connection.next_command().await;
     connection.send(ListenEvent::Allowed(CHANNEL));
     confirms(Ok(()));
     again.await.unwrap().unwrap();
-    assert_eq!(scene.next().await, "allowed");
+    assert_eq!(setup.next().await, "allowed");
 }
 
 /// The user may have no right to a channel on the server that it has moved to. That is reported,
 /// and tried again.
 #[tokio::test(start_paused = true)]
 async fn a_channel_that_is_refused_where_it_has_moved_is_tried_again() {
-    let mut scene = Scene::new();
-    let _first = scene.subscribed().await;
-    scene.servers.at.send_replace(1);
-    let mut second = scene.connection(1).await;
+    let mut setup = Setup::new();
+    let _first = setup.subscribed().await;
+    setup.servers.at.send_replace(1);
+    let mut second = setup.connection(1).await;
     second.answer("+c", Err(denied())).await;
-    let mut told = Vec::new();
-    while told.last().is_none_or(|last| last != "connected") {
-        told.push(scene.next().await);
+    let mut events = Vec::new();
+    while events.last().is_none_or(|last| last != "connected") {
+        events.push(setup.next().await);
     }
-    assert_eq!(told, ["disconnected", "denied", "connected"]);
+    assert_eq!(events, ["disconnected", "denied", "connected"]);
     for answer in [Err(denied()), Ok(())] {
         let tried = timeout(Duration::from_secs(60), second.answer("+c", answer));
         tried.await.expect("it is tried again");
     }
-    assert_eq!(scene.next().await, "allowed");
+    assert_eq!(setup.next().await, "allowed");
 }
 
 /// A denial ends with the server that reported it: another server may allow the channel at once.
 #[tokio::test(start_paused = true)]
 async fn a_channel_that_was_refused_is_admitted_where_it_has_moved() {
-    let mut scene = Scene::new();
-    let first = scene.subscribed().await;
+    let mut setup = Setup::new();
+    let first = setup.subscribed().await;
     first.send(denied_event());
-    assert_eq!(scene.next().await, "denied");
-    scene.servers.at.send_replace(1);
-    let mut second = scene.connection(1).await;
+    assert_eq!(setup.next().await, "denied");
+    setup.servers.at.send_replace(1);
+    let mut second = setup.connection(1).await;
     second.answer("+c", Ok(())).await;
-    let mut told: Vec<String> = Vec::new();
+    let mut events: Vec<String> = Vec::new();
     while !["connected", "allowed"]
         .iter()
-        .all(|wanted| told.iter().any(|told| told == wanted))
+        .all(|wanted| events.iter().any(|event| event == wanted))
     {
-        told.push(scene.next().await);
+        events.push(setup.next().await);
     }
-    assert_eq!(told.first().map(String::as_str), Some("disconnected"));
+    assert_eq!(events.first().map(String::as_str), Some("disconnected"));
 }
 
 /// A caller may give up before the answer. The next one must not take that answer for its own,
 /// because the server unsubscribes between the two.
 #[tokio::test(start_paused = true)]
 async fn a_confirmation_from_before_an_unsubscribe_does_not_count() {
-    let mut scene = Scene::new();
-    let mut connection = scene.subscribed().await;
-    let (control, other) = (&scene.listener.control, Bytes::from_static(b"d"));
+    let mut setup = Setup::new();
+    let mut connection = setup.subscribed().await;
+    let (control, other) = (&setup.listener.control, Bytes::from_static(b"d"));
     drop(control.subscribe(other.clone()));
     let (_first, confirms_first) = connection.next_command().await;
     drop(control.unsubscribe(other.clone()));
@@ -168,4 +168,20 @@ async fn a_confirmation_from_before_an_unsubscribe_does_not_count() {
     assert!(timeout(Duration::from_secs(1), &mut again).await.is_err());
     confirms_second(Ok(()));
     again.await.unwrap();
+}
+
+/// Callers retry for as long as an outage lasts. The server must not get all of that afterwards.
+#[tokio::test(start_paused = true)]
+async fn nothing_is_queued_for_a_server_that_is_down() {
+    let mut setup = Setup::new();
+    let mut connection = setup.subscribed().await;
+    connection.send(ListenEvent::Disconnected(Arc::from("cut")));
+    assert_eq!(setup.next().await, "disconnected");
+    let control = setup.listener.control.clone();
+    assert!(control.subscribe(Bytes::from_static(b"d")).await.is_err());
+    connection.send(ListenEvent::Connected);
+    assert_eq!(setup.next().await, "connected");
+    let later = control.subscribe(Bytes::from_static(b"e"));
+    connection.answer("+e", Ok(())).await;
+    later.await.unwrap();
 }
