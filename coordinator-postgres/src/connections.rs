@@ -24,7 +24,7 @@ use crate::query::Param;
 use crate::reconnecting_session::{Dialler, ReconnectingSession};
 use crate::schema;
 use crate::server_info::{self, LastWalPosition, ServerInfo, StoreIdentity};
-use crate::session::{DEMOTED, Session, Target, Timeouts};
+use crate::session::{DEMOTED, Session, SessionOptions, Target};
 use crate::store_error::{StoreError, milliseconds, unsigned};
 
 /// How often the listening session is probed, and how long the answer may take (U5).
@@ -90,10 +90,11 @@ impl Connections {
         let listener = factory.first_listener().await?.map(|first| {
             ReconnectingSession::start("listener", first, ListenerDialler(factory.clone()))
         });
-        let pool_timeouts = listener
-            .is_some()
-            .then(|| timeouts_without_idle_limit(&config));
-        let pool = Arc::new(Pool::new(&config, schema.clone(), &target, pool_timeouts));
+        let pool_options = listener.is_some().then(|| SessionOptions {
+            custom_plans: true,
+            ..options_without_idle_limit(&config)
+        });
+        let pool = Arc::new(Pool::new(&config, schema.clone(), &target, pool_options));
         Ok(Arc::new(Self {
             _janitor: janitor::start(&config, &schema, pool.clone()),
             pool,
@@ -257,19 +258,20 @@ pub(crate) fn quote_identifier(name: &str) -> String {
 }
 
 /// The server ends a silent session only after every lease that was confirmed over it has run out.
-fn timeouts(config: &PostgresConfig) -> Timeouts {
+fn options(config: &PostgresConfig) -> SessionOptions {
     let silence = config.max_ttl + PROBE_INTERVAL + PROBE_TIMEOUT;
-    Timeouts {
+    SessionOptions {
         idle: silence,
         silence,
+        custom_plans: false,
     }
 }
 
 /// The same for a session that may be idle for long.
-pub(crate) fn timeouts_without_idle_limit(config: &PostgresConfig) -> Timeouts {
-    Timeouts {
+pub(crate) fn options_without_idle_limit(config: &PostgresConfig) -> SessionOptions {
+    SessionOptions {
         idle: Duration::ZERO,
-        ..timeouts(config)
+        ..options(config)
     }
 }
 
@@ -299,8 +301,8 @@ pub(crate) async fn dial_control(
     target: &Target,
     config: &PostgresConfig,
 ) -> Result<(Session, bool), ConnectError> {
-    let dial = |timeouts| Box::pin(target.dial(timeouts));
-    match dial(Some(timeouts_without_idle_limit(config))).await {
+    let dial = |options| Box::pin(target.dial(options));
+    match dial(Some(options_without_idle_limit(config))).await {
         Err(ConnectError::Pooler { .. }) => Ok((dial(None).await?, true)),
         dialled => Ok((dialled?, false)),
     }
@@ -424,7 +426,7 @@ impl SessionFactory {
     }
 
     async fn listener_session(&self) -> Result<Session, ConnectError> {
-        let session = self.target.dial(Some(timeouts(&self.config))).await?;
+        let session = self.target.dial(Some(options(&self.config))).await?;
         self.in_time(self.set_up_listener(session)).await
     }
 

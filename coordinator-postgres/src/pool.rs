@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::config::PostgresConfig;
 use crate::names::Schema;
 use crate::query::{PortableParam, Row};
-use crate::session::{Target, Timeouts};
+use crate::session::{SessionOptions, Target};
 use crate::store_error::StoreError;
 use own::OwnPool;
 
@@ -32,7 +32,7 @@ enum Source {
 }
 
 impl Pool {
-    /// `timeouts` are those of our own sessions: `None` behind a pooler.
+    /// `options` are those of our own sessions: `None` behind a pooler.
     #[cfg_attr(
         not(feature = "sqlx"),
         expect(unused_variables, reason = "no pool can be given")
@@ -41,14 +41,14 @@ impl Pool {
         config: &PostgresConfig,
         schema: Schema,
         target: &Target,
-        timeouts: Option<Timeouts>,
+        options: Option<SessionOptions>,
     ) -> Self {
         #[cfg(feature = "sqlx")]
         if let Some(pool) = &config.pool {
             let source = Source::Given(pool.clone());
             return Self { schema, source };
         }
-        let source = Source::Own(Box::new(OwnPool::new(target, timeouts)));
+        let source = Source::Own(Box::new(OwnPool::new(target, options)));
         Self { schema, source }
     }
 

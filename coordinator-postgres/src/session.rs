@@ -23,7 +23,7 @@ use tokio_postgres::{AsyncMessage, Client, Connection, Notification, Row};
 use tracing::trace;
 
 pub(crate) use socket::SocketAddrs;
-pub(crate) use target::{Target, Timeouts};
+pub(crate) use target::{SessionOptions, Target};
 pub(crate) use url::pairs_of_text;
 
 use crate::query::{Param, typed};

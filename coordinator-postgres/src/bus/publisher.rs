@@ -23,7 +23,7 @@ use tokio_postgres::{Row, Statement};
 use uuid::Uuid;
 
 use crate::config::Cursors;
-use crate::connections::{Connections, timeouts_without_idle_limit};
+use crate::connections::{Connections, options_without_idle_limit};
 use crate::error::ConnectError;
 use crate::packet::{Charset, Packer, Reference};
 use crate::query::{Param, column};
@@ -349,9 +349,9 @@ impl Connection {
     async fn dial(connections: &Connections) -> Result<Self, StoreError> {
         let started = Instant::now();
         // Poolers refuse our settings.
-        let timeouts = connections.listener();
-        let timeouts = timeouts.map(|_| timeouts_without_idle_limit(&connections.config));
-        let dialled = connections.target.dial(timeouts).await;
+        let options = connections.listener();
+        let options = options.map(|_| options_without_idle_limit(&connections.config));
+        let dialled = connections.target.dial(options).await;
         let session = dialled.map_err(StoreError::unavailable)?;
         let limit = connections.config.connect_timeout;
         let prepared = timeout(limit, Self::prepare(session, connections, started)).await;

@@ -18,7 +18,7 @@ use crate::error::ConnectError;
 use crate::notifier::NotificationKind;
 use crate::query::{Param, ReadColumn as _};
 use crate::server_info;
-use crate::session::{Session, Timeouts};
+use crate::session::{Session, SessionOptions};
 use crate::store_error::{StoreError, milliseconds};
 
 const NEXT_PROCESS: &str = "select {schema}.process_next($1)";
@@ -150,11 +150,12 @@ async fn cancel(
 }
 
 async fn dial(connections: &Connections) -> Result<Session, ConnectError> {
-    let timeouts = Timeouts {
+    let options = SessionOptions {
         idle: IDLE_TIMEOUT,
         silence: IDLE_TIMEOUT,
+        custom_plans: false,
     };
-    let session = connections.target.dial(Some(timeouts)).await?;
+    let session = connections.target.dial(Some(options)).await?;
     let server_info = server_info::handshake(&session, &connections.target).await?;
     server_info::refuse_pooler(&session, &server_info, &connections.target)?;
     // Only for speed after a death, so errors do not matter.

@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{ANSWER_TIMEOUT, BEGIN, no_answer};
 use crate::error::ConnectError;
 use crate::query::{PortableParam, QueryError, Row, typed};
-use crate::session::{Session, Target, Timeouts};
+use crate::session::{Session, SessionOptions, Target};
 use crate::store_error::{ErrorWithAdvice, StoreError, kind_of_error};
 
 /// The size of the pool, and how long to wait for one of its sessions.
@@ -27,13 +27,10 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A busy session is replaced after this time: its host's name may lead to another server by then.
 const MAX_LIFETIME: Duration = Duration::from_mins(30);
 
-/// Our other sessions force generic plans, but the best plan for cleaning depends on its bounds.
-const SETUP: &str = "set plan_cache_mode = auto";
-
 pub(crate) struct OwnPool {
     target: Target,
     /// `None` behind a pooler, which refuses our settings.
-    timeouts: Option<Timeouts>,
+    options: Option<SessionOptions>,
     permits: Semaphore,
     /// A stack, so that the second session expires while one is enough.
     idle: Arc<Mutex<Vec<PooledSession>>>,
@@ -41,11 +38,11 @@ pub(crate) struct OwnPool {
 }
 
 impl OwnPool {
-    pub(super) fn new(target: &Target, timeouts: Option<Timeouts>) -> Self {
+    pub(super) fn new(target: &Target, options: Option<SessionOptions>) -> Self {
         let idle = Arc::default();
         Self {
             target: target.clone(),
-            timeouts,
+            options,
             permits: Semaphore::new(MAX_SESSIONS),
             _close_expired: AbortOnDropHandle::new(tokio::spawn(close_expired(Arc::clone(&idle)))),
             idle,
@@ -60,7 +57,7 @@ impl OwnPool {
         let (_permit, mut pooled) = self.acquire().await?;
         pooled.idle_since = None;
         let answer = async {
-            match self.timeouts {
+            match self.options {
                 Some(_) => pooled.query_prepared(statement, params).await,
                 None => pooled.query_through_pooler(statement, params).await,
             }
@@ -118,18 +115,13 @@ impl OwnPool {
     async fn dial(&self) -> Result<PooledSession, ConnectError> {
         let host = self.target.current_host();
         let target = self.target.with_only_host(host.0);
-        let pooled = PooledSession {
-            session: target.dial(self.timeouts).await?,
+        Ok(PooledSession {
+            session: target.dial(self.options).await?,
             prepared: BTreeMap::new(),
             host,
             opened_at: Instant::now(),
             idle_since: None,
-        };
-        if self.timeouts.is_some() {
-            let set = pooled.session.client().batch_execute(SETUP).await;
-            set.map_err(|error| ConnectError::failed("prepare a session of the pool", error))?;
-        }
-        Ok(pooled)
+        })
     }
 }
 

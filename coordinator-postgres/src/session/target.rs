@@ -41,13 +41,15 @@ const CHECK_INTERVAL: &str = "client_connection_check_interval";
 const DISABLE_TRANSACTION_TIMEOUT: &str = "select pg_catalog.set_config('transaction_timeout', '0', false) \
     where pg_catalog.current_setting('transaction_timeout', true) is not null";
 
-/// The server's timeouts for one of our sessions.
+/// The server's settings that differ between our sessions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Timeouts {
+pub(crate) struct SessionOptions {
     /// The session ends after this time without a statement. Zero: never.
     pub(crate) idle: Duration,
     /// The session ends after this time without a sign of life from our end.
     pub(crate) silence: Duration,
+    /// Whether the best plans of its statements depend on their parameters, as those for cleaning do.
+    pub(crate) custom_plans: bool,
 }
 
 impl Target {
@@ -107,31 +109,34 @@ impl Target {
 
     /// Dials the hosts in order, and returns the first session. If there are several hosts,
     /// standbys are skipped: the primary may change.
-    pub(crate) async fn dial(&self, timeouts: Option<Timeouts>) -> Result<Session, ConnectError> {
-        match self.dial_any(timeouts).await {
+    pub(crate) async fn dial(
+        &self,
+        options: Option<SessionOptions>,
+    ) -> Result<Session, ConnectError> {
+        match self.dial_any(options).await {
             Err(ConnectError::Refused { source, .. })
                 if source.to_string().contains(CHECK_INTERVAL)
                     && self.accepts_check_interval.swap(false, Ordering::Relaxed) =>
             {
-                self.dial_any(timeouts).await
+                self.dial_any(options).await
             }
             dialled => dialled,
         }
     }
 
-    async fn dial_any(&self, timeouts: Option<Timeouts>) -> Result<Session, ConnectError> {
+    async fn dial_any(&self, options: Option<SessionOptions>) -> Result<Session, ConnectError> {
         let mut config = self.params.config.clone();
-        if let Some(timeouts) = timeouts {
+        if let Some(options) = options {
             let accepts_check_interval = self.accepts_check_interval.load(Ordering::Relaxed);
             let own = self.params.config.get_options();
-            config.options(options(own, timeouts, accepts_check_interval));
+            config.options(startup_options(own, options, accepts_check_interval));
         }
         let mut failure: Option<ConnectError> = None;
         for (index, address) in self.params.host_addresses.iter().enumerate() {
             let attempt = async {
                 let session = self.dial_primary(&config, address).await?;
                 // Not through a pooler, whose backends are only lent.
-                if timeouts.is_some() {
+                if options.is_some() {
                     let client = session.client();
                     drop(client.query_typed(DISABLE_TRANSACTION_TIMEOUT, &[]).await);
                 }
@@ -260,12 +265,21 @@ fn config_for(config: &Config, address: &HostAddress) -> Config {
     config
 }
 
-/// The options are set at startup, so that `RESET` and `DISCARD ALL` restore them. None of our
-/// plans depends on a parameter's value, so generic plans are forced: otherwise each of a thousand
-/// sessions that start together would plan each statement five times more.
-fn options(own: Option<&str>, timeouts: Timeouts, accepts_check_interval: bool) -> String {
-    let (idle, silence) = (timeouts.idle.as_millis(), timeouts.silence.as_millis());
+/// The options are set at startup, so that `RESET` and `DISCARD ALL` restore them. Generic
+/// plans are forced where possible: otherwise each of a thousand sessions that start together would
+/// plan each statement five times more.
+fn startup_options(
+    own: Option<&str>,
+    options: SessionOptions,
+    accepts_check_interval: bool,
+) -> String {
+    let (idle, silence) = (options.idle.as_millis(), options.silence.as_millis());
     let keepalive = silence.div_ceil(1_000);
+    let plans = if options.custom_plans {
+        "auto"
+    } else {
+        "force_generic_plan"
+    };
     let check = if accepts_check_interval {
         format!("-c {CHECK_INTERVAL}=1000 ")
     } else {
@@ -274,7 +288,7 @@ fn options(own: Option<&str>, timeouts: Timeouts, accepts_check_interval: bool) 
     let ours = format!(
         "{check}-c idle_session_timeout={idle} -c idle_in_transaction_session_timeout={silence} \
          -c statement_timeout=0 -c lock_timeout=0 -c default_transaction_isolation=read\\ committed \
-         -c default_transaction_read_only=off -c plan_cache_mode=force_generic_plan \
+         -c default_transaction_read_only=off -c plan_cache_mode={plans} \
          -c tcp_keepalives_idle={keepalive} -c tcp_keepalives_interval=1 -c tcp_keepalives_count=3 \
          -c tcp_user_timeout={silence}"
     );
