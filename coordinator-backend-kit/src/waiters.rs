@@ -10,7 +10,7 @@ const MIN_TOPICS_TO_PRUNE: usize = 64;
 /// Wakes those who wait for a notification, by topic.
 ///
 /// To miss no change, first call [`add`](Self::add), then read from the store, and wait only if the
-/// answer is not news yet.
+/// answer shows no change yet.
 #[derive(Debug)]
 pub struct Waiters<T> {
     /// Each channel holds the number of the last notification.

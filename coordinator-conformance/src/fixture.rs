@@ -255,7 +255,7 @@ pub enum Fault {
 pub trait Faults: 'static + Send + Sync {
     /// `async fn forget(&self, namespace: &str) -> Fault`
     ///
-    /// Wipes the store. It comes back empty, with a new memory identity (rule I1).
+    /// Wipes the store. It comes back empty, with a new store identity (rule I1).
     async fn forget(&self, namespace: &str) -> Fault {
         let _ = namespace;
         Fault::NotOffered
@@ -280,7 +280,7 @@ pub trait Faults: 'static + Send + Sync {
     /// `async fn roll_back(&self, namespace: &str) -> Fault`
     ///
     /// Simulates a failover that loses the last writes: the store returns to the marked state, with
-    /// a new memory identity.
+    /// a new store identity.
     async fn roll_back(&self, namespace: &str) -> Fault {
         let _ = namespace;
         Fault::NotOffered

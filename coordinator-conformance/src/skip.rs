@@ -54,7 +54,7 @@ impl fmt::Display for Skip {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NoPart => "the backend has no such part",
-            Self::NoForget => "the fixture offers no way to make the store lose its memory",
+            Self::NoForget => "the fixture offers no way to make the store lose its data",
             Self::NoRestart => "the fixture offers no way to restart the store",
             Self::NoRollBack => "the fixture offers no way to make the store lose its last writes",
             Self::NoCut => "the fixture offers no way to cut a connection",

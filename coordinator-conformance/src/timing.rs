@@ -59,7 +59,7 @@ pub(crate) async fn follows_the_clock(
         let follows = Duration::from_millis(later.saturating_sub(first)) >= SHORT / 2;
         let expected = format!(
             "the {what} of `{name}` to be at least the store's clock in milliseconds, which has \
-             advanced by {SHORT:?} since the {what} {first}: a count repeats after a loss of memory"
+             advanced by {SHORT:?} since the {what} {first}: a count repeats after a loss of data"
         );
         require(follows, expected, later)?;
     }

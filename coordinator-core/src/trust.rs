@@ -13,7 +13,7 @@ use crate::time::Moment;
 pub const DEFAULT_TTL: Duration = Duration::from_secs(10);
 /// The shortest TTL. Below it, the least margin would leave too little trust.
 pub const MIN_TTL: Duration = Duration::from_millis(200);
-/// The longest TTL, which is the same for the whole namespace. A store that lost its memory waits
+/// The longest TTL, which is the same for the whole namespace. A store that lost its data waits
 /// for that long.
 pub const MAX_TTL: Duration = Duration::from_secs(30);
 /// The least default margin.

@@ -704,7 +704,7 @@ async fn a_campaign_that_is_dropped_after_any_poll_leaves_no_lease_behind() {
 }
 
 /// W6: a renewal that arrived after the release could bring the lease back, in a store that has
-/// just lost its memory (I6).
+/// just lost its data (I6).
 #[tokio::test(start_paused = true)]
 async fn no_release_leaves_while_a_renewal_is_under_way() {
     let store = MemoryStore::new();

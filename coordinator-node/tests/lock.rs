@@ -167,7 +167,7 @@ async fn a_store_that_forgot_everything_does_not_make_two_holders() {
     let next = within(60.0, lock.acquire()).await.unwrap();
     assert!(
         next.token().unwrap() > token,
-        "E20: tokens rise through the loss of memory"
+        "E20: tokens rise through the loss of data"
     );
 }
 

@@ -345,7 +345,7 @@ async fn groups_do_not_see_each_other() {
     assert_eq!(names(&other.members()), ["a"]);
 }
 
-/// Versions are comparable only within one memory identity of the store: after a fail-over, the newest may be lower.
+/// Versions are comparable only within one store identity: after a fail-over, the newest may be lower.
 #[tokio::test(start_paused = true)]
 async fn a_member_that_is_out_when_the_store_falls_back_looks_on_at_a_measured_pace() {
     let store = MemoryStore::new();

@@ -20,7 +20,7 @@ use crate::query::{Param, ReadColumn as _};
 use crate::store_error::{StoreError, microseconds, quarantined, unsigned};
 use rows::{FlatProfile, FlatReport, MembersAnswer};
 
-// Statements that return members take the memory and the versions that the caller knows: the answer contains only what has changed since.
+// Statements that return members take the store identity and the versions that the caller knows: the answer contains only what has changed since.
 const JOIN: &str = "select e.verdict, e.quarantine, e.begun, n.* \
     from {schema}.enter_group($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13) as e \
     left join lateral {schema}.members_since(e.verdict in ('member', 'taken'), $1, $3, $14, $15, $16) as n on true";

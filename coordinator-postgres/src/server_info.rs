@@ -127,7 +127,7 @@ pub(crate) struct StoreIdentity {
     pub(crate) by_row: bool,
 }
 
-/// The last WAL position that this process has seen, and the store's memory identity at that time.
+/// The last WAL position that this process has seen, and the store identity at that time.
 /// A lower position under the same identity means that the server was restored from a backup or a
 /// snapshot, which knows of no newer grant (I1).
 #[derive(Debug, Default)]

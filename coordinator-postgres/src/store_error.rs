@@ -20,7 +20,7 @@ pub(crate) fn classify(error: tokio_postgres::Error) -> StoreError {
     StoreError::new(kind, ErrorWithAdvice(error))
 }
 
-/// The store has lost its memory, and grants nothing for so many milliseconds (I2).
+/// The store has lost its data, and grants nothing for so many milliseconds (I2).
 pub(crate) fn quarantined(milliseconds: Option<i64>) -> StoreError {
     let ends_within = Duration::from_millis(unsigned(milliseconds.unwrap_or_default()));
     Refusal::Quarantined(ends_within).into()

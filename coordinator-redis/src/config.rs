@@ -66,7 +66,7 @@ pub struct RedisConfig {
     /// `coordinator` by default.
     pub namespace: String,
     /// The longest TTL in the namespace (I4), 30 s by default. All processes must use the same
-    /// value. After a loss of memory the store grants nothing for this long.
+    /// value. After a loss of data the store grants nothing for this long.
     pub max_ttl: Duration,
     /// Whether to treat an empty store as new. Redis cannot tell a new server from a flushed one
     /// (I5), so without this setting a first start waits for `max_ttl`. **Unsafe**: after a flush,

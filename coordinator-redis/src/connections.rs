@@ -69,7 +69,7 @@ pub(crate) struct Connections {
 #[derive(Debug, Clone)]
 struct ServerFacts {
     settings: Arc<Settings>,
-    /// The identity of its memory (I1).
+    /// The store identity (I1).
     memory: Arc<str>,
     /// Why the server's settings forbid granting leases, if they do.
     refusal: Option<Arc<str>>,
@@ -159,7 +159,7 @@ impl Connections {
         }
     }
 
-    /// Queries the server's settings and memory identity again, and logs what has changed.
+    /// Queries the server's settings and store identity again, and logs what has changed.
     pub(crate) async fn refresh_facts(&self) -> Result<(), ConnectError> {
         let (client, host) = (&self.client, self.client.address());
         let settings = guarantees::read(client).await?;
@@ -199,7 +199,7 @@ impl Connections {
         Ok(())
     }
 
-    /// The key that identifies the store's memory, for scripts on keys of this tag (I1).
+    /// The key that holds the store identity, for scripts on keys of this tag (I1).
     ///
     /// On a single server, one key serves the whole namespace, because a script can read any key.
     /// In a cluster, a script can read only keys of its own slot, and each slot may move to another

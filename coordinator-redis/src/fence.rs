@@ -53,9 +53,9 @@ pub enum FenceError {
         /// The token of the newer holder.
         higher: FencingToken,
     },
-    /// The store does not know the lease: it has lost its memory, or was cleaned by hand. Nothing
+    /// The store does not know the lease: it has lost its data, or was cleaned by hand. Nothing
     /// was written.
-    #[error("the store knows nothing of `{key}`: it may have lost its memory; stop the work")]
+    #[error("the store knows nothing of `{key}`: it may have lost its data; stop the work")]
     NoRow {
         /// The key of the lease.
         key: Key,

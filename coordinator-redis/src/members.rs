@@ -57,7 +57,7 @@ impl Requests {
         self.connections.run(script, &tag, &keys, args).await
     }
 
-    /// Applies news of a group to what this process knows, and returns the whole group. If the news
+    /// Applies an update of a group to what this process knows, and returns the whole group. If the update
     /// do not fit, reads the whole group from the store.
     async fn learn(
         &self,
@@ -157,7 +157,7 @@ impl MemberRequests for Requests {
             ("alive", parts) => Ok(HeartbeatOutcome::Alive {
                 memory: MemoryId::from(part(parts, 0)?.text()?),
                 news: match parts.get(1) {
-                    // If reading the news fails, the heartbeat has renewed the membership all the
+                    // If reading the update fails, the heartbeat has renewed the membership all the
                     // same, and the next one brings them.
                     Some(news) => self.learn(&beat.group, since, news).await.ok(),
                     None => None,

@@ -93,7 +93,7 @@ impl Tag {
         format!("{}:{kind}:{rest}", self.0).into()
     }
 
-    /// The key that holds the identity of the store's memory.
+    /// The key that holds the store identity.
     pub(crate) fn identity(&self) -> Bytes {
         self.key("identity", "")
     }

@@ -35,7 +35,7 @@ pub(crate) use {lua, script};
 
 /// The clock and helper functions, which precede every script.
 const PREAMBLE: &str = lua!("preamble");
-/// The check of the store's memory identity, for the scripts that need it.
+/// The check of the store identity, for the scripts that need it.
 pub(crate) const IDENTITY: &str = lua!("identity");
 
 /// Pieces of Lua, in order.
@@ -57,7 +57,7 @@ impl Script {
         Self::of(name, body, true)
     }
 
-    /// A script that is correct even if the store has lost its memory.
+    /// A script that is correct even if the store has lost its data.
     pub(crate) const fn without_identity_check(name: &'static str, body: Texts) -> Self {
         Self::of(name, body, false)
     }

@@ -23,7 +23,7 @@ static OPEN: Script = script!(with_identity_check, [], "open");
 pub(crate) struct ServerInfo {
     /// The store's name, which does not depend on the address.
     pub(crate) store: String,
-    /// The identity of its memory.
+    /// The store identity.
     pub(crate) memory: String,
     /// For how long the store grants nothing.
     pub(crate) quarantine: Duration,
@@ -34,7 +34,7 @@ pub(crate) struct ServerInfo {
     missing: Vec<String>,
 }
 
-/// The last arguments of all scripts that check the memory identity. `identity.lua` reads them from
+/// The last arguments of all scripts that check the store identity. `identity.lua` reads them from
 /// the last to the first. `store` is the name that the store gets if it has none.
 pub(crate) fn identity_args(config: &RedisConfig, settings: &Settings, store: &str) -> [Bytes; 4] {
     let milliseconds = |span: Duration| Bytes::from(span.as_millis().to_string());

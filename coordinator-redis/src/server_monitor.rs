@@ -1,5 +1,5 @@
 //! Queries the server again after each disconnection, because another server may have taken over,
-//! and once a minute, because its settings may change, or its memory be flushed, without a
+//! and once a minute, because its settings may change, or its data be flushed, without a
 //! disconnection.
 
 use std::sync::Weak;

@@ -24,7 +24,7 @@ use crate::store_error::StoreError;
 /// # Limits
 /// - A write takes four round trips.
 /// - A group is one record, which each heartbeat writes. That suits up to about 50 members, counting
-///   those that ended in the last hour. Above eight members, news of a change is spread over up to 4 s.
+///   those that ended in the last hour. Above eight members, updates are spread over up to 4 s.
 /// - A release wakes all waiters, and the fastest wins. A dead holder costs its TTL.
 /// - The clock is read before the swap. So a lease or member that a reader has just seen as expired
 ///   may still be renewed by a request under way, unless another was granted its key or shards.

@@ -1,4 +1,4 @@
-//! A store with its memory identity: notices a loss of data, and begins the quarantine (I1, I2).
+//! A store with its identity: notices a loss of data, and begins the quarantine (I1, I2).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};

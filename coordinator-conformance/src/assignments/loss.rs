@@ -49,7 +49,7 @@ pub(super) async fn a_store_that_forgot_refuses_swaps_at_first(lab: &Plans) -> V
         left,
     )?;
     require_eq(
-        "the document after a loss of memory",
+        "the document after a loss of data",
         &planner.load().await?,
         &None,
     )?;
@@ -63,5 +63,5 @@ pub(super) async fn epochs_rise_over_a_loss_of_memory(lab: &Plans) -> Verdict {
     lab.forget().await?;
     let swap = planner.request(None, "first again");
     let after = stored_after(&planner, &swap, lab.settings().max_ttl * 2).await?;
-    rises("a loss of memory", before, after)
+    rises("a loss of data", before, after)
 }

@@ -56,9 +56,9 @@ macro_rules! __assignments_checks {
             documents::namespaces_do_not_touch_each_other ["assignments 6", "M6"]
                 "A keyspace of one namespace is empty in another.";
             loss::a_store_that_forgot_refuses_swaps_at_first ["assignments 7", "I2", "E20"]
-                "After a loss of memory nothing is stored until the quarantine has passed.";
+                "After a loss of data nothing is stored until the quarantine has passed.";
             loss::epochs_rise_over_a_loss_of_memory ["assignments 3", "assignments 7", "K4", "E20"]
-                "After a loss of memory epochs still rise.";
+                "After a loss of data epochs still rise.";
             documents::too_large_a_document_is_rejected ["assignments 8", "S10"]
                 "A document over its limit is rejected; one at the limit is kept.";
             documents::hints_change_nothing ["assignments 9"]

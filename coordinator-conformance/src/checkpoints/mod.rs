@@ -35,7 +35,7 @@ macro_rules! __checkpoints_checks {
             saves::a_save_without_any_claim_is_refused ["checkpoints 4"]
                 "A save for a shard that was never claimed is refused, and claims nothing.";
             claims::a_store_that_forgot_refuses_its_old_owners ["checkpoints 4", "E20"]
-                "After a loss of memory an owner that has not loaded again cannot save.";
+                "After a loss of data an owner that has not loaded again cannot save.";
             positions::shards_do_not_touch_each_other ["checkpoints 5", "M6"]
                 "Shards, keyspaces and groups that look alike are kept apart.";
             positions::namespaces_do_not_touch_each_other ["checkpoints 5", "M6"]

@@ -75,7 +75,7 @@ pub(super) async fn tokens_rise_over_a_loss_of_memory(lab: &Locks) -> Verdict {
     lab.forget().await?;
     let claim = bob.claim(&key, lab.long());
     let after = granted_after(&bob, &claim, lab.settings().max_ttl * 2).await?;
-    rises("a loss of memory", before, after)
+    rises("a loss of data", before, after)
 }
 
 pub(super) async fn a_holder_registers_again_after_a_loss_of_memory(lab: &Locks) -> Verdict {

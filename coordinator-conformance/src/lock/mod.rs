@@ -41,7 +41,7 @@ macro_rules! __lock_checks {
             tokens::tokens_rise_over_expiry ["lock 3", "K1", "K3", "E15"]
                 "A grant after an expiry has a higher token.";
             tokens::tokens_follow_the_clock ["lock 3", "K1"]
-                "Tokens grow with the store's clock, which is all that is left after a loss of memory.";
+                "Tokens grow with the store's clock, which is all that is left after a loss of data.";
             tokens::tokens_exceed_the_floor ["lock 3", "K1"]
                 "A token is higher than the caller's floor.";
             tokens::a_floor_from_far_ahead_is_ignored ["lock 3", "K1", "K2"]
@@ -95,9 +95,9 @@ macro_rules! __lock_checks {
             hints::hints_grant_nothing ["lock 9", "E19"]
                 "Waiting and dropping the wait leave no lease behind, and end none.";
             loss::a_store_that_forgot_grants_nothing_at_first ["lock 10", "I2", "E20"]
-                "After a loss of memory nothing is granted until the quarantine has passed.";
+                "After a loss of data nothing is granted until the quarantine has passed.";
             loss::tokens_rise_over_a_loss_of_memory ["lock 3", "lock 10", "K4", "E15", "E20"]
-                "After a loss of memory tokens still rise.";
+                "After a loss of data tokens still rise.";
             loss::a_holder_registers_again_after_a_loss_of_memory ["lock 10", "I6"]
                 "During the quarantine a holder renews with its old token, and holds its lease.";
             loss::an_older_holder_does_not_register_over_a_newer ["lock 10", "I6"]

@@ -35,7 +35,7 @@ pub(super) async fn incarnations_rise_over_a_loss_of_memory(lab: &Members) -> Ve
     let before = fleet.join("ann", lab.long()).await?;
     lab.forget().await?;
     let after = fleet.join("ann", lab.long()).await?;
-    rises("a loss of memory", before.incarnation, after.incarnation)
+    rises("a loss of data", before.incarnation, after.incarnation)
 }
 
 pub(super) async fn a_store_that_forgot_says_so(lab: &Members) -> Verdict {
@@ -53,12 +53,12 @@ pub(super) async fn a_store_that_forgot_says_so(lab: &Members) -> Verdict {
     let after = fleet.join("ann", lab.long()).await?;
     require(
         after.memory != before.memory,
-        "another memory identity after a loss of memory",
+        "another store identity after a loss of data",
         &after.memory,
     )?;
     match fleet.ask_beat(&fleet.next_beat(&after)).await? {
         HeartbeatOutcome::Alive { memory, .. } => require_eq(
-            "the memory identity in a heartbeat's answer",
+            "the store identity in a heartbeat's answer",
             &memory,
             &after.memory,
         ),
@@ -81,7 +81,7 @@ pub(super) async fn a_static_name_waits_for_the_end_of_the_quarantine(lab: &Memb
         .await?;
     join.floor = Some(before.incarnation);
     let (again, _) = fleet.enter(&join).await?;
-    rises("a loss of memory", before.incarnation, again.incarnation)
+    rises("a loss of data", before.incarnation, again.incarnation)
 }
 
 pub(super) async fn a_store_that_forgot_ends_nobody_at_first(lab: &Members) -> Verdict {

@@ -44,7 +44,7 @@ macro_rules! __members_checks {
             loss::incarnations_rise_over_a_restart ["members 2", "K4", "E20"]
                 "A restart of the store repeats no incarnation, and ends no member.";
             loss::incarnations_rise_over_a_loss_of_memory ["members 2", "members 10", "K4"]
-                "After a loss of memory incarnations still rise.";
+                "After a loss of data incarnations still rise.";
             joins::joining_twice_is_one_life ["members 3"]
                 "An instance that joins again while it is live keeps its incarnation.";
             joins::of_many_that_join_under_one_name_one_does ["members 3", "members ordering"]
@@ -88,7 +88,7 @@ macro_rules! __members_checks {
             limits::connections_name_their_store ["members store"]
                 "Connections to one namespace report the same store id, and those to another namespace a different one.";
             loss::a_store_that_forgot_says_so ["members 10", "I1", "S12", "M3"]
-                "After a loss of memory the memory identity differs, and the heartbeat of an unknown member is `Expired`.";
+                "After a loss of data the store identity differs, and the heartbeat of an unknown member is `Expired`.";
             loss::a_store_that_forgot_ends_nobody_at_first ["members 10", "I2"]
                 "During its quarantine a store makes no tombstones of silent members.";
             loss::a_static_name_waits_for_the_end_of_the_quarantine ["members 10", "members 2", "K1"]

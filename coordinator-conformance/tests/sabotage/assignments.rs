@@ -112,7 +112,7 @@ crate::saboteurs! {
     large_documents_are_cut = CutsDocuments => [too_large_a_document_is_rejected];
     /// Stores the document again when a client waits for a change.
     a_hint_is_a_change = HintsAreChanges => [hints_change_nothing];
-    /// Reports a different store identity for each connection.
+    /// Reports a different store id for each connection.
     each_connection_is_a_store = StoresAreConnections => [members_and_assignments_are_one_store];
 }
 

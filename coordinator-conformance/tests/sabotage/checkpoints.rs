@@ -97,7 +97,7 @@ crate::saboteurs! {
     long_positions_are_cut = CutsPositions => [too_long_a_position_is_rejected];
     /// Trims positions.
     positions_are_trimmed = Trims => [a_position_is_kept_as_it_is];
-    /// Reports a different store identity for each connection.
+    /// Reports a different store id for each connection.
     each_connection_is_a_store = StoresAreConnections => [connections_name_their_store];
 }
 

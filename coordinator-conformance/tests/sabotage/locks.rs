@@ -263,7 +263,7 @@ crate::saboteurs! {
         connections_name_their_store,
         namespaces_do_not_touch_each_other,
     ];
-    /// Reports a different store identity for each connection.
+    /// Reports a different store id for each connection.
     each_connection_is_a_store = StoresAreConnections => [connections_name_their_store];
     /// Repairs malformed keys instead of rejecting them.
     any_key_is_taken = TakesAnyKey => [

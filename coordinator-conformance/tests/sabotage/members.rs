@@ -200,9 +200,9 @@ crate::saboteurs! {
         connections_name_their_store,
         namespaces_do_not_see_each_other,
     ];
-    /// Reports a different store identity for each connection.
+    /// Reports a different store id for each connection.
     each_connection_is_a_store = StoresAreConnections => [connections_name_their_store];
-    /// Never changes its memory identity.
+    /// Never changes its store identity.
     a_loss_of_memory_is_hidden = HidesLosses => [a_store_that_forgot_says_so];
     /// Skips the quarantine after losing its data.
     a_store_that_forgot_ends_members = NoQuarantine => [

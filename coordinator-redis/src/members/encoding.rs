@@ -204,7 +204,7 @@ fn text_of<'a>(
         .map_or(Ok(&[]), |text| text.bytes().map(AsRef::as_ref))
 }
 
-/// Reads the news of a group, as `news` in `member_common.lua` writes them.
+/// Reads the update of a group, as `news` in `member_common.lua` writes it.
 pub(crate) fn read_news(reply: &Value) -> Result<GroupNews, StoreError> {
     let [
         now,

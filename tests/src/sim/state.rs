@@ -161,7 +161,7 @@ pub struct WorldState {
     pub wanted: BTreeSet<HeldName>,
     /// By how much the store's wall clock is ahead of true time, in milliseconds.
     pub wall_ahead: i64,
-    /// When the store last lost its memory, or a part of it.
+    /// When the store last lost its data, or a part of it.
     pub memory_lost: Option<Duration>,
 }
 

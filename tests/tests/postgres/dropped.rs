@@ -157,7 +157,7 @@ async fn a_schema_of_row_leases_waits_unless_it_is_trusted_to_be_new() {
     assert!(matches!(other, Acquisition::HeldBy(_)), "{other:?}");
 }
 
-/// I1, I2: a schema that was dropped and restored from a dump has a new memory identity, although all rows are the
+/// I1, I2: a schema that was dropped and restored from a dump has a new store identity, although all rows are the
 /// same.
 #[tokio::test]
 async fn a_schema_that_was_restored_from_a_dump_is_quarantined() {

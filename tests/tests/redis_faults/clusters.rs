@@ -121,7 +121,7 @@ async fn b8_a_topic_of_a_cluster_loses_nothing_untold_in_a_fail_over() -> Tested
         );
         assert!(
             !reported.is_empty(),
-            "the log belongs to another memory identity, which is reported"
+            "the log belongs to another store identity, which is reported"
         );
         assert!(accepted.len() > 500, "too few were published to tell");
     }
@@ -195,7 +195,7 @@ async fn b8_a_live_topic_of_a_cluster_arrives_from_the_next_primary() -> Tested 
     Ok(())
 }
 
-/// I1, I7: a group's slot moves to another node with another run id, which gives the store a new memory identity. The
+/// I1, I7: a group's slot moves to another node with another run id, which gives the store a new identity. The
 /// holder keeps leading (I6), nobody else gets a grant until the quarantine has passed, and nothing goes unreported.
 #[tokio::test]
 async fn i1_a_slot_that_moves_is_a_new_memory_and_its_holder_leads_on() -> Tested {

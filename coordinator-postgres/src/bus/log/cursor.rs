@@ -8,7 +8,7 @@ use coordinator_core::Cursor;
 use super::position::{LogPosition, LogTopics};
 use crate::config::Cursors;
 
-/// Identifies a log, by a hash of the store's memory identity and the schema's creation.
+/// Identifies a log, by a hash of the store identity and the schema's creation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LogIdentity(pub(super) u64);
 

@@ -202,7 +202,7 @@ impl StreamReader {
         emit(&self.position, ReadEvent::Gap(self.reset_gap()));
     }
 
-    /// The gap for a server with a new memory identity. It may have lost messages that it had
+    /// The gap for a server with a new store identity. It may have lost messages that it had
     /// accepted and nobody has read. So the gap is reported even if all messages that were read are
     /// still there.
     fn reset_gap(&self) -> Gap {

@@ -26,7 +26,7 @@ impl Invariant for QuarantineKept {
         }
         let passed = state.since(lost);
         that(passed >= state.timing.max_ttl, || {
-            format!("something is granted {passed:?} after the store lost its memory")
+            format!("something is granted {passed:?} after the store lost its data")
         })
     }
 }

@@ -108,7 +108,7 @@ async fn b8_a_restart_of_a_server_that_remembers_loses_nothing_that_was_accepted
             delivered.len()
         );
         assert!(lost.is_empty(), "accepted, and not delivered: {lost:?}");
-        // A new memory identity counts as a new log, so the last messages may be delivered again (U15).
+        // A new store identity counts as a new log, so the last messages may be delivered again (U15).
         assert!(numbers.len() >= delivered.len());
     }
     Ok(())

@@ -36,7 +36,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "memory-without-identity",
         world: "dense",
         rules: &["I1"],
-        does: "A store that lost its data keeps its memory identity.",
+        does: "A store that lost its data keeps its identity.",
         caught_by: &["ONE-OWNER", "ACK-BEFORE-GRANT"],
         edits: &[statement(
             STATE,
