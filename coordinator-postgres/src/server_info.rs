@@ -1,4 +1,4 @@
-//! The handshake with a server: which backend serves us, over which path, and which memory the
+//! The handshake with a server: which backend serves us, over which path, and which identity the
 //! store has.
 
 use std::net::{IpAddr, SocketAddr};

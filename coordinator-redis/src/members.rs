@@ -57,8 +57,8 @@ impl Requests {
         self.connections.run(script, &tag, &keys, args).await
     }
 
-    /// Applies an update of a group to what this process knows, and returns the whole group. If the update
-    /// do not fit, reads the whole group from the store.
+    /// Applies an update of a group to what this process knows, and returns the whole group. If the
+    /// update does not fit, reads the whole group from the store.
     async fn learn(
         &self,
         group: &Group,

@@ -5,7 +5,7 @@
 //! The scripts do not hide that; they make it harmless where possible:
 //!
 //! - Scripts that grant something or draw conclusions first check that the server has kept its
-//!   memory (`identity.lua`). After a loss they do neither for as long as a lost lease may still be
+//!   data (`identity.lua`). After a loss they do neither for as long as a lost lease may still be
 //!   trusted (I2).
 //! - Numbers come from the clock and never fall below it, so they rise even if the last one is lost
 //!   (K1).
@@ -51,7 +51,7 @@ pub(crate) struct Script {
 }
 
 impl Script {
-    /// A script that grants something or draws conclusions, and so checks the store's memory
+    /// A script that grants something or draws conclusions, and so checks the store
     /// identity first.
     pub(crate) const fn with_identity_check(name: &'static str, body: Texts) -> Self {
         Self::of(name, body, true)

@@ -1,4 +1,4 @@
-//! The query that a process sends when it connects, and repeats later: the store's name, its memory
+//! The query that a process sends when it connects, and repeats later: the store's name, its
 //! identity (I1), and whether the user has the rights that the scripts need.
 
 use std::time::Duration;
