@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_core::relay::{FrameBatch, PendingId, PendingStream, SubscriberBuffer};
+use coordinator_core::relay::{PendingId, PendingStream, SubscriberBuffer};
 use coordinator_core::{BadFrame, Bytes, FeedEvent, Frame, Instance, Topic};
 use tokio::sync::Notify;
 
@@ -70,13 +70,13 @@ impl<C: Ord + Clone> Subscribers<C> {
 
     /// Passes frames to the subscribers of a channel.
     pub fn deliver(&self, channel: &C, frames: Vec<Frame>) {
-        if frames.is_empty() || !self.has(channel) {
+        // A node has one feed for a topic, so the frames are rarely copied.
+        let mut queues = self.of(channel);
+        let Some(first) = queues.next().filter(|_| !frames.is_empty()) else {
             return;
-        }
-        let batch = FrameBatch::new(frames);
-        for queue in self.of(channel) {
-            queue.push(&batch);
-        }
+        };
+        queues.for_each(|queue| queue.push(frames.clone()));
+        first.push(frames);
     }
 
     /// Tells all subscribers that the connection was re-established, or has ended. Payloads that are
@@ -179,8 +179,8 @@ impl<C: Ord + Clone> SubscriberQueue<C> {
     }
 
     /// Adds frames, as far as there is room.
-    pub fn push(&self, batch: &FrameBatch) {
-        self.state.lock().buffer.push(batch);
+    pub fn push(&self, frames: Vec<Frame>) {
+        self.state.lock().buffer.push_frames(frames);
         self.changed.notify_one();
     }
 

@@ -1,7 +1,6 @@
 //! The buffer of one subscriber. It is bounded, and drops the newest frames if it is full (U8).
 
 use std::collections::VecDeque;
-use std::ops::Range;
 use std::sync::Arc;
 
 use crate::bus::{BadFrame, FeedEvent, Frame, Gap, GapCause};
@@ -13,18 +12,16 @@ const MAX_BYTES: usize = 8 * 1024 * 1024;
 /// While so many events besides frames are waiting, malformed frames are dropped.
 const MAX_EVENTS: usize = 64;
 
-/// Frames of one topic that arrived together. All subscribers share them.
+/// Frames of one topic that arrived together.
 #[derive(Debug, Clone)]
 pub struct FrameBatch {
     frames: Arc<[Frame]>,
-    bytes: usize,
 }
 
 impl FrameBatch {
     /// A batch of these frames.
     pub fn new(frames: Vec<Frame>) -> Self {
         Self {
-            bytes: frames.iter().map(payload_bytes).sum(),
             frames: frames.into(),
         }
     }
@@ -44,32 +41,31 @@ pub struct SubscriberBuffer {
 
 #[derive(Debug)]
 enum Buffered {
-    /// The frames of a batch in this range, which is never empty.
-    Frames(FrameBatch, Range<usize>),
+    /// Frames that arrived together. Never empty.
+    Frames(VecDeque<Frame>),
     Event(FeedEvent),
 }
 
 impl SubscriberBuffer {
-    /// Adds a batch, as far as there is room.
+    /// Adds copies of a batch's frames, as far as there is room.
     pub fn push(&mut self, batch: &FrameBatch) {
-        let count = batch.frames.len();
-        let room = MAX_FRAMES.saturating_sub(self.frames);
+        self.push_frames(batch.frames.to_vec());
+    }
+
+    /// Adds frames of one topic, as far as there is room.
+    pub fn push_frames(&mut self, mut frames: Vec<Frame>) {
+        let count = frames.len();
         let fits = if self.bytes >= MAX_BYTES {
             0
         } else {
-            count.min(room)
+            count.min(MAX_FRAMES.saturating_sub(self.frames))
         };
         if fits > 0 {
             self.report_gap();
+            frames.truncate(fits);
             self.frames += fits;
-            let taken = batch.frames.iter().take(fits);
-            self.bytes += if fits == count {
-                batch.bytes
-            } else {
-                taken.map(payload_bytes).sum()
-            };
-            self.ready
-                .push_back(Buffered::Frames(batch.clone(), 0..fits));
+            self.bytes += frames.iter().map(payload_bytes).sum::<usize>();
+            self.ready.push_back(Buffered::Frames(frames.into()));
         }
         self.missed += (count - fits) as u64;
     }
@@ -125,15 +121,15 @@ impl SubscriberBuffer {
 
     /// Removes the next event.
     pub fn pop(&mut self) -> Option<FeedEvent> {
-        let Some(Buffered::Frames(batch, range)) = self.ready.front_mut() else {
+        let Some(Buffered::Frames(frames)) = self.ready.front_mut() else {
             let Some(Buffered::Event(event)) = self.ready.pop_front() else {
                 return self.take_gap();
             };
             self.events -= 1;
             return Some(event);
         };
-        let frame = batch.frames.get(range.next()?)?.clone();
-        if range.start == range.end {
+        let frame = frames.pop_front()?;
+        if frames.is_empty() {
             self.ready.pop_front();
         }
         self.frames -= 1;
