@@ -2,8 +2,9 @@
 //!
 //! A lease ends on two clocks. On the store's clock it ends a ttl after the grant. The holder stops
 //! trusting it earlier by a margin, and counts from before it sent the request. So trust ends
-//! first, however long the request and the reply took. The machines compute the end of the window
-//! here, and every guard compares it with the clock at each use.
+//! first, however long the request and the reply took. The state machines compute the end of the
+//! window with [`LeaseTiming::until`], and every guard compares it with the clock at each use
+//! (`lease/state.rs` of `coordinator-node`).
 
 use std::time::Duration;
 

@@ -461,7 +461,8 @@ impl Dialler for ControlDialler {
     }
 }
 
-/// Probes each listening session, and tells the notifier when it starts and ends.
+/// Probes each listening session, and tells the notifier when it starts and ends. It is also one of
+/// the two sessions that prove that this process lives: see `liveness.rs`.
 struct ListenerDialler(Arc<SessionFactory>);
 
 impl Dialler for ListenerDialler {

@@ -1,5 +1,5 @@
 -- Saves a position, unless its token is no longer the highest. Refuses it if nobody has claimed the shard: after a
--- loss of memory, the caller may be an old owner.
+-- loss of data, the caller may be an old owner.
 local shard, token, count, position = args[1], args[2], args[3], args[4]
 local row = read_shard(shard)
 if not row then

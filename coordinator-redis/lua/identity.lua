@@ -1,4 +1,4 @@
--- The identity of the store's memory, for scripts that grant something or draw conclusions (I1, I2, I4, I5, I7).
+-- The store identity, for scripts that grant something or draw conclusions (I1, I2, I4, I5, I7).
 -- KEYS[1]: hash {run_id, followed, birth, since, max_ttl, store}. There is one for the whole namespace; in a cluster
 -- there is one for each hash tag, because a script can only use the keys of one slot.
 --

@@ -1,4 +1,4 @@
--- The common case: the lease was released, nobody waits, and the store has kept its memory. It comes before all
+-- The common case: the lease was released, nobody waits, and the store has kept its data. It comes before all
 -- functions, because each function that a script defines costs time, even if it is not called.
 local group_channel, key, owner, instance, attempt, ttl, floor = args[1], args[2], args[3], args[4], args[5], tonumber(args[6]), args[7]
 if quarantine == 0 then

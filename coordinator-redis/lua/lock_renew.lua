@@ -17,7 +17,7 @@ if quarantine == 0 or token == '0' or is_below(number(math.min(now / 1000 + 8640
   return 'lost'
 end
 -- If no higher token is known, nobody can have been granted the key since. If the token is equal, the lease must have
--- been written before the store lost its memory: then it only looks expired, because its renewals were lost.
+-- been written before the store lost its data: then it only looks expired, because its renewals were lost.
 if is_below(token, higher(known[1], known[6]) or '0') then
   return 'lost'
 end

@@ -118,6 +118,7 @@ local function mark_ended(incarnation_id, record, reason, at)
   -- profile's metadata.
   redis.call('HDEL', REPORTS, incarnation_id)
   local fields = split_fields(redis.call('HGET', PROFILES, incarnation_id))
+  -- The fifth field is the number of keyspaces. The metadata follows them: see `encode_profile`.
   for place = #fields, 6 + fields[5], -1 do
     fields[place] = nil
   end
@@ -206,15 +207,15 @@ local function news_entry(incarnation_id)
   }
 end
 
--- The recorded identity of the store's memory.
+-- The recorded store identity.
 local function noted_memory()
   local known = redis.call('HMGET', KEYS[1], 'run_id', 'birth')
   return (known[1] or '') .. '/' .. (known[2] or '')
 end
 
 -- The changes since the versions that the caller knows, all incarnations that are due, and in any case the incarnation
--- `own`. The whole group if the caller knows nothing, or knows it from another memory, or if the changes were not
--- recorded. Before that: the time, the memory, both versions, the next expiry of a live member, and the number of
+-- `own`. The whole group if the caller knows nothing, or knows it from another store identity, or if the changes were not
+-- recorded. Before that: the time, the identity, both versions, the next expiry of a live member, and the number of
 -- incarnations that have not ended.
 local function news(known_memory, known_members, known_reports, own)
   local members, reports, _, since = versions()

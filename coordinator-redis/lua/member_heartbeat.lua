@@ -1,5 +1,5 @@
 -- Renews an incarnation, and stores what its newest heartbeat reports. Returns the group's changes if the caller's
--- versions are old. Heartbeats also work in quarantine. `args` and `now` come from preamble.lua, `memory` from
+-- versions are old. Heartbeats also work in quarantine. `args` and `now` come from preamble.lua, `memory` (the store identity) from
 -- identity.lua.
 --
 -- known_*: the versions that the member has seen; they decide whether changes are returned. since_*: the versions in
@@ -19,7 +19,8 @@ if not record.is_live then
   return { 'expired' }
 end
 
--- `seen` never goes back (S3).
+-- A report has three fields for each keyspace: its name, the epoch seen, and the draining shards. The epoch never goes
+-- back (S3).
 local function merged(old)
   if old == report then
     return report

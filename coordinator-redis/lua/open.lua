@@ -1,4 +1,4 @@
--- The query that a process sends when it connects, and repeats later: the store's name, the identity of its memory,
+-- The query that a process sends when it connects, and repeats later: the store's name, its identity,
 -- and how messages spread in a cluster (U18). The first argument becomes that decision if there is none; it is empty
 -- outside of a cluster.
 --

@@ -1,4 +1,4 @@
--- Forgets the memory identity of a hash tag once it has no other keys: the next user of the tag finds a new store.
+-- Forgets the store identity of a hash tag once it has no other keys: the next user of the tag finds a new store.
 -- KEYS: the identity, then the keys that must not exist. Argument: whether the identity belongs to this tag, and not
 -- to the namespace.
 if quarantine > 0 or redis.call('EXISTS', unpack(KEYS, 2)) > 0 then

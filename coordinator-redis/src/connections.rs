@@ -171,7 +171,7 @@ impl Connections {
         let info = server_info::query(client, &self.names, wanted, identity_args, &[]).await;
         let info = info.map_err(|error| unusable(&host, error))?;
         if let Err(error) = pubsub_mode::check(info.pubsub_mode, &settings, &self.config) {
-            tracing::error!(%error, "messages spread otherwise than they can, or should");
+            tracing::error!(%error, "the store's pub/sub mode does not suit this process");
         }
         pubsub_mode::adopt(&self.pubsub_mode, info.pubsub_mode);
         let before = self.guarantees();

@@ -158,7 +158,7 @@ impl MemberRequests for Requests {
                 memory: MemoryId::from(part(parts, 0)?.text()?),
                 news: match parts.get(1) {
                     // If reading the update fails, the heartbeat has renewed the membership all the
-                    // same, and the next one brings them.
+                    // same, and the next one brings it.
                     Some(news) => self.learn(&beat.group, since, news).await.ok(),
                     None => None,
                 },

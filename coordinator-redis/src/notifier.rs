@@ -203,7 +203,7 @@ async fn receive(
             ListenEvent::Denied { channel, why } => {
                 state.channels.remove(&channel);
                 let channel = String::from_utf8_lossy(&channel);
-                tracing::warn!(%channel, why = &*why, "changes are not heard of any more, and are polled for");
+                tracing::warn!(%channel, why = &*why, "a subscription was denied: polling for changes");
             }
         }
     }

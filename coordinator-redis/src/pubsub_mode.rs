@@ -78,7 +78,7 @@ pub(crate) fn adopt(now: &watch::Sender<PubSubMode>, decided: PubSubMode) {
             tracing::warn!(
                 before,
                 now,
-                "the store says that messages spread otherwise: until now, some were not heard"
+                "the store has another pub/sub mode (plain or sharded): some messages were missed until now"
             );
         }
         *now = decided;

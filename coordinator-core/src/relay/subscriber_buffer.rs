@@ -47,7 +47,8 @@ enum Buffered {
 }
 
 impl SubscriberBuffer {
-    /// Adds copies of a batch's frames, as far as there is room.
+    /// Adds copies of a batch's frames, as far as there is room. [`push_frames`](Self::push_frames)
+    /// saves the copies.
     pub fn push(&mut self, batch: &FrameBatch) {
         self.push_frames(batch.frames.to_vec());
     }

@@ -135,7 +135,7 @@ pub(crate) struct LeaseState {
     waiting: AtomicU32,
     next_tick: Mutex<Option<Moment>>,
     /// Keeps the connections that prove to the store that this process is alive, until the driver
-    /// ends the lease. A view in a job that outlives the async runtime still trusts (P16).
+    /// ends the lease. A view in a job that outlives the async runtime still relies on it (P16).
     backend: Mutex<Option<Backend>>,
 }
 

@@ -7,7 +7,7 @@ begin
     perform {schema}.quarantine();
 end $$;
 
--- Returns the length of the server's log in bytes, and the memory identity; nothing if the server does not
+-- Returns the length of the server's log in bytes, and the store identity; nothing if the server does not
 -- report the length. `known` and `known_memory`: what the calling process saw last. If the log is shorter now
 -- under the same identity, the data is an older copy.
 create function {schema}.log_position(known bigint, known_memory text, out present bigint, out present_memory text) language plpgsql volatile as $$

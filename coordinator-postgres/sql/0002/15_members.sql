@@ -49,7 +49,7 @@ create function {schema}.clock_micros(moment timestamptz) returns bigint languag
 $$;
 
 -- Returns the changes of a group since the versions that the caller knows, the lives that are due, and always
--- the life of `own`. Returns everything if the caller knows nothing, or another memory. At least one row if
+-- the life of `own`. Returns everything if the caller knows nothing, or another store identity. At least one row if
 -- the group exists and `is_wanted` is true.
 create function {schema}.members_since(
     is_wanted boolean, the_group uuid, own uuid, known_memory text, known_members bigint, known_reports bigint
@@ -143,7 +143,7 @@ declare
 begin
     perform {schema}.commit_durably();
     -- Called before the group is locked, in the same order as heartbeats: both may have to record a new
-    -- memory.
+    -- store identity.
     select * into told from {schema}.terms();
     perform {schema}.lock_group(the_group, group_name);
     perform from {schema}.member as m

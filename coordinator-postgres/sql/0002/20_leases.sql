@@ -137,7 +137,7 @@ declare
     granted uuid[];
     fenced uuid[];
 begin
-    -- The identity of the store's memory, and the rest of its quarantine.
+    -- The store identity, and the rest of its quarantine.
     select * into store from {schema}.terms();
     -- Leases that others evidently hold are not locked: their holders would find them busy.
     locked := array(
@@ -285,7 +285,7 @@ begin
 end $$;
 
 -- Renews leases that last, and no others (R2). Returns 'renewed', 'lost', 'busy' or 'forgotten': the store
--- may have lost its memory, and `row_renew` may restore the lease (I6).
+-- may have lost its data, and `row_renew` may restore the lease (I6).
 create function {schema}.renew_leases(ids uuid[], instances uuid[], tokens bigint[], ttls bigint[], are_trusted boolean[])
 returns table (place bigint, verdict text) language plpgsql volatile
 -- Planned for the actual number of leases: a kept plan would be made for few, and compare each pair of many.

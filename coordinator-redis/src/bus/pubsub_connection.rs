@@ -190,7 +190,7 @@ impl EventTask {
             ListenEvent::Connected => self.set_state(State::Up),
             ListenEvent::Denied { channel, why } => {
                 let shown = String::from_utf8_lossy(&channel);
-                tracing::warn!(channel = %shown, why = &*why, "a subscription is heard no longer");
+                tracing::warn!(channel = %shown, why = &*why, "a subscription was denied");
                 self.handler.set_subscribed(&channel, false);
                 self.denied.lock().insert(channel);
             }

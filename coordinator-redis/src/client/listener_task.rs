@@ -97,7 +97,7 @@ impl<C: Connector> ListenerTask<C> {
             attempts += 1;
             let why = error.to_string();
             if outage.should_report(&why) {
-                tracing::warn!(host, why, attempts, since = ?outage.elapsed(), "nothing is heard from Redis: connecting again until it works");
+                tracing::warn!(host, why, attempts, since = ?outage.elapsed(), "the subscriber connection to Redis is lost: reconnecting until it works");
             }
             self.events.send(ListenEvent::Disconnected(why.into()));
             if self.commands.is_closed() || self.events.is_closed() {
@@ -106,7 +106,7 @@ impl<C: Connector> ListenerTask<C> {
             outage.pause().await;
             match self.connect().await {
                 Ok(connection) => {
-                    tracing::info!(host, attempts, after = ?outage.elapsed(), "Redis is heard again");
+                    tracing::info!(host, attempts, after = ?outage.elapsed(), "the subscriber connection to Redis is back");
                     self.events.send(ListenEvent::Connected);
                     return Some(connection);
                 }
@@ -143,7 +143,7 @@ impl<C: Connector> ListenerTask<C> {
 
     /// Gives up a sharded channel that may belong to another server now.
     fn give_up(&mut self, channel: Bytes, error: &StoreError) {
-        tracing::debug!(?error, "a channel is not heard here any more");
+        tracing::debug!(?error, "gave up a channel that may have moved");
         self.channels.remove(&channel);
         self.events.send(ListenEvent::SlotMoved(channel));
     }

@@ -214,7 +214,7 @@ impl SubscriptionRouter {
                     mode_may_change = outcome.is_ok();
                     self.retry_at = None;
                     if mode_may_change {
-                        self.report_disconnected(Arc::from("messages may have spread in another way"));
+                        self.report_disconnected(Arc::from("the pub/sub mode may have changed"));
                     }
                 }
                 _ = retries.tick() => self.retry_denied(),

@@ -13,7 +13,9 @@ use coordinator_core::{
 use crate::netstring::{netstrings, parse_netstrings};
 use crate::reply::Value;
 
-/// The first field of a profile: the version of its layout.
+/// The first field of a profile: the version of its layout. Older programs reject another layout, and
+/// a longer record, so new data belongs in `metadata` or in a hash of its own. The scripts know the
+/// positions of the fields, too.
 const LAYOUT_VERSION: &str = "1";
 
 /// Encodes a profile. Equal profiles must give equal texts, because the store compares them.
@@ -217,7 +219,7 @@ pub(crate) fn read_news(reply: &Value) -> Result<GroupNews, StoreError> {
         lives,
     ] = reply.list()?
     else {
-        return Err(StoreError::unreadable("news without all of their parts"));
+        return Err(StoreError::unreadable("an update without all of its parts"));
     };
     let (now, is_whole) = (now.number()?, kind.text()? == "all");
     let lives = if is_whole {

@@ -1,4 +1,4 @@
--- The function `quarantine()` would record a loss of memory, so its answer is computed here.
+-- The function `quarantine()` would record a loss of data, so its answer is computed here.
 select max_ttl, leases = 'row' as waits_for_ttl,
     case when memory <> {schema}.memory() then max_ttl
         when since = '-infinity' then 0

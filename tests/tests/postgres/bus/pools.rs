@@ -14,7 +14,7 @@ use super::kit::{Kit, Publisher, SOON, subscribe};
 /// The server's processes for the backend's own pool.
 async fn readers(kit: &Kit, client: &Client) -> Vec<i32> {
     let readers = "select pid from pg_stat_activity where application_name = $1 \
-        and query ~ 'log_(here|read|keep)|select payload|sweep|plan_cache_mode' order by pid";
+        and query ~ 'log_(here|read|keep)|select payload|sweep' order by pid";
     let rows = client.query(readers, &[&kit.config.application_name]).await;
     rows.expect("rows").iter().map(|row| row.get(0)).collect()
 }

@@ -65,7 +65,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
     },
     Mutant {
-        name: "no-mercy-after-an-outage",
+        name: "no-grace-after-an-outage",
         world: "shards",
         rules: &["G4"],
         does: "After an outage, the first member to reconnect counts all others as ended.",
