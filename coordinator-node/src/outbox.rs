@@ -171,12 +171,12 @@ mod tests {
     async fn what_a_bus_does_not_take_in_time_is_given_up() {
         let (bus, mut outbox) = outbox();
         send(&mut outbox, "lost");
-        let (sent, sent_waiters) = oneshot::channel();
+        let (sent, notified) = oneshot::channel();
         outbox.notify_when_sent(sent);
         outbox.sent().await.unwrap_err();
         bus.permits.add_permits(8);
         outbox.sent().await.unwrap();
-        sent_waiters.await.expect("it is told");
+        notified.await.expect("the caller is notified");
         send(&mut outbox, "next");
         outbox.sent().await.unwrap();
         assert_eq!(taken(&bus), ["next"]);
@@ -184,7 +184,7 @@ mod tests {
 
     /// BOUNDED: the oldest messages are dropped first.
     #[tokio::test(start_paused = true)]
-    async fn a_full_post_drops_the_oldest() {
+    async fn a_full_outbox_drops_the_oldest() {
         let (bus, mut outbox) = outbox();
         for number in 0..=CAPACITY as u64 + 1 {
             send(&mut outbox, number.to_be_bytes().to_vec());

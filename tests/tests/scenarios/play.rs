@@ -53,14 +53,14 @@ impl Invariant for Watch {
 }
 
 /// The minimum and maximum duration of faults.
-type Lasting = fn(&Timing) -> (Duration, Duration);
+type FaultDurations = fn(&Timing) -> (Duration, Duration);
 
 /// The kinds of world and the classes of faults to run.
 pub(crate) struct Scenario {
     kinds: Vec<Kind>,
     classes: Vec<Class>,
     seeds: usize,
-    lasting: Option<Lasting>,
+    lasting: Option<FaultDurations>,
     fits: fn(&dyn World) -> bool,
 }
 
@@ -83,7 +83,7 @@ impl Scenario {
     }
 
     /// Sets how long faults last.
-    pub(crate) fn lasting(mut self, lasting: Lasting) -> Self {
+    pub(crate) fn lasting(mut self, lasting: FaultDurations) -> Self {
         self.lasting = Some(lasting);
         self
     }

@@ -14,19 +14,19 @@ use crate::support::{LONG, Tested, connect, value};
 const A_WHILE: Duration = Duration::from_millis(150);
 
 /// Both ends of one connection through a proxy.
-struct Line {
+struct ProxiedConnection {
     proxy: Proxy,
     listener: TcpListener,
     client: TcpStream,
     server: TcpStream,
 }
 
-async fn line() -> anyhow::Result<Line> {
+async fn line() -> anyhow::Result<ProxiedConnection> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let proxy = Proxy::to(listener.local_addr()?)?;
     let client = TcpStream::connect(proxy.address()).await?;
     let (server, _) = timeout(LONG, listener.accept()).await??;
-    Ok(Line {
+    Ok(ProxiedConnection {
         proxy,
         listener,
         client,
@@ -227,7 +227,7 @@ async fn a_client_that_comes_while_all_is_held_is_let_through_afterwards_or_cut_
 async fn where_no_server_is_a_client_is_cut_off_and_a_proxy_that_goes_takes_all_with_it() -> Tested
 {
     let line = line().await?;
-    let Line {
+    let ProxiedConnection {
         proxy,
         listener,
         mut client,
