@@ -8,9 +8,9 @@
 
 use std::time::Duration;
 
+use coordinator_harness::{Schema, fresh_schema};
 use coordinator_node::{BoxError, Json, Node, OwnedShard, RunError, Topic, WorkResult};
 use coordinator_postgres::{Fence, Outbox, PostgresBackend, PostgresConfig, SaveIn, Spill};
-use coordinator_tests::servers::{Schema, fresh_schema};
 use serde::{Deserialize, Serialize};
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use sqlx::{PgPool, PgTransaction};

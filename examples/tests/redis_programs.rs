@@ -5,7 +5,7 @@
 mod redis_jobs;
 
 use coordinator_examples::Space;
-use coordinator_tests::servers::redis::fresh_space;
+use coordinator_harness::redis::fresh_space;
 
 /// C2, E4: a write that a leader sends after another has taken over does not reach the queue.
 #[test]

@@ -71,9 +71,13 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
 
 /// Runs the store benchmark, which starts its own servers and nodes, and prints its own table.
 fn of_stores(arguments: &[String]) -> Result<(), Error> {
-    let package = "coordinator-tests";
+    process::build_optimised(&["coordinator-integration"])?;
+    let node = process::built("release", "test-node");
+    let package = "coordinator-bench";
     let bench = ["bench", "--package", package, "--bench", OF_STORES, "--"];
-    process::run(process::cargo(bench).args(arguments))
+    let mut command = process::cargo(bench);
+    command.env("COORDINATOR_TEST_NODE", node.get_program());
+    process::run(command.args(arguments))
 }
 
 /// The result of one benchmark.

@@ -9,8 +9,8 @@ use std::process::{Command, Stdio};
 use crate::background::{self, Background};
 use crate::error::Error;
 use crate::process::{self, cargo};
+use crate::provision::{Servers, Store, install_extras};
 use crate::report::Steps;
-use crate::servers::{Servers, Store, install_extras};
 use crate::{docs, examples, models, packages, test};
 
 /// The faults and hand-offs of the demo differ with its seed.
@@ -79,7 +79,9 @@ fn start_idle(name: &'static str, arguments: &[&str]) -> Result<Background, Erro
 
 fn beside_tests() -> Result<(), Error> {
     let mut steps = Steps::default();
-    steps.step("optimised build", || process::build_optimised(&[]));
+    steps.step("optimised build", || {
+        process::build_optimised(&process::CHECKERS)
+    });
     steps.step("lints", lints);
     // In this order, because each replaces what the other has written.
     steps.step("public API", || docs::api(&[]));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::artifacts::{self, Artifact};
 use crate::error::Error;
 use crate::process;
-use crate::servers::{Servers, Store};
+use crate::provision::{Servers, Store};
 
 /// How long an example may take. They run in virtual time, or for a few seconds.
 pub(crate) const LIMIT: Duration = Duration::from_mins(1);

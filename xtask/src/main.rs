@@ -19,9 +19,9 @@ mod models;
 mod mutants;
 mod packages;
 mod process;
+mod provision;
 mod release_check;
 mod report;
-mod servers;
 mod sim;
 mod soak;
 mod targets;
@@ -116,7 +116,7 @@ fn run(mut arguments: Vec<String>) -> Result<(), Error> {
     let command = arguments.remove(0);
     match command.as_str() {
         "test" => test::run(&arguments),
-        "servers" => servers::run(&arguments),
+        "servers" => provision::run(&arguments),
         "examples" => examples::run(&arguments),
         "bench" => bench::run(&arguments),
         "sim" => sim::run(&arguments),

@@ -4,5 +4,5 @@ use crate::error::Error;
 use crate::process;
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
-    process::run_optimised("models", &[], arguments)
+    process::run_optimised("models", &process::CHECKERS, arguments)
 }

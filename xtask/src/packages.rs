@@ -11,7 +11,7 @@ use crate::artifacts::{self, Artifact};
 use crate::error::Error;
 use crate::examples::{self, LIMIT};
 use crate::process::{self, cargo};
-use crate::servers::{Servers, Store};
+use crate::provision::{Servers, Store};
 
 /// The crates for users.
 const CRATES: [&str; 8] = [

@@ -62,22 +62,23 @@ pub(crate) fn run_as(shown: &str, command: &mut Command) -> Result<(), Error> {
     Err(Error::Failed { program, code })
 }
 
-/// Builds the test programs with optimisation, and runs the one called `name`, which reports its
-/// own errors.
+/// The packages of the simulation and the models. They are built together, so that they share dependencies.
+pub(crate) const CHECKERS: [&str; 2] = ["coordinator-sim", "coordinator-models"];
+
+/// Builds `packages` in release mode, and runs the program `name`, which reports its own errors.
 pub(crate) fn run_optimised(
     name: &str,
-    features: &[&str],
+    packages: &[&str],
     arguments: &[impl AsRef<OsStr>],
 ) -> Result<(), Error> {
-    build_optimised(features)?;
+    build_optimised(packages)?;
     run_told(built("release", name).args(arguments))
 }
 
-/// Builds the test programs with optimisation.
-pub(crate) fn build_optimised(features: &[&str]) -> Result<(), Error> {
+/// Builds the programs of `packages` in release mode.
+pub(crate) fn build_optimised(packages: &[&str]) -> Result<(), Error> {
     let mut build = cargo(["build", "--quiet", "--release", "--bins"]);
-    build.args(["--package", "coordinator-tests", "--no-default-features"]);
-    build.arg(format!("--features={}", features.join(",")));
+    build.args(packages.iter().map(|name| format!("--package={name}")));
     // The command is not printed, so that with `--quiet` the program's last line is the only
     // output.
     let status = build.status().map_err(Error::io("start `cargo build`"))?;

@@ -6,5 +6,5 @@ use crate::error::Error;
 use crate::process;
 
 pub(crate) fn run(arguments: &[impl AsRef<OsStr>]) -> Result<(), Error> {
-    process::run_optimised("sim", &[], arguments)
+    process::run_optimised("sim", &process::CHECKERS, arguments)
 }

@@ -6,5 +6,9 @@ use crate::error::Error;
 use crate::process;
 
 pub(crate) fn run(arguments: &[impl AsRef<OsStr>]) -> Result<(), Error> {
-    process::run_optimised("soak", &["every-way"], arguments)
+    process::run_optimised(
+        "soak",
+        &["coordinator-soak", "coordinator-integration"],
+        arguments,
+    )
 }

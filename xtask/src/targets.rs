@@ -59,7 +59,8 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
         let arguments = [
             "check",
             "--workspace",
-            "--exclude=coordinator-tests",
+            "--exclude=coordinator-integration",
+            "--exclude=coordinator-soak",
             "--exclude=coordinator-sqlite",
             "--exclude=coordinator-cli",
             "--exclude=coordinator-nats-example",

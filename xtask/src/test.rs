@@ -12,7 +12,7 @@ use self::tally::{FAILURES, Tally};
 use crate::artifacts::{self, Artifact};
 use crate::error::Error;
 use crate::process;
-use crate::servers::Servers;
+use crate::provision::Servers;
 
 /// So many tests of one program run at once, at least: those on servers wait most of the time, for a lease to end.
 const THREADS: usize = 12;

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use coordinator_tests::servers::Postgres;
+use coordinator_harness::Postgres;
 use rustix::process::{Pid, Signal, kill_process};
 use sqlx::PgPool;
 

@@ -5,7 +5,7 @@
 //! break. Both use this crate, which needs nothing but the standard library, so that the first
 //! `cargo xtask test` of a fresh clone starts at once.
 //!
-//! Everything here blocks its thread. Tests use it through `coordinator-tests`, which does not.
+//! Everything here blocks its thread. Tests use it through `coordinator-harness`, which does not.
 
 mod account;
 mod binaries;

@@ -167,8 +167,7 @@ pub(crate) fn build(tree: &Path) -> Result<PathBuf, Error> {
         "build",
         "--release",
         "-p",
-        "coordinator-tests",
-        "--no-default-features",
+        "coordinator-sim",
         "--bin",
         "sim",
     ];

@@ -15,7 +15,7 @@ use crate::artifacts::Artifact;
 use crate::background;
 use crate::error::Error;
 use crate::process;
-use crate::servers::Servers;
+use crate::provision::Servers;
 
 /// The programs whose tests run in virtual time, or know no time.
 const IN_VIRTUAL_TIME: [&str; 7] = [

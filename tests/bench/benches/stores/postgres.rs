@@ -1,0 +1,109 @@
+//! The Postgres backend. The server is on the disk, and syncs.
+
+mod durable;
+mod failover;
+mod handover;
+mod held;
+mod host;
+mod idle;
+mod latency;
+mod locks;
+mod raw;
+mod raw_lock;
+mod shards;
+mod throughput;
+
+use anyhow::Context;
+use coordinator_harness::Postgres;
+use coordinator_node::{Backend, Node};
+use coordinator_postgres::{PostgresBackend, PostgresConfig, Spill};
+
+use crate::run::{Effort, Group};
+use crate::{crowd, growth};
+
+/// Production settings, except for the number of sessions and the statistics that the idle figures need.
+const SETTINGS: &[(&str, &str)] = &[
+    ("fsync", "on"),
+    ("shared_buffers", "128MB"),
+    ("max_connections", "600"),
+    ("shared_preload_libraries", "pg_stat_statements"),
+];
+
+/// The state that all measurements share.
+pub(crate) struct Bench {
+    server: Postgres,
+    effort: Effort,
+}
+
+impl Bench {
+    pub(crate) async fn start(effort: Effort) -> anyhow::Result<Self> {
+        let server = Postgres::start(SETTINGS).await?;
+        let server = server.context("the programs of a Postgres server are needed (TESTING.md)")?;
+        Ok(Self { server, effort })
+    }
+
+    fn url(&self) -> String {
+        self.server.url()
+    }
+
+    /// The same, for another role.
+    fn url_of(&self, role: &str) -> String {
+        let port = self.server.port();
+        format!("postgres://{role}:bench@127.0.0.1:{port}/postgres")
+    }
+
+    /// The URL of a namespace.
+    fn namespace(&self, schema: &str) -> String {
+        format!("{}?schema={schema}", self.url())
+    }
+
+    fn rounds(&self, full: usize) -> usize {
+        self.effort.rounds(full)
+    }
+
+    /// A node in this process.
+    async fn node(&self, schema: &str, spill: Spill) -> anyhow::Result<Node> {
+        let config = PostgresConfig::new(self.url()).schema(schema).spill(spill);
+        let backend = PostgresBackend::connect(config).await?;
+        let node = Node::builder("bench").backend(Backend::from(backend));
+        Ok(node.start().await?)
+    }
+}
+
+async fn backend_at(url: String) -> anyhow::Result<Backend> {
+    let config = PostgresConfig::new(url).schema("large");
+    Ok(Backend::from(PostgresBackend::connect(config).await?))
+}
+
+pub(crate) const GROUPS: &[Group<Bench>] = &[
+    ("bus/one", |bench| Box::pin(throughput::one(bench))),
+    ("bus/awaited", |bench| Box::pin(throughput::awaited(bench))),
+    ("bus/fifty", |bench| Box::pin(throughput::fifty(bench))),
+    ("bus/latency", |bench| Box::pin(latency::small(bench))),
+    ("bus/20kb", |bench| Box::pin(latency::large(bench))),
+    ("durable/packed", |bench| Box::pin(durable::packed(bench))),
+    ("durable/writers", |bench| Box::pin(durable::writers(bench))),
+    ("host", |bench| Box::pin(host::measure(bench))),
+    ("leases/free", |bench| Box::pin(locks::free(bench))),
+    ("leases/different", |bench| {
+        Box::pin(locks::different(bench))
+    }),
+    ("leases/wanted", |bench| Box::pin(locks::wanted(bench))),
+    ("leases/resigned", |bench| {
+        Box::pin(failover::resigned(bench))
+    }),
+    ("leases/killed", |bench| Box::pin(failover::killed(bench))),
+    ("leases/held", |bench| Box::pin(held::many(bench))),
+    ("leases/idle", |bench| Box::pin(held::idle_members(bench))),
+    ("leader/frozen", |bench| Box::pin(failover::frozen(bench))),
+    ("leader/cut", |bench| Box::pin(failover::cut(bench))),
+    ("leader/proxied", |bench| Box::pin(failover::proxied(bench))),
+    ("shards", |bench| Box::pin(shards::measure(bench))),
+    ("growth", |bench| {
+        Box::pin(growth::measure(bench.effort, bench.url(), backend_at))
+    }),
+    ("members", |bench| {
+        Box::pin(crowd::measure(bench.effort, bench.url(), backend_at))
+    }),
+    ("idle", |bench| Box::pin(idle::measure(bench))),
+];

@@ -1,0 +1,133 @@
+//! The modules of each library lie in layers: none imports a sibling that imports it, directly or through
+//! others. A module may use the items of its parent.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+use std::fs;
+use std::path::Path;
+
+const CRATES: [&str; 7] = [
+    "backend-kit",
+    "core",
+    "memory",
+    "node",
+    "postgres",
+    "redis",
+    "sqlite",
+];
+
+/// A keyspace hands out shard leases, and each lease reports its end to its keyspace.
+const ALLOWED: (&str, &str) = ("keyspace::served", "keyspace::shard_lease");
+
+/// For each module, the siblings that it or its children import.
+type Imports = BTreeMap<String, BTreeSet<String>>;
+
+fn read(folder: &Path, parent: &[&str], imports: &mut Imports) -> Result<(), Box<dyn Error>> {
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        let name = path.file_stem().and_then(|name| name.to_str());
+        let name = name.ok_or("a file without a name")?;
+        let module = [parent, &[name]].concat();
+        // Unit tests may import what they like.
+        if name.ends_with("tests") || name == "lib" {
+            continue;
+        }
+        if path.is_dir() {
+            read(&path, &module, imports)?;
+        } else {
+            let code = fs::read_to_string(&path)?;
+            let code = code.split("#[cfg(test)]\nmod tests {").next();
+            note(&module, code.unwrap_or_default(), imports);
+        }
+    }
+    Ok(())
+}
+
+/// Notes each path of the code at the level where it leaves the module's own path.
+fn note(module: &[&str], code: &str, imports: &mut Imports) {
+    let code = code
+        .lines()
+        .filter(|line| !line.trim_start().starts_with("//"));
+    let code = code.collect::<Vec<_>>().join(" ");
+    for path in paths(&code) {
+        let supers = path.iter().take_while(|name| **name == "super").count();
+        let target = match path.as_slice() {
+            ["crate", rest @ ..] => rest.to_vec(),
+            ["super", ..] => [
+                &module[..module.len().saturating_sub(supers)],
+                &path[supers..],
+            ]
+            .concat(),
+            _ => continue,
+        };
+        if let Some(level) = module.iter().zip(&target).position(|(a, b)| a != b) {
+            let (from, to) = (module[..=level].join("::"), target[..=level].join("::"));
+            if (from.as_str(), to.as_str()) != ALLOWED {
+                imports.entry(from).or_default().insert(to);
+            }
+        }
+    }
+}
+
+/// All paths in the code, with `a::{b, c}` as `a::b` and `a::c`.
+fn paths(code: &str) -> Vec<Vec<&str>> {
+    let (mut found, mut prefixes) = (Vec::new(), Vec::<Vec<&str>>::new());
+    let is_end = |letter: char| !letter.is_alphanumeric() && !"_:".contains(letter);
+    for piece in code.split_inclusive(is_end) {
+        let mut path = prefixes.last().cloned().unwrap_or_default();
+        path.extend(piece.trim_end_matches(is_end).split_terminator("::"));
+        if piece.ends_with("::{") {
+            prefixes.push(path);
+            continue;
+        }
+        found.push(path);
+        if piece.ends_with('}') {
+            prefixes.pop();
+        }
+    }
+    found
+}
+
+/// Removes modules that import nothing of the rest, again and again. The cycles remain, and what imports them.
+fn circles(mut imports: Imports) -> Imports {
+    loop {
+        let rest: BTreeSet<_> = imports.keys().cloned().collect();
+        let before = imports.len();
+        imports.retain(|_, others| !others.is_disjoint(&rest));
+        if imports.len() == before {
+            return imports;
+        }
+    }
+}
+
+#[test]
+fn no_module_imports_one_that_imports_it() -> Result<(), Box<dyn Error>> {
+    for name in CRATES {
+        let folder =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../coordinator-{name}/src"));
+        let mut imports = Imports::new();
+        read(&folder, &[], &mut imports)?;
+        assert!(imports.len() > 3, "coordinator-{name}: {imports:?}");
+        let circles = circles(imports);
+        assert!(circles.is_empty(), "coordinator-{name}: {circles:#?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_circle_is_found_at_any_depth_and_in_any_form_of_import() {
+    let mut imports = Imports::new();
+    note(&["a", "b"], "use super::{Parent, c::{D, E}};", &mut imports);
+    note(
+        &["a", "c", "f"],
+        "fn g() { crate::a::b::h() }",
+        &mut imports,
+    );
+    note(
+        &["a", "i"],
+        "// use super::b::J;\nuse crate::k::L;",
+        &mut imports,
+    );
+    let found: Vec<_> = circles(imports).into_keys().collect();
+    assert_eq!(found, ["a::b", "a::c"]);
+}

@@ -1,0 +1,76 @@
+//! Effects in Redis. The effects of events and the position are written in one step, which only the
+//! shard's owner can take.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coordinator_integration::effects::{EVENTS, Effect, key};
+use coordinator_node::{BoxError, Node, OwnedShard};
+use coordinator_redis::{RedisBackend, RedisConfig};
+use coordinator_servers::RedisConnection;
+
+use crate::order::Order;
+use crate::{print_line, shards};
+
+/// Runs this node's shards, and applies the events of each, a few at a time, to the hash that the
+/// setting `to` names. Other settings: `store`, the URL of the application's own connection;
+/// `drain`.
+pub(crate) async fn run(node: Node, order: Order) -> Result<(), BoxError> {
+    let store = order.text("store").ok_or("`effects` in which `store`?")?;
+    let target = Target {
+        url: store.to_owned(),
+        hash: order
+            .text("to")
+            .ok_or("`effects` `to` which hash?")?
+            .to_owned(),
+        backend: RedisBackend::connect(RedisConfig::from_url(store)?).await?,
+    };
+    let config = shards::config(&order)?.restart_at_most(Duration::from_millis(500));
+    node.run_shards(config, move |shard| apply(shard, target.clone()))
+        .await?;
+    Ok(())
+}
+
+/// Where effects go.
+#[derive(Debug, Clone)]
+struct Target {
+    url: String,
+    hash: String,
+    backend: RedisBackend,
+}
+
+async fn apply(shard: OwnedShard, target: Target) -> Result<(), BoxError> {
+    let number = shard.id().get();
+    print_line(format_args!("applies {number}"));
+    // Loading claims the shard, so no former owner can change the data that is read next.
+    let mut reached: u64 = shard.load().await?.unwrap_or(0);
+    let mut effects = target.read().await?;
+    while reached < EVENTS && shard.tick(Duration::from_millis(15)).await {
+        let upto = (reached + 3).min(EVENTS);
+        let mut changed = BTreeMap::new();
+        for event in reached + 1..=upto {
+            let key = key(number, event);
+            let effect = effects.entry(key.clone()).or_default();
+            *effect = effect.and(event);
+            changed.insert(key, effect.to_string());
+        }
+        shard.token()?;
+        let writes = target.backend.fenced_with_position(&shard, upto);
+        writes.hset(&target.hash, changed).apply().await?;
+        reached = upto;
+    }
+    shard.draining().await;
+    Ok(())
+}
+
+impl Target {
+    /// Reads all effects.
+    async fn read(&self) -> Result<BTreeMap<String, Effect>, BoxError> {
+        let (url, hash) = (self.url.clone(), self.hash.clone());
+        let read = move || RedisConnection::to(&url)?.ask(&["HGETALL", &hash]);
+        let found = tokio::task::spawn_blocking(read).await??;
+        let pairs = found.list().chunks_exact(2);
+        let read = pairs.map(|pair| Ok((pair[0].text(), pair[1].text().parse()?)));
+        read.collect()
+    }
+}

@@ -1,0 +1,191 @@
+//! Connections to temporary schemas, for the conformance checks and other tests.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use coordinator_conformance::{Fault, Faults, Fixture, Skip, inherited_address, max_ttl_for};
+use coordinator_core::{Backend, async_trait};
+use coordinator_harness::{Schema, fresh_schema, shared};
+use coordinator_postgres::{PostgresBackend, PostgresConfig, Spill, migration_sql, role_sql};
+use tokio_postgres::{Client, NoTls};
+
+/// The maximum TTL in conformance schemas. Checks that wait out a quarantine wait this long.
+pub const MAX_TTL: Duration = Duration::from_secs(20);
+
+/// The timeout of a call. It is long because, in a group of maximum size, each join returns all members.
+pub const MAX_WAIT: Duration = Duration::from_secs(30);
+
+/// A plain client, for statements that bypass the backend.
+pub async fn client(url: &str) -> Client {
+    let (client, connection) = tokio_postgres::connect(url, NoTls)
+        .await
+        .expect("the server takes connections");
+    tokio::spawn(connection);
+    client
+}
+
+/// Connects to a schema, and creates it if necessary.
+pub async fn connect(schema: &Schema, config: PostgresConfig) -> PostgresBackend {
+    let config = config.schema(schema.name());
+    PostgresBackend::connect(config)
+        .await
+        .expect("a server that runs takes connections")
+}
+
+/// Maps the namespaces of the checks to schemas, which are dropped with the last fixture.
+#[derive(Debug, Clone, Default)]
+struct Schemas(Arc<Mutex<BTreeMap<String, Schema>>>);
+
+/// The role that connects.
+#[derive(Debug, Clone)]
+enum Role {
+    /// The role that creates and owns the schema.
+    Owner,
+    /// A role that is granted what `role_sql` prints, in the schemas of these namespaces.
+    Guest(Arc<tokio::sync::Mutex<BTreeSet<String>>>),
+}
+
+impl Role {
+    /// Returns the configuration to connect with, after the owner has created the schema and granted the guest access.
+    async fn config(
+        &self,
+        schemas: &Schemas,
+        namespace: &str,
+        own: PostgresConfig,
+    ) -> PostgresConfig {
+        let Self::Guest(known) = self else { return own };
+        let role = format!("{}_guest", own.schema);
+        let mut known = known.lock().await;
+        if inherited_address().is_none() && known.insert(namespace.to_owned()) {
+            let owner = client(&own.url).await;
+            let create = format!("create role {role} login password '{role}'");
+            owner.batch_execute(&create).await.expect("a role");
+            schemas.drop_afterwards(namespace, &role);
+            for statements in [migration_sql(&own), role_sql(&own, &role)] {
+                let statements = statements.expect("a schema");
+                owner.batch_execute(&statements).await.expect("applied");
+            }
+        }
+        let host = own.url.rsplit('@').next().unwrap_or_default();
+        let url = format!("postgres://{role}:{role}@{host}");
+        let mut guest = own.migrate(false);
+        guest.url = url;
+        guest
+    }
+}
+
+impl Schemas {
+    /// The URL and name of a namespace's schema, or `None` if there is no server.
+    fn of(&self, namespace: &str) -> Option<(String, String)> {
+        if let Some(address) = inherited_address() {
+            let (schema, url) = address.split_once(' ')?;
+            return Some((url.to_owned(), schema.to_owned()));
+        }
+        let mut schemas = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if !schemas.contains_key(namespace) {
+            schemas.insert(namespace.to_owned(), fresh_schema()?);
+        }
+        let schema = schemas.get(namespace)?;
+        Some((schema.url().to_owned(), schema.name().to_owned()))
+    }
+
+    fn drop_afterwards(&self, namespace: &str, role: &str) {
+        let mut schemas = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(schema) = schemas.get_mut(namespace) {
+            schema.afterwards(format!("drop role {role}"));
+            schema.afterwards(format!("drop owned by {role}"));
+        }
+    }
+
+    /// Runs statements in which `{schema}` stands for the schema.
+    async fn run(&self, namespace: &str, statements: &str) -> Fault {
+        let Some((url, schema)) = self.of(namespace) else {
+            return Fault::NotOffered;
+        };
+        let statements = statements.replace("{schema}", &schema);
+        let done = client(&url).await.batch_execute(&statements).await;
+        done.expect("the statements of a fault");
+        Fault::Done
+    }
+}
+
+/// The fixture for the conformance checks, with a schema for each namespace.
+pub fn store(change: fn(PostgresConfig) -> PostgresConfig) -> Fixture<Backend> {
+    store_for(Role::Owner, change)
+}
+
+/// Like `store`, with a least-privilege role.
+pub fn store_of_guest(change: fn(PostgresConfig) -> PostgresConfig) -> Fixture<Backend> {
+    store_for(Role::Guest(Arc::default()), change)
+}
+
+fn store_for(who: Role, change: fn(PostgresConfig) -> PostgresConfig) -> Fixture<Backend> {
+    // This takes a moment if this process has to start the server.
+    let has_server = inherited_address().or_else(shared).is_some();
+    let of_bus: &[Skip] = match change(PostgresConfig::new("")).spill {
+        Spill::Always => &[Skip::Durable, Skip::NoPayloadLimit],
+        Spill::Overflow => &[Skip::NotDurable, Skip::NoPayloadLimit],
+        Spill::Never => &[Skip::NotDurable],
+    };
+    let schemas = Schemas::default();
+    let (faults, known) = (schemas.clone(), schemas.clone());
+    let connect = async move |namespace: &str| {
+        let (url, schema) = schemas.of(namespace)?;
+        let config = change(
+            PostgresConfig::new(url)
+                .schema(schema)
+                .max_ttl(max_ttl_for(namespace, MAX_TTL)),
+        );
+        let config = who.config(&schemas, namespace, config).await;
+        let backend = PostgresBackend::connect(config).await;
+        let backend = backend.expect("a server that runs takes connections");
+        Some(Arc::new(Backend::from(backend)))
+    };
+    Fixture::shared(connect)
+        .faults(faults)
+        .address(move |namespace| {
+            let (url, schema) = known.of(namespace).expect("the check has connected");
+            format!("{schema} {url}")
+        })
+        .expect_skips([Skip::NoRestart, Skip::NoCut])
+        .expect_skips(of_bus.iter().copied())
+        .expect_skips((!has_server).then_some(Skip::NoPart))
+        .max_ttl(MAX_TTL)
+        .patience(MAX_WAIT)
+}
+
+/// All tables except the migration history and the identity. Their rows are deleted, because nodes are running:
+/// `truncate` would lock whole tables, and could deadlock with a node's statement.
+const TABLES: &str = "select tablename from pg_catalog.pg_tables \
+    where schemaname = '{schema}' and tablename not in ('history', 'identity') and tablename not like 'mark\\_%'";
+
+#[async_trait]
+impl Faults for Schemas {
+    /// As if a backup without a single row had been restored.
+    async fn forget(&self, namespace: &str) -> Fault {
+        let statements = "do $do$ declare t text; begin for t in {tables} loop \
+                execute format('delete from {schema}.%I', t); end loop; end $do$; \
+            update {schema}.identity set birth = gen_random_uuid(), memory = 'a server that is lost';";
+        let statements = statements.replace("{tables}", TABLES);
+        self.run(namespace, &statements).await
+    }
+
+    async fn mark(&self, namespace: &str) -> Fault {
+        let statements = "do $do$ declare t text; begin for t in {tables} loop \
+                execute format('drop table if exists {schema}.%I', 'mark_' || t); \
+                execute format('create table {schema}.%I as table {schema}.%I', 'mark_' || t, t); end loop; end $do$;";
+        let statements = statements.replace("{tables}", TABLES);
+        self.run(namespace, &statements).await
+    }
+
+    /// Simulates the promotion of a standby that has the rows saved by `mark`.
+    async fn roll_back(&self, namespace: &str) -> Fault {
+        let statements = "do $do$ declare t text; begin for t in {tables} loop \
+                execute format('delete from {schema}.%I', t); \
+                execute format('insert into {schema}.%I overriding system value select * from {schema}.%I', t, 'mark_' || t); end loop; end $do$; \
+            update {schema}.identity set birth = gen_random_uuid(), memory = 'a server that is lost';";
+        let statements = statements.replace("{tables}", TABLES);
+        self.run(namespace, &statements).await
+    }
+}

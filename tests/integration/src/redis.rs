@@ -1,0 +1,217 @@
+//! Connections to temporary namespaces, for the conformance checks.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use coordinator_conformance::{Fault, Faults, Fixture, Skip, inherited_address, max_ttl_for};
+use coordinator_core::{Backend, async_trait};
+use coordinator_harness::redis::{Space, fresh_space, shared};
+use coordinator_redis::{ClientKind, RedisBackend, RedisConfig};
+use coordinator_servers::{Error, RedisConnection};
+
+/// The maximum TTL in conformance namespaces. Checks that wait out a quarantine wait this long.
+const MAX_TTL: Duration = Duration::from_secs(20);
+
+/// The timeout of a call. It is long because, in a group of maximum size, each join returns all members.
+const MAX_WAIT: Duration = Duration::from_secs(30);
+
+/// Adjusts the store's configuration.
+pub type Change = fn(RedisConfig) -> RedisConfig;
+
+/// Both clients.
+pub const CLIENTS: [Change; 2] = [by_redis, by_fred];
+
+/// The default client.
+pub fn by_redis(config: RedisConfig) -> RedisConfig {
+    config.client(ClientKind::Redis)
+}
+
+/// The second client.
+pub fn by_fred(config: RedisConfig) -> RedisConfig {
+    config.client(ClientKind::Fred)
+}
+
+/// Maps the namespaces of the checks to those in the store. Their keys are deleted with the last fixture.
+#[derive(Debug, Clone, Default)]
+struct Spaces(Arc<Mutex<BTreeMap<String, Space>>>);
+
+impl Spaces {
+    /// Runs `work` on a namespace. Returns `None` if there is no server.
+    fn with<T>(&self, namespace: &str, work: impl FnOnce(&Space) -> T) -> Option<T> {
+        let mut spaces = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if !spaces.contains_key(namespace) {
+            spaces.insert(namespace.to_owned(), fresh_space()?);
+        }
+        spaces.get(namespace).map(work)
+    }
+
+    /// The name of a namespace in the store, and the URL of the server.
+    fn address(&self, namespace: &str) -> Option<String> {
+        self.with(namespace, |space| {
+            format!("{} {}", space.name(), space.url())
+        })
+    }
+
+    /// Runs commands on the keys of a namespace.
+    fn fault(&self, namespace: &str, work: fn(&mut Keys) -> Result<(), Error>) -> Fault {
+        let done = self.with(namespace, |space| {
+            work(&mut Keys {
+                connection: RedisConnection::to(space.url())?,
+                space,
+            })
+        });
+        match done {
+            None => Fault::NotOffered,
+            Some(done) => {
+                done.expect("the commands of a fault");
+                Fault::Done
+            }
+        }
+    }
+}
+
+/// The fixture for the conformance checks, with a namespace for each that they name. An empty store is trusted to be
+/// new.
+pub fn store(change: Change) -> Fixture<Backend> {
+    // This takes a moment if this process has to start the server.
+    let has_server = inherited_address().or_else(shared).is_some();
+    let durable = change(RedisConfig::new("")).durable;
+    let spaces = Spaces::default();
+    let (faults, known) = (spaces.clone(), spaces.clone());
+    let connect = async move |namespace: &str| {
+        let address = inherited_address().or_else(|| spaces.address(namespace))?;
+        let (name, url) = address.split_once(' ')?;
+        let config = RedisConfig::new(url).namespace(name);
+        let config = change(
+            config
+                .max_ttl(max_ttl_for(namespace, MAX_TTL))
+                .trust_empty_store(true),
+        );
+        let backend = RedisBackend::connect(config).await;
+        let backend = backend.expect("a server that runs takes connections");
+        Some(Arc::new(Backend::from(backend)))
+    };
+    Fixture::shared(connect)
+        .faults(faults)
+        .address(move |namespace| known.address(namespace).expect("the check has connected"))
+        .expect_skips([Skip::NoRestart, Skip::NoCut])
+        .expect_skips([if durable {
+            Skip::Durable
+        } else {
+            Skip::NotDurable
+        }])
+        .expect_skips((!has_server).then_some(Skip::NoPart))
+        .max_ttl(MAX_TTL)
+        .patience(MAX_WAIT)
+}
+
+/// The keys of a namespace.
+struct Keys<'a> {
+    connection: RedisConnection,
+    space: &'a Space,
+}
+
+/// The prefix of the keys that hold the copy made by `mark`.
+const MARK: &str = "mark:";
+
+/// The part of a key's name that identifies it as the store's identity.
+const IDENTITY: &str = ":identity:";
+
+impl Keys<'_> {
+    /// Lists the store's keys, or with `marks` their saved copies.
+    fn all(&self, marks: bool) -> Result<Vec<String>, Error> {
+        let mut keys = self.space.keys()?;
+        keys.retain(|key| key.starts_with(MARK) == marks);
+        Ok(keys)
+    }
+
+    /// Removes all keys except the store's identity.
+    fn remove(&mut self) -> Result<(), Error> {
+        for key in self.all(false)? {
+            if !key.contains(IDENTITY) {
+                self.connection.ask(&["DEL", &key])?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Saves a copy of all keys.
+    fn mark(&mut self) -> Result<(), Error> {
+        for key in self.all(true)? {
+            self.connection.ask(&["DEL", &key])?;
+        }
+        for key in self.all(false)? {
+            self.connection
+                .ask(&["COPY", &key, &format!("{MARK}{key}")])?;
+        }
+        Ok(())
+    }
+
+    fn restore(&mut self) -> Result<(), Error> {
+        for mark in self.all(true)? {
+            let key = &mark[MARK.len()..];
+            if !key.contains(IDENTITY) {
+                self.connection.ask(&["COPY", &mark, key, "REPLACE"])?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the store look as if it had just moved here from another server.
+    fn move_to_another_server(&mut self) -> Result<(), Error> {
+        let here = self
+            .connection
+            .info("server", "run_id")?
+            .unwrap_or_default();
+        for key in self.all(false)? {
+            if !key.contains(IDENTITY) {
+                continue;
+            }
+            let fields = self.connection.ask(&["HGETALL", &key])?;
+            for pair in fields.list().chunks_exact(2) {
+                if pair[1].text().contains(&here) {
+                    let lost = pair[1].text().replace(&here, &"0".repeat(here.len()));
+                    self.connection
+                        .ask(&["HSET", &key, &pair[0].text(), &lost])?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Faults for Spaces {
+    /// As if a backup without a single key had been restored on another server.
+    async fn forget(&self, namespace: &str) -> Fault {
+        self.fault(namespace, |keys| {
+            keys.remove()?;
+            keys.move_to_another_server()
+        })
+    }
+
+    #[allow(
+        clippy::redundant_closure_for_method_calls,
+        reason = "the method is of one lifetime, and any is needed"
+    )]
+    async fn mark(&self, namespace: &str) -> Fault {
+        self.fault(namespace, |keys| keys.mark())
+    }
+
+    /// Simulates the promotion of a replica that has the keys saved by `mark`.
+    async fn roll_back(&self, namespace: &str) -> Fault {
+        self.fault(namespace, |keys| {
+            keys.remove()?;
+            keys.restore()?;
+            keys.move_to_another_server()
+        })
+    }
+}
+
+/// Connects to a namespace. An empty store is trusted to be new.
+pub async fn connect(client: Change, space: &Space) -> RedisBackend {
+    let config = RedisConfig::new(space.url()).namespace(space.name());
+    let backend = RedisBackend::connect(client(config.trust_empty_store(true))).await;
+    backend.expect("a server that runs takes connections")
+}

@@ -1,0 +1,152 @@
+//! Leaders that are cut off from the server.
+
+use std::time::Duration;
+
+use coordinator_harness::process::now;
+use coordinator_harness::{Direction, Mode, Proxy};
+
+use super::{CUT_OFF, KEPT_TTL, TTL, candidate};
+use crate::kit::{Member, Sandbox, Store as _, Tested, first_of, holds, ms, one_at_a_time};
+
+/// A leader `a` behind a proxy, and `b`, who waits, on a direct path.
+pub(crate) struct Pair {
+    pub(crate) sandbox: Sandbox,
+    pub(crate) proxy: Proxy,
+    pub(crate) members: Vec<Member>,
+}
+
+impl Pair {
+    pub(crate) async fn at(sandbox: Sandbox) -> Tested<Self> {
+        Self::with_ttl(sandbox, TTL).await
+    }
+
+    /// Like `at`, with this ttl for the leader.
+    pub(crate) async fn with_ttl(sandbox: Sandbox, ttl: Duration) -> Tested<Self> {
+        let proxy = Proxy::before(sandbox.server()).await?;
+        let mut a = candidate("a", &sandbox.through(&proxy), ttl)?;
+        a.until("elected x").await?;
+        let mut b = candidate("b", &sandbox.url(), KEPT_TTL)?;
+        b.until("ready").await?;
+        sandbox.until_waiting(1).await?;
+        let members = vec![a, b];
+        Ok(Self {
+            sandbox,
+            proxy,
+            members,
+        })
+    }
+
+    /// Waits until `b` is elected, and returns the time from `since` until then.
+    pub(crate) async fn taken_over(&mut self, since: Duration) -> Tested<Duration> {
+        let elected = self.members[1].until("elected x").await?;
+        Ok(elected.at.saturating_sub(since))
+    }
+
+    /// Heals the network: `a` returns, and `b` stays the leader.
+    async fn healed(&mut self) -> Tested {
+        self.proxy.close_client_side().await;
+        self.proxy.set(Direction::Both, Mode::Pass);
+        self.members[0].listen(KEPT_TTL).await;
+        self.members[1].listen(ms(1)).await;
+        assert_eq!(self.members[1].count("lost").await, 0);
+        assert_eq!(self.members[0].count("lost x").await, 1);
+        self.sandbox.until_waiting(1).await?;
+        Ok(())
+    }
+}
+
+/// E5, R4, D3: no traffic passes between the leader and the server, and both consider the connection open.
+#[tokio::test]
+async fn e5_a_leader_behind_a_silent_network_steps_down_before_the_next_starts() -> Tested {
+    for sandbox in Sandbox::each_kind_of_lease() {
+        let mut pair = Pair::at(sandbox).await?;
+        let cut = now();
+        pair.proxy.set(Direction::Both, Mode::Hold);
+        let took = pair.taken_over(cut).await?;
+        println!("E5 silent network to next, {}: {took:?}", pair.sandbox);
+        assert!(took < CUT_OFF, "{took:?}");
+        pair.healed().await?;
+        let holds = holds(&mut pair.members, "x").await;
+        one_at_a_time(&holds, 2);
+        assert_eq!(holds[0].lost.as_deref(), Some("expired"));
+    }
+    Ok(())
+}
+
+/// E5: the server's side of all connections is closed, while the leader keeps running and does not notice.
+#[tokio::test]
+async fn e5_a_leader_whose_connections_end_at_the_server_alone_is_waited_for() -> Tested {
+    for sandbox in Sandbox::each() {
+        let mut pair = Pair::at(sandbox).await?;
+        let cut = now();
+        pair.proxy.close_server_side().await;
+        let took = pair.taken_over(cut).await?;
+        println!(
+            "E5 server's half closed to next, {}: {took:?}",
+            pair.sandbox
+        );
+        pair.healed().await?;
+        one_at_a_time(&holds(&mut pair.members, "x").await, 2);
+    }
+    Ok(())
+}
+
+/// E16, T2, D1: requests that the leader sent while it was cut off arrive after another member has taken over.
+#[tokio::test]
+async fn e16_renewals_that_arrive_late_renew_nothing() -> Tested {
+    for sandbox in Sandbox::each_kind_of_lease() {
+        let mut pair = Pair::at(sandbox).await?;
+        // Its renewals are held in the network, but it still receives from the server.
+        pair.proxy.set(Direction::ToServer, Mode::Hold);
+        pair.taken_over(now()).await?;
+        let before = pair.proxy.passed(Direction::ToServer);
+        pair.proxy.set(Direction::ToServer, Mode::Pass);
+        pair.members[1].listen(TTL * 2).await;
+        assert!(
+            pair.proxy.passed(Direction::ToServer) > before,
+            "nothing was late"
+        );
+        pair.healed().await?;
+        let all = holds(&mut pair.members, "x").await;
+        one_at_a_time(&all, 2);
+        assert_eq!((all.len(), all[1].lost.as_ref()), (2, None), "{all:#?}");
+        assert_eq!(pair.sandbox.holder().await?, "b");
+    }
+    Ok(())
+}
+
+/// E16, V9, by vote: a leader's delayed heartbeats arrive after another member has taken over, and nobody follows them.
+#[tokio::test]
+async fn e16_heartbeats_that_arrive_late_revive_no_claim() -> Tested {
+    for sandbox in Sandbox::each() {
+        let (mut members, mut proxies) = (Vec::new(), Vec::new());
+        for name in ["a", "b", "c"] {
+            let proxy = Proxy::before(sandbox.server()).await?;
+            let orders = ["lead x ttl=1000 voters=a,b,c"];
+            members.push(Member::start(name, &sandbox.through(&proxy), TTL, &orders)?);
+            proxies.push(proxy);
+        }
+        let (leader, _) = first_of(&mut members, "elected x").await?;
+        members.swap(0, leader);
+        let proxy = &proxies[leader];
+        let cut = now();
+        proxy.set(Direction::ToServer, Mode::Hold);
+        let (_, elected) = first_of(&mut members[1..], "elected x").await?;
+        let took = elected.at.saturating_sub(cut);
+        println!("E16 silent leader to next, by vote, {sandbox}: {took:?}");
+        let before = proxy.passed(Direction::ToServer);
+        proxy.set(Direction::ToServer, Mode::Pass);
+        for member in &mut members {
+            member.listen(TTL).await;
+        }
+        assert!(
+            proxy.passed(Direction::ToServer) > before,
+            "nothing was late"
+        );
+        let all = holds(&mut members, "x").await;
+        one_at_a_time(&all, 2);
+        let last = all.last().expect("somebody leads");
+        assert!(last.lost.is_none() && last.to > now(), "{all:#?}");
+    }
+    Ok(())
+}

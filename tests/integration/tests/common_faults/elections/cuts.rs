@@ -1,0 +1,109 @@
+//! Repeated temporary network failures.
+
+use std::env;
+use std::time::Duration;
+
+use anyhow::Context;
+use coordinator_harness::process::now;
+use coordinator_harness::{Direction, Mode, Proxy};
+use futures_util::future::try_join_all;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use tokio::time::sleep;
+
+use super::{LEAD, TTL};
+use crate::kit::{Hold, Member, Sandbox, Store as _, Tested, first_of, holds, ms, one_at_a_time};
+
+/// The number of network cuts for each kind of election, unless `COORDINATOR_CUTS` sets it.
+const CUTS: usize = 12;
+
+/// The number of fleets that are cut concurrently.
+const FLEETS: usize = 2;
+
+/// E8, D3: members campaign by lease, and their networks fail in turn, in every possible way, for 0.5 to 5 s.
+#[tokio::test]
+async fn e8_by_lease_cuts_never_make_two_leaders_and_leave_one() -> Tested {
+    of_each(LEAD).await
+}
+
+/// Runs the network cuts on fleets that campaign with this command.
+pub(crate) async fn of_each(order: &str) -> Tested {
+    let asked = env::var("COORDINATOR_CUTS");
+    let cuts = match &asked {
+        Ok(count) => count.parse().context("COORDINATOR_CUTS is a number")?,
+        Err(_) => CUTS,
+    };
+    let cuts = cuts.div_ceil(FLEETS);
+    let fleets = (0..FLEETS).map(|fleet| async move {
+        for sandbox in Sandbox::each() {
+            let holds = cut_off(&sandbox, order, fleet, cuts).await?.len();
+            println!("E8 `{order}`, {sandbox}: {holds} holds in {cuts} cuts, no overlap");
+        }
+        Tested::Ok(())
+    });
+    try_join_all(fleets).await.map(drop)
+}
+
+/// Cuts the network of a fleet of three `cuts` times.
+async fn cut_off(sandbox: &Sandbox, order: &str, fleet: usize, cuts: usize) -> Tested<Vec<Hold>> {
+    let mut draw = StdRng::seed_from_u64(8 + u64::try_from(fleet)?);
+    let (mut ways, mut members) = (Vec::new(), Vec::new());
+    for name in ["a", "b", "c"] {
+        let proxy = Proxy::before(sandbox.server()).await?;
+        members.push(Member::start(
+            name,
+            &sandbox.through(&proxy),
+            TTL,
+            &[order],
+        )?);
+        ways.push(proxy);
+    }
+    let (leader, _) = first_of(&mut members, "elected x").await?;
+    for cut in 0..cuts {
+        // The first cut silences the leader for longer than any trust window, which forces a take-over.
+        let (whose, fault, least) = match cut {
+            0 => (leader, 4, 4_000),
+            _ => (
+                draw.random_range(0..ways.len()),
+                draw.random_range(0..5),
+                500,
+            ),
+        };
+        let way = &ways[whose];
+        match fault {
+            0 => {
+                way.refuse().await?;
+                way.reset_all().await;
+            }
+            1 => way.close_server_side().await,
+            2 => way.set(Direction::ToServer, Mode::Hold),
+            3 => way.set(Direction::ToClient, Mode::Lose),
+            _ => way.set(Direction::Both, Mode::Hold),
+        }
+        // This duration is part of the scenario. Most cuts outlast the trust window.
+        sleep(ms(draw.random_range(least..5_000))).await;
+        way.set(Direction::Both, Mode::Pass);
+        way.close_client_side().await;
+        way.accept().await?;
+        sleep(ms(draw.random_range(0..400))).await;
+    }
+    let within = if sandbox.sees_deaths() {
+        TTL * 4
+    } else {
+        TTL * 6
+    };
+    let all = settled(&mut members, now() + within).await?;
+    one_at_a_time(&all, 2);
+    Ok(all)
+}
+
+/// Waits until that moment, and asserts that one of them leads then.
+async fn settled(members: &mut [Member], at: Duration) -> Tested<Vec<Hold>> {
+    for member in members.iter_mut() {
+        member.listen((at + ms(100)).saturating_sub(now())).await;
+    }
+    let all = holds(members, "x").await;
+    let leading = all.iter().filter(|hold| hold.from <= at && hold.to > at);
+    assert_eq!(leading.count(), 1, "at {at:?}: {all:#?}");
+    Ok(all)
+}

@@ -1,0 +1,190 @@
+//! M: members.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use anyhow::Context;
+use coordinator_harness::process::now;
+use coordinator_node::core::{Clock, Moment};
+use coordinator_node::{ElectionConfig, Node, Standing, connect};
+use tokio::time::{sleep, timeout};
+
+use super::elections::KEPT_TTL;
+use crate::kit::{
+    LONG, Member, Sandbox, Store as _, Tested, holds, longest_overlap, ms, one_owner_each,
+};
+
+const TTL: Duration = Duration::from_secs(1);
+
+/// M3, G7: a running member's record is deleted. It rejoins, and none of its shards has two owners meanwhile.
+#[tokio::test]
+async fn m3_a_member_whose_record_is_deleted_joins_anew() -> Tested {
+    for sandbox in Sandbox::each() {
+        let sandbox = sandbox.with("max_ttl_seconds", "2");
+        let mut members = Vec::new();
+        for name in ["a", "b"] {
+            members.push(Member::start(
+                name,
+                &sandbox.url(),
+                TTL,
+                &["shards k 4", "members"],
+            )?);
+        }
+        // After this each has its shards, whichever of them joined first.
+        members[0].until("elected k/").await?;
+        members[1].until("elected k/").await?;
+        let since = now();
+        sandbox.forget("a").await?;
+        let lost = loop {
+            let stopped = members[0].until("stopped k/").await?;
+            if stopped.at > since {
+                break stopped;
+            }
+        };
+        let back = members[0].until("elected k/").await?;
+        println!(
+            "M3 record deleted, to shards again, {sandbox}: {:?}",
+            back.at.saturating_sub(lost.at)
+        );
+        for member in &mut members {
+            member.listen(ms(300)).await;
+        }
+        one_owner_each(&mut members).await;
+    }
+    Ok(())
+}
+
+/// A clock with a wrong wall time, and with a different origin for its readings.
+struct SkewedClock {
+    ahead: bool,
+}
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+impl Clock for SkewedClock {
+    fn now(&self) -> Moment {
+        self.steady()
+    }
+
+    fn steady(&self) -> Moment {
+        let shift = if self.ahead { HOUR } else { Duration::ZERO };
+        Moment::since_origin(now() + shift)
+    }
+
+    fn wall_millis(&self) -> u64 {
+        let wall = SystemTime::now()
+            .duration_since(SystemTime::UNIX_EPOCH)
+            .unwrap_or_default();
+        let wall = if self.ahead {
+            wall + HOUR
+        } else {
+            wall.saturating_sub(HOUR)
+        };
+        u64::try_from(wall.as_millis()).unwrap_or(0)
+    }
+}
+
+/// M4: members whose clocks are an hour ahead or behind stay live and lead like any other. None expires, and none sends
+/// more requests.
+#[tokio::test]
+async fn m4_a_clock_an_hour_off_makes_no_hot_loop_and_no_false_end() -> Tested {
+    for sandbox in Sandbox::each() {
+        let mut nodes = Vec::new();
+        for (name, clock) in [
+            ("right", None),
+            ("ahead", Some(true)),
+            ("behind", Some(false)),
+        ] {
+            let mut backend = connect(&sandbox.url()).await?;
+            if let Some(ahead) = clock {
+                backend.clock = Some(Arc::new(SkewedClock { ahead }));
+            }
+            let node = Node::builder("g")
+                .backend(backend)
+                .member(name)
+                .ttl(KEPT_TTL)
+                .start()
+                .await?;
+            nodes.push(node);
+        }
+        let before = sandbox.heartbeats().await?;
+        // Each leads in turn, for longer than a ttl.
+        for node in &nodes {
+            let election = node.election(ElectionConfig::new("x").ttl(KEPT_TTL));
+            let leadership = timeout(LONG, election.campaign()).await??;
+            sleep(KEPT_TTL + ms(200)).await;
+            assert!(leadership.token().is_ok(), "{} lost it", node.id());
+            leadership.resign().await?;
+        }
+        let after = sandbox.heartbeats().await?;
+        assert_eq!(before.len(), 3);
+        for (incarnation, before) in &before {
+            // The incarnation must be the same.
+            let made = after.get(incarnation).context("it has ended")? - before;
+            println!("M4 heartbeats of `{incarnation}` in 6.6 s, {sandbox}: {made}");
+            assert!((5..=25).contains(&made), "{incarnation}: {made} heartbeats");
+        }
+        for node in &nodes {
+            assert!(matches!(node.health().membership, Standing::Member { .. }));
+            node.shutdown().await?;
+        }
+    }
+    Ok(())
+}
+
+/// M7: the whole store is down for longer than a ttl. When it is back, all members rejoin, each shard has one owner,
+/// and there is no request storm.
+#[tokio::test]
+async fn m7_after_a_long_outage_all_come_back_without_a_storm() -> Tested {
+    for (server, sandbox) in Sandbox::each_alone().await? {
+        let mut members = Vec::new();
+        for name in ["a", "b", "c", "d", "e"] {
+            members.push(Member::start(
+                name,
+                &sandbox.url(),
+                TTL,
+                &["shards k 10", "members"],
+            )?);
+        }
+        // The first may own shards before it sees the others, and keep them.
+        members[0].until("members a,b,c,d,e").await?;
+        for member in &mut members[1..] {
+            member.until("elected k/").await?;
+        }
+        server.crash().await?;
+        // The scenario needs this wait: every membership expires, both by the member's clock and by the store's.
+        members[0].listen(TTL * 2).await;
+        for member in &mut members {
+            member.skip().await;
+        }
+        server.start_again().await?;
+        let up = now();
+        for member in &mut members {
+            member.until("elected k/").await?;
+        }
+        println!(
+            "M7 store back, to shards for all, {sandbox}: {:?}",
+            now().saturating_sub(up)
+        );
+        let before = Sandbox::requests(&server).await?;
+        for member in &mut members {
+            member.listen(ms(400)).await;
+        }
+        let after = Sandbox::requests(&server).await?;
+        println!(
+            "M7 requests from the start to 2 s after all are back, {sandbox}: {after} ({before} until then)"
+        );
+        assert!(after < Sandbox::STORM, "{after}");
+        for shard in 0..10 {
+            let all = holds(&mut members, &format!("k/{shard}")).await;
+            let overlap = longest_overlap(&all);
+            assert!(overlap.is_zero(), "shard {shard}: {all:#?}");
+            // One grant before the outage and a few after it: the members that return first are not given all shards.
+            assert!(all.len() <= 12, "shard {shard}: {} grants", all.len());
+        }
+        for member in &mut members {
+            member.quit().await?;
+        }
+    }
+    Ok(())
+}

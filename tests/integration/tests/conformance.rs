@@ -1,0 +1,8 @@
+//! The conformance kit on Postgres and Redis, with default settings. The `postgres`, `redis` and
+//! `redis_topologies` tests cover the other modes.
+
+use coordinator_integration::postgres::store as on_postgres;
+use coordinator_integration::redis::{by_redis, store as on_redis};
+
+coordinator_conformance::backend!(postgres, on_postgres(|config| config));
+coordinator_conformance::backend!(redis, on_redis(by_redis));

@@ -1,0 +1,80 @@
+//! The store location that the nodes of a test share.
+
+use std::any::Any;
+use std::fmt;
+
+use coordinator_harness::Proxy;
+
+/// A schema or a namespace on a server, and the URL parameters with which nodes use it.
+pub(crate) struct Sandbox {
+    server: String,
+    name: String,
+    /// The URL parameters for each node. The first one names the schema or the namespace.
+    parameters: Vec<(String, String)>,
+    /// Removes the test's data on drop. A private server needs none, because its data is removed with it.
+    _cleaner: Option<Box<dyn Any>>,
+}
+
+impl Sandbox {
+    /// `kind` is the URL parameter that takes `name` for this store.
+    pub(crate) fn new(
+        server: String,
+        kind: &str,
+        name: String,
+        cleaner: Option<Box<dyn Any>>,
+    ) -> Self {
+        Self {
+            server,
+            parameters: vec![(kind.to_owned(), name.clone())],
+            name,
+            _cleaner: cleaner,
+        }
+    }
+
+    /// Adds a URL parameter for each node.
+    pub(crate) fn with(mut self, name: &str, value: &str) -> Self {
+        self.parameters.push((name.to_owned(), value.to_owned()));
+        self
+    }
+
+    /// The server's URL, for the test's own connections.
+    pub(crate) fn server(&self) -> &str {
+        &self.server
+    }
+
+    /// The name of the schema or the namespace.
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The URL for a node.
+    pub(crate) fn url(&self) -> String {
+        self.at(self.server())
+    }
+
+    /// The URL for a node behind a proxy.
+    pub(crate) fn through(&self, proxy: &Proxy) -> String {
+        self.at(&proxy.url(self.server()))
+    }
+
+    /// The URL for a node that reaches the server at another address.
+    pub(crate) fn at(&self, server: &str) -> String {
+        let begin = if server.contains('?') { '&' } else { '?' };
+        format!("{server}{begin}{}", pairs(&self.parameters))
+    }
+}
+
+/// Shows the store and its parameters, to distinguish the measurements that one test prints.
+impl fmt::Display for Sandbox {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (store, _) = self.server.split_once(':').unwrap_or_default();
+        write!(formatter, "{store} {}", pairs(&self.parameters[1..]))
+    }
+}
+
+fn pairs(parameters: &[(String, String)]) -> String {
+    let pairs = parameters
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"));
+    pairs.collect::<Vec<_>>().join("&")
+}

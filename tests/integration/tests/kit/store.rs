@@ -1,0 +1,71 @@
+//! The differences between the stores.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use coordinator_harness::{Program, Proxy};
+
+use super::Tested;
+
+/// The store-specific queries and faults that tests need. Each test binary implements this for its store, and runs the
+/// scenarios of `tests/integration/tests/common_faults` on it.
+pub(crate) trait Store: Sized {
+    /// A private server.
+    type Server;
+
+    /// Five members that return after an outage must send fewer requests than this in 2 s.
+    const STORM: u64;
+
+    /// One place on the shared server for each client library. Empty if there is no server.
+    fn each() -> impl Iterator<Item = Self>;
+
+    /// Like `each`, also for each kind of lease.
+    fn each_kind_of_lease() -> impl Iterator<Item = Self> {
+        Self::each()
+    }
+
+    /// Like `each`, with durable messages, also for each way to number them.
+    fn each_durable() -> impl Iterator<Item = Self>;
+
+    /// Like `each`, but each place has a private server that persists acknowledged writes.
+    async fn each_alone() -> Tested<Vec<(Self::Server, Self)>>;
+
+    /// The number of requests that a server has received since it started.
+    async fn requests(server: &Self::Server) -> Tested<u64>;
+
+    /// Makes a server read only, until it is promoted.
+    async fn demote(server: &Self::Server) -> Tested;
+
+    /// Whether the store detects a holder's death from its closed connections. If not, the lease lasts until its ttl
+    /// has passed.
+    fn sees_deaths(&self) -> bool;
+
+    /// Adapts a URL for the member with this name.
+    fn url_of(_member: &str, url: &str) -> String {
+        url.to_owned()
+    }
+
+    /// Suspends the process of a member that uses this URL.
+    fn suspend(program: &mut Program, _url: &str) -> io::Result<Duration> {
+        program.suspend()
+    }
+
+    /// Waits until exactly `wanted` processes wait for leases here.
+    async fn until_waiting(&self, wanted: usize) -> Tested;
+
+    /// The holder of the only lease here.
+    async fn holder(&self) -> Tested<String>;
+
+    /// Closes all connections of this member, which must be the only client of this proxy.
+    async fn disconnect(&self, _member: &str, proxy: &Proxy) -> Tested {
+        proxy.close_all().await;
+        Ok(())
+    }
+
+    /// Deletes the record of this member.
+    async fn forget(&self, member: &str) -> Tested;
+
+    /// The number of heartbeats of each member incarnation.
+    async fn heartbeats(&self) -> Tested<BTreeMap<String, i64>>;
+}

@@ -1,0 +1,73 @@
+//! The durable bus behind a pooler, where its subscribers poll.
+
+use coordinator_core::{Backend, ErrorKind, Start, Topic};
+use coordinator_harness::{PgBouncer, Pooling, Postgres, Schema};
+use coordinator_postgres::{PostgresBackend, Spill};
+
+use super::kit::{Kit, MODES, Publisher, bus_of, subscribe, text};
+
+/// Fails a transaction that stores a message and would not wait for the disk.
+const DEMANDS_A_FLUSH: &str = "
+    create function {schema}.is_flushed() returns trigger language plpgsql as $$ begin
+        assert current_setting('synchronous_commit') <> 'off' or new.origin = 'outbox';
+        return null;
+    end $$;
+    create constraint trigger is_flushed after insert on {schema}.log initially deferred
+        for each row execute function {schema}.is_flushed()";
+
+/// P7, U9: processes on both sides of a pooler hear each other, and what they store is flushed.
+#[tokio::test]
+async fn stored_messages_pass_a_pooler_in_both_directions() {
+    let settings = [("synchronous_commit", "off")];
+    let Some(server) = Postgres::start(&settings).await.unwrap() else {
+        return;
+    };
+    for (pooling, cursors) in [Pooling::Transaction, Pooling::Session]
+        .into_iter()
+        .zip(MODES)
+    {
+        let Some(pooler) = PgBouncer::start(&server.url(), pooling, &[]).await.unwrap() else {
+            return;
+        };
+        let kit = Kit::at(Schema::at(server.url()), |config| {
+            config.spill(Spill::Always).cursors(cursors)
+        });
+        let direct = kit.bus().await;
+        let mut client = kit.client().await;
+        client
+            .batch_execute(&kit.sql(DEMANDS_A_FLUSH))
+            .await
+            .unwrap();
+        let mut config = kit.config.clone();
+        config.url = pooler.url();
+        let backend = PostgresBackend::connect(config).await.unwrap();
+        let locks = Backend::from(backend.clone()).locks.unwrap();
+        assert!(!locks.capabilities().wakes, "the pooler was noticed");
+        let pooled = bus_of(backend.clone());
+
+        let wire = "g/topic/news";
+        let mut feeds = [
+            subscribe(&direct, wire, Start::Now).await,
+            subscribe(&pooled, wire, Start::Now).await,
+        ];
+        Publisher::new(direct).publish(wire, "direct").await;
+        Publisher::new(pooled.clone()).publish(wire, "pooled").await;
+        let mut transaction = client.transaction().await.unwrap();
+        let (outbox, news) = (backend.outbox("g", "outbox").unwrap(), Topic::new("news"));
+        let message = "outbox".to_owned();
+        outbox
+            .publish(&mut transaction, &news, &message)
+            .await
+            .unwrap();
+        transaction.commit().await.unwrap();
+        for feed in &mut feeds {
+            for expected in ["direct", "pooled", "outbox"] {
+                assert_eq!(text(&feed.frame().await), expected);
+            }
+        }
+
+        let channel = [Topic::channel("theirs")];
+        let refused = pooled.subscribe(&channel, Start::Now).await.err();
+        assert_eq!(refused.map(|error| error.kind()), Some(ErrorKind::Rejected));
+    }
+}

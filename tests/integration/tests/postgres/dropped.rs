@@ -1,0 +1,178 @@
+//! Schemas that are dropped while in use, and recreated. The new schema must not grant a lease that a holder from the
+//! old one still trusts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_core::{
+    Acquisition, Backend, Claim, ClaimId, ErrorKind, FencingToken, Group, Instance, Join, Key,
+    LockBackend, LockError, MemberId, Renewal,
+};
+use coordinator_harness::{Schema, fresh_schema};
+use coordinator_postgres::{Leases, PostgresBackend, PostgresConfig};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
+
+use coordinator_integration::postgres::{client, connect};
+
+const TTL: Duration = Duration::from_secs(2);
+/// The maximum TTL of these schemas, and so the length of a quarantine.
+const MAX_TTL: Duration = Duration::from_secs(3);
+
+fn config(schema: &Schema, leases: Leases) -> PostgresConfig {
+    PostgresConfig::new(schema.url())
+        .leases(leases)
+        .max_ttl(MAX_TTL)
+        .application_name(schema.name())
+}
+
+fn locks(backend: PostgresBackend) -> Arc<dyn LockBackend> {
+    Backend::from(backend).locks.expect("locks")
+}
+
+fn claim(owner: &str, instance: u8) -> Claim {
+    let instance = Instance::from_bytes([instance; 16]);
+    let (key, owner) = (Key::from("k"), MemberId::from(owner));
+    Claim::new(key, owner, instance, ClaimId::new(1), TTL)
+}
+
+async fn granted(locks: &Arc<dyn LockBackend>, claim: &Claim) -> FencingToken {
+    match locks.acquire(claim).await {
+        Ok(Acquisition::Granted(token)) => token,
+        other => panic!("it is free, and yet: {other:?}"),
+    }
+}
+
+/// Returns the remaining quarantine.
+async fn quarantine(locks: &Arc<dyn LockBackend>, claim: &Claim) -> Duration {
+    match locks.acquire(claim).await {
+        Err(LockError::Quarantined { ends_within, .. }) => ends_within,
+        other => panic!("the previous holder may still trust it, and yet: {other:?}"),
+    }
+}
+
+/// A process reports in the background, and locks tables in another order: the server may undo either statement.
+async fn drop_schema(server: &Client, schema: &Schema) {
+    let dropped = format!("drop schema {} cascade", schema.name());
+    while let Err(error) = server.batch_execute(&dropped).await {
+        let deadlock = Some(&SqlState::T_R_DEADLOCK_DETECTED);
+        assert_eq!(error.code(), deadlock, "{error:?}");
+    }
+}
+
+/// Waits until the server has seen all sessions of the schema's processes end.
+async fn until_nobody(server: &Client, schema: &Schema) {
+    let asked = "select count(*) from pg_stat_activity where application_name = $1";
+    let name = &schema.name();
+    let deadline = Instant::now() + TTL * 10;
+    while server
+        .query_one(asked, &[name])
+        .await
+        .expect("a count")
+        .get::<_, i64>(0)
+        > 0
+    {
+        assert!(Instant::now() < deadline, "their sessions end with them");
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// I2, I5, K1: a schema that was dropped while a process used it grants nothing for the maximum ttl, and admits no
+/// unknown static name. A schema that nobody uses grants at once.
+#[tokio::test]
+async fn a_schema_that_was_dropped_under_its_holders_is_quarantined() {
+    let Some(schema) = fresh_schema() else { return };
+    let server = client(schema.url()).await;
+    let old = locks(connect(&schema, config(&schema, Leases::Advisory)).await);
+    let token = granted(&old, &claim("a", 1)).await;
+
+    drop_schema(&server, &schema).await;
+    let new = Backend::from(connect(&schema, config(&schema, Leases::Advisory)).await);
+    let (locks_anew, members) = (new.locks.expect("locks"), new.members.expect("members"));
+    let since = Instant::now();
+    let ends_within = quarantine(&locks_anew, &claim("b", 2)).await;
+    assert!(ends_within <= MAX_TTL, "{ends_within:?}");
+    let mut join = Join::new(
+        Group::from("g"),
+        MemberId::from("b"),
+        Instance::from_random(2),
+        TTL,
+    );
+    join.fixed = true;
+    let refused = members.join(&join).await;
+    let error = refused.expect_err("the store cannot number it yet");
+    assert!(
+        matches!(error.kind(), ErrorKind::Quarantined { .. }),
+        "{error}"
+    );
+    let next = async {
+        loop {
+            match locks_anew.acquire(&claim("b", 2)).await {
+                Ok(Acquisition::Granted(next)) => return next,
+                Err(LockError::Quarantined { ends_within, .. }) => sleep(ends_within).await,
+                other => panic!("after the quarantine it is free: {other:?}"),
+            }
+        }
+    };
+    let next = timeout(MAX_TTL * 2, next).await.expect("it ends");
+    assert!(next > token && since.elapsed() + Duration::from_millis(50) >= ends_within);
+
+    drop((
+        old,
+        locks_anew,
+        members,
+        new.bus,
+        new.checkpoints,
+        new.assignments,
+    ));
+    until_nobody(&server, &schema).await;
+    drop_schema(&server, &schema).await;
+    let alone = locks(connect(&schema, config(&schema, Leases::Advisory)).await);
+    granted(&alone, &claim("c", 3)).await;
+}
+
+/// I5, I6: behind poolers, sessions do not show which processes are alive. So a new schema with row leases starts in
+/// quarantine, unless it is trusted to be new. Holders from a dropped schema keep their leases.
+#[tokio::test]
+async fn a_schema_of_row_leases_waits_unless_it_is_trusted_to_be_new() {
+    let Some(schema) = fresh_schema() else { return };
+    let server = client(schema.url()).await;
+    let first = locks(connect(&schema, config(&schema, Leases::Row)).await);
+    quarantine(&first, &claim("a", 1)).await;
+    drop(first);
+
+    drop_schema(&server, &schema).await;
+    let trusting = config(&schema, Leases::Row).trust_empty_store(true);
+    let old = locks(connect(&schema, trusting).await);
+    let held = claim("a", 1);
+    let token = granted(&old, &held).await;
+
+    drop_schema(&server, &schema).await;
+    let new = locks(connect(&schema, config(&schema, Leases::Row)).await);
+    quarantine(&new, &claim("b", 2)).await;
+    let renewed = old.renew(&held, token).await.expect("an answer");
+    assert_eq!(renewed, Renewal::Renewed, "nobody was granted it since");
+    let other = new.acquire(&claim("b", 2)).await.expect("an answer");
+    assert!(matches!(other, Acquisition::HeldBy(_)), "{other:?}");
+}
+
+/// I1, I2: a schema that was dropped and restored from a dump has a new store identity, although all rows are the
+/// same.
+#[tokio::test]
+async fn a_schema_that_was_restored_from_a_dump_is_quarantined() {
+    let Some(schema) = fresh_schema() else { return };
+    let server = client(schema.url()).await;
+    let locks = locks(connect(&schema, config(&schema, Leases::Advisory)).await);
+    granted(&locks, &claim("a", 1)).await;
+    // Emulates a restore, which creates a new table with the same columns and rows.
+    let restored = "alter table {schema}.identity rename to lost; \
+        create table {schema}.identity (like {schema}.lost including all); \
+        insert into {schema}.identity select * from {schema}.lost; drop table {schema}.lost";
+    let restored = restored.replace("{schema}", schema.name());
+    server.batch_execute(&restored).await.expect("restored");
+    let mut other = claim("b", 2);
+    other.key = Key::from("another");
+    let ends_within = quarantine(&locks, &other).await;
+    assert!(ends_within <= MAX_TTL, "{ends_within:?}");
+}

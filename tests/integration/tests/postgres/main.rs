@@ -1,0 +1,25 @@
+//! The Postgres backend, against real servers.
+
+#![allow(
+    clippy::expect_used,
+    clippy::panic,
+    reason = "a failed helper is a failed test"
+)]
+
+mod batches;
+mod bus;
+mod deaths;
+mod dropped;
+mod fences;
+mod guests;
+mod janitor;
+mod locks;
+mod members;
+mod migrations;
+mod old_programs;
+mod other_languages;
+mod poolers;
+mod released;
+mod takeovers;
+mod unanswered;
+mod upgrades;

@@ -1,0 +1,140 @@
+//! Runs the statements of `docs/other-languages.md` verbatim.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use coordinator_harness::{Schema, fresh_schema};
+use coordinator_node::{Incoming, Json, Node, OwnedShard, ShardConfig, Topic};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use coordinator_integration::postgres::client;
+
+const PAGE: &str = include_str!("../../../../docs/other-languages.md");
+const SOON: Duration = Duration::from_secs(20);
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct PriceChanged {
+    sku: String,
+    cents: u64,
+}
+
+const PRICES: Topic<Json<PriceChanged>> = Topic::new("prices");
+
+/// The code blocks in this language under this heading, adapted to the test's schema.
+fn blocks(schema: &Schema, heading: &str, language: &str) -> Vec<String> {
+    let section = PAGE.split("\n## ").find(|part| part.starts_with(heading));
+    let section = section.expect("a section of that name");
+    let blocks = section.split("```").skip(1).step_by(2);
+    let blocks = blocks.filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n'));
+    let ours = format!("{}.", schema.name());
+    blocks
+        .map(|block| block.replace("coordinator.", &ours))
+        .collect()
+}
+
+/// The statements embedded in the example programs. They have three placeholders.
+fn statements(schema: &Schema, language: &str) -> Vec<String> {
+    let programs = blocks(schema, "Publish", language).concat();
+    let quoted = programs.split(['"', '\'']).map(|text| {
+        (1..=3).fold(text.to_owned(), |text, place| {
+            text.replacen("%s", &format!("${place}"), 1)
+        })
+    });
+    quoted.filter(|text| text.starts_with("select")).collect()
+}
+
+/// On a bus of each kind.
+#[tokio::test]
+async fn subscribers_get_what_the_page_publishes() -> Result<()> {
+    for spill in ["overflow", "always"] {
+        let Some(schema) = fresh_schema() else {
+            return Ok(());
+        };
+        let url = format!("{}?schema={}&spill={spill}", schema.url(), schema.name());
+        let node = Node::builder("shop").url(url).start().await?;
+        let mut prices = node.bus().subscribe(&PRICES).await?;
+        let server = client(schema.url()).await;
+        let products = "create temporary table products as select '4711' as sku, 500 as cents";
+        server.batch_execute(products).await?;
+
+        let mut expected = Vec::new();
+        for (block, cents) in blocks(&schema, "Publish", "sql").iter().zip([999, 899]) {
+            server.batch_execute(block).await.context(block.clone())?;
+            expected.push(cents);
+        }
+        ensure!(expected.len() == 2, "the page has other examples");
+        for language in ["python", "js"] {
+            let message = r#"{"sku": "4711", "cents": 999}"#;
+            for statement in statements(&schema, language) {
+                server
+                    .execute(&statement, &[&"shop", &"prices", &message])
+                    .await?;
+                expected.push(999);
+            }
+        }
+        ensure!(expected.len() == 4, "the page has other examples");
+        for cents in expected {
+            let Some(Incoming::Message(message)) = timeout(SOON, prices.next()).await? else {
+                anyhow::bail!("{cents} did not arrive");
+            };
+            let sku = "4711".to_owned();
+            assert_eq!(message.payload.0, PriceChanged { sku, cents });
+        }
+        node.shutdown().await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_page_shows_leaders_members_and_shards() -> Result<()> {
+    let Some(schema) = fresh_schema() else {
+        return Ok(());
+    };
+    let url = format!("{}?schema={}", schema.url(), schema.name());
+    let node = Node::builder("shop").url(url).member("ann");
+    let node = node.metadata("http", "10.0.0.7:8080").start().await?;
+    let term = node.election("a/b").campaign().await?;
+    let owner = node.clone();
+    let (saved, mut is_saved) = tokio::sync::mpsc::unbounded_channel();
+    tokio::spawn(async move {
+        let work = move |shard: OwnedShard| {
+            let saved = saved.clone();
+            async move {
+                shard.load::<u64>().await?;
+                shard.save(7).await?;
+                saved.send(())?;
+                shard.draining().await;
+                Ok(())
+            }
+        };
+        owner.run_shards(ShardConfig::new("orders", 1), work).await
+    });
+    timeout(SOON, is_saved.recv()).await?;
+
+    let server = client(schema.url()).await;
+    let looks = blocks(&schema, "Look", "sql").concat();
+    let mut seen = Vec::new();
+    for look in looks
+        .split_inclusive(';')
+        .filter(|look| look.contains("select"))
+    {
+        let look = look.trim_end_matches(';');
+        let rows = format!("select string_agg(to_jsonb(one)::text, ' ') from ({look}) as one");
+        let row = server.query_one(&rows, &[]).await.context(rows)?;
+        seen.push(row.get::<_, Option<String>>(0).unwrap_or_default());
+    }
+    let expected = [
+        r#""kind": "election", "name": "a/b", "owner": "ann""#,
+        r#""metadata": {"http": "10.0.0.7:8080"}"#,
+        r#""position": "7""#,
+        r#""members": ["ann"]"#,
+    ];
+    ensure!(seen.len() == expected.len(), "the page has other examples");
+    for (seen, expected) in seen.iter().zip(expected) {
+        ensure!(seen.contains(expected), "{expected} is not in {seen}");
+    }
+    drop(term);
+    node.shutdown().await?;
+    Ok(())
+}

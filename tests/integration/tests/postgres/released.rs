@@ -1,0 +1,557 @@
+//! This build reads all data written by a released version. `tests/data/README.md` describes the data.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use coordinator_core::{
+    Acquisition, AssignmentStore, Backend, Checkpoint, CheckpointStore, Claim, ClaimId, Cursor,
+    Document, EndReason, Epoch, FeedEvent, FencingToken, GapCause, Group, Heartbeat,
+    HeartbeatOutcome, Instance, Join, Joined, Key, Keyspace, KeyspaceReport, Layout, Load,
+    LockBackend, LockError, Member, MemberId, MemberState, MembershipStore, PlannerFence, Position,
+    Save, ShardId, Start, Swap, Swapped, Topic,
+};
+use coordinator_harness::{Schema, fresh_schema};
+use coordinator_node::{Node, ShardConfig};
+use coordinator_postgres::{Cursors, Leases, PostgresBackend, PostgresConfig, Spill};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_postgres::Client;
+use tokio_postgres::types::FromSql;
+use xxhash_rust::xxh3::xxh3_64;
+
+use coordinator_integration::postgres::client;
+
+const ADVISORY: &str = include_str!("../../../data/postgres-bcb5606-advisory.sql");
+const ROW: &str = include_str!("../../../data/postgres-bcb5606-row.sql");
+
+/// The TTL of the nodes and of most leases in the data.
+const TTL: Duration = Duration::from_secs(4);
+const SOON: Duration = Duration::from_secs(60);
+/// The last token, incarnation and epoch of `far` in the data. It is above any clock, so the next number shows that the last
+/// one is remembered.
+const FAR: u64 = 5_000_000_000_000;
+
+/// Makes this server look like the one that wrote the data: its transaction ids are above those in the log, and the
+/// rows have its identity.
+const SAME_SERVER: [&str; 2] = [
+    "do $do$ begin
+        while pg_current_xact_id() <= (select xid from {schema}.log order by xid desc limit 1) loop commit; end loop;
+    end $do$",
+    "update {schema}.identity set memory = {schema}.memory();
+    update {schema}.fence set memory_identity = {schema}.memory();
+    update {schema}.row_lease set memory = (select memory || '/' || birth from {schema}.identity);",
+];
+
+/// For each key the highest token that was granted or announced.
+const TOKENS: &str = "select fence.key, greatest(fence.token, closing.token, row_lease.token)
+    from {schema}.fence left join {schema}.closing using (id) left join {schema}.row_lease using (id)";
+
+/// How long the lease `held` lasted when the data was written, in seconds.
+const HELD_FOR: &str = "select extract(epoch from
+        coalesce(row_lease.expires_at, beat.at + fence.ttl * interval '1 ms') - (select max(at) from {schema}.log)
+    )::float8
+    from {schema}.fence left join {schema}.beat using (id) left join {schema}.row_lease using (id)
+    where fence.key = 'held'";
+
+/// Moves every time in the schema by an interval.
+const MOVE_TIMES: &str = "do $do$ declare one record; span interval := {by}; begin
+        for one in select attrelid::regclass as place, attname as name from pg_attribute
+            join pg_class on pg_class.oid = attrelid
+            where relnamespace = '{schema}'::regnamespace and relkind = 'r' and atttypid = 'timestamptz'::regtype
+        loop
+            execute format('update %s set %I = %I + %L', one.place, one.name, one.name, span);
+        end loop;
+    end $do$";
+
+/// A schema as the released version left it, under a different name.
+struct Released {
+    leases: Leases,
+    schema: Schema,
+    client: Client,
+    /// For each key the highest token.
+    tokens: BTreeMap<String, FencingToken>,
+    /// Until this time, only its holder may have the lease `held`.
+    held_until: Instant,
+}
+
+impl Released {
+    /// Loads the data as if it had been written at this moment.
+    async fn load(leases: Leases) -> Option<Self> {
+        let schema = fresh_schema()?;
+        let data = match leases {
+            Leases::Advisory => ADVISORY,
+            Leases::Row => ROW,
+        };
+        let name = schema.name();
+        let data = data
+            .replace(
+                "CREATE SCHEMA coordinator;",
+                &format!("CREATE SCHEMA {name};"),
+            )
+            .replace("\"coordinator\"", &format!("\"{name}\""))
+            .replace("coordinator.", &format!("{name}."));
+        // It changes settings of its session.
+        let loader = client(schema.url()).await;
+        loader.batch_execute(&data).await.expect("data");
+        let mut released = Self {
+            leases,
+            client: client(schema.url()).await,
+            schema,
+            tokens: BTreeMap::new(),
+            held_until: Instant::now(),
+        };
+        let tokens = released.client.query(&released.sql(TOKENS), &[]).await;
+        let tokens = tokens.expect("tokens");
+        released.tokens = tokens
+            .iter()
+            .map(|row| (row.get(0), token(row.get(1))))
+            .collect();
+        let held_for: f64 = released.ask(HELD_FOR).await;
+        released.held_until = Instant::now() + Duration::from_secs_f64(held_for);
+        let age = "clock_timestamp() - (select max(at) from {schema}.log)";
+        released.run(&MOVE_TIMES.replace("{by}", age)).await;
+        Some(released)
+    }
+
+    /// Statements in which `{schema}` stands for the schema.
+    fn sql(&self, statements: &str) -> String {
+        statements.replace("{schema}", self.schema.name())
+    }
+
+    async fn run(&self, statements: &str) {
+        let done = self.client.batch_execute(&self.sql(statements)).await;
+        done.expect("statements that run");
+    }
+
+    /// The one value that a query gives.
+    async fn ask<T: for<'a> FromSql<'a>>(&self, query: &str) -> T {
+        let row = self.client.query_one(&self.sql(query), &[]).await;
+        row.expect("one row").get(0)
+    }
+
+    /// Holds read locks on all tables until it is dropped, as `pg_dump` does, possibly for hours.
+    async fn back_up(&self) -> Client {
+        let backup = client(self.schema.url()).await;
+        let locks = "select string_agg(format('lock table {schema}.%I in access share mode', tablename), ';') \
+            from pg_tables where schemaname = '{schema}'";
+        let locks: String = self.ask(locks).await;
+        let begun = backup.batch_execute(&format!("begin; {locks}")).await;
+        begun.expect("a transaction that reads");
+        backup
+    }
+
+    fn config(&self) -> PostgresConfig {
+        let config = PostgresConfig::new(self.schema.url()).schema(self.schema.name());
+        config.leases(self.leases)
+    }
+
+    async fn connect(&self, change: fn(PostgresConfig) -> PostgresConfig) -> Backend {
+        let connected = PostgresBackend::connect(change(self.config())).await;
+        Backend::from(connected.expect("this build opens the schema"))
+    }
+
+    /// Whether a transaction of the holder of this token could still write.
+    async fn is_fenced(&self, key: &str, token: FencingToken) -> bool {
+        let fence = self.sql("select {schema}.fence");
+        let fence = format!("{fence}('{key}', {token})");
+        let refused = self.client.batch_execute(&fence).await.err();
+        let code = refused.map(|error| error.code().map(|code| code.code().to_owned()));
+        assert!(
+            matches!(
+                code.as_ref().map(Option::as_deref),
+                None | Some(Some("CO002"))
+            ),
+            "{key}: {code:?}"
+        );
+        code.is_some()
+    }
+
+    /// The cursor that a reader has stored, as this server would have written it: it names the server's log.
+    async fn cursor(&self, backend: &Backend, shard: u16, same_server: bool) -> Cursor {
+        let checkpoints = backend.checkpoints.as_ref().expect("checkpoints");
+        let position = position(checkpoints, "readers", shard, 1).await;
+        let position = position.expect("a cursor").to_string();
+        if !same_server {
+            return Cursor::new(position);
+        }
+        let log: String = self.ask("select {schema}.log_identity()").await;
+        let log = format!("{:016x}", xxh3_64(log.as_bytes()));
+        let mut parts: Vec<&str> = position.split('.').collect();
+        parts[1] = &log;
+        Cursor::new(parts.join("."))
+    }
+}
+
+fn token(number: i64) -> FencingToken {
+    FencingToken::new(u64::try_from(number).expect("a token"))
+}
+
+fn fleet() -> Group {
+    Group::from("fleet")
+}
+
+fn claim(key: &str) -> Claim {
+    let instance = Instance::from_random(rand::random());
+    Claim::new(
+        Key::from(key),
+        MemberId::from("bob"),
+        instance,
+        ClaimId::new(1),
+        TTL,
+    )
+}
+
+/// Asserts that a free lease is granted on the first request, with a token above all earlier ones.
+async fn is_granted_at_once(released: &Released, locks: &Arc<dyn LockBackend>, key: &str) {
+    let answer = locks.acquire(&claim(key)).await.expect("an answer");
+    let Acquisition::Granted(token) = answer else {
+        panic!("{key}: {answer:?}");
+    };
+    assert!(token > released.tokens[key], "{key}: {token}");
+}
+
+/// Waits for a lease, and gives the moment of the grant.
+async fn is_granted(released: &Released, locks: &Arc<dyn LockBackend>, key: &str) -> Instant {
+    let claim = claim(key);
+    let granted = timeout(SOON, async {
+        loop {
+            if let Acquisition::Granted(token) = locks.acquire(&claim).await.expect("an answer") {
+                return token;
+            }
+            // A hint, which may be missed.
+            drop(timeout(TTL, locks.wait_turn(&claim)).await);
+        }
+    });
+    let token = granted.await.expect("granted in time");
+    assert!(token > released.tokens[key], "{key}: {token}");
+    Instant::now()
+}
+
+async fn position(
+    checkpoints: &Arc<dyn CheckpointStore>,
+    keyspace: &str,
+    shard: u16,
+    token: u64,
+) -> Option<Position> {
+    let (keyspace, shard) = (Keyspace::from(keyspace), ShardId::new(shard));
+    let (group, token) = (fleet(), FencingToken::new(token));
+    let loaded = checkpoints.load(&group, &keyspace, shard, token).await;
+    match loaded.expect("an answer") {
+        Load::Loaded(position) => position,
+        Load::Fenced { by } => panic!("{keyspace} is fenced by {by}"),
+    }
+}
+
+/// Asserts that all members of the group are reported as they were. With `lasting`, those that were live are still
+/// live.
+async fn members_are_known(members: &Arc<dyn MembershipStore>, lasting: bool) {
+    let snapshot = members.snapshot(&fleet()).await.expect("an answer");
+    let mut states = BTreeSet::new();
+    for Member { id, state, .. } in &snapshot.members {
+        let state = match state {
+            MemberState::Live { evicted: false, .. } => "live",
+            MemberState::Live { evicted: true, .. } => "evicted, and live",
+            MemberState::Due => "due",
+            MemberState::Ended {
+                reason: EndReason::Left,
+                ..
+            } => "left",
+            MemberState::Ended {
+                reason: EndReason::Expired,
+                ..
+            } => "expired",
+            MemberState::Ended {
+                reason: EndReason::Evicted,
+                ..
+            } => "evicted",
+            MemberState::Ended {
+                reason: EndReason::Died,
+                ..
+            } => "died",
+        };
+        states.insert((id.as_str(), state));
+    }
+    let (living, unknown) = if lasting {
+        ("live", "evicted, and live")
+    } else {
+        ("due", "due")
+    };
+    let known = [
+        ("due", "due"),
+        ("evicted", "evicted"),
+        ("evicted", "left"),
+        ("expired", "expired"),
+        ("expired", "left"),
+        ("left", "left"),
+        ("living", living),
+        ("unknown", unknown),
+    ];
+    assert_eq!(states, known.into());
+    let living = snapshot
+        .members
+        .iter()
+        .find(|one| one.id.as_str() == "living")
+        .expect("a member");
+    assert_eq!(living.profile.metadata["address"], "10.0.0.7:80");
+    assert_eq!(
+        (living.profile.zone.as_deref(), living.profile.weight),
+        (Some("north"), 3)
+    );
+    assert_eq!(
+        living.profile.keyspaces,
+        [Keyspace::from("invoices")].into()
+    );
+    let report = KeyspaceReport {
+        seen: Epoch::new(7),
+        draining: [2, 5].map(ShardId::new).into(),
+    };
+    assert_eq!(living.report, [(Keyspace::from("invoices"), report)].into());
+    let beat = Heartbeat::new(fleet(), living.id.clone(), living.incarnation, 2, TTL);
+    let beat = members.heartbeat(&beat).await.expect("an answer");
+    assert_eq!(
+        matches!(beat, HeartbeatOutcome::Alive { .. }),
+        lasting,
+        "{beat:?}"
+    );
+    // Only the incarnation number of this member was left.
+    let join = Join::new(
+        fleet(),
+        MemberId::from("far"),
+        Instance::from_random(rand::random()),
+        TTL,
+    );
+    let Ok(Joined::Member { incarnation, .. }) = members.join(&join).await else {
+        panic!("the name is free");
+    };
+    assert!(incarnation.get() > FAR, "{incarnation}");
+}
+
+/// Asserts that documents are readable, that earlier planners are refused, and that replacements get higher epochs.
+async fn documents_are_known(assignments: &Arc<dyn AssignmentStore>) {
+    for (keyspace, layout) in [
+        ("orders", Layout::Fixed { shards: 4 }),
+        ("reports", Layout::Dense),
+    ] {
+        let (group, keyspace) = (Group::from("shop"), Keyspace::from(keyspace));
+        let stored = assignments
+            .load(&group, &keyspace)
+            .await
+            .expect("an answer");
+        let stored = stored.expect("a document");
+        let document = Document::decode(stored.epoch, &stored.document).expect("a document");
+        assert_eq!(document.layout, layout);
+        let owners = document
+            .numbered()
+            .filter_map(|(shard, _)| document.owner(shard));
+        let owners: BTreeSet<_> = owners.map(|(id, _)| id.as_str()).collect();
+        assert_eq!(owners, ["ann", "bob"].into(), "{keyspace}");
+    }
+    let keyspace = Keyspace::from("far");
+    let lead = assignments
+        .lead(&fleet(), &keyspace, FencingToken::new(4))
+        .await;
+    assert!(
+        matches!(lead, Ok(PlannerFence::Fenced { by }) if by.get() == 5),
+        "{lead:?}"
+    );
+    let token = FencingToken::new(5);
+    let Ok(PlannerFence::Led(Some(stored))) = assignments.lead(&fleet(), &keyspace, token).await
+    else {
+        panic!("the same planner goes on");
+    };
+    assert_eq!(stored.epoch.get(), FAR);
+    let mut swap = Swap::new(fleet(), keyspace, token, stored.document);
+    swap.expected = Some(stored.epoch);
+    let swapped = assignments.swap(&swap).await;
+    assert!(
+        matches!(swapped, Ok(Swapped::Stored(epoch)) if epoch > stored.epoch),
+        "{swapped:?}"
+    );
+}
+
+/// An announced claim refuses new transactions of the previous owner; once it is made, its saves are refused too.
+async fn checkpoints_are_known(released: &Released, checkpoints: &Arc<dyn CheckpointStore>) {
+    let (key, old) = ("fleet/shard/claimed/3", FencingToken::new(10));
+    assert!(released.is_fenced(key, old).await);
+    let ten = position(checkpoints, "claimed", 3, 11).await;
+    assert_eq!(ten, Some(Position::new("ten")));
+    let (keyspace, shard) = (Keyspace::from("claimed"), ShardId::new(3));
+    let late = Checkpoint::new(fleet(), keyspace, shard, old, Position::new("late")).number(2);
+    let saved = checkpoints.save(&late).await.expect("an answer");
+    assert_eq!(
+        saved,
+        Save::Fenced {
+            by: Some(FencingToken::new(11))
+        }
+    );
+}
+
+/// Asserts that a reader resumes after its cursor. On another server it is told that the log was replaced, and misses
+/// nothing.
+async fn the_log_goes_on(released: &Released, same_server: bool) {
+    let by_transaction = released.connect(|config| config.spill(Spill::Always)).await;
+    let by_number = |config: PostgresConfig| config.spill(Spill::Always).cursors(Cursors::Counter);
+    let by_number = released.connect(by_number).await;
+    let readers = [
+        (by_transaction, "by-xid", vec!["second", "third", "last"]),
+        (by_number, "by-number", vec!["second", "third"]),
+    ];
+    for (shard, (backend, topic, behind)) in (0..).zip(readers) {
+        let cursor = released.cursor(&backend, shard, same_server).await;
+        let bus = backend.bus.as_ref().expect("a bus");
+        let feed = bus
+            .subscribe(&[Topic::named(topic)], Start::After(cursor))
+            .await;
+        let mut feed = feed.expect("a cursor that is understood");
+        let (mut texts, mut reset) = (Vec::<String>::new(), false);
+        while texts.last().map(String::as_str) != behind.last().copied() {
+            match timeout(SOON, feed.next()).await.expect("an event in time") {
+                Some(FeedEvent::Frame { frame, .. }) => {
+                    let text = String::from_utf8_lossy(&frame.payload);
+                    texts.extend(text.split(' ').next().map(str::to_owned));
+                }
+                Some(FeedEvent::Gap(gap)) => reset |= gap.cause == GapCause::LogReset,
+                other => assert!(matches!(other, Some(FeedEvent::Connected)), "{other:?}"),
+            }
+        }
+        assert_eq!(reset, !same_server, "{topic}");
+        let again = texts.len().saturating_sub(behind.len());
+        assert_eq!(texts[again..], behind, "{topic}");
+        assert!(again == 0 || !same_server, "{topic}: {texts:?}");
+    }
+}
+
+/// A node of this build takes over what the nodes of the released version had: their election, shards and positions.
+async fn a_node_takes_over(released: &Released) {
+    let backend = PostgresBackend::connect(released.config()).await;
+    let backend = backend.expect("a backend");
+    let node = Node::builder("shop")
+        .backend(backend)
+        .member("carl")
+        .ttl(TTL);
+    let node = node.start().await.expect("a node");
+    let (sender, mut shards) = mpsc::unbounded_channel();
+    let owner = node.clone();
+    let running = tokio::spawn(async move {
+        let work = owner.run_shards(ShardConfig::new("orders", 4), move |shard| {
+            let sender = sender.clone();
+            async move {
+                let position = shard.load::<String>().await?;
+                sender.send((shard.id().get(), position))?;
+                shard.draining().await;
+                Ok(())
+            }
+        });
+        work.await
+    });
+    let mut positions = BTreeMap::new();
+    while positions.len() < 4 {
+        let (shard, position) = timeout(SOON, shards.recv())
+            .await
+            .expect("in time")
+            .expect("a shard");
+        positions.insert(shard, position.expect("a position"));
+    }
+    assert_eq!(
+        positions,
+        (0..4)
+            .map(|shard| (shard, format!("order {shard}")))
+            .collect()
+    );
+    let leadership = timeout(SOON, node.election("leader").campaign()).await;
+    let leadership = leadership.expect("in time").expect("elected");
+    assert!(leadership.term().token > released.tokens["shop/election/leader"]);
+    drop(leadership);
+    node.shutdown().await.expect("shut down");
+    running.await.expect("no panic").expect("shards that ran");
+}
+
+/// The server stays the same, and all processes are replaced at once.
+async fn opens_in_place(leases: Leases) {
+    let Some(released) = Released::load(leases).await else {
+        return;
+    };
+    for statement in SAME_SERVER {
+        released.run(statement).await;
+    }
+    let backup = released.back_up().await;
+    let backend = released.connect(|config| config).await;
+    drop(backup);
+    members_are_known(backend.members.as_ref().expect("members"), true).await;
+    let locks = backend.locks.as_ref().expect("locks");
+    for key in ["released", "kept", "run-out", "far"] {
+        is_granted_at_once(&released, locks, key).await;
+    }
+    let last = released.ask("select token from {schema}.fence where key = 'announced'");
+    let last = token(last.await);
+    assert!(released.is_fenced("announced", last).await);
+    let granted = is_granted(&released, locks, "held").await;
+    assert!(
+        granted >= released.held_until,
+        "granted too early by {:?}",
+        released.held_until - granted
+    );
+    is_granted(&released, locks, "announced").await;
+    documents_are_known(backend.assignments.as_ref().expect("assignments")).await;
+    checkpoints_are_known(
+        &released,
+        backend.checkpoints.as_ref().expect("checkpoints"),
+    )
+    .await;
+    the_log_goes_on(&released, true).await;
+    a_node_takes_over(&released).await;
+}
+
+/// The data is a backup, on a server that knows nothing of its leases. Nothing is granted before they have ended.
+async fn opens_as_a_backup(leases: Leases) {
+    let Some(released) = Released::load(leases).await else {
+        return;
+    };
+    // Without this the log of another server may be refused, and the error says so.
+    released.run("select {schema}.log_repair()").await;
+    let backend = released.connect(|config| config).await;
+    let locks = backend.locks.as_ref().expect("locks");
+    for key in ["released", "unknown"] {
+        let answer = locks.acquire(&claim(key)).await;
+        let refused = matches!(answer, Err(LockError::Quarantined { .. }));
+        assert!(refused, "{key}: {answer:?}");
+    }
+    drop(backend);
+    // As if the longest TTL had passed.
+    let longest = MOVE_TIMES.replace("{by}", "interval '-30 seconds'");
+    released.run(&longest).await;
+    let backend = released.connect(|config| config).await;
+    let locks = backend.locks.as_ref().expect("locks");
+    for key in released.tokens.keys() {
+        is_granted_at_once(&released, locks, key).await;
+    }
+    members_are_known(backend.members.as_ref().expect("members"), false).await;
+    documents_are_known(backend.assignments.as_ref().expect("assignments")).await;
+    checkpoints_are_known(
+        &released,
+        backend.checkpoints.as_ref().expect("checkpoints"),
+    )
+    .await;
+    the_log_goes_on(&released, false).await;
+}
+
+#[tokio::test]
+async fn data_of_bcb5606_with_leases_by_session_lock_opens_in_place() {
+    opens_in_place(Leases::Advisory).await;
+}
+
+#[tokio::test]
+async fn data_of_bcb5606_with_leases_by_row_opens_in_place() {
+    opens_in_place(Leases::Row).await;
+}
+
+#[tokio::test]
+async fn data_of_bcb5606_with_leases_by_session_lock_opens_as_a_backup() {
+    opens_as_a_backup(Leases::Advisory).await;
+}
+
+#[tokio::test]
+async fn data_of_bcb5606_with_leases_by_row_opens_as_a_backup() {
+    opens_as_a_backup(Leases::Row).await;
+}

@@ -1,0 +1,566 @@
+//! Take-overs: sessions end, their holders notice, and successors never start too early.
+
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use coordinator_core::{
+    Acquisition, Backend, Claim, ClaimId, FencingToken, Instance, Key, LockBackend, LockError,
+    Release, Renewal,
+};
+use coordinator_harness::{Proxy, Schema, fresh_schema};
+use coordinator_postgres::{Leases, PostgresConfig, Takeover};
+use tokio::runtime::Builder;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_postgres::Client;
+
+use coordinator_harness::Warnings;
+use coordinator_integration::postgres::{client, connect};
+
+const TTL: Duration = Duration::from_secs(5);
+const SOON: Duration = Duration::from_secs(2);
+/// The timeout for events that must happen eventually, however busy the machine is.
+const AT_LAST: Duration = Duration::from_secs(20);
+/// Long enough to distinguish an event that never comes from one that comes soon.
+const A_WHILE: Duration = Duration::from_millis(300);
+
+/// Stands for a process: a separate backend, whose sessions the server lists under its name.
+pub(crate) struct Process {
+    pub(crate) locks: Arc<dyn LockBackend>,
+    name: String,
+    instance: Instance,
+}
+
+impl Process {
+    async fn start(schema: &Schema, name: &str, takeover: Takeover) -> Self {
+        Self::with(schema, name, |config| config.takeover(takeover)).await
+    }
+
+    pub(crate) async fn with(
+        schema: &Schema,
+        name: &str,
+        change: impl FnOnce(PostgresConfig) -> PostgresConfig,
+    ) -> Self {
+        let name = format!("{}/{name}", schema.name());
+        let config = PostgresConfig::new(schema.url()).application_name(name.clone());
+        let backend = Backend::from(connect(schema, change(config)).await);
+        Self {
+            locks: backend.locks.expect("leases"),
+            instance: Instance::from_random(bits_of(&name)),
+            name,
+        }
+    }
+
+    pub(crate) fn claim(&self, key: &str, id: u64, ttl: Duration) -> Claim {
+        let owner = self.name.rsplit('/').next().unwrap_or("?");
+        Claim::new(
+            Key::from(key),
+            owner.into(),
+            self.instance,
+            ClaimId::new(id),
+            ttl,
+        )
+    }
+
+    pub(crate) async fn granted(&self, claim: &Claim) -> FencingToken {
+        match self.locks.acquire(claim).await {
+            Ok(Acquisition::Granted(token)) => token,
+            other => panic!("{} is free, and yet: {other:?}", claim.key),
+        }
+    }
+
+    /// Waits for its turn, and acquires the lease. A turn is only a hint.
+    pub(crate) async fn next(&self, claim: &Claim) -> FencingToken {
+        loop {
+            self.locks.wait_turn(claim).await.expect("a turn");
+            if let Ok(Acquisition::Granted(token)) = self.locks.acquire(claim).await {
+                return token;
+            }
+        }
+    }
+}
+
+fn bits_of(name: &str) -> u128 {
+    name.bytes().fold(7, |sum: u128, byte| {
+        sum.wrapping_mul(0x0100_0000_01b3) ^ u128::from(byte)
+    })
+}
+
+/// Terminates the sessions of a process that match this condition, on the server. Returns their number.
+async fn end_sessions(server: &Client, process: &Process, which: &str) -> usize {
+    let ended = format!(
+        "select pg_terminate_backend(a.pid) from pg_stat_activity a where application_name = $1 and {which}"
+    );
+    let name: &str = &process.name[..process.name.len().min(63)];
+    server.query(&ended, &[&name]).await.expect("ended").len()
+}
+
+async fn waits(wait: &mut (impl Future<Output = FencingToken> + Unpin), why: &str) {
+    assert!(timeout(A_WHILE, wait).await.is_err(), "{why}");
+}
+
+/// P13: the sessions of a process are no evidence about a lease that it acquired through another connection object,
+/// which provides no proof of life.
+#[tokio::test]
+async fn a_lease_is_judged_by_the_connection_object_that_it_was_granted_over() {
+    let Some(schema) = fresh_schema() else { return };
+    let (near, far) = (
+        Proxy::before(schema.url()).await.expect("a proxy"),
+        Proxy::before(schema.url()).await.expect("a proxy"),
+    );
+    let through = |proxy: &Proxy| {
+        let url = proxy.url(schema.url());
+        move |mut config: PostgresConfig| {
+            config.url = url;
+            config
+        }
+    };
+    let direct = |config| through(&near)(config).direct(true);
+    let proven = Process::with(&schema, "proven", direct).await;
+    let mut unproven = Process::with(&schema, "unproven", through(&far)).await;
+    unproven.instance = proven.instance;
+    let next = Process::start(&schema, "next", Takeover::Evidence).await;
+    let server = client(schema.url()).await;
+    proven.granted(&proven.claim("proven", 1, TTL)).await;
+    until_reported(&server, &schema, &proven).await;
+    unproven.granted(&unproven.claim("unproven", 2, TTL)).await;
+
+    near.refuse().await.expect("refused");
+    near.close_all().await;
+    let began = Instant::now();
+    next.next(&next.claim("proven", 1, TTL)).await;
+    assert!(
+        began.elapsed() < TTL / 2,
+        "no evidence: {:?}",
+        began.elapsed()
+    );
+    let other = next.locks.acquire(&next.claim("unproven", 2, TTL)).await;
+    assert!(matches!(other, Ok(Acquisition::HeldBy(_))), "{other:?}");
+}
+
+/// E19: a wait that is dropped leaves the queue, whenever it is dropped: nobody waits for its turn.
+#[tokio::test]
+async fn a_dropped_wait_leaves_the_queue() {
+    let Some(schema) = fresh_schema() else { return };
+    let (a, b) = (
+        Process::start(&schema, "a", Takeover::Evidence).await,
+        Process::start(&schema, "b", Takeover::Evidence).await,
+    );
+    let server = client(schema.url()).await;
+    let claim = a.claim("k", 1, TTL);
+    let token = a.granted(&claim).await;
+    for micros in [0, 300, 1_000, 3_000, 10_000, 50_000] {
+        let waiting = b.claim("k", micros + 1, TTL);
+        let wait = b.locks.wait_turn(&waiting);
+        assert!(timeout(Duration::from_micros(micros), wait).await.is_err());
+    }
+    // This is answered after the waits that were sent, so an empty queue means that they have left it.
+    b.locks.holder(&claim.key).await.expect("an answer");
+    let waiters = format!("select count(*) from {}.lease_waiter", schema.name());
+    let began = Instant::now();
+    while server
+        .query_one(&waiters, &[])
+        .await
+        .expect("counted")
+        .get::<_, i64>(0)
+        > 0
+    {
+        assert!(
+            began.elapsed() < SOON,
+            "waits that were dropped are called still"
+        );
+        sleep(Duration::from_millis(10)).await;
+    }
+    let released = a.locks.release(&claim, token, None).await;
+    assert!(matches!(released, Ok(Release::Released)), "{released:?}");
+    b.granted(&b.claim("k", 99, TTL)).await;
+}
+
+/// P20: a claim for a lease that another process holds takes no locks, so many such claims cannot delay the holder's
+/// release.
+#[tokio::test]
+async fn a_claim_for_a_held_lease_does_not_delay_its_release() {
+    let Some(schema) = fresh_schema() else { return };
+    let a = Process::start(&schema, "a", Takeover::Evidence).await;
+    let claim = a.claim("k", 1, TTL);
+    let token = a.granted(&claim).await;
+    let other = client(schema.url()).await;
+    other.batch_execute("begin").await.expect("begun");
+    let asked = format!(
+        "select answer.verdict from {0}.row_lease as r, {0}.acquire_leases( \
+            array[r.id], array[r.key], '{{other}}', array[gen_random_uuid()], '{{1}}', '{{1000000}}', '{{null}}', '{{1}}', false, true) as answer",
+        schema.name()
+    );
+    let answer = other.query_one(&asked, &[]).await.expect("an answer");
+    assert_eq!(answer.get::<_, &str>(0), "held");
+    let released = timeout(SOON, a.locks.release(&claim, token, None)).await;
+    let released = released.expect("the other's transaction has not ended");
+    assert_eq!(released.expect("an answer"), Release::Released);
+}
+
+/// P12, P14, E6: a holder that loses either of its sessions keeps its lease. If it dies later, that is detected at
+/// once.
+#[tokio::test]
+async fn a_holder_that_loses_one_session_stays_and_its_death_is_seen() {
+    let Some(schema) = fresh_schema() else { return };
+    let (a, b) = (
+        Process::start(&schema, "a", Takeover::Evidence).await,
+        Process::start(&schema, "b", Takeover::Evidence).await,
+    );
+    let server = client(schema.url()).await;
+    let (held, wanted) = (a.claim("k", 1, TTL * 2), b.claim("k", 1, TTL));
+    let token = a.granted(&held).await;
+    let proof = format!(
+        "select lock from {}.process where not dead and lock is not null and lock <> $1 and instance::text = $2",
+        schema.name()
+    );
+    let instance = a.instance.to_string();
+    let mut known = 0_i64;
+    // Terminates the control session and the listener alternately.
+    for lost in [None, Some(0), Some(1), Some(0)] {
+        if let Some(lost) = lost {
+            let session = sessions_with_locks(&server, &a).await[lost];
+            let ended = server
+                .query("select pg_terminate_backend($1)", &[&session])
+                .await;
+            ended.expect("ended");
+        }
+        let began = Instant::now();
+        known = loop {
+            if let Some(row) = server
+                .query_opt(&proof, &[&known, &instance])
+                .await
+                .expect("read")
+            {
+                break row.get(0);
+            }
+            assert!(began.elapsed() < SOON, "another lock proves that it lives");
+            sleep(Duration::from_millis(5)).await;
+        };
+        let renewed = a.locks.renew(&held, token).await;
+        assert!(matches!(renewed, Ok(Renewal::Renewed)), "{renewed:?}");
+    }
+    let mut next = Box::pin(b.next(&wanted));
+    waits(&mut next, "it is held").await;
+    drop(a);
+    let later = timeout(SOON, next).await.expect("its death is seen");
+    assert!(later > token);
+}
+
+/// The sessions of a process that hold session locks: the control session, and the listener, which holds one more.
+async fn sessions_with_locks(server: &Client, process: &Process) -> Vec<i32> {
+    let asked = "select pid from pg_locks join pg_stat_activity using (pid) \
+        where application_name = $1 and locktype = 'advisory' and granted group by pid order by count(*)";
+    let name: &str = &process.name[..process.name.len().min(63)];
+    let rows = server.query(asked, &[&name]).await.expect("listed");
+    rows.iter().map(|row| row.get(0)).collect()
+}
+
+/// P17: a holder whose sessions are all terminated together gets an alarm at once, before it could send a request.
+#[tokio::test]
+async fn a_holder_that_may_be_taken_for_dead_is_alarmed() {
+    let Some(schema) = fresh_schema() else { return };
+    let a = Process::start(&schema, "a", Takeover::Evidence).await;
+    let server = client(schema.url()).await;
+    let held = a.claim("k", 1, TTL);
+    let token = a.granted(&held).await;
+    let began = Instant::now();
+    while sessions_with_locks(&server, &a).await.len() < 2
+        || !is_reported(&server, &schema, &a).await
+    {
+        assert!(began.elapsed() < SOON, "it is reported");
+        sleep(Duration::from_millis(5)).await;
+    }
+    // The server ends sessions one after the other, and a holder that runs in between withdraws its
+    // proof (P14). So the holder's thread stands still until all have ended.
+    let end_all = || {
+        let runtime = Builder::new_current_thread().enable_all().build();
+        runtime.expect("a runtime").block_on(async {
+            let server = client(schema.url()).await;
+            assert!(end_sessions(&server, &a, "true").await >= 2);
+            while !sessions_with_locks(&server, &a).await.is_empty() {
+                sleep(Duration::from_millis(5)).await;
+            }
+        });
+    };
+    let ended = async { thread::scope(|scope| drop(scope.spawn(end_all))) };
+    let alarm = timeout(SOON * 2, a.locks.alarm(&held, token));
+    let (alarm, ()) = tokio::join!(alarm, ended);
+    alarm.expect("the holder is alarmed").expect("alarmed");
+    let renewed = a.locks.renew(&held, token).await;
+    assert!(
+        matches!(renewed, Ok(Renewal::Renewed)),
+        "nobody wanted it: {renewed:?}"
+    );
+}
+
+/// A grant does not wait until the store knows the proof of its process.
+async fn until_reported(server: &Client, schema: &Schema, process: &Process) {
+    let deadline = Instant::now() + SOON;
+    while !is_reported(server, schema, process).await {
+        assert!(Instant::now() < deadline, "the store knows its proof");
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
+async fn is_reported(server: &Client, schema: &Schema, process: &Process) -> bool {
+    let asked = format!(
+        "select lock is not null from {}.process where instance::text = $1",
+        schema.name()
+    );
+    let instance = process.instance.to_string();
+    let row = server.query_opt(&asked, &[&instance]).await.expect("read");
+    row.is_some_and(|row| row.get(0))
+}
+
+/// P15: with `WaitOut`, if all sessions of a live holder are terminated, no successor starts until the holder's trust
+/// window has passed.
+#[tokio::test]
+async fn without_evidence_the_rest_of_the_window_is_waited_out() {
+    let Some(schema) = fresh_schema() else { return };
+    let ttl = Duration::from_millis(1_500);
+    let (a, b) = (
+        Process::start(&schema, "a", Takeover::WaitOut).await,
+        Process::start(&schema, "b", Takeover::WaitOut).await,
+    );
+    let server = client(schema.url()).await;
+    let (held, wanted) = (a.claim("k", 1, ttl), b.claim("k", 1, ttl));
+    let asked = Instant::now();
+    a.granted(&held).await;
+    let mut next = Box::pin(b.next(&wanted));
+    waits(&mut next, "it is held").await;
+    assert!(end_sessions(&server, &a, "true").await >= 2);
+    timeout(ttl + SOON, next).await.expect("it starts");
+    assert!(asked.elapsed() >= ttl, "after {:?}", asked.elapsed());
+}
+
+/// P18: if sessions time out on silence sooner than a lease expires, their end is no evidence about that lease, and its
+/// TTL is waited out.
+#[tokio::test]
+async fn a_lease_that_outlasts_the_silence_that_is_borne_ends_by_its_ttl() {
+    let Some(schema) = fresh_schema() else { return };
+    let silence = Duration::from_secs(4);
+    let a = Process::with(&schema, "a", |config| config.connect_timeout(silence)).await;
+    let b = Process::start(&schema, "b", Takeover::Evidence).await;
+    let server = client(schema.url()).await;
+    a.granted(&a.claim("short", 1, silence)).await;
+    let asked = Instant::now();
+    a.granted(&a.claim("long", 2, TTL)).await;
+    until_reported(&server, &schema, &a).await;
+    let (short, long) = (b.claim("short", 1, silence), b.claim("long", 2, TTL));
+    let (mut short, mut long) = (Box::pin(b.next(&short)), Box::pin(b.next(&long)));
+    waits(&mut short, "it is held").await;
+    waits(&mut long, "it is held").await;
+    let gone = Instant::now();
+    drop(a);
+    timeout(silence / 2, short).await.expect("at once");
+    assert!(gone.elapsed() < silence / 2);
+    timeout(TTL + SOON, long).await.expect("it starts");
+    assert!(asked.elapsed() >= TTL, "after {:?}", asked.elapsed());
+}
+
+/// E1, E3: a lease passes on in milliseconds when its process exits or resigns.
+#[tokio::test]
+async fn a_lease_passes_on_in_milliseconds() {
+    let Some(schema) = fresh_schema() else { return };
+    let mut holder = Process::start(&schema, "p0", Takeover::Evidence).await;
+    holder.granted(&holder.claim("k", 1, TTL)).await;
+    let (mut killed, mut resigned) = (Vec::new(), Vec::new());
+    for round in 1..=10 {
+        let next = Process::start(&schema, &format!("p{round}"), Takeover::Evidence).await;
+        let claim = next.claim("k", 1, TTL);
+        let mut turn = Box::pin(next.next(&claim));
+        waits(&mut turn, "it is held").await;
+        let gone = Instant::now();
+        drop(holder);
+        let token = timeout(TTL / 2, turn)
+            .await
+            .expect("at once, not after a window");
+        killed.push(gone.elapsed());
+        let again = next.claim("k", 2, TTL);
+        let mut turn = Box::pin(next.next(&again));
+        waits(&mut turn, "it is held").await;
+        let gone = Instant::now();
+        let released = next.locks.release(&claim, token, None);
+        let (released, turn) = tokio::join!(released, timeout(SOON, turn));
+        released.expect("released");
+        turn.expect("at once");
+        resigned.push(gone.elapsed());
+        holder = next;
+    }
+    killed.sort();
+    resigned.sort();
+    // The limit allows for a busy machine. Waiting out a trust window would take seconds.
+    for spans in [killed, resigned] {
+        assert!(spans[5] < TTL / 10, "{spans:?}");
+    }
+}
+
+/// F3: a take-over that a fenced transaction blocks may terminate the writer, even though the claimant gives up and
+/// retries every third of the ttl, as nodes do. A session that only waits for the same fence is left alone.
+#[tokio::test]
+async fn a_writer_that_holds_a_start_up_is_evicted_where_that_is_asked_for() {
+    let Some(schema) = fresh_schema() else { return };
+    let ttl = Duration::from_millis(600);
+    let a = Process::start(&schema, "a", Takeover::Evidence).await;
+    let b = Process::with(&schema, "b", |config| config.evict_writers(true)).await;
+    let claim = a.claim("k", 1, ttl);
+    let token = a.granted(&claim).await;
+    let mut warnings = Warnings::listen();
+    let writer = client(schema.url()).await;
+    let fenced = format!("begin; select token from {}.fence for share", schema.name());
+    writer.batch_execute(&fenced).await.expect("fenced");
+    let pid = writer.query_one("select pg_backend_pid()", &[]).await;
+    let pid: i32 = pid.expect("its process").get(0);
+    let bystander = client(schema.url()).await;
+    let queued = format!("select from {}.fence for update", schema.name());
+    let queued = tokio::spawn(async move { bystander.batch_execute(&queued).await });
+    let blocks = "select from pg_locks where pg_backend_pid() = any(pg_blocking_pids(pid))";
+    while writer.query(blocks, &[]).await.expect("locks").is_empty() {
+        assert!(!queued.is_finished(), "it has not waited");
+        sleep(Duration::from_millis(5)).await;
+    }
+    // The mark of a clean release would wait behind the writer, as a start does.
+    drop(a);
+    let claim = b.claim("k", 1, ttl);
+    let asks = async {
+        b.locks.wait_turn(&claim).await.expect("its turn");
+        loop {
+            let asked = timeout(ttl / 3, b.locks.acquire(&claim)).await;
+            if let Ok(Ok(Acquisition::Granted(token))) = asked {
+                return token;
+            }
+        }
+    };
+    let later = timeout(AT_LAST, asks).await;
+    assert!(later.expect("the writer is ended") > token);
+    let queued = queued.await.expect("its task");
+    queued.expect("a session that only waits is not terminated");
+    let named = format!("writers=[{pid}]");
+    let said = warnings.until(&[&named, "key=k "], SOON).await;
+    assert!(said.contains("evicted=true"), "{said}");
+    assert!(
+        writer.batch_execute("commit").await.is_err(),
+        "it was ended"
+    );
+}
+
+/// L1: renewals are batched for a fraction of the shortest ttl among them, not of the longest.
+#[tokio::test]
+async fn a_short_lease_beside_a_long_one_is_renewed_in_time() {
+    let Some(schema) = fresh_schema() else { return };
+    let a = Process::start(&schema, "a", Takeover::Evidence).await;
+    let (long, short) = (
+        // A tenth of the long ttl is more than half of the short one.
+        a.claim("long", 1, Duration::from_secs(30)),
+        a.claim("short", 2, Duration::from_secs(4)),
+    );
+    let (long_token, short_token) = (a.granted(&long).await, a.granted(&short).await);
+    for _ in 0..4 {
+        let later = async {
+            // By then the long lease's renewal is waiting in a batch.
+            sleep(Duration::from_millis(10)).await;
+            timeout(short.ttl / 2, a.locks.renew(&short, short_token)).await
+        };
+        let (first, second) = tokio::join!(a.locks.renew(&long, long_token), later);
+        for renewed in [first, second.expect("in time")] {
+            assert_eq!(renewed.expect("an answer"), Renewal::Renewed);
+        }
+    }
+}
+
+fn why(error: &LockError) -> String {
+    std::error::Error::source(error).map_or_else(String::new, ToString::to_string)
+}
+
+/// P20: a name that the server cannot store is refused without failing other requests.
+#[tokio::test]
+async fn a_zero_byte_is_refused_before_the_store_is_asked() {
+    let Some(schema) = fresh_schema() else { return };
+    let a = Process::start(&schema, "a", Takeover::Evidence).await;
+    let claim = a.claim("k", 1, TTL);
+    let token = a.granted(&claim).await;
+    let nameless = Claim::new(
+        Key::from("other"),
+        "a\0b".into(),
+        a.instance,
+        ClaimId::new(2),
+        TTL,
+    );
+    let refused = a.locks.acquire(&nameless).await;
+    assert!(why(&refused.expect_err("no name")).contains("zero byte"));
+    let refused = a.locks.release(&claim, token, Some(&"a\0b".into())).await;
+    assert!(why(&refused.expect_err("no name")).contains("zero byte"));
+    let released = a.locks.release(&claim, token, None).await;
+    assert_eq!(released.expect("an answer"), Release::Released);
+}
+
+/// A backend is created inside a runtime, but the node that uses it may be built outside one.
+#[test]
+fn a_backend_is_taken_apart_outside_of_a_runtime() {
+    let Some(schema) = fresh_schema() else { return };
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let backend = runtime.block_on(connect(&schema, PostgresConfig::new(schema.url())));
+    let locks = Backend::from(backend).locks.expect("leases");
+    let claim = Claim::new(
+        Key::from("k"),
+        "a".into(),
+        Instance::from_random(1),
+        ClaimId::new(1),
+        TTL,
+    );
+    let granted = runtime.block_on(locks.acquire(&claim));
+    assert!(
+        matches!(granted, Ok(Acquisition::Granted(_))),
+        "{granted:?}"
+    );
+}
+
+/// L1, P20: two keys that hash to one id are told apart by the stored name.
+#[tokio::test]
+async fn a_collision_of_hashes_is_rejected_with_both_names() {
+    let Some(schema) = fresh_schema() else { return };
+    let a = Process::start(&schema, "a", Takeover::Evidence).await;
+    let claim = a.claim("k", 1, TTL);
+    let token = a.granted(&claim).await;
+    a.locks
+        .release(&claim, token, None)
+        .await
+        .expect("released");
+    let server = client(schema.url()).await;
+    let other = format!(
+        "update {}.row_lease set key = 'of another name'",
+        schema.name()
+    );
+    server
+        .batch_execute(&other)
+        .await
+        .expect("a row of another key");
+    // It is requested together with others, which are granted.
+    let (another, refused) = (a.claim("x", 2, TTL), a.claim("k", 3, TTL));
+    let (granted, answer) = tokio::join!(a.granted(&another), a.locks.acquire(&refused));
+    assert!(granted.get() > 0);
+    let Err(error @ LockError::Rejected { .. }) = answer else {
+        panic!("{answer:?}");
+    };
+    let source = std::error::Error::source(&error).map(ToString::to_string);
+    let text = format!("{error}: {}", source.unwrap_or_default());
+    assert!(
+        text.contains("`k`") && text.contains("of another name"),
+        "{text}"
+    );
+}
+
+/// Any `leases=` value is accepted, whichever kind the schema was created for.
+#[tokio::test]
+async fn processes_that_name_different_leases_share_them() {
+    let Some(schema) = fresh_schema() else { return };
+    let a = Process::start(&schema, "a", Takeover::Evidence).await;
+    let b = Process::with(&schema, "b", |config| config.leases(Leases::Row)).await;
+    let held = a.claim("k", 1, TTL);
+    let token = a.granted(&held).await;
+    let answer = b.locks.acquire(&b.claim("k", 1, TTL)).await;
+    assert!(matches!(answer, Ok(Acquisition::HeldBy(_))), "{answer:?}");
+    a.locks.release(&held, token, None).await.expect("released");
+    b.granted(&b.claim("k", 2, TTL)).await;
+}

@@ -1,0 +1,161 @@
+//! A standby without the last writes is promoted.
+
+use coordinator_harness::process::now;
+use coordinator_harness::{Direction, Mode, Postgres, Proxy};
+
+use super::{KEPT_TTL, TTL, candidate};
+use crate::kit::{Member, Sandbox, Tested, connect, first_of, holds, ms, one_at_a_time};
+
+/// E20, I2, I6: the standby does not know of the last term when it is promoted. Nobody leads until the maximum ttl has
+/// passed, and the tokens rise.
+#[tokio::test]
+async fn e20_a_standby_that_knows_too_little_grants_nothing_until_all_trust_has_ended() -> Tested {
+    for leases in ["advisory", "row"] {
+        let Some(primary) = Postgres::start(&[]).await? else {
+            return Ok(());
+        };
+        let stream = Proxy::to(primary.address())?;
+        let standby = Postgres::standby_of(&primary, stream.port(), &[]).await?;
+        let sandbox = Sandbox::on(&primary)
+            .leases(leases)
+            .with("max_ttl_seconds", "4");
+        let both = format!(
+            "postgres://postgres@127.0.0.1:{},127.0.0.1:{}/postgres",
+            primary.port(),
+            standby.port()
+        );
+        let both = with_password(&primary.url(), &both);
+        let start =
+            |name: &str| Member::start(name, &sandbox.at(&both), TTL * 3, &["lead x ttl=3000"]);
+        let mut members = vec![start("a")?];
+        members[0].until("elected x").await?;
+        members.push(start("b")?);
+        members[1].until("ready").await?;
+        caught_up(&primary, &standby).await?;
+        // From here on the standby receives nothing, so it will not know of the next term.
+        stream.set(Direction::Both, Mode::Hold);
+        members[0].kill()?;
+        members[1].until("elected x").await?;
+        members.push(start("c")?);
+        members[2].until("ready").await?;
+
+        let down = now();
+        // In this order, the leader's trust need not outlast the promotion. Members stay with the first host while it runs.
+        standby.promote().await?;
+        primary.crash().await?;
+        let elected = if leases == "row" {
+            // It still trusts its lease, and the store knows no later holder, so it stays the leader (I6).
+            members[1].listen(ms(5_000)).await;
+            assert_eq!(members[1].count("lost x").await, 0);
+            let since = members[1].kill()?;
+            let (_, elected) = first_of(&mut members[2..], "elected x").await?;
+            let took = elected.at.saturating_sub(since);
+            println!("E20 kill -9 after a promotion to next: {took:?}");
+            assert!(took < ms(3_000 + 1_500));
+            elected
+        } else {
+            // All its sessions have ended, and the old primary may have granted the lease to another before it went down (P17).
+            members[1].until("lost x").await?;
+            let (_, elected) = first_of(&mut members[1..], "elected x").await?;
+            elected
+        };
+        assert!(
+            elected.at.saturating_sub(down) >= ms(4_000),
+            "no quarantine"
+        );
+        for member in &mut members[1..] {
+            member.listen(ms(300)).await;
+        }
+        one_at_a_time(&holds(&mut members, "x").await, 3);
+        let known = sandbox.sql("select token from {schema}.fence");
+        let token: i64 = connect(&standby.url())
+            .await?
+            .query_one(&known, &[])
+            .await?
+            .get(0);
+        assert!(
+            elected.text.contains(&format!(" {token} ")),
+            "{token}: {}",
+            elected.text
+        );
+    }
+    Ok(())
+}
+
+/// I8: a primary that is cut off from its synchronous standby renews nothing, so its leader stops before the promoted
+/// standby elects another.
+#[tokio::test]
+async fn i8_a_primary_that_is_cut_off_from_its_standby_renews_nothing() -> Tested {
+    for leases in ["advisory", "row"] {
+        let Some(primary) = Postgres::start(&[]).await? else {
+            return Ok(());
+        };
+        let stream = Proxy::to(primary.address())?;
+        let standby = Postgres::standby_of(&primary, stream.port(), &[]).await?;
+        primary
+            .make_standby_synchronous()
+            .await
+            .map_err(anyhow::Error::from_boxed)?;
+        let sandbox = Sandbox::on(&primary)
+            .leases(leases)
+            .with("max_ttl_seconds", "2");
+        let mut a = candidate("a", &sandbox.url(), KEPT_TTL)?;
+        a.until("elected x").await?;
+        a.listen(ms(2_500)).await;
+        assert_eq!(a.count("lost x").await, 0, "the standby hears, and answers");
+
+        let cut = now();
+        stream.set(Direction::Both, Mode::Hold);
+        let lost = a.until("lost x").await?;
+        println!(
+            "I8 cut off to lost, {leases}: {:?}",
+            lost.at.saturating_sub(cut)
+        );
+        assert!(lost.at.saturating_sub(cut) < KEPT_TTL + ms(1_000));
+        standby.promote().await?;
+        // A static name is admitted only after the quarantine.
+        let client = connect(&standby.url()).await?;
+        let quarantine = sandbox.sql("select {schema}.quarantine()");
+        while client.query_one(&quarantine, &[]).await?.get::<_, i64>(0) > 0 {
+            tokio::time::sleep(ms(20)).await;
+        }
+        let mut b = Member::start("b", &sandbox.at(&standby.url()), TTL, &["lead x ttl=1000"])?;
+        b.until("elected x").await?;
+        a.listen(ms(1_500)).await;
+        assert_eq!(
+            a.count("elected x").await,
+            1,
+            "the old primary grants nothing"
+        );
+        one_at_a_time(&holds([&mut a, &mut b], "x").await, 2);
+    }
+    Ok(())
+}
+
+/// Copies the password from one URL into another.
+fn with_password(from: &str, to: &str) -> String {
+    let credentials = from
+        .strip_prefix("postgres://")
+        .and_then(|rest| rest.split_once('@'));
+    let credentials = credentials.map_or("postgres", |(credentials, _)| credentials);
+    to.replacen("postgres@", &format!("{credentials}@"), 1)
+}
+
+/// Waits until the standby has all that the primary has.
+async fn caught_up(primary: &Postgres, standby: &Postgres) -> Tested {
+    let (from, to) = (
+        connect(&primary.url()).await?,
+        connect(&standby.url()).await?,
+    );
+    let written: String = from
+        .query_one("select pg_current_wal_lsn()::text", &[])
+        .await?
+        .get(0);
+    let there = format!("select pg_last_wal_replay_lsn() >= '{written}'::pg_lsn");
+    let began = std::time::Instant::now();
+    while to.query_one(&there, &[]).await?.get::<_, Option<bool>>(0) != Some(true) {
+        anyhow::ensure!(began.elapsed() < crate::kit::LONG, "it does not catch up");
+        tokio::time::sleep(ms(10)).await;
+    }
+    Ok(())
+}

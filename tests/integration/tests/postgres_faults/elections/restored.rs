@@ -1,0 +1,64 @@
+//! The data is replaced by an older copy.
+
+use coordinator_harness::process::now;
+use coordinator_harness::{Postgres, Stop};
+
+use super::TTL;
+use super::restarts::until_one_leads;
+use crate::kit::{Member, Sandbox, Sessions, Tested, connect, holds, ms, one_at_a_time};
+
+/// I2: the copy does not know of the last leader. Members that have seen the newer data recognize it as a copy, so no
+/// term overlaps with that leader's.
+#[tokio::test]
+async fn i2_an_older_copy_of_the_data_grants_nothing_until_all_trust_has_ended() -> Tested {
+    for leases in ["advisory", "row"] {
+        let Some(server) = Postgres::start(&[]).await? else {
+            return Ok(());
+        };
+        let sandbox = Sandbox::on(&server)
+            .leases(leases)
+            .with("max_ttl_seconds", "4");
+        let start = |name: &str| Member::start(name, &sandbox.url(), TTL * 3, &["lead x ttl=3000"]);
+        let mut members = vec![start("a")?];
+        members[0].until("elected x").await?;
+        members.push(start("b")?);
+        members[1].until("ready").await?;
+        server.stop(Stop::Fast).await?;
+        server.copy().await?;
+        server.start_again().await?;
+        // The write-ahead log advances, and each member sees that with its next session.
+        let client = connect(&server.url()).await?;
+        client.batch_execute("select pg_switch_wal()").await?;
+        server.restart(Stop::Fast).await?;
+        members.push(start("c")?);
+        members[2].until("ready").await?;
+        Sessions::of(&sandbox).await?.proof("b").await?;
+        members[0].kill()?;
+        // A restart that outlasts the leader's trust ends its term, so the first that was elected may lead no more.
+        let (leader, _) = until_one_leads(&mut members[1..]).await?;
+        let other = 2 - leader;
+
+        server.crash().await?;
+        server.put_back().await?;
+        members[other].skip().await;
+        let back = now();
+        server.start_again().await?;
+        let known = sandbox.sql("select {schema}.quarantine()");
+        let client = connect(&server.url()).await?;
+        while client.query_one(&known, &[]).await?.get::<_, i64>(0) == 0 {
+            assert!(
+                now().saturating_sub(back) < ms(10_000),
+                "nobody says that it is a copy"
+            );
+            tokio::time::sleep(ms(5)).await;
+        }
+        members[1 + leader].kill()?;
+        let elected = members[other].until("elected x").await?;
+        assert!(
+            elected.at.saturating_sub(back) >= ms(4_000),
+            "no quarantine"
+        );
+        one_at_a_time(&holds(&mut members, "x").await, 3);
+    }
+    Ok(())
+}

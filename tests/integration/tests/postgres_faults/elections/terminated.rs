@@ -1,0 +1,186 @@
+//! Sessions that an administrator terminates.
+
+use std::time::Duration;
+
+use coordinator_harness::Proxy;
+use coordinator_harness::process::now;
+
+use super::{AT_ONCE, TTL};
+use crate::kit::{
+    Hold, Member, Sandbox, Sessions, Store as _, Tested, holds, longest_overlap, ms, one_at_a_time,
+};
+
+/// A ttl that no test waits out. A successor that starts before it has passed was elected on evidence.
+const LONG_TTL: Duration = Duration::from_secs(10);
+
+/// The usual bound on overlap when all sessions of a leader are terminated: the time until the leader notices.
+const RECEIVES_WITHIN: Duration = Duration::from_millis(50);
+/// The worst-case bound: on a busy machine, the leader's process may have to wait for a processor first.
+const RECEIVES_AT_WORST: Duration = Duration::from_millis(1_500);
+
+/// Starts a member that campaigns for `x`, and reports its activity every millisecond.
+fn start(name: &str, url: &str, ttl: Duration) -> Tested<Member> {
+    let order = format!("lead x every=1 ttl={}", ttl.as_millis());
+    Ok(Member::start(name, url, ttl, &[order.as_str()])?)
+}
+
+/// E6, P12, P14: an administrator terminates the leader's two sessions alternately, many times. It keeps leading
+/// without a pause, and when it finally dies, its successor notices at once.
+#[tokio::test]
+async fn e6_a_leader_that_loses_one_session_at_a_time_leads_on_and_its_death_is_seen() -> Tested {
+    let Some(sandbox) = Sandbox::shared() else {
+        return Ok(());
+    };
+    let mut members = vec![start("a", &sandbox.url(), LONG_TTL)?];
+    members[0].until("elected x").await?;
+    members.push(start("b", &sandbox.url(), LONG_TTL)?);
+    let sessions = Sessions::of(&sandbox).await?;
+    sandbox.until_waiting(1).await?;
+    let mut proof = sessions.proof("a").await?;
+    for round in 0..6 {
+        let ended = [proof[round % 2]];
+        sessions.terminate(&ended).await?;
+        proof = sessions.proof_without("a", &ended).await?;
+    }
+    members[0].listen(TTL).await;
+    for ending in ["lost x", "paused x"] {
+        assert_eq!(members[0].count(ending).await, 0, "{ending}");
+    }
+    let killed = members[0].kill()?;
+    let elected = members[1].until("elected x").await?;
+    let took = elected.at.saturating_sub(killed);
+    println!("E6 kill -9 to next, after six sessions were ended: {took:?}");
+    assert!(took < AT_ONCE, "{took:?}");
+    one_at_a_time(&holds(&mut members, "x").await, 2);
+    Ok(())
+}
+
+/// E6, P17: all sessions of the leader are terminated and it cannot reconnect, which causes one loss and a new
+/// election. The overlap lasts only until the old leader notices.
+#[tokio::test]
+async fn e6_a_leader_that_is_taken_for_dead_loses_once_and_another_is_elected() -> Tested {
+    let Some(sandbox) = Sandbox::shared() else {
+        return Ok(());
+    };
+    // Only the test closes connections on this path.
+    let sandbox = sandbox.with("direct", "true");
+    let (mut members, mut proxies) = (Vec::new(), Vec::new());
+    for name in ["a", "b"] {
+        let proxy = Proxy::before(sandbox.server()).await?;
+        members.push(start(name, &sandbox.through(&proxy), LONG_TTL)?);
+        proxies.push(proxy);
+        if name == "a" {
+            members[0].until("elected x").await?;
+        }
+    }
+    let sessions = Sessions::of(&sandbox).await?;
+    let mut took = Vec::new();
+    for round in 0..10 {
+        let (leader, other) = (round % 2, 1 - round % 2);
+        sandbox.until_waiting(1).await?;
+        let [control, _] = sessions.proof(&members[leader].name).await?;
+        proxies[leader].refuse().await?;
+        let mut all = sessions.all(&members[leader].name).await?;
+        // The server ends sessions one after the other. A leader that still has its control session when it hears of the first end
+        // withdraws its proof of life (P14), and is not taken for dead.
+        all.sort_by_key(|pid| *pid != control);
+        let ended = now();
+        sessions.terminate(&all).await?;
+        let elected = members[other].until("elected x").await?;
+        took.push(elected.at.saturating_sub(ended));
+        proxies[leader].accept().await?;
+        members[leader].until("lost x").await?;
+    }
+    took.sort();
+    for member in &mut members {
+        assert_eq!(member.count("lost x").await, 5, "one for each term");
+    }
+    let all = holds(&mut members, "x").await;
+    println!(
+        "E6 all sessions ended to next: p50 {:?}, worst of ten {:?}",
+        took[5], took[9]
+    );
+    // At least seven seconds of each lease were left.
+    assert!(
+        took[5] < AT_ONCE * 3 && took[9] < LONG_TTL + AT_ONCE,
+        "{took:?}"
+    );
+    assert_eq!(all.len(), 11);
+    hardly_overlap(&all, "and no way back");
+    Ok(())
+}
+
+/// E6, P17: all sessions of the leader are terminated together while it is running and can reconnect. With `WaitOut` it
+/// renews in time and keeps leading. With the default policy it pauses at once, until it learns who leads.
+#[tokio::test]
+async fn e6_all_sessions_of_an_awake_leader_are_ended_at_once() -> Tested {
+    for policy in ["wait-out", "evidence"] {
+        let Some(sandbox) = Sandbox::shared() else {
+            return Ok(());
+        };
+        let sandbox = sandbox.with("takeover", policy);
+        let mut members = vec![start("a", &sandbox.url(), LONG_TTL)?];
+        members[0].until("elected x").await?;
+        members.push(start("b", &sandbox.url(), LONG_TTL)?);
+        let sessions = Sessions::of(&sandbox).await?;
+        for _ in 0..10 {
+            sandbox.until_waiting(1).await?;
+            let leader = usize::from(sessions.holder().await? == members[1].name);
+            let (first, second) = members.split_at_mut(1);
+            let (old, other) = match leader {
+                0 => (&mut first[0], &mut second[0]),
+                _ => (&mut second[0], &mut first[0]),
+            };
+            sessions.proof(&old.name).await?;
+            let all = sessions.all(&old.name).await?;
+            assert!(all.len() >= 2, "{all:?}");
+            sessions.terminate(&all).await?;
+            sessions.proof_without(&old.name, &all).await?;
+            let back = now();
+            let leads_on = async {
+                while old.until("acts x").await?.at < back {}
+                Tested::Ok(())
+            };
+            tokio::select! {
+                elected = other.until("elected x") => drop(elected?),
+                leads_on = leads_on => leads_on?,
+            }
+        }
+        for member in &mut members {
+            member.listen(ms(100)).await;
+        }
+        let all = holds(&mut members, "x").await;
+        let pauses: Vec<_> = all.iter().flat_map(Hold::paused_for).collect();
+        println!(
+            "E6 all sessions of an awake leader ended ten times, {policy}: {} take-overs, {} pauses, longest {:?}",
+            all.len() - 1,
+            pauses.len(),
+            pauses.iter().max()
+        );
+        // This does not happen every time: a leader that notices the first termination in time withdraws its proof of
+        // life over the other session (P14).
+        assert!(!pauses.is_empty() || all.len() > 1);
+        if policy == "wait-out" {
+            assert_eq!(all.len(), 1, "it renews in time");
+        }
+        hardly_overlap(&all, policy);
+    }
+    Ok(())
+}
+
+/// Asserts that consecutive leaders overlap only for about as long as the old one takes to notice that its sessions
+/// ended, and that tokens rise.
+fn hardly_overlap(holds: &[Hold], how: &str) {
+    let pairs = holds.windows(2);
+    let mut all: Vec<_> = pairs.map(|pair| pair[0].overlap(&pair[1])).collect();
+    all.sort();
+    let middle = all.get(all.len() / 2).copied().unwrap_or_default();
+    let worst = longest_overlap(holds);
+    println!("E6 overlap after all sessions were ended, {how}: p50 {middle:?}, worst {worst:?}");
+    assert!(
+        middle <= RECEIVES_WITHIN && worst <= RECEIVES_AT_WORST,
+        "{holds:#?}"
+    );
+    let rise = holds.windows(2).all(|pair| pair[0].token < pair[1].token);
+    assert!(rise, "tokens do not rise: {holds:#?}");
+}

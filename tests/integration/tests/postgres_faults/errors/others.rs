@@ -1,0 +1,92 @@
+//! Server errors during operation: a full disk, a dropped table. Triggers raise the errors, with the server's own error
+//! codes.
+
+use coordinator_harness::Postgres;
+use coordinator_node::{Node, SaveError};
+use coordinator_postgres::PostgresBackend;
+use tokio::time::timeout;
+
+use crate::kit::{LONG, Sandbox, Tested, chain, connect};
+
+/// A full disk changes no data, the error says what to do, and work resumes when there is space again.
+#[tokio::test]
+async fn a_full_disk_is_reported_and_the_work_goes_on_when_there_is_space() -> Tested {
+    let Some(sandbox) = Sandbox::shared() else {
+        return Ok(());
+    };
+    let node = Node::builder("g").url(sandbox.url()).start().await?;
+    let mut shards = node.shards("k").await?;
+    let shard = timeout(LONG, shards.next())
+        .await?
+        .expect("it is alone, and owns all");
+    shard.save(1_u64).await?;
+    let owner = connect(sandbox.server()).await?;
+    owner
+        .batch_execute(&sandbox.sql(
+            "create function {schema}.full() returns trigger language plpgsql as $$ begin \
+                 raise exception 'could not extend file: No space left on device' using errcode = 'disk_full'; \
+             end $$; \
+             create trigger full_disk before insert or update on {schema}.checkpoint \
+                 for each row execute function {schema}.full()",
+        ))
+        .await?;
+    // The save is retried while the shard is trusted, which is not for long without renewals.
+    let saved = tokio::spawn(shard.save(2_u64));
+    tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+    assert!(!saved.is_finished(), "nothing says that it was saved");
+    owner
+        .batch_execute(&sandbox.sql("drop trigger full_disk on {schema}.checkpoint"))
+        .await?;
+    timeout(LONG, saved).await???;
+    assert_eq!(shard.load::<u64>().await?, Some(2));
+    drop((shard, shards));
+    node.shutdown().await?;
+    Ok(())
+}
+
+/// If a table is dropped during operation, requests fail at once, and the error says what to do.
+#[tokio::test]
+async fn a_table_that_is_gone_is_refused_at_once() -> Tested {
+    let Some(sandbox) = Sandbox::shared() else {
+        return Ok(());
+    };
+    let node = Node::builder("g").url(sandbox.url()).start().await?;
+    let mut shards = node.shards("k").await?;
+    let shard = timeout(LONG, shards.next())
+        .await?
+        .expect("it is alone, and owns all");
+    let owner = connect(sandbox.server()).await?;
+    owner
+        .batch_execute(&sandbox.sql("drop table {schema}.checkpoint cascade"))
+        .await?;
+    let error = timeout(LONG, shard.save(1_u64))
+        .await?
+        .expect_err("no table");
+    assert!(matches!(error, SaveError::Rejected { .. }), "{error:?}");
+    let text = chain(&error);
+    assert!(text.contains("migration_sql"), "{text}");
+    drop((shard, shards));
+    node.shutdown().await?;
+    Ok(())
+}
+
+/// Printing a value that describes a connection does not reveal the password.
+#[tokio::test]
+async fn no_password_is_shown_by_what_describes_a_backend() -> Tested {
+    let Some(server) = Postgres::start(&[]).await? else {
+        return Ok(());
+    };
+    let sandbox = Sandbox::on(&server);
+    let password = sandbox
+        .server()
+        .split([':', '@'])
+        .nth(2)
+        .unwrap_or_default();
+    assert!(!password.is_empty(), "{}", sandbox.server());
+    let config = sandbox.config();
+    let backend = PostgresBackend::connect(config.clone()).await?;
+    for shown in [format!("{config:?}"), format!("{backend:?}")] {
+        assert!(!shown.contains(password), "{shown}");
+    }
+    Ok(())
+}

@@ -1,0 +1,209 @@
+//! L: locks.
+
+use std::time::{Duration, Instant};
+
+use coordinator_harness::{PgBouncer, Pooling, Proxy};
+use coordinator_node::{LeaseGuard, LockConfig, Node};
+use coordinator_postgres::{Fence, PostgresBackend, PostgresConfig};
+use sqlx::PgPool;
+use tokio::time::timeout;
+
+use crate::kit::{
+    LONG, Member, Sandbox, Sessions, Store as _, Tested, connect, holds, ms, one_at_a_time,
+    until_answer,
+};
+
+/// L5: a holder is cut off during a fenced transaction, and its process is declared dead. The next holder starts only
+/// after that transaction has committed. The old holder's later transactions are refused at every isolation level.
+#[tokio::test]
+async fn l5_a_take_over_waits_for_the_transaction_in_flight_and_refuses_the_next() -> Tested {
+    let Some(sandbox) = Sandbox::shared() else {
+        return Ok(());
+    };
+    // Only the test closes connections on this path.
+    let sandbox = sandbox.with("direct", "true");
+    let proxy = Proxy::before(sandbox.server()).await?;
+    let node = async |name: &str, url: String| -> Tested<Node> {
+        let config = PostgresConfig::from_url(&url)?.application_name(sandbox.sessions_of(name));
+        let backend = PostgresBackend::connect(config).await?;
+        Ok(Node::builder("g")
+            .backend(backend)
+            .member(name)
+            .ttl(ms(3_000))
+            .start()
+            .await?)
+    };
+    let (a, b) = (
+        node("a", sandbox.through(&proxy)).await?,
+        node("b", sandbox.url()).await?,
+    );
+    let pool = PgPool::connect(sandbox.server()).await?;
+    sqlx::query(sqlx::AssertSqlSafe(
+        sandbox.sql("create table {schema}.t_written (token bigint)"),
+    ))
+    .execute(&pool)
+    .await?;
+    let write = sandbox.sql("insert into {schema}.t_written values ($1)");
+    let held = a.lock("l").acquire().await?;
+    let (key, old) = (held.lease()?.key.clone(), i64::from(held.token()?));
+    let mut tx = pool.begin().await?;
+    held.fence(&mut tx).await?;
+    sqlx::query(sqlx::AssertSqlSafe(write.clone()))
+        .bind(old)
+        .execute(&mut *tx)
+        .await?;
+
+    // The grant may be held up for all of a's trust window, and must have trust left after that.
+    let lock = b.lock(LockConfig::new("l").ttl(ms(10_000)));
+    let mut next = Box::pin(lock.acquire());
+    let sessions = Sessions::of(&sandbox).await?;
+    tokio::select! {
+        held = &mut next => anyhow::bail!("it has the lock: {held:?}"),
+        waits = sandbox.until_waiting(1) => waits?,
+    }
+    sessions.proof("a").await?;
+    proxy.refuse().await?;
+    proxy.reset_all().await;
+    let holder = async || sessions.holder().await;
+    tokio::select! {
+        held = &mut next => anyhow::bail!("it has not waited: {held:?}"),
+        granted = until_answer("b".to_owned(), "its lease is granted", holder) => granted?,
+    }
+    assert!(
+        timeout(ms(800), &mut next).await.is_err(),
+        "its start is not held up"
+    );
+    proxy.accept().await?;
+    timeout(LONG, held.lost()).await?;
+    drop(held);
+    tx.commit().await?;
+    let next = timeout(LONG, next).await??;
+    let new = i64::from(next.token()?);
+    assert!(new > old);
+
+    let fence = sandbox.sql("select {schema}.fence($1, $2)");
+    for level in ["read committed", "repeatable read", "serializable"] {
+        for (token, passes) in [(old, false), (new, true)] {
+            let mut tx = pool.begin().await?;
+            let level = format!("set transaction isolation level {level}");
+            sqlx::query(sqlx::AssertSqlSafe(level))
+                .execute(&mut *tx)
+                .await?;
+            let fenced = sqlx::query(sqlx::AssertSqlSafe(fence.clone()))
+                .bind(key.as_str())
+                .bind(token)
+                .execute(&mut *tx)
+                .await;
+            assert_eq!(fenced.is_ok(), passes, "{token}: {fenced:?}");
+            tx.rollback().await?;
+        }
+    }
+    next.release().await?;
+    a.shutdown().await?;
+    b.shutdown().await?;
+    Ok(())
+}
+
+/// L6: locks work behind a pooler in transaction mode. A waiter gets the lock after a release and after a death, and no
+/// lock is left on the server.
+#[tokio::test]
+async fn l6_locks_work_behind_a_pooler_in_transaction_mode() -> Tested {
+    let Some(sandbox) = Sandbox::shared() else {
+        return Ok(());
+    };
+    // The empty store can be trusted: no schema had this name before (I5).
+    let sandbox = sandbox.with("trust_empty_store", "true");
+    let settings = [
+        ("default_pool_size", "2"),
+        ("server_reset_query_always", "1"),
+    ];
+    let pooler = PgBouncer::start(sandbox.server(), Pooling::Transaction, &settings).await?;
+    let Some(pooler) = pooler else { return Ok(()) };
+    let url = sandbox.at(&pooler.url());
+    let mut members = Vec::new();
+    for name in ["a", "b", "c"] {
+        let mut member = Member::start(name, &url, ms(1_000), &["lead x ttl=1000"])?;
+        // A member is ready before it campaigns, so the next one could overtake the first.
+        let awaited = if name == "a" { "elected x" } else { "ready" };
+        member.until(awaited).await?;
+        members.push(member);
+    }
+    members[0].kill()?;
+    let (next, _) = crate::kit::first_of(&mut members[1..], "elected x").await?;
+    members[1 + next].send("resign x")?;
+    members[1 + next].until("resigned x").await?;
+    members[2 - next].until("elected x").await?;
+    one_at_a_time(&holds(&mut members, "x").await, 3);
+
+    let node = Node::builder("g").url(&url).ttl(ms(2_000)).start().await?;
+    let lock = node.lock(LockConfig::new("l"));
+    let began = Instant::now();
+    for _ in 0..5 {
+        timeout(LONG, lock.acquire()).await??.release().await?;
+    }
+    assert!(
+        began.elapsed() < Duration::from_secs(5),
+        "{:?}",
+        began.elapsed()
+    );
+    node.shutdown().await?;
+    let left = "select count(*) from pg_locks l join pg_stat_activity a using (pid) \
+        where l.locktype = 'advisory' and a.application_name = any($1)";
+    let ours = ["a", "b", "c"].map(|name| sandbox.sessions_of(name));
+    let count: i64 = connect(sandbox.server())
+        .await?
+        .query_one(left, &[&ours.as_slice()])
+        .await?
+        .get(0);
+    assert_eq!(count, 0);
+    Ok(())
+}
+
+/// P16: `main` returns while a blocking job holds the lock. The process must not count as dead: the next holder starts
+/// when the job has dropped its guard or view, or when the ttl has passed, and never while the job trusts the lock.
+#[tokio::test]
+async fn p16_a_job_that_outlives_main_keeps_its_lock_until_it_has_ended_or_its_ttl_has() -> Tested {
+    for (lasts, ttl, ownership) in [
+        (4_000, 10_000, "guard"),
+        (9_000, 4_000, "guard"),
+        (4_000, 10_000, "view"),
+    ] {
+        let Some(sandbox) = Sandbox::shared() else {
+            return Ok(());
+        };
+        let job = format!("job l ttl={ttl} every=1 for={lasts} holds={ownership}");
+        let mut members = vec![Member::start(
+            "a",
+            &sandbox.url(),
+            ms(ttl),
+            &[job.as_str()],
+        )?];
+        members[0].until("elected l").await?;
+        let next = format!("hold l ttl={ttl}");
+        members.push(Member::start(
+            "b",
+            &sandbox.url(),
+            ms(ttl),
+            &[next.as_str()],
+        )?);
+        let sessions = Sessions::of(&sandbox).await?;
+        sandbox.until_waiting(1).await?;
+        sessions.proof("a").await?;
+        members[0].send("return")?;
+        let returned = members[0].until("returned").await?.at;
+        let elected = members[1].until("elected l").await?.at;
+        let stopped = members[0].until("stopped l").await?.at;
+        assert!(returned < stopped, "it has not outlived main");
+        let since = if lasts < ttl { stopped } else { returned };
+        let took = elected.saturating_sub(since);
+        if lasts < ttl {
+            println!("P16 end of a job that outlived main to next: {took:?}");
+            assert!(stopped < elected && took < ms(2_000), "{took:?}");
+        } else {
+            println!("P16 main returns to next, with a ttl of 4 s and a longer job: {took:?}");
+            assert!(elected < stopped && took < ms(ttl + 1_500), "{took:?}");
+        }
+        one_at_a_time(&holds(&mut members, "l").await, 2);
+    }
+    Ok(())
+}

@@ -1,0 +1,104 @@
+//! How a namespace detects that it has lost its data: I2, I5.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_core::{
+    Acquisition, Backend, Claim, ClaimId, Instance, Key, LockBackend, LockError,
+};
+use coordinator_harness::Redis;
+use coordinator_harness::redis::{Space, fresh_space};
+use coordinator_redis::{RedisBackend, RedisConfig};
+use coordinator_servers::RedisConnection;
+use tokio::time::{sleep, timeout};
+
+const TTL: Duration = Duration::from_millis(500);
+/// The longest TTL, and so the quarantine.
+const LONGEST: Duration = Duration::from_secs(1);
+const LONG: Duration = Duration::from_secs(20);
+
+/// Connects without trusting an empty store.
+async fn locks(space: &Space) -> Arc<dyn LockBackend> {
+    let config = RedisConfig::new(space.url()).namespace(space.name());
+    let backend = RedisBackend::connect(config.max_ttl(LONGEST)).await;
+    let backend = Backend::from(backend.expect("a server that runs takes connections"));
+    backend.locks.expect("locks")
+}
+
+async fn acquire(locks: &Arc<dyn LockBackend>, key: &str) -> Result<Acquisition, LockError> {
+    let instance = Instance::from_bytes([7; 16]);
+    let claim = Claim::new(Key::from(key), "m".into(), instance, ClaimId::new(1), TTL);
+    locks.acquire(&claim).await
+}
+
+/// Returns the remaining quarantine.
+async fn quarantine(locks: &Arc<dyn LockBackend>, key: &str) -> Duration {
+    match acquire(locks, key).await {
+        Err(LockError::Quarantined { ends_within, .. }) => ends_within,
+        other => panic!("it remembers: {other:?}"),
+    }
+}
+
+async fn wait_out(locks: &Arc<dyn LockBackend>, key: &str) {
+    let waited = timeout(LONG, async {
+        loop {
+            match acquire(locks, key).await {
+                Err(LockError::Quarantined { ends_within, .. }) => sleep(ends_within).await,
+                other => break other,
+            }
+        }
+    });
+    let granted = waited.await.expect("it ends").expect("an answer");
+    assert!(matches!(granted, Acquisition::Granted(_)), "{granted:?}");
+}
+
+/// I2, I5: the quarantine applies once per namespace, not per group, lease or process. After a flush it applies to all
+/// of them.
+#[tokio::test]
+async fn a_group_that_is_new_in_a_known_namespace_starts_at_once_and_a_flush_makes_all_wait() {
+    let Some(space) = fresh_space() else { return };
+    let here = locks(&space).await;
+    wait_out(&here, "a/lock/x").await;
+    for (locks, key) in [
+        (&here, "b/lock/x"),
+        (&locks(&space).await, "c/lock/x"),
+        (&here, "bare"),
+    ] {
+        let granted = acquire(locks, key).await.expect("no quarantine");
+        assert!(matches!(granted, Acquisition::Granted(_)), "{granted:?}");
+    }
+    let mut connection = RedisConnection::to(space.url()).expect("a connection");
+    for key in space.keys().expect("keys") {
+        connection.ask(&["DEL", &key]).expect("an answer");
+    }
+    for key in ["a/lock/x", "new/lock/x"] {
+        assert!(quarantine(&here, key).await > Duration::ZERO);
+    }
+    wait_out(&here, "a/lock/x").await;
+}
+
+/// I1, I7: a server that is a replica for a while and is then promoted again has the other server's data, without a
+/// restart. Here that is a copy from before a lease was granted.
+#[tokio::test]
+async fn a_server_that_got_an_older_copy_of_its_data_grants_nothing_at_first() -> anyhow::Result<()>
+{
+    let Some(server) = Redis::start(&[]).await? else {
+        return Ok(());
+    };
+    let copy = Redis::replica_of(&server, server.port(), &[]).await?;
+    let space = Space::at(server.url());
+    let here = locks(&space).await;
+    wait_out(&here, "a/lock/x").await;
+    copy.until_caught_up(&server).await?;
+    copy.promote().await?;
+    let granted = acquire(&here, "a/lock/y").await?;
+    assert!(matches!(granted, Acquisition::Granted(_)), "{granted:?}");
+    let port = copy.port().to_string();
+    server.ask(&["REPLICAOF", "127.0.0.1", &port]).await?;
+    let following = server.until_info("replication", "master_link_status", "up");
+    following.await?;
+    server.promote().await?;
+    assert!(quarantine(&here, "a/lock/y").await > Duration::ZERO);
+    wait_out(&here, "a/lock/y").await;
+    Ok(())
+}

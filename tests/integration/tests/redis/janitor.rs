@@ -1,0 +1,237 @@
+//! Which keys the janitor deletes and which it keeps: K3, I6.
+
+use std::time::{Duration, Instant, SystemTime};
+
+use coordinator_core::{
+    Acquisition, Backend, Bytes, Claim, ClaimId, FencingToken, Group, Instance, Join, Joined, Key,
+    MemberId, ShardId, Swap,
+};
+use coordinator_harness::redis::{Space, fresh_space};
+use coordinator_redis::{RedisBackend, RedisConfig};
+use coordinator_servers::RedisConnection;
+use tokio::time::sleep;
+
+use coordinator_integration::redis::CLIENTS;
+
+const TTL: Duration = Duration::from_secs(2);
+const DAY: Duration = Duration::from_hours(24);
+
+async fn take(backend: &Backend, name: &str) {
+    let instance = Instance::from_bytes([7; 16]);
+    let claim = Claim::new(Key::from(name), "m".into(), instance, ClaimId::new(1), TTL);
+    let locks = backend.locks.as_ref().expect("locks");
+    let Acquisition::Granted(token) = locks.acquire(&claim).await.expect("an answer") else {
+        panic!("it is free");
+    };
+    let released = locks.release(&claim, token, None).await;
+    released.expect("an answer");
+}
+
+/// Backdates the grant of a lease by this duration.
+fn age(space: &Space, connection: &mut RedisConnection, name: &str, by: Duration) {
+    let now = SystemTime::UNIX_EPOCH.elapsed().expect("a clock");
+    let at = now.checked_sub(by).expect("an old clock").as_millis();
+    let (token, expires) = (at.to_string(), format!("{at}000"));
+    let tag = format!("{{{}:g}}", space.name());
+    let lease = format!("{tag}:lock:{name}");
+    connection
+        .ask(&["HSET", &lease, "token", &token, "expires", &expires])
+        .expect("an answer");
+    connection
+        .ask(&["ZADD", &format!("{tag}:leases:"), &token, name])
+        .expect("an answer");
+}
+
+/// K3: a free lease that is older than seven days is deleted. A younger one is kept, because its token is still needed.
+#[tokio::test]
+async fn only_leases_are_forgotten_whose_tokens_the_clock_alone_exceeds() {
+    for client in CLIENTS {
+        let Some(space) = fresh_space() else { return };
+        let config = RedisConfig::new(space.url()).namespace(space.name());
+        let config = config.clean_every(Duration::from_millis(100));
+        let backend = RedisBackend::connect(client(config.trust_empty_store(true))).await;
+        let backend = Backend::from(backend.expect("a server that runs takes connections"));
+        let mut connection = RedisConnection::to(space.url()).expect("a connection");
+        take(&backend, "g/lock/old").await;
+        take(&backend, "g/lock/young").await;
+        age(&space, &mut connection, "g/lock/young", DAY * 6);
+        age(&space, &mut connection, "g/lock/old", DAY * 8);
+        let began = Instant::now();
+        let has = |name: &str| {
+            let keys = space.keys().expect("keys");
+            keys.iter().any(|key| key.ends_with(name))
+        };
+        while has(":lock:g/lock/old") {
+            assert!(began.elapsed() < Duration::from_secs(10), "it is kept");
+            sleep(Duration::from_millis(20)).await;
+        }
+        assert!(has(":lock:g/lock/young"), "its token is needed");
+    }
+}
+
+/// What a group leaves behind.
+struct Leftovers<'a> {
+    space: &'a Space,
+    parts: &'a Backend,
+    group: Group,
+    tag: String,
+}
+
+impl<'a> Leftovers<'a> {
+    /// Creates a group whose member has planned a keyspace.
+    async fn new(space: &'a Space, parts: &'a Backend, name: &str) -> Self {
+        let (group, id) = (Group::from(name), MemberId::from("m"));
+        let join = Join::new(group.clone(), id, Instance::from_bytes([1; 16]), TTL * 12);
+        let members = parts.members.as_ref().expect("members");
+        let joined = members.join(&join).await.expect("an answer");
+        assert!(matches!(joined, Joined::Member { .. }), "{joined:?}");
+        let (token, plan) = (FencingToken::new(1), Bytes::from_static(b"plan"));
+        let swap = Swap::new(group.clone(), "k".into(), token, plan);
+        let assignments = parts.assignments.as_ref().expect("assignments");
+        assignments.swap(&swap).await.expect("an answer");
+        Self {
+            tag: format!("{{{}:{name}}}", space.name()),
+            space,
+            parts,
+            group,
+        }
+    }
+
+    /// Simulates that its member has left, and that the tombstone's one-hour retention has passed.
+    async fn add_tombstones(&self, connection: &mut RedisConnection) {
+        let names = self.ask(connection, &["HGET", "names", "m"]);
+        let incarnation = names.split(' ').next().and_then(|last| last.parse().ok());
+        let incarnation = incarnation.expect("the last incarnation");
+        let members = self.parts.members.as_ref().expect("members");
+        let left = members.leave(&self.group, &"m".into(), incarnation).await;
+        left.expect("an answer");
+        let field = format!("{incarnation}:m");
+        let two_hours_ago = format!("{}000", before(Duration::from_hours(2)));
+        self.ask(connection, &["ZADD", "graves", &two_hours_ago, &field]);
+        self.ask(connection, &["HSET", "group", "swept", "0"]);
+        until("the tombstone is kept", || !self.has("lives")).await;
+    }
+
+    /// Backdates all remaining data by this duration.
+    fn age(&self, connection: &mut RedisConnection, by: Duration) {
+        let at = before(by);
+        self.ask(connection, &["HSET", "names", "m", &format!("{at} ")]);
+        self.ask(
+            connection,
+            &["HSET", "group", "members", &at, "reports", &at],
+        );
+        let changed = format!("{at}000");
+        let document = ["epoch", at.as_str(), "changed", &changed];
+        self.ask(
+            connection,
+            &[&["HSET", "assignment"][..], &document].concat(),
+        );
+    }
+
+    /// Runs a command on one of the group's keys, which the command's second word names.
+    fn ask(&self, connection: &mut RedisConnection, command: &[&str]) -> String {
+        let mut words: Vec<String> = command.iter().map(|&word| word.to_owned()).collect();
+        words[1] = self.key(command[1]);
+        let words: Vec<&str> = words.iter().map(String::as_str).collect();
+        connection.ask(&words).expect("an answer").text()
+    }
+
+    fn key(&self, kind: &str) -> String {
+        let rest = if kind == "assignment" || kind == "checkpoints" {
+            "k"
+        } else {
+            ""
+        };
+        format!("{}:{kind}:{rest}", self.tag)
+    }
+
+    fn has(&self, kind: &str) -> bool {
+        let keys = self.space.keys().expect("keys");
+        keys.contains(&self.key(kind))
+    }
+
+    fn is_gone(&self) -> bool {
+        let keys = self.space.keys().expect("keys");
+        !keys.iter().any(|key| key.starts_with(&self.tag))
+    }
+
+    /// When the janitor last visited the group.
+    fn looked_at(&self, connection: &mut RedisConnection) -> String {
+        let index = format!("{{{}:}}:tags:", self.space.name());
+        let score = connection.ask(&["ZSCORE", &index, &self.tag]);
+        score.expect("an answer").text()
+    }
+}
+
+/// The time `by` ago, in milliseconds.
+fn before(by: Duration) -> String {
+    let now = SystemTime::UNIX_EPOCH.elapsed().expect("a clock");
+    let at = now.checked_sub(by).expect("an old clock");
+    at.as_millis().to_string()
+}
+
+async fn until(otherwise: &str, mut holds: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !holds() {
+        assert!(began.elapsed() < Duration::from_secs(20), "{otherwise}");
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// K3, G7: a group without members is deleted with its plans once all its numbers are older than seven days. A group
+/// that is younger, has live members or has positions is kept. The namespace still records that it is not new.
+#[tokio::test]
+async fn only_groups_are_forgotten_that_are_empty_old_and_without_positions() {
+    let Some(space) = fresh_space() else { return };
+    let config = RedisConfig::new(space.url()).namespace(space.name());
+    let config = config.clean_every(Duration::from_millis(100));
+    let backend = RedisBackend::connect(config.trust_empty_store(true)).await;
+    let parts = Backend::from(backend.expect("a server that runs takes connections"));
+    let mut connection = RedisConnection::to(space.url()).expect("a connection");
+    let old = Leftovers::new(&space, &parts, "old").await;
+    let young = Leftovers::new(&space, &parts, "young").await;
+    let placed = Leftovers::new(&space, &parts, "placed").await;
+    let living = Leftovers::new(&space, &parts, "living").await;
+    let (keyspace, token) = ("k".into(), FencingToken::new(1));
+    let checkpoints = parts.checkpoints.as_ref().expect("checkpoints");
+    let load = checkpoints.load(&placed.group, &keyspace, ShardId::new(1), token);
+    load.await.expect("an answer");
+    for remains in [&old, &young, &placed] {
+        remains.add_tombstones(&mut connection).await;
+    }
+    young.age(&mut connection, DAY * 6);
+    placed.age(&mut connection, DAY * 8);
+    let document = before(DAY * 8);
+    living.ask(&mut connection, &["HSET", "assignment", "epoch", &document]);
+    old.age(&mut connection, DAY * 8);
+    until("an old group is kept", || old.is_gone()).await;
+    until("its hash tag is looked at for ever", || {
+        old.looked_at(&mut connection).is_empty()
+    })
+    .await;
+    // Waits for two more visits, so that the first of them has completed.
+    for _ in 0..2 {
+        for remains in [&young, &placed, &living] {
+            let last = remains.looked_at(&mut connection);
+            until("nobody looks", || {
+                remains.looked_at(&mut connection) != last
+            })
+            .await;
+        }
+    }
+    for kind in ["group", "names", "assignment"] {
+        assert!(young.has(kind), "six days: {kind}");
+    }
+    for kind in ["group", "assignment", "checkpoints"] {
+        assert!(placed.has(kind), "it has positions: {kind}");
+    }
+    assert!(
+        !placed.has("names"),
+        "nobody needs the numbers of its members"
+    );
+    for kind in ["group", "names", "lives", "assignment"] {
+        assert!(living.has(kind), "it lives: {kind}");
+    }
+    let identity = format!("{{{}:}}:identity:", space.name());
+    assert!(space.keys().expect("keys").contains(&identity));
+}

@@ -1,0 +1,57 @@
+//! Runs the commands of `docs/other-languages.md` verbatim.
+
+use coordinator_harness::redis::fresh_space;
+use coordinator_node::{Incoming, Node, Topic};
+use coordinator_redis::{RedisBackend, RedisConfig};
+use coordinator_servers::{RedisConnection, Reply};
+
+const PAGE: &str = include_str!("../../../../docs/other-languages.md");
+
+#[tokio::test]
+async fn the_page_shows_leaders_and_members_and_speaks_on_a_channel() {
+    let Some(space) = fresh_space() else { return };
+    let config = RedisConfig::new(space.url()).namespace(space.name());
+    let backend = RedisBackend::connect(config.trust_empty_store(true)).await;
+    let node = Node::builder("shop").backend(backend.expect("a backend"));
+    let node = node.member("ann").start().await.expect("it starts");
+    let term = node.election("scheduler").campaign().await;
+    let term = term.expect("nobody else leads");
+    let token = term.token().expect("it leads").to_string();
+    let events = node.bus().subscribe(&Topic::<String>::channel("my_events"));
+    let mut events = events.await.expect("subscribed");
+
+    let mut connection = RedisConnection::to(space.url()).expect("a connection");
+    let commands = PAGE
+        .lines()
+        .filter_map(|line| line.strip_prefix("redis-cli "));
+    let mut reported = Vec::new();
+    for command in commands {
+        let command = command.replace("{coordinator:", &format!("{{{}:", space.name()));
+        // One argument may have spaces, between quotes.
+        let (words, quoted) = command.split_once('\'').unwrap_or((&command, ""));
+        let mut words: Vec<&str> = words.split_whitespace().collect();
+        words.extend(Some(quoted.trim_end_matches('\'')).filter(|text| !text.is_empty()));
+        let answer = connection.ask(&words).expect("an answer");
+        let parts: Vec<String> = answer.list().iter().map(Reply::text).collect();
+        reported.push(parts.join(" "));
+    }
+    let expected = ["ann", ":ann", ""];
+    assert_eq!(
+        reported.len(),
+        expected.len(),
+        "the page has other examples"
+    );
+    for (reported, expected) in reported.iter().zip(expected) {
+        assert!(
+            reported.contains(expected),
+            "{expected} is not in {reported}"
+        );
+    }
+    assert!(reported[0].contains(&token), "{}", reported[0]);
+    let Some(Incoming::Message(event)) = events.next().await else {
+        panic!("it is heard");
+    };
+    assert_eq!(event.payload, r#"{"action": "refresh"}"#);
+    drop(term);
+    node.shutdown().await.expect("it ends");
+}

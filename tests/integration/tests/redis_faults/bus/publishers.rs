@@ -1,0 +1,74 @@
+//! Concurrent starts and repeated reconnects.
+
+use std::time::Instant;
+
+use coordinator_harness::Proxy;
+use coordinator_node::connect;
+use futures_util::future::try_join_all;
+use tokio::time::timeout;
+
+use crate::kit::{LONG, Member, Sandbox, Store as _, Tested, got, ms, rise};
+
+/// B14, I4: 24 begin at once in a namespace that is new: all agree on its identity.
+#[tokio::test]
+async fn b14_many_that_begin_a_namespace_at_once_all_find_the_same_store() -> Tested {
+    for sandbox in Sandbox::each() {
+        let url = sandbox.url();
+        let connects = (0..24).map(|_| connect(&url));
+        let backends = timeout(LONG * 2, try_join_all(connects)).await??;
+        let stores: Vec<_> = backends
+            .iter()
+            .filter_map(|backend| backend.locks.as_ref().map(|locks| locks.store()))
+            .collect();
+        assert_eq!(stores.len(), 24);
+        assert!(stores.iter().all(|store| *store == stores[0]), "{stores:?}");
+    }
+    Ok(())
+}
+
+/// B13: a hundred reconnects leak no connection and double no message.
+#[tokio::test]
+async fn b13_a_hundred_reconnects_leave_no_connection_and_double_nothing() -> Tested {
+    for (server, sandbox) in Sandbox::each_on(&[]).await? {
+        let sandbox = sandbox.with("trust_empty_store", "true");
+        let proxy = Proxy::before(sandbox.server()).await?;
+        let mut publisher = Member::start("p", &sandbox.url(), LONG, &[])?;
+        publisher.until("ready").await?;
+        let mut subscriber = Member::start("s", &sandbox.through(&proxy), LONG, &["subscribe t"])?;
+        subscriber.until("subscribed").await?;
+        let connected = async || -> Tested<usize> {
+            Ok(server.info("clients", "connected_clients").await?.parse()?)
+        };
+        let before = connected().await?;
+        for round in 0..100_u64 {
+            proxy.reset_all().await;
+            publisher.send(&format!("publish t 1 from={round}"))?;
+            publisher.until("published t all").await?;
+        }
+        // Checks that the subscription is live again, and that all old connections are gone.
+        let mut last = 100;
+        loop {
+            publisher.send(&format!("publish t 1 from={last}"))?;
+            // Two commands that are read together run in any order.
+            publisher.until("published t all").await?;
+            let got = format!("got t p {last} ");
+            if subscriber.until_within(&got, ms(500)).await.is_ok() {
+                break;
+            }
+            last += 1;
+            anyhow::ensure!(last < 160, "it is not live again");
+        }
+        let numbers = got(&mut subscriber, "t").await;
+        rise(&numbers);
+        let deadline = Instant::now() + LONG;
+        while connected().await? > before {
+            anyhow::ensure!(
+                Instant::now() < deadline,
+                "{} connections, and {before} before",
+                connected().await?
+            );
+            tokio::time::sleep(ms(20)).await;
+        }
+    }
+    Ok(())
+}

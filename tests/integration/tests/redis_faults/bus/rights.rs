@@ -1,0 +1,187 @@
+//! Channels that the user may not subscribe to, and a missing listener: which subscribers get which error.
+
+use std::sync::Arc;
+
+use coordinator_core::{
+    Backend, BusError, ClusterBus, Feed, FeedEvent, Frame, Instance, MemberId, Start, Topic,
+};
+use coordinator_harness::{Proxy, Redis};
+use coordinator_redis::{RedisBackend, RedisConfig};
+use tokio::time::timeout;
+
+use crate::kit::{LONG, Sandbox, Store as _, Tested, chain, wanted_clients};
+
+const RECEIVED: Topic = Topic::new("heard");
+const TAKEN: Topic = Topic::new("taken");
+const NEVER: Topic = Topic::new("never");
+
+async fn bus(url: &str) -> Tested<Arc<dyn ClusterBus>> {
+    let config = RedisConfig::from_url(url)?;
+    let backend = Backend::from(RedisBackend::connect(config).await?);
+    Ok(backend.bus.expect("it has a bus"))
+}
+
+/// Lets the guest subscribe to these topics, and to no others.
+async fn admit(server: &Redis, sandbox: &Sandbox, topics: &[&Topic]) -> Tested {
+    let ours = sandbox.name();
+    let mut rule = vec!["ACL".to_owned(), "SETUSER".to_owned(), "guest".to_owned()];
+    let rights = ["on", ">open-sesame", "~*", "+@all", "resetchannels"];
+    rule.extend(rights.map(str::to_owned));
+    rule.extend([format!("&{{{ours}:}}*"), format!("&{ours}:wake:*")]);
+    rule.extend(topics.iter().map(|topic| format!("&{{{ours}:{topic}}}*")));
+    let rule: Vec<&str> = rule.iter().map(String::as_str).collect();
+    server.ask(&rule).await?;
+    Ok(())
+}
+
+fn frame(topic: &Topic, sequence: u64) -> Frame {
+    let (origin, instance) = (MemberId::from("p"), Instance::from_bytes([1; 16]));
+    Frame::new(topic.clone(), origin, instance, sequence.to_string().into()).sequence(sequence)
+}
+
+/// The number of the next message, and what came before it.
+async fn next(feed: &mut Box<dyn Feed>) -> Tested<(u64, Vec<FeedEvent>)> {
+    let mut before = Vec::new();
+    let number = timeout(LONG, until_message(feed, &mut before)).await??;
+    Ok((number, before))
+}
+
+async fn until_message(feed: &mut Box<dyn Feed>, before: &mut Vec<FeedEvent>) -> Tested<u64> {
+    loop {
+        match feed.next().await {
+            Some(FeedEvent::Frame { frame, .. }) => return Ok(frame.sequence),
+            Some(other) => before.push(other),
+            None => anyhow::bail!("it has ended, behind {before:?}"),
+        }
+    }
+}
+
+/// The events of a feed up to its next `Connected`, which is the last of them.
+async fn until_connected(feed: &mut Box<dyn Feed>) -> Tested<Vec<FeedEvent>> {
+    let mut reported = Vec::new();
+    while reported.last() != Some(&FeedEvent::Connected) {
+        let Some(event) = timeout(LONG, feed.next()).await? else {
+            anyhow::bail!("it has ended, behind {reported:?}");
+        };
+        reported.push(event);
+    }
+    Ok(reported)
+}
+
+/// A subscriber to a forbidden channel gets an error that names the channel and says what to do. Others are unaffected.
+/// If a right is revoked, the other channels recover, and the revoked one recovers when the right is restored.
+#[tokio::test]
+async fn a_channel_that_is_refused_is_refused_alone() -> Tested {
+    for (client, hosts) in wanted_clients()
+        .into_iter()
+        .flat_map(|client| [(client, 1), (client, 2)])
+    {
+        let Some(server) = Redis::start(&[]).await? else {
+            return Ok(());
+        };
+        let sandbox = Sandbox::on(client, &server);
+        admit(&server, &sandbox, &[&RECEIVED, &TAKEN]).await?;
+        let ours = bus(&sandbox.url()).await?;
+        // With several hosts in the URL, the listener uses the code that tracks the primary.
+        let at = format!("127.0.0.1:{}", server.port());
+        let guest = format!("redis://guest:open-sesame@{}", vec![at; hosts].join(","));
+        let bus = bus(&sandbox.at(&guest)).await?;
+        let mut received = bus.subscribe(&[RECEIVED], Start::Now).await?;
+        let mut taken = bus.subscribe(&[TAKEN], Start::Now).await?;
+        let refused = bus.subscribe(&[NEVER], Start::Now).await;
+        let error = refused.map(drop).expect_err("the guest may not");
+        assert!(matches!(error, BusError::Rejected { .. }), "{error:?}");
+        let text = chain(&error);
+        println!("{text}");
+        assert!(text.contains("{ours:never}:"), "{text}");
+        assert!(text.contains("ACL SETUSER guest "), "{text}");
+        ours.publish(&[frame(&RECEIVED, 1), frame(&TAKEN, 1)])
+            .await?;
+        assert_eq!(
+            next(&mut received).await?,
+            (1, vec![]),
+            "it was not cut off"
+        );
+        assert_eq!(next(&mut taken).await?, (1, vec![]));
+
+        admit(&server, &sandbox, &[&RECEIVED]).await?;
+        until_connected(&mut received).await?;
+        ours.publish(&[frame(&RECEIVED, 2), frame(&TAKEN, 2)])
+            .await?;
+        assert_eq!(next(&mut received).await?.0, 2, "it is heard again");
+        let again = bus.subscribe(&[TAKEN], Start::Now).await;
+        let text = chain(&again.map(drop).expect_err("the guest may no longer"));
+        assert!(text.contains("{ours:taken}:"), "{text}");
+
+        admit(&server, &sandbox, &[&RECEIVED, &TAKEN]).await?;
+        let reported = until_connected(&mut taken).await?;
+        assert_eq!(reported, [FeedEvent::Disconnected, FeedEvent::Connected]);
+        ours.publish(&[frame(&TAKEN, 3)]).await?;
+        assert_eq!(next(&mut taken).await?, (3, vec![]));
+    }
+    Ok(())
+}
+
+/// A right that was revoked and restored while the channel was unused does not affect later subscribers.
+#[tokio::test]
+async fn a_channel_that_was_refused_in_between_delivers_like_any_other() -> Tested {
+    for (server, sandbox) in Sandbox::each_on(&[]).await? {
+        admit(&server, &sandbox, &[&RECEIVED, &TAKEN]).await?;
+        let ours = bus(&sandbox.url()).await?;
+        let guest = format!("redis://guest:open-sesame@127.0.0.1:{}", server.port());
+        let proxy = Proxy::before(&guest).await?;
+        let bus = bus(&sandbox.at(&proxy.url(&guest))).await?;
+        let mut received = bus.subscribe(&[RECEIVED], Start::Now).await?;
+        let taken = bus.subscribe(&[TAKEN], Start::Now).await?;
+        proxy.refuse().await?;
+        proxy.close_all().await;
+        assert_eq!(
+            timeout(LONG, received.next()).await?,
+            Some(FeedEvent::Disconnected)
+        );
+        drop(taken);
+        admit(&server, &sandbox, &[&RECEIVED]).await?;
+        proxy.accept().await?;
+        assert_eq!(
+            timeout(LONG, received.next()).await?,
+            Some(FeedEvent::Connected)
+        );
+        admit(&server, &sandbox, &[&RECEIVED, &TAKEN]).await?;
+        let mut taken = bus.subscribe(&[TAKEN], Start::Now).await?;
+        proxy.close_all().await;
+        let reported = until_connected(&mut taken).await?;
+        assert_eq!(reported, [FeedEvent::Disconnected, FeedEvent::Connected]);
+        ours.publish(&[frame(&TAKEN, 1)]).await?;
+        assert_eq!(next(&mut taken).await?, (1, vec![]));
+    }
+    Ok(())
+}
+
+/// A subscriber is told the reason if the listener is down.
+#[tokio::test]
+async fn a_subscription_without_a_listener_fails_with_the_reason() -> Tested {
+    for sandbox in Sandbox::each() {
+        let proxy = Proxy::before(sandbox.server()).await?;
+        let bus = bus(&sandbox.through(&proxy)).await?;
+        let mut feed = bus.subscribe(&[RECEIVED], Start::Now).await?;
+        proxy.refuse().await?;
+        proxy.close_all().await;
+        assert_eq!(
+            timeout(LONG, feed.next()).await?,
+            Some(FeedEvent::Disconnected)
+        );
+        let refused = bus.subscribe(&[TAKEN], Start::Now).await;
+        let error = refused.map(drop).expect_err("nothing is heard");
+        assert!(matches!(error, BusError::Unavailable { .. }), "{error:?}");
+        let text = chain(&error);
+        println!("{text}");
+        assert!(text.contains("is down: "), "{text}");
+        proxy.accept().await?;
+        assert_eq!(
+            timeout(LONG, feed.next()).await?,
+            Some(FeedEvent::Connected)
+        );
+        timeout(LONG, bus.subscribe(&[TAKEN], Start::Now)).await??;
+    }
+    Ok(())
+}

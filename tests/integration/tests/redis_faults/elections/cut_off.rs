@@ -1,0 +1,72 @@
+//! Leaders whose connections are closed.
+
+use coordinator_core::Key;
+use coordinator_harness::process::now;
+use coordinator_harness::{Direction, Mode, Proxy};
+use tokio::time::timeout;
+
+use super::AT_ONCE;
+use crate::common::bus::until_it_succeeds;
+use crate::common::elections::candidate;
+use crate::kit::{
+    LONG, MEMORY, RESTART_TTL, Sandbox, Store as _, Tested, holds, ms, one_at_a_time,
+};
+
+/// E6: an administrator closes the leader's connections, or the network resets them. A lease does not depend on a
+/// connection: the leader reconnects before its trust ends, and keeps leading.
+#[tokio::test]
+async fn e6_a_leader_whose_connections_are_ended_leads_on() -> Tested {
+    for (server, sandbox) in Sandbox::each_on(MEMORY).await? {
+        let sandbox = sandbox
+            .max_ttl(RESTART_TTL)
+            .with("trust_empty_store", "true");
+        let proxy = Proxy::before(sandbox.server()).await?;
+        let start = |name, url: String| candidate(name, &url, RESTART_TTL);
+        let mut members = vec![start("a", sandbox.through(&proxy))?];
+        members[0].until("elected x").await?;
+        members.push(start("b", sandbox.url())?);
+        sandbox.until_waiting(1).await?;
+        for round in 0..6 {
+            match round % 3 {
+                0 => proxy.reset_all().await,
+                1 => proxy.close_all().await,
+                _ => {
+                    server.ask(&["CLIENT", "KILL", "TYPE", "normal"]).await?;
+                    server.ask(&["CLIENT", "KILL", "TYPE", "pubsub"]).await?;
+                }
+            }
+            // A renewal is due in each round.
+            members[0].listen(RESTART_TTL / 2).await;
+        }
+        members[1].listen(ms(1)).await;
+        for member in &mut members {
+            assert_eq!(member.count("lost x").await, 0, "{}", member.name);
+        }
+        // The waiter is still notified when the leader resigns.
+        let resigned = now();
+        members[0].send("resign x")?;
+        let elected = members[1].until("elected x").await?;
+        let took = elected.at.saturating_sub(resigned);
+        println!("E6 resigned after six ends of its connections, to next, {sandbox}: {took:?}");
+        assert!(took < AT_ONCE, "{took:?}");
+        one_at_a_time(&holds(&mut members, "x").await, 2);
+    }
+    Ok(())
+}
+
+/// The listening connection stays, so nothing but the callers makes the client connect again. Each
+/// has time for its request, and not for the round trips of a new connection.
+#[tokio::test]
+async fn callers_with_little_time_replace_a_connection_that_ended_alone() -> Tested {
+    for (server, sandbox) in Sandbox::each_alone().await? {
+        let proxy = Proxy::before(sandbox.server()).await?;
+        let backend = coordinator_node::connect(&sandbox.through(&proxy)).await?;
+        let (locks, key) = (backend.locks.expect("it has locks"), Key::new("k"));
+        locks.holder(&key).await?;
+        proxy.set(Direction::Both, Mode::Delay(ms(100)));
+        server.ask(&["CLIENT", "KILL", "TYPE", "normal"]).await?;
+        let asked = until_it_succeeds(ms(350), || locks.holder(&key));
+        assert!(timeout(LONG, asked).await.is_ok(), "{sandbox}");
+    }
+    Ok(())
+}

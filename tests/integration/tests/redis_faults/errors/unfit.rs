@@ -1,0 +1,83 @@
+//! Reachable but unsuitable servers: read-only ones, and those that evict arbitrary keys.
+
+use coordinator_harness::Redis;
+use coordinator_node::{Guarantee, Node};
+use coordinator_redis::{ConnectError, RedisBackend, RedisConfig};
+use tokio::time::timeout;
+
+use super::refusal;
+use crate::kit::{LONG, Sandbox, Tested, wanted_clients};
+
+#[tokio::test]
+async fn a_read_only_replica_is_refused_and_says_so() -> Tested {
+    let Some(primary) = Redis::start(&[]).await? else {
+        return Ok(());
+    };
+    let replica = Redis::replica_of(&primary, primary.port(), &[]).await?;
+    for client in wanted_clients() {
+        let url = Sandbox::on(client, &replica).url();
+        let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
+        assert!(matches!(error, ConnectError::Replica { .. }), "{error:?}");
+        assert!(
+            error.is_transient() && text.contains("connect to the primary"),
+            "{text}"
+        );
+    }
+    Ok(())
+}
+
+/// D3: lease keys have no expiry, so a policy that evicts only expiring keys spares them. Several managed services use
+/// one by default.
+#[tokio::test]
+async fn d3_a_server_that_evicts_what_expires_is_used() -> Tested {
+    let settings = [("maxmemory", "100mb"), ("maxmemory-policy", "volatile-lru")];
+    let Some(server) = Redis::start(&settings).await? else {
+        return Ok(());
+    };
+    for client in wanted_clients() {
+        let sandbox = Sandbox::on(client, &server).with("trust_empty_store", "true");
+        let node = Node::builder("g").url(sandbox.url());
+        let node = node.require([Guarantee::NeverEvicts]).start().await?;
+        let held = timeout(LONG, node.lock("l").acquire()).await??;
+        for key in server.ask(&["KEYS", "*"]).await?.list() {
+            let key = key.text();
+            let is_log = key.contains("}:log");
+            let expires = server.ask(&["PTTL", &key]).await?.text() != "-1";
+            assert!(is_log || !expires, "{key}");
+        }
+        held.release().await?;
+        node.shutdown().await?;
+    }
+    Ok(())
+}
+
+/// D3: a server that evicts arbitrary keys loses leases, so it is refused unless its policy is accepted by name.
+#[tokio::test]
+async fn d3_a_server_that_evicts_is_refused_unless_accepted() -> Tested {
+    for policy in ["allkeys-lru", "allkeys-random"] {
+        let settings = [("maxmemory", "100mb"), ("maxmemory-policy", policy)];
+        let Some(server) = Redis::start(&settings).await? else {
+            return Ok(());
+        };
+        for client in wanted_clients() {
+            let sandbox = Sandbox::on(client, &server).with("trust_empty_store", "true");
+            let config = RedisConfig::from_url(&sandbox.url())?;
+            let (error, text) = refusal(config.clone()).await;
+            assert!(matches!(error, ConnectError::Evicts { .. }), "{error:?}");
+            assert!(
+                text.contains(policy) && text.contains("noeviction"),
+                "{text}"
+            );
+            // Accepting another policy does not accept this one.
+            refusal(config.clone().accept_eviction("allkeys-lfu")).await;
+            let accepted = format!("{}&accept_eviction={policy}", sandbox.url());
+            for accepted in [
+                config.accept_eviction(policy),
+                RedisConfig::from_url(&accepted)?,
+            ] {
+                timeout(LONG, RedisBackend::connect(accepted)).await??;
+            }
+        }
+    }
+    Ok(())
+}

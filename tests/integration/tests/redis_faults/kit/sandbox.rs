@@ -1,0 +1,183 @@
+//! Test locations on a Redis server: namespaces.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use anyhow::Context;
+use coordinator_harness::Redis;
+use coordinator_harness::redis::{fresh_space, wanted_clients};
+use coordinator_servers::{RedisConnection, Reply};
+use tokio::net::TcpListener;
+
+use super::{Sandbox, Store, Tested, until_answer};
+
+/// The URL parameter that makes topics durable.
+pub(crate) const DURABLE: (&str, &str) = ("durable", "true");
+
+/// The settings with which a server persists every acknowledged write.
+pub(crate) const MEMORY: &[(&str, &str)] = &[("appendonly", "yes"), ("appendfsync", "always")];
+
+/// Adds the parameter that selects a client library to a URL that has no parameters.
+pub(crate) fn with_client(url: &str, client: &str) -> String {
+    match client {
+        "redis" => url.to_owned(),
+        other => format!("{url}?client={other}"),
+    }
+}
+
+impl Store for Sandbox {
+    type Server = Redis;
+
+    const STORM: u64 = 6_000;
+
+    fn each() -> impl Iterator<Item = Self> {
+        wanted_clients().into_iter().map_while(Self::shared)
+    }
+
+    fn each_durable() -> impl Iterator<Item = Self> {
+        Self::each().map(|sandbox| sandbox.with(DURABLE.0, DURABLE.1))
+    }
+
+    async fn each_alone() -> Tested<Vec<(Redis, Self)>> {
+        let sandboxes = Self::each_on(MEMORY).await?.into_iter();
+        let sandboxes = sandboxes.map(|(server, sandbox)| {
+            let sandbox = sandbox.with("trust_empty_store", "true");
+            (server, sandbox.with("max_ttl_seconds", "2"))
+        });
+        Ok(sandboxes.collect())
+    }
+
+    async fn requests(server: &Redis) -> Tested<u64> {
+        let count = server.info("stats", "total_commands_processed").await?;
+        Ok(count.parse()?)
+    }
+
+    /// Makes it the replica of an absent primary, so that it keeps its data and rejects writes.
+    async fn demote(server: &Redis) -> Tested {
+        let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        let port = silent.local_addr()?.port().to_string();
+        server.ask(&["REPLICAOF", "127.0.0.1", &port]).await?;
+        Ok(())
+    }
+
+    fn sees_deaths(&self) -> bool {
+        false
+    }
+
+    async fn until_waiting(&self, wanted: usize) -> Tested {
+        let ask = async || {
+            let (mut connection, mut waiting) = (RedisConnection::to(self.server())?, 0);
+            for key in self.keys("line")? {
+                waiting += connection.ask(&["ZCARD", &key])?.text().parse::<usize>()?;
+            }
+            Ok(waiting)
+        };
+        until_answer(wanted, &format!("{wanted} wait"), ask).await
+    }
+
+    async fn holder(&self) -> Tested<String> {
+        let keys = self.keys("lock")?;
+        let key = keys.first().context("there is no lease")?;
+        let found =
+            RedisConnection::to(self.server())?.ask(&["HMGET", key, "owner", "released"])?;
+        let [owner, released] = found.list() else {
+            anyhow::bail!("{found:?}");
+        };
+        anyhow::ensure!(released.text() == "0", "nobody has it");
+        Ok(owner.text())
+    }
+
+    async fn forget(&self, member: &str) -> Tested {
+        let mut connection = RedisConnection::to(self.server())?;
+        let is_its = |incarnation: &String| incarnation.ends_with(&format!(":{member}"));
+        let deleted: Vec<String> = self.incarnations()?.into_keys().filter(is_its).collect();
+        assert!(!deleted.is_empty(), "{member} is not there");
+        for incarnation in &deleted {
+            for (kind, command) in [("lives", "HDEL"), ("expiry", "ZREM")] {
+                for key in self.keys(kind)? {
+                    connection.ask(&[command, &key, incarnation])?;
+                }
+            }
+        }
+        // By now it may have rejoined, or the planner may have found it missing and recorded it as evicted (G7).
+        let living = self.incarnations()?;
+        let is_out = |incarnation: &String| {
+            let record = living.get(incarnation);
+            record.is_none_or(|record| record.split(' ').nth(2) == Some("1"))
+        };
+        assert!(deleted.iter().all(is_out), "{deleted:?}: {living:?}");
+        Ok(())
+    }
+
+    /// The record of an incarnation has the fields instance, fixed, evicted, heartbeats.
+    async fn heartbeats(&self) -> Tested<BTreeMap<String, i64>> {
+        let count = |(incarnation, record): (String, String)| {
+            let count = record.split(' ').nth(3).context("no count of heartbeats")?;
+            Ok((incarnation, count.parse()?))
+        };
+        self.incarnations()?.into_iter().map(count).collect()
+    }
+}
+
+/// A ttl that outlasts a restart of the server on a busy machine: a holder has 1.7 s for each renewal.
+pub(crate) const RESTART_TTL: Duration = Duration::from_secs(3);
+
+impl Sandbox {
+    /// Sets the maximum ttl in whole seconds, which is also the length of the quarantine.
+    pub(crate) fn max_ttl(self, ttl: Duration) -> Self {
+        self.with("max_ttl_seconds", &ttl.as_secs().to_string())
+    }
+
+    /// A place on the shared server, where an empty store is trusted to be new. `None` if there is no server.
+    pub(crate) fn shared(client: &str) -> Option<Self> {
+        let space = fresh_space()?;
+        let (server, name) = (space.url().to_owned(), space.name().to_owned());
+        let sandbox = Self::new(server, "namespace", name, Some(Box::new(space)));
+        Some(sandbox.by(client).with("trust_empty_store", "true"))
+    }
+
+    /// A place on a private server, where an empty store is not trusted.
+    pub(crate) fn on(client: &str, server: &Redis) -> Self {
+        Self::new(server.url(), "namespace", "ours".to_owned(), None).by(client)
+    }
+
+    /// Like `on`, for each client, each on a new server with these settings.
+    pub(crate) async fn each_on(settings: &[(&str, &str)]) -> Tested<Vec<(Redis, Self)>> {
+        let mut sandboxes = Vec::new();
+        for client in wanted_clients() {
+            if let Some(server) = Redis::start(settings).await? {
+                let sandbox = Self::on(client, &server);
+                sandboxes.push((server, sandbox));
+            }
+        }
+        Ok(sandboxes)
+    }
+
+    fn by(self, client: &str) -> Self {
+        match client {
+            // The default.
+            "redis" => self,
+            other => self.with("client", other),
+        }
+    }
+
+    /// The store's record of each incarnation, by `INCARNATION:NAME`.
+    fn incarnations(&self) -> Tested<BTreeMap<String, String>> {
+        let mut connection = RedisConnection::to(self.server())?;
+        let mut incarnations = BTreeMap::new();
+        for key in self.keys("lives")? {
+            let found = connection.ask(&["HGETALL", &key])?;
+            let pairs = found.list().chunks_exact(2);
+            incarnations.extend(pairs.map(|pair| (pair[0].text(), pair[1].text())));
+        }
+        Ok(incarnations)
+    }
+
+    /// The names of all keys of one kind.
+    pub(crate) fn keys(&self, kind: &str) -> Tested<Vec<String>> {
+        let mut connection = RedisConnection::to(self.server())?;
+        let found = connection.ask(&["KEYS", &format!("*{}*:{kind}:*", self.name())])?;
+        Ok(found.list().iter().map(Reply::text).collect())
+    }
+}

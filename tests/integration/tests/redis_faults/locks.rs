@@ -1,0 +1,144 @@
+//! L: locks.
+
+use std::time::{Duration, Instant};
+
+use coordinator_harness::{Direction, Mode, Proxy};
+use coordinator_node::{LeaseGuard, LockConfig, Node};
+use coordinator_redis::{FenceError, RedisBackend, RedisConfig};
+use coordinator_servers::RedisConnection;
+use tokio::time::timeout;
+
+use crate::kit::{
+    LONG, Member, Sandbox, Store as _, Tested, holds, ms, one_at_a_time, wanted_clients,
+};
+
+/// L4, D2: the wake-up is lost because the waiter receives nothing at that moment. It recovers by polling.
+#[tokio::test]
+async fn l4_a_wake_up_that_is_lost_is_made_up_for_by_a_poll() -> Tested {
+    for sandbox in Sandbox::each() {
+        let proxy = Proxy::before(sandbox.server()).await?;
+        let ttl = ms(3_000);
+        let mut a = Member::start("a", &sandbox.url(), ttl, &["hold l ttl=3000"])?;
+        a.until("elected l").await?;
+        let mut b = Member::start("b", &sandbox.through(&proxy), ttl, &["hold l ttl=3000"])?;
+        b.until("ready").await?;
+        sandbox.until_waiting(1).await?;
+        proxy.set(Direction::ToClient, Mode::Lose);
+        a.send("resign l")?;
+        let resigned = a.until("resigned l").await?;
+        proxy.reset_all().await;
+        proxy.set(Direction::ToClient, Mode::Pass);
+        let held = b.until("elected l").await?;
+        let took = held.at.saturating_sub(resigned.at);
+        println!("L4 a lost wake-up to the waiter, {sandbox}: {took:?}");
+        assert!(took < ms(1_500 + 1_500), "{took:?}");
+        one_at_a_time(&holds([&mut a, &mut b], "l").await, 2);
+    }
+    Ok(())
+}
+
+/// L5, K1: a holder is cut off, and another takes over. The first holder's later writes are refused, by whatever path
+/// they arrive, and the new holder's are applied.
+#[tokio::test]
+async fn l5_the_writes_of_a_superseded_holder_are_refused() -> Tested {
+    for sandbox in Sandbox::each() {
+        let (url, key) = (sandbox.url(), format!("{}:written", sandbox.name()));
+        let mut held = Vec::new();
+        for name in ["a", "b"] {
+            let backend = RedisBackend::connect(RedisConfig::from_url(&url)?).await?;
+            let node = Node::builder("g").backend(backend.clone()).member(name);
+            let node = node.ttl(ms(2_000)).start().await?;
+            let guard = timeout(LONG, node.lock("l").acquire()).await??;
+            let value = format!("by {name}");
+            let write = backend.fenced(&guard).set(&key, &value);
+            write.apply().await?;
+            if name == "a" {
+                // Expires the lease now without telling its holder, as an administrator would.
+                let lease = guard.lease()?.key.clone();
+                let mut connection = RedisConnection::to(sandbox.server())?;
+                for found in sandbox.keys("lock")? {
+                    if found.ends_with(lease.as_str()) {
+                        connection.ask(&["HSET", &found, "expires", "0"])?;
+                    }
+                }
+            }
+            held.push((node, backend, guard));
+        }
+        let (_, backend, old) = &held[0];
+        let refused = backend.fenced(old).set(&key, "too late").apply().await;
+        assert!(
+            matches!(
+                &refused,
+                Err(FenceError::Refused { .. } | FenceError::Lost(_))
+            ),
+            "{refused:?}"
+        );
+        let (_, backend, new) = &held[1];
+        backend.fenced(new).set(&key, "still by b").apply().await?;
+        let mut connection = RedisConnection::to(sandbox.server())?;
+        assert_eq!(connection.ask(&["GET", &key])?.text(), "still by b");
+        for (node, _, guard) in held {
+            drop(guard);
+            node.shutdown().await?;
+        }
+    }
+    Ok(())
+}
+
+/// L5: a store is the same by whatever address it is reached; another namespace is another store.
+#[tokio::test]
+async fn l5_a_lease_guards_writes_that_reach_the_server_by_another_url() -> Tested {
+    for client in wanted_clients() {
+        let (Some(sandbox), Some(other)) = (Sandbox::shared(client), Sandbox::shared(client))
+        else {
+            return Ok(());
+        };
+        let proxy = Proxy::before(sandbox.server()).await?;
+        let node = Node::builder("g").url(sandbox.url()).start().await?;
+        let guard = timeout(LONG, node.lock("l").acquire()).await??;
+        let key = format!("{}:written", sandbox.name());
+        let around = RedisConfig::from_url(&sandbox.through(&proxy))?;
+        let around = RedisBackend::connect(around).await?;
+        around.fenced(&guard).set(&key, "by a").apply().await?;
+        let mut connection = RedisConnection::to(sandbox.server())?;
+        assert_eq!(connection.ask(&["GET", &key])?.text(), "by a");
+        let elsewhere = RedisBackend::connect(RedisConfig::from_url(&other.url())?).await?;
+        let refused = elsewhere.fenced(&guard).set(&key, "no").apply().await;
+        assert!(
+            matches!(&refused, Err(FenceError::OtherStore { .. })),
+            "{refused:?}"
+        );
+        drop(guard);
+        node.shutdown().await?;
+    }
+    Ok(())
+}
+
+/// L3: two members contend for a lock continuously, and each turn is short.
+#[tokio::test]
+async fn l3_a_lock_goes_to_and_fro_by_push() -> Tested {
+    for sandbox in Sandbox::each() {
+        let mut nodes = Vec::new();
+        for name in ["a", "b"] {
+            let node = Node::builder("g").url(sandbox.url()).member(name);
+            nodes.push(node.ttl(Duration::from_secs(20)).start().await?);
+        }
+        let lock = LockConfig::new("l").ttl(Duration::from_secs(20));
+        let mut held = timeout(LONG, nodes[0].lock(lock.clone()).acquire()).await??;
+        let began = Instant::now();
+        for turn in 1..=20 {
+            let next = nodes[turn % 2].lock(lock.clone());
+            let next = tokio::spawn(async move { next.acquire().await });
+            sandbox.until_waiting(1).await?;
+            held.release().await?;
+            held = timeout(LONG, next).await???;
+        }
+        held.release().await?;
+        println!("L3 twenty turns, {sandbox}: {:?}", began.elapsed());
+        assert!(began.elapsed() < Duration::from_secs(10));
+        for node in nodes {
+            node.shutdown().await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,260 @@
+//! TLS connections work with a trusted certificate. Otherwise the error says what to do.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use coordinator_harness::Redis;
+use coordinator_harness::redis::Cluster;
+use coordinator_node::{Incoming, LockConfig, Node, Topic};
+use coordinator_redis::{ConnectError, RedisConfig};
+use tokio::time::timeout;
+
+use crate::errors::refusal;
+use crate::kit::{Authority, LONG, Sandbox, Tested, wanted_clients};
+
+const NEWS: Topic<String> = Topic::new("news");
+
+/// A server that also speaks TLS.
+pub(crate) struct Server {
+    redis: Redis,
+    port: u16,
+}
+
+impl Server {
+    /// Starts a server with a certificate for these names. With `wants_ours`, it requires client certificates.
+    async fn start(
+        authority: &Authority,
+        names: &[&str],
+        wants_ours: bool,
+    ) -> Tested<Option<Self>> {
+        let own = authority.certify("server", names)?;
+        Self::with(authority, own, wants_ours).await
+    }
+
+    pub(crate) async fn with(
+        authority: &Authority,
+        (certificate, key): (PathBuf, PathBuf),
+        wants_ours: bool,
+    ) -> Tested<Option<Self>> {
+        let settings = [
+            ("tls-cert-file", text(&certificate)),
+            ("tls-key-file", text(&key)),
+            ("tls-ca-cert-file", text(authority.ca())),
+            ("tls-auth-clients", if wants_ours { "yes" } else { "no" }),
+        ];
+        let redis = Redis::start(&settings).await?;
+        Ok(redis.map(|redis| Self {
+            port: redis.tls_port(),
+            redis,
+        }))
+    }
+
+    /// Its URL on the TLS port, with any scheme.
+    fn url(&self, scheme: &str, host: &str, parameters: &str) -> String {
+        let (password, port) = (self.redis.password(), self.port);
+        format!("{scheme}://:{password}@{host}:{port}{parameters}")
+    }
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().expect("a temporary folder has a plain name")
+}
+
+/// The URL of a node whose client trusts this authority.
+pub(crate) fn trusting(server: &Server, authority: &Authority, client: &str) -> String {
+    let ca = format!("?ca={}", authority.ca().display());
+    let sandbox = Sandbox::on(client, &server.redis).with("trust_empty_store", "true");
+    sandbox.at(&server.url("rediss", "localhost", &ca))
+}
+
+/// Leases and messages over TLS, also after the server has broken the connections off.
+#[tokio::test]
+async fn a_node_works_over_tls_and_comes_back() -> Tested {
+    let authority = Authority::new("ours")?;
+    let names = ["localhost", "127.0.0.1"];
+    for client in wanted_clients() {
+        let Some(server) = Server::start(&authority, &names, false).await? else {
+            return Ok(());
+        };
+        works(&trusting(&server, &authority, client), &server.redis).await?;
+    }
+    Ok(())
+}
+
+/// The same with a cluster node, which announces its own address for TLS clients.
+#[tokio::test]
+async fn a_node_of_a_cluster_is_reached_over_tls_alone() -> Tested {
+    let authority = Authority::new("ours")?;
+    let (certificate, key) = authority.certify("server", &["localhost", "127.0.0.1"])?;
+    let settings = [
+        ("tls-cluster", "yes"),
+        ("tls-cert-file", text(&certificate)),
+        ("tls-key-file", text(&key)),
+        ("tls-ca-cert-file", text(authority.ca())),
+        ("tls-auth-clients", "no"),
+    ];
+    let Some(cluster) = Cluster::start(1, &settings).await? else {
+        return Ok(());
+    };
+    let [node] = cluster.nodes() else {
+        anyhow::bail!("there is one");
+    };
+    let port = node.tls_port();
+    for client in wanted_clients() {
+        let sandbox = Sandbox::on(client, node).with("trust_empty_store", "true");
+        let (password, ca) = (node.password(), authority.ca().display());
+        let url = format!("rediss-cluster://:{password}@localhost:{port}?ca={ca}");
+        works(&sandbox.at(&url), node).await?;
+    }
+    Ok(())
+}
+
+/// A lease and messages, also after the server has broken all connections off.
+async fn works(url: &str, server: &Redis) -> Tested {
+    let node = Node::builder("g").url(url).start().await?;
+    let mut news = node.bus().subscribe(&NEWS).await?;
+    for round in ["first", "second"] {
+        let lock = node.lock(LockConfig::new(round));
+        timeout(LONG, lock.acquire()).await??.release().await?;
+        // Messages are lost while the subscriber is disconnected, so publish until one arrives.
+        let received = async {
+            loop {
+                node.bus().publish(&NEWS, &round.to_owned()).await.ok();
+                let next = timeout(Duration::from_millis(200), news.next()).await;
+                if matches!(next, Ok(Some(Incoming::Message(got))) if got.payload == round) {
+                    return anyhow::Ok(());
+                }
+            }
+        };
+        timeout(LONG, received).await??;
+        for kind in ["normal", "pubsub"] {
+            server.ask(&["CLIENT", "KILL", "TYPE", kind]).await?;
+        }
+    }
+    node.shutdown().await?;
+    Ok(())
+}
+
+/// Connects as a named user, by IP address, to a server whose certificate names that address.
+#[tokio::test]
+async fn a_user_comes_over_tls_with_a_certificate_where_one_is_wanted() -> Tested {
+    let authority = Authority::new("ours")?;
+    let Some(server) = Server::start(&authority, &["127.0.0.1"], true).await? else {
+        return Ok(());
+    };
+    server
+        .redis
+        .ask(&[
+            "ACL",
+            "SETUSER",
+            "guest",
+            "on",
+            ">open-sesame",
+            "~*",
+            "&*",
+            "+@all",
+        ])
+        .await?;
+    let (certificate, key) = authority.certify("guest", &["guest"])?;
+    for client in wanted_clients() {
+        let sandbox = Sandbox::on(client, &server.redis).with("trust_empty_store", "true");
+        let ca = format!("?ca={}", authority.ca().display());
+        let address = format!("rediss://guest:open-sesame@127.0.0.1:{}", server.port);
+        let (error, text) = refusal(RedisConfig::from_url(
+            &sandbox.at(&format!("{address}{ca}")),
+        )?)
+        .await;
+        assert!(matches!(error, ConnectError::Tls { .. }), "{error:?}");
+        assert!(text.contains("`cert=`"), "{text}");
+        let ours = format!("&cert={}&key={}", certificate.display(), key.display());
+        let url = sandbox.at(&format!("{address}{ca}{ours}"));
+        let node = timeout(LONG, Node::builder("g").url(&url).start()).await??;
+        node.lock("l").acquire().await?.release().await?;
+        node.shutdown().await?;
+    }
+    Ok(())
+}
+
+/// A server is rejected unless the expected CA has signed its certificate for the expected name.
+#[tokio::test]
+async fn an_untrusted_server_is_rejected_with_advice() -> Tested {
+    let authority = Authority::new("ours")?;
+    // An unrelated CA, and one with the same name as ours.
+    let (other, alike) = (Authority::new("other")?, Authority::new("ours")?);
+    let Some(server) = Server::start(&authority, &["localhost"], false).await? else {
+        return Ok(());
+    };
+    let other_ca = format!("?ca={}", other.ca().display());
+    let alike_ca = format!("?ca={}", alike.ca().display());
+    let right_ca = format!("?ca={}", authority.ca().display());
+    for client in wanted_clients() {
+        let sandbox = Sandbox::on(client, &server.redis);
+        for (host, ca, advice) in [
+            ("localhost", other_ca.as_str(), "`ca=`"),
+            ("localhost", alike_ca.as_str(), "`ca=`"),
+            // Uses the system's CAs.
+            ("localhost", "", "`ca=`"),
+            ("127.0.0.1", right_ca.as_str(), "another name"),
+        ] {
+            let url = sandbox.at(&server.url("rediss", host, ca));
+            let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
+            assert!(matches!(error, ConnectError::Tls { .. }), "{error:?}");
+            assert!(!error.is_transient() && text.contains(advice), "{text}");
+        }
+    }
+    Ok(())
+}
+
+/// TLS on a plain port, and plain text on a TLS port, both fail promptly with an explanation.
+#[tokio::test]
+async fn a_port_of_the_other_kind_is_reported_and_nothing_hangs() -> Tested {
+    let authority = Authority::new("ours")?;
+    let Some(server) = Server::start(&authority, &["localhost"], false).await? else {
+        return Ok(());
+    };
+    let plain = format!("rediss://localhost:{}", server.redis.port());
+    for client in wanted_clients() {
+        let sandbox = Sandbox::on(client, &server.redis);
+        let began = Instant::now();
+        let url = sandbox.at(&format!("{plain}?ca={}", authority.ca().display()));
+        // Redis waits for a line ending that never comes.
+        let within = Duration::from_secs(1);
+        let config = RedisConfig::from_url(&url)?.connect_timeout(within);
+        let (error, text) = refusal(config).await;
+        assert!(error.is_transient(), "{error:?}");
+        assert!(text.contains("write `redis` for `rediss`"), "{text}");
+        let url = sandbox.at(&server.url("redis", "localhost", ""));
+        let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
+        assert!(error.is_transient(), "{error:?}");
+        assert!(text.contains("write `rediss` for `redis`"), "{text}");
+        assert!(
+            began.elapsed() < Duration::from_secs(4),
+            "{:?}",
+            began.elapsed()
+        );
+    }
+    Ok(())
+}
+
+/// Files that are not there, or hold no certificate, are named.
+#[tokio::test]
+async fn a_file_that_is_none_is_named() -> Tested {
+    let authority = Authority::new("ours")?;
+    let key = authority.certify("key", &["x"])?.1;
+    for client in wanted_clients() {
+        for (parameters, file) in [
+            ("ca=/no/such/file".to_owned(), "/no/such/file"),
+            (format!("ca={}", key.display()), text(&key)),
+            (format!("cert=/nowhere&key={}", key.display()), "/nowhere"),
+        ] {
+            let url = format!("rediss://localhost:1?{parameters}&client={client}");
+            let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
+            assert!(
+                matches!(error, ConnectError::BadSetting { .. }),
+                "{error:?}"
+            );
+            assert!(text.contains(file), "{text}");
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,67 @@
+//! Connections to namespaces on servers that stop with the process, for the conformance checks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_conformance::{Fixture, Skip, inherited_address, max_ttl_for};
+use coordinator_core::Backend;
+use coordinator_harness::redis::wanted_clients;
+use coordinator_redis::{ClientKind, RedisBackend, RedisConfig};
+
+/// The maximum TTL in conformance namespaces.
+const MAX_TTL: Duration = Duration::from_secs(20);
+
+/// How long a call may take.
+const MAX_WAIT: Duration = Duration::from_secs(30);
+
+/// Adjusts the store's configuration.
+pub(crate) type Change = fn(RedisConfig) -> RedisConfig;
+
+/// The fixture, with a namespace for each that the checks name. It has none if this run excludes the client.
+pub(crate) fn store(
+    client: ClientKind,
+    url: fn() -> Option<String>,
+    change: Change,
+) -> Fixture<Backend> {
+    // This takes a moment if this process has to start the servers.
+    let url = inherited_address().or_else(|| clients().contains(&client).then(url).flatten());
+    let address = url.clone();
+    let durable = change(RedisConfig::new("")).durable;
+    let connect = async move |namespace: &str| {
+        let config = RedisConfig::new(url.clone()?)
+            .client(client)
+            .namespace(namespace);
+        let config = change(
+            config
+                .max_ttl(max_ttl_for(namespace, MAX_TTL))
+                .trust_empty_store(true),
+        );
+        let backend = RedisBackend::connect(config).await;
+        let backend = backend.expect("servers that run take connections");
+        Some(Arc::new(Backend::from(backend)))
+    };
+    Fixture::shared(connect)
+        .max_ttl(MAX_TTL)
+        .patience(MAX_WAIT)
+        .expect_skips(Skip::NO_FAULTS)
+        .expect_skips([if durable {
+            Skip::Durable
+        } else {
+            Skip::NotDurable
+        }])
+        .expect_skips(address.is_none().then_some(Skip::NoPart))
+        .address(move |_| address.clone().expect("the check has connected"))
+}
+
+/// The clients of this run.
+pub(crate) fn clients() -> Vec<ClientKind> {
+    let clients = wanted_clients().into_iter();
+    clients
+        .map(|name| name.parse().expect("the name of a client"))
+        .collect()
+}
+
+/// A namespace that nobody else uses.
+pub(crate) fn fresh_name() -> String {
+    format!("n{:032x}", rand::random::<u128>())
+}

@@ -1,0 +1,177 @@
+//! A database file as the test location.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::future::{Ready, ready};
+use std::time::Duration;
+use std::{io, iter, thread};
+
+use anyhow::bail;
+use coordinator_core::Moment;
+use coordinator_core::rules::{Codec as _, GroupRecord};
+use coordinator_harness::Program;
+use rusqlite::Connection;
+use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
+use tempfile::TempDir;
+
+use crate::kit::{Sandbox, Store, Tested};
+
+/// The scenarios that need a network, a replica or a queue of waiters, by a part of their names.
+const NOT_FOR_FILES: &[&str] = &[
+    "::cut_off::",
+    "::cuts::",
+    "::demoted::",
+    "::b8_",
+    "::b9_",
+    "::h5_",
+    "::h12_",
+    "a_new_connection",
+    "leaves_the_queue",
+];
+
+thread_local! {
+    static HAS_SKIPPED: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
+/// The equivalent of a server outage for a file: while its lock is held, no request gets an answer.
+pub(crate) struct Outage {
+    lock: File,
+    path: String,
+}
+
+impl Outage {
+    fn of(url: &str) -> io::Result<Self> {
+        let path = url
+            .trim_start_matches("sqlite:")
+            .split('?')
+            .next()
+            .unwrap()
+            .to_owned();
+        fs::create_dir_all(format!("{path}-run"))?;
+        let lock = File::options()
+            .append(true)
+            .create(true)
+            .open(format!("{path}-run/lock"))?;
+        Ok(Self { lock, path })
+    }
+
+    pub(crate) fn crash(&self) -> Ready<io::Result<()>> {
+        ready(self.lock.lock())
+    }
+
+    pub(crate) fn start_again(&self) -> Ready<io::Result<()>> {
+        ready(self.lock.unlock())
+    }
+
+    pub(crate) fn promote(&self) -> Ready<io::Result<()>> {
+        self.start_again()
+    }
+}
+
+impl Sandbox {
+    pub(crate) fn in_new_folder() -> Self {
+        crate::turn::take(1);
+        let folder = TempDir::new_in(coordinator_servers::memory_dir()).unwrap();
+        let url = format!("sqlite:{}/db", folder.path().display());
+        Self::new(url, "max_ttl_seconds", "30".into(), Some(Box::new(folder)))
+    }
+
+    pub(crate) fn sql(&self) -> rusqlite::Result<Connection> {
+        Connection::open(self.server().trim_start_matches("sqlite:"))
+    }
+
+    /// The first line of the group's record, and the rest.
+    fn group(&self) -> Tested<(Vec<u8>, GroupRecord)> {
+        let sql = "SELECT value FROM record WHERE name = 'group.g'";
+        let mut header: Vec<u8> = self.sql()?.query_row(sql, (), |row| row.get(0))?;
+        let rest = header.split_off(header.iter().position(|it| *it == b'\n').unwrap() + 1);
+        Ok((header, GroupRecord::from_bytes(&rest)?))
+    }
+}
+
+impl Store for Sandbox {
+    type Server = Outage;
+
+    const STORM: u64 = 1_000;
+
+    fn each() -> impl Iterator<Item = Self> {
+        let test = thread::current().name().unwrap_or_default().to_owned();
+        let applies = !NOT_FOR_FILES.iter().any(|part| test.contains(part));
+        if !applies && !HAS_SKIPPED.replace(true) {
+            println!("skipped {test}: a file has no network, replica or queue of waiters");
+        }
+        applies.then(Self::in_new_folder).into_iter()
+    }
+
+    fn each_durable() -> impl Iterator<Item = Self> {
+        // Prints a notice if the whole scenario is skipped.
+        drop(Self::each());
+        iter::empty()
+    }
+
+    async fn each_alone() -> Tested<Vec<(Outage, Self)>> {
+        Self::each()
+            .map(|sandbox| Ok((Outage::of(sandbox.server())?, sandbox)))
+            .collect()
+    }
+
+    /// The commits, which SQLite counts in the header of the file.
+    async fn requests(file: &Outage) -> Tested<u64> {
+        Ok(u32::from_be_bytes(fs::read(&file.path)?[24..28].try_into()?).into())
+    }
+
+    async fn demote(_: &Outage) -> Tested {
+        bail!("a file has no replica")
+    }
+
+    fn sees_deaths(&self) -> bool {
+        false
+    }
+
+    /// Suspends the process between two transactions. Within one, it would cause an outage for all, which M7 covers.
+    fn suspend(program: &mut Program, url: &str) -> io::Result<Duration> {
+        let lock = Outage::of(url)?.lock;
+        lock.lock()?;
+        let (at, id) = (
+            program.suspend()?,
+            Pid::from_raw(program.id().cast_signed()),
+        );
+        waitid(
+            WaitId::Pid(id.unwrap()),
+            WaitIdOptions::STOPPED | WaitIdOptions::NOWAIT,
+        )?;
+        lock.unlock().map(|()| at)
+    }
+
+    /// Waiters leave no trace in the file.
+    async fn until_waiting(&self, _: usize) -> Tested {
+        Ok(())
+    }
+
+    async fn holder(&self) -> Tested<String> {
+        bail!("only scenarios with a network ask")
+    }
+
+    async fn forget(&self, member: &str) -> Tested {
+        let outage = Outage::of(self.server())?;
+        outage.crash().await?;
+        let (header, mut group) = self.group()?;
+        group.erase(&member.into());
+        let sql = "UPDATE record SET value = ?, revision = 1 WHERE name = 'group.g'";
+        self.sql()?
+            .execute(sql, [[&*header, &group.to_bytes()].concat()])?;
+        Ok(outage.start_again().await?)
+    }
+
+    async fn heartbeats(&self) -> Tested<BTreeMap<String, i64>> {
+        let members = self.group()?.1.snapshot(Moment::ZERO).members.into_iter();
+        Ok(members
+            .map(|it| {
+                (
+                    format!("{} {}", it.id, it.incarnation),
+                    it.beat.cast_signed(),
+                )
+            })
+            .collect())
+    }
+}

@@ -1,0 +1,105 @@
+use coordinator_node::core::{Document, MemberLife, MemberState, Slot};
+
+use super::{Invariant, Verdict, that};
+use crate::state::{Hold, WorldState, HoldKind};
+use crate::observation::{Observation, Swap};
+
+/// A shard is granted to another member only after its owner's work has stopped or its owner's
+/// incarnation has ended.
+///
+/// S1, S2, S3, S4, S11, G7; H8, M3. Checked at every swap that takes a shard from an owner: either
+/// no work runs under the revoked grant, or the store counts that owner's incarnation as ended.
+#[derive(Debug, Default)]
+pub struct AckBeforeGrant;
+
+impl Invariant for AckBeforeGrant {
+    fn name(&self) -> &'static str {
+        "ACK-BEFORE-GRANT"
+    }
+
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
+        let Observation::Swapped(swap) = seen else {
+            return Ok(());
+        };
+        let Some(previous) = &swap.previous else {
+            return Ok(());
+        };
+        for (shard, slot) in previous.numbered() {
+            let now = swap.next.slots.get(usize::from(shard.get()));
+            let (Some(token), Some(generation)) = (slot.token(), owner(previous, slot)) else {
+                continue;
+            };
+            let keeps = now.and_then(Slot::token) == Some(token)
+                && now.and_then(|slot| owner(&swap.next, slot)) == Some(generation);
+            if keeps || has_ended(swap, generation) {
+                continue;
+            }
+            let working = at_work(state, swap, shard.get(), token.get());
+            that(working.is_none(), || {
+                let process = working.map(|hold| hold.process.to_string());
+                format!(
+                    "{}/{shard} is taken from {} #{token}, whose work goes on in {}",
+                    swap.keyspace,
+                    generation.0,
+                    process.unwrap_or_default()
+                )
+            })?;
+        }
+        Ok(())
+    }
+}
+
+fn owner<'a>(document: &'a Document, slot: &Slot) -> Option<&'a MemberLife> {
+    document.member(slot.owner()?)
+}
+
+fn has_ended(swap: &Swap, generation: &MemberLife) -> bool {
+    let record = swap.members.get(&generation.0, generation.1);
+    // A missing record does not prove that the incarnation has ended (G7).
+    record.is_some_and(|record| !matches!(record.state, MemberState::Live { .. }))
+}
+
+/// The hold that still works under this grant, if any.
+fn at_work<'a>(state: &'a WorldState, swap: &Swap, shard: u16, token: u64) -> Option<&'a Hold> {
+    let keyspace = format!("{}/{}", swap.group, swap.keyspace);
+    let fixed = format!("{keyspace}/{shard}");
+    let mut open = state.open_holds().map(|(_, hold)| hold);
+    open.find(|hold| {
+        match hold.kind {
+            HoldKind::Lease(_) | HoldKind::Vote => false,
+            HoldKind::Shard { .. } => *hold.what == *fixed && hold.token == token,
+            HoldKind::Part { cut, index, .. } => {
+                *hold.what == *keyspace && index == shard && cut == token
+            }
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::kit::{Stage, document, swapped};
+    use super::*;
+
+    fn taken(live: &[usize]) -> Observation {
+        let before = document(5, &[Some((0, 5))]);
+        swapped(Some(before), document(6, &[Some((1, 6))]), live)
+    }
+
+    #[test]
+    fn a_grant_while_the_owner_lives_and_works_is_a_violation() {
+        let mut stage = Stage::new(AckBeforeGrant);
+        let hold = stage.owner(0, 5);
+        stage.ok(Observation::Begins(hold));
+        stage.bad(taken(&[0, 1, 2]));
+    }
+
+    #[test]
+    fn a_grant_after_its_work_or_its_incarnation_has_ended_is_none() {
+        let mut stage = Stage::new(AckBeforeGrant);
+        let hold = stage.owner(0, 5);
+        stage.ok(Observation::Begins(hold));
+        stage.ok(taken(&[1, 2]));
+        stage.ok(Observation::Stops(hold));
+        stage.ok(taken(&[0, 1, 2]));
+    }
+}

@@ -1,0 +1,213 @@
+//! Support for testing invariants: a world state of three members, and synthetic events.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use coordinator_memory::Event;
+use coordinator_node::core::{
+    Document, Epoch, FencingToken, Incarnation, Instance, Layout, LostCause, Member, MemberId,
+    MemberState, Profile, Report, Routing, Slot, Snapshot,
+};
+
+use super::{Invariant, Verdict};
+use crate::bounds::Timing;
+use crate::observation::{Observation, Swap};
+use crate::state::{HeldName, Hold, HoldId, HoldKind, Process, WorldState};
+
+pub(crate) struct Stage {
+    pub(crate) state: WorldState,
+    invariant: Box<dyn Invariant>,
+}
+
+/// The first process of a member.
+pub(crate) fn m(host: usize) -> Process {
+    Process {
+        host,
+        generation: 1,
+    }
+}
+
+impl Stage {
+    /// Starts with three healthy members.
+    pub(crate) fn new(invariant: impl Invariant + 'static) -> Self {
+        let wanted = ["g/leader", "g/orders/0"].map(HeldName::from);
+        let mut stage = Self {
+            state: WorldState::new(Timing::default(), 3, BTreeSet::from(wanted)),
+            invariant: Box::new(invariant),
+        };
+        for host in 0..3 {
+            stage.state.hosts[host].wanted = true;
+            stage.ok(Observation::Started(m(host)));
+            let id = MemberId::new(format!("m{host}"));
+            stage.ok(Observation::Named(m(host), "g".into(), id));
+        }
+        stage
+    }
+
+    pub(crate) fn at(&mut self, seconds: u64) -> &mut Self {
+        self.state.now = Duration::from_secs(seconds);
+        self
+    }
+
+    #[expect(
+        clippy::needless_pass_by_value,
+        reason = "the caller has no further use for the event"
+    )]
+    pub(crate) fn see(&mut self, seen: Observation) -> Verdict {
+        self.state.take(&seen);
+        self.invariant.see(&self.state, &seen)
+    }
+
+    /// Asserts that the event is not a violation.
+    pub(crate) fn ok(&mut self, seen: Observation) {
+        let verdict = self.see(seen);
+        assert_eq!(verdict, Ok(()), "{}", self.invariant.name());
+    }
+
+    /// Asserts that the event is a violation.
+    pub(crate) fn bad(&mut self, seen: Observation) {
+        let verdict = self.see(seen);
+        assert!(verdict.is_err(), "{} holds", self.invariant.name());
+    }
+
+    fn begin(&mut self, host: usize, what: &str, kind: HoldKind, token: u64) -> HoldId {
+        self.state.holds.push(Hold {
+            what: what.into(),
+            kind,
+            process: m(host),
+            token,
+            began: self.state.now,
+            lost: None,
+            draining: None,
+            stopped: None,
+            stuck: None,
+            claimed: false,
+            kept: false,
+        });
+        self.state.holds.len() - 1
+    }
+
+    /// A leader's work is about to begin.
+    pub(crate) fn leader(&mut self, host: usize, token: u64) -> HoldId {
+        self.begin(host, "g/leader", HoldKind::Lease("g/leader".into()), token)
+    }
+
+    /// An owner's work is about to begin.
+    pub(crate) fn owner(&mut self, host: usize, token: u64) -> HoldId {
+        self.begin(host, "g/orders/0", HoldKind::Shard { number: 0 }, token)
+    }
+
+    /// The work on a part of a dense cut is about to begin.
+    pub(crate) fn part(&mut self, host: usize, index: u16, count: u16, cut: u64) -> HoldId {
+        self.begin(host, "g/mails", HoldKind::Part { cut, index, count }, cut)
+    }
+
+    /// Like `part`, for a cut into two parts and with a separate token.
+    pub(crate) fn part_with(&mut self, host: usize, index: u16, cut: u64, token: u64) -> HoldId {
+        let count = 2;
+        self.begin(host, "g/mails", HoldKind::Part { cut, index, count }, token)
+    }
+}
+
+pub(crate) fn lost(hold: HoldId) -> Observation {
+    Observation::Lost(hold, LostCause::Expired)
+}
+
+pub(crate) fn granted(host: usize, token: u64) -> Observation {
+    Observation::Store(Event::Granted {
+        key: "g/leader".into(),
+        owner: MemberId::new(format!("m{host}")),
+        instance: Instance::from_bytes([1; 16]),
+        token: FencingToken::new(token),
+        ttl: Duration::from_secs(10),
+    })
+}
+
+pub(crate) fn renewed(host: usize, token: u64) -> Observation {
+    Observation::Store(Event::Renewed {
+        key: "g/leader".into(),
+        owner: MemberId::new(format!("m{host}")),
+        token: FencingToken::new(token),
+        ttl: Duration::from_secs(10),
+    })
+}
+
+pub(crate) fn joined(host: usize, incarnation: u64) -> Observation {
+    Observation::Store(Event::Joined {
+        group: "g".into(),
+        id: MemberId::new(format!("m{host}")),
+        incarnation: Incarnation::new(incarnation),
+    })
+}
+
+pub(crate) fn beat(host: usize, incarnation: u64) -> Observation {
+    Observation::Store(Event::Beat {
+        group: "g".into(),
+        id: MemberId::new(format!("m{host}")),
+        incarnation: Incarnation::new(incarnation),
+        ttl: Duration::from_secs(10),
+    })
+}
+
+pub(crate) fn memory_lost() -> Observation {
+    Observation::Store(Event::MemoryLost {
+        memory: coordinator_node::core::MemoryId::new("memory-2"),
+    })
+}
+
+/// A document with the given owner and grant epoch for each shard.
+pub(crate) fn document(epoch: u64, owners: &[Option<(u16, u64)>]) -> Document {
+    let shards = u16::try_from(owners.len()).unwrap();
+    let layout = Layout::Fixed { shards };
+    let mut document = Document::new(FencingToken::new(1), layout, Routing::default());
+    document.epoch = Epoch::new(epoch);
+    let member_life = |host| (MemberId::new(format!("m{host}")), Incarnation::new(1));
+    document.members = (0..3).map(member_life).collect();
+    document.slots = owners
+        .iter()
+        .map(|owner| match owner {
+            None => Slot::Free { reserved: None },
+            Some((member, token)) => Slot::Owned {
+                member: *member,
+                token: Epoch::new(*token),
+            },
+        })
+        .collect();
+    document
+}
+
+/// A member as the store reports it.
+fn member(host: usize, lives: bool) -> Member {
+    let id = MemberId::new(format!("m{host}"));
+    let ttl = Duration::from_secs(10);
+    let mut member = Member::new(id, Incarnation::new(1), Instance::from_bytes([1; 16]), ttl);
+    member.state = if lives {
+        MemberState::Live {
+            expires_in: ttl,
+            evicted: false,
+        }
+    } else {
+        MemberState::Due
+    };
+    member.profile = Profile::new();
+    member.report = Report::new();
+    member
+}
+
+/// A swap of one document for another. Of the three members, those in `live` are live.
+pub(crate) fn swapped(previous: Option<Document>, next: Document, live: &[usize]) -> Observation {
+    Observation::Swapped(Box::new(Swap {
+        group: "g".into(),
+        keyspace: "orders".into(),
+        previous,
+        next,
+        ended: Vec::new(),
+        members: Snapshot {
+            members: (0..3)
+                .map(|host| member(host, live.contains(&host)))
+                .collect(),
+            ..Snapshot::default()
+        },
+        erased: Vec::new(),
+    }))
+}

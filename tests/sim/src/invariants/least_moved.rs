@@ -1,0 +1,122 @@
+use std::collections::BTreeMap;
+
+use coordinator_node::core::{Document, Group, Keyspace, Layout, MemberId, Slot};
+
+use super::{Invariant, Verdict, that};
+use crate::state::{Phase, WorldState};
+use crate::observation::Observation;
+
+type Owners = BTreeMap<u16, MemberId>;
+
+/// A change of members moves no more shards than balance requires.
+///
+/// S8; H1, H2, H3, H7. Checked in a settled fleet, between two consecutive documents in which every
+/// shard is owned: at most the shards of departed members move, plus those that the others held
+/// above their quota.
+#[derive(Debug, Default)]
+pub struct LeastMoved {
+    stable: BTreeMap<(Group, Keyspace), Owners>,
+}
+
+impl Invariant for LeastMoved {
+    fn name(&self) -> &'static str {
+        "LEAST-MOVED"
+    }
+
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
+        let Observation::Swapped(swap) = seen else {
+            return Ok(());
+        };
+        let Some(after) = owners(&swap.next) else {
+            return Ok(());
+        };
+        let place = (swap.group.clone(), swap.keyspace.clone());
+        let before = self.stable.insert(place, after.clone());
+        let Some(before) = before.filter(|_| state.phase == Phase::Settled) else {
+            return Ok(());
+        };
+        let moved = before
+            .iter()
+            .filter(|(shard, owner)| after.get(shard) != Some(owner))
+            .count();
+        let needed = needed(&before, &after);
+        that(moved <= needed, || {
+            format!("{moved} shards of {} moved, but only {needed} had to", swap.keyspace)
+        })
+    }
+}
+
+/// The owner of each shard, if the layout is fixed and every shard is owned.
+fn owners(document: &Document) -> Option<Owners> {
+    if document.layout == Layout::Dense {
+        return None;
+    }
+    let owner = |slot: &Slot| match slot {
+        Slot::Owned { member, .. } => document.member(*member).map(|(id, _)| id.clone()),
+        Slot::Free { .. } | Slot::Revoking { .. } => None,
+    };
+    document
+        .numbered()
+        .map(|(shard, slot)| Some((shard.get(), owner(slot)?)))
+        .collect()
+}
+
+fn counts(owners: &Owners) -> BTreeMap<&MemberId, usize> {
+    let mut counts = BTreeMap::new();
+    for owner in owners.values() {
+        *counts.entry(owner).or_default() += 1;
+    }
+    counts
+}
+
+/// The number of shards that must move: all those of departed members, and those above a quota. The
+/// larger quotas go to the members that hold the most.
+fn needed(before: &Owners, after: &Owners) -> usize {
+    let (held, now) = (counts(before), counts(after));
+    let (each, rest) = (after.len() / now.len().max(1), after.len() % now.len().max(1));
+    let gone: usize = held
+        .iter()
+        .filter(|(owner, _)| !now.contains_key(*owner))
+        .map(|(_, held)| *held)
+        .sum();
+    let mut staying: Vec<usize> = held
+        .iter()
+        .filter(|(owner, _)| now.contains_key(*owner))
+        .map(|(_, held)| *held)
+        .collect();
+    staying.sort_unstable_by(|one, other| other.cmp(one));
+    let quota = |place| each + usize::from(place < rest);
+    let above = staying
+        .iter()
+        .enumerate()
+        .map(|(place, held)| held.saturating_sub(quota(place)));
+    gone + above.sum::<usize>()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::kit::{Stage, document, swapped};
+    use super::*;
+
+    fn settled() -> Stage {
+        let mut stage = Stage::new(LeastMoved::default());
+        let owners = [Some((0, 1)), Some((0, 1)), Some((1, 1)), Some((1, 1))];
+        stage.ok(swapped(None, document(1, &owners), &[0, 1]));
+        stage.ok(Observation::Settles);
+        stage
+    }
+
+    #[test]
+    fn a_shard_that_moves_without_need_is_a_violation() {
+        let owners = [Some((2, 2)), Some((0, 1)), Some((1, 1)), Some((1, 1))];
+        settled().ok(swapped(None, document(2, &owners), &[0, 1, 2]));
+        let owners = [Some((1, 2)), Some((0, 1)), Some((0, 2)), Some((1, 1))];
+        settled().bad(swapped(None, document(2, &owners), &[0, 1]));
+    }
+
+    #[test]
+    fn all_shards_of_a_leaving_member_may_move() {
+        let owners = [Some((0, 1)), Some((0, 1)), Some((0, 2)), Some((0, 2))];
+        settled().ok(swapped(None, document(2, &owners), &[0]));
+    }
+}

@@ -1,0 +1,106 @@
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coordinator_memory::Event;
+use coordinator_node::core::Key;
+
+use super::{Invariant, Verdict, that};
+use crate::state::{Hold, WorldState, HoldKind};
+use crate::observation::Observation;
+
+/// No lease is renewed without a holder, whether after a cancelled call or after its guard ended.
+///
+/// W4, W5, W6; E9, E19. Checked at every accepted renewal of an election or lock: its guard exists,
+/// or ended at most [`Timing::let_go_within`](crate::bounds::Timing::let_go_within) ago; or it
+/// never had one, and the grant is no older than
+/// [`Timing::unconfirmed_within`](crate::bounds::Timing::unconfirmed_within).
+#[derive(Debug, Default)]
+pub struct NoOrphanLease {
+    /// The last grant of each key that was ever held.
+    granted: BTreeMap<Key, (u64, Duration)>,
+    guards: BTreeMap<(Key, u64), usize>,
+}
+
+impl NoOrphanLease {
+    fn renewed(&self, state: &WorldState, key: &Key, token: u64) -> Verdict {
+        let guard = self.guards.get(&(key.clone(), token));
+        let guard: Option<&Hold> = guard.map(|id| &state.holds[*id]);
+        let idle_since = match guard {
+            Some(hold) => hold.stopped,
+            None => self
+                .granted
+                .get(key)
+                .filter(|(granted, _)| *granted == token)
+                .map(|(_, at)| *at),
+        };
+        let Some(since) = idle_since else {
+            return Ok(());
+        };
+        let bound = match guard {
+            Some(_) => state.timing.let_go_within(),
+            None => state.timing.unconfirmed_within(),
+        };
+        let idle = state.since(since);
+        that(idle <= bound.total(), || {
+            format!("{key} #{token} is renewed, but nobody has held it for {idle:.1?}; the bound is {bound}")
+        })
+    }
+}
+
+impl Invariant for NoOrphanLease {
+    fn name(&self) -> &'static str {
+        "NO-ORPHAN-LEASE"
+    }
+
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
+        match seen {
+            Observation::Begins(id) => {
+                let hold = &state.holds[*id];
+                if let HoldKind::Lease(key) = &hold.kind {
+                    self.guards.insert((key.clone(), hold.token), *id);
+                }
+                Ok(())
+            }
+            Observation::Store(Event::Granted { key, token, .. }) if is_guarded(key) => {
+                self.granted.insert(key.clone(), (token.get(), state.now));
+                Ok(())
+            }
+            Observation::Store(Event::Renewed { key, token, .. }) if is_guarded(key) => {
+                self.renewed(state, key, token.get())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Planners hold leases too, but the observer sees no guards for them.
+fn is_guarded(key: &Key) -> bool {
+    !key.as_str().contains("/planner/")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::kit::{Stage, granted, renewed};
+    use super::*;
+
+    #[test]
+    fn a_lease_that_is_renewed_without_a_guard_is_a_violation() {
+        let mut stage = Stage::new(NoOrphanLease::default());
+        stage.ok(granted(0, 5));
+        stage.at(10).ok(renewed(0, 5));
+        stage.at(34).ok(renewed(0, 5));
+        stage.at(40).bad(renewed(0, 5));
+    }
+
+    #[test]
+    fn a_lease_that_is_renewed_after_its_guard_has_gone_is_a_violation() {
+        let mut stage = Stage::new(NoOrphanLease::default());
+        stage.ok(granted(0, 5));
+        let hold = stage.leader(0, 5);
+        stage.ok(Observation::Begins(hold));
+        stage.at(100).ok(renewed(0, 5));
+        stage.ok(Observation::Stops(hold));
+        stage.at(101).ok(renewed(0, 5));
+        stage.at(140).bad(renewed(0, 5));
+    }
+}

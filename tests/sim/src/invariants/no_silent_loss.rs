@@ -1,0 +1,219 @@
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use coordinator_node::core::MemberId;
+
+use super::{Invariant, Verdict, that};
+use crate::state::{Process, WorldState};
+use crate::observation::{Outcome, Observation};
+
+/// A subscriber gets each message of an origin in order and once, or is told of the gap.
+///
+/// U1 to U4, U8; B7, B8, B11. Every origin numbers its messages. Each delivered message must have a
+/// higher number than the previous one. If numbers are skipped, either the subscriber got a gap
+/// between the two, or the origin was told that none of them was sent. If an origin published
+/// before the subscription, its first delivered message may have any number (U4); otherwise it must
+/// be the first. At the end of the run the tails are checked too, but only of origins that are
+/// alive and have published since the last fault: a bus that drops a last message and every later
+/// beacon, without reporting a disconnect, loses them undetectably.
+#[derive(Debug, Default)]
+pub struct NoSilentLoss {
+    /// The last number that each origin has published, and when.
+    published: BTreeMap<Process, (u64, Duration)>,
+    /// Messages that were never sent, or whose outcome the origin never learned.
+    excused: BTreeSet<(Process, u64)>,
+    subscribers: BTreeMap<Process, Subscriber>,
+}
+
+#[derive(Debug, Default)]
+struct Subscriber {
+    /// The number of reported gaps that name no origin.
+    reported: u64,
+    gaps_of: BTreeMap<MemberId, u64>,
+    received: BTreeMap<Process, Received>,
+    /// The last number of each origin when the subscription went live.
+    live_from: BTreeMap<Process, u64>,
+}
+
+/// The last message of an origin, and the gaps reported to the subscriber until then.
+#[derive(Debug, Default, Clone, Copy)]
+struct Received {
+    last: u64,
+    reported: u64,
+    gaps_of: u64,
+}
+
+impl Subscriber {
+    fn received(&self, origin: Process) -> Received {
+        let received = self.received.get(&origin).copied();
+        received.unwrap_or(Received {
+            last: self.live_from.get(&origin).copied().unwrap_or(0),
+            reported: 0,
+            gaps_of: 0,
+        })
+    }
+
+    /// Whether the next message sets the baseline: the origin published before the subscription,
+    /// and nothing has arrived from it since.
+    fn is_baseline(&self, origin: Process) -> bool {
+        !self.received.contains_key(&origin) && self.live_from.contains_key(&origin)
+    }
+
+    fn gaps_of(&self, origin: Process, state: &WorldState) -> u64 {
+        let name = state.hosts[origin.host].names.get(&origin.generation);
+        name.and_then(|name| self.gaps_of.get(name)).copied().unwrap_or(0)
+    }
+
+    /// Whether a gap was reported since the last message of this origin.
+    fn knows(&self, origin: Process, state: &WorldState) -> bool {
+        let received = self.received(origin);
+        self.reported > received.reported || self.gaps_of(origin, state) > received.gaps_of
+    }
+}
+
+impl NoSilentLoss {
+    fn silently_lost(&self, origin: Process, from: u64, to: u64) -> Option<u64> {
+        (from..to).find(|number| !self.excused.contains(&(origin, *number)))
+    }
+
+    fn receives(&mut self, state: &WorldState, at: Process, origin: Process, number: u64) -> Verdict {
+        let Some(subscriber) = self.subscribers.get(&at) else {
+            return Err(format!("{at} receives {number} of {origin} without a subscription"));
+        };
+        let received = subscriber.received(origin);
+        let known = subscriber.received.contains_key(&origin);
+        // A message that was in flight when the subscription went live may still arrive.
+        that(number > received.last || !known, || {
+            format!("{at} receives {number} of {origin} after {}", received.last)
+        })?;
+        let lost = if subscriber.is_baseline(origin) {
+            None
+        } else {
+            self.silently_lost(origin, received.last + 1, number)
+        };
+        that(lost.is_none() || subscriber.knows(origin, state), || {
+            let lost = lost.unwrap_or(0);
+            format!("{at} receives message {number} of {origin} without message {lost}, and got no gap")
+        })?;
+        let now = Received {
+            last: number,
+            reported: subscriber.reported,
+            gaps_of: subscriber.gaps_of(origin, state),
+        };
+        if let Some(subscriber) = self.subscribers.get_mut(&at) {
+            subscriber.received.insert(origin, now);
+        }
+        Ok(())
+    }
+
+    /// Checks the tails, once everything is published and has had time to arrive.
+    fn closes(&self, state: &WorldState) -> Verdict {
+        let healed = state.healed.unwrap_or_default();
+        let was_active = |origin: &Process, at: &Duration| state.is_alive(*origin) && *at >= healed;
+        for (at, subscriber) in self.subscribers.iter().filter(|(at, _)| state.is_alive(**at)) {
+            for (origin, (last, said)) in &self.published {
+                if !was_active(origin, said) {
+                    continue;
+                }
+                let received = subscriber.received(*origin).last;
+                if subscriber.is_baseline(*origin) {
+                    continue;
+                }
+                let lost = self.silently_lost(*origin, received + 1, *last + 1);
+                that(lost.is_none() || subscriber.knows(*origin, state), || {
+                    format!("{at} has received {received} of {origin}, which published {last}, and got no gap")
+                })?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Invariant for NoSilentLoss {
+    fn name(&self) -> &'static str {
+        "NO-SILENT-LOSS"
+    }
+
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
+        match seen {
+            Observation::Publishes(origin, number) => {
+                self.published.insert(*origin, (*number, state.now));
+                Ok(())
+            }
+            Observation::Published(origin, number, Outcome::NotSent | Outcome::Cancelled) => {
+                self.excused.insert((*origin, *number));
+                Ok(())
+            }
+            Observation::Subscribes(at) => {
+                let subscriber = Subscriber {
+                    live_from: self.published.iter().map(|(it, (last, _))| (*it, *last)).collect(),
+                    ..Subscriber::default()
+                };
+                self.subscribers.insert(*at, subscriber);
+                Ok(())
+            }
+            Observation::Misses(at, origin) => {
+                if let Some(subscriber) = self.subscribers.get_mut(at) {
+                    match origin {
+                        Some(origin) => *subscriber.gaps_of.entry(origin.clone()).or_default() += 1,
+                        None => subscriber.reported += 1,
+                    }
+                }
+                Ok(())
+            }
+            Observation::Receives(at, origin, number) => self.receives(state, *at, *origin, *number),
+            Observation::Ended(at) | Observation::Crashed(at) => {
+                self.subscribers.remove(at);
+                Ok(())
+            }
+            Observation::Closes => self.closes(state),
+            _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::kit::{Stage, m};
+    use super::*;
+
+    /// `m1` has subscribed, and received the first of three messages of `m0`.
+    fn stage() -> Stage {
+        let mut stage = Stage::new(NoSilentLoss::default());
+        stage.ok(Observation::Subscribes(m(1)));
+        for number in 1..4 {
+            stage.ok(Observation::Publishes(m(0), number));
+        }
+        stage.ok(Observation::Receives(m(1), m(0), 1));
+        stage
+    }
+
+    #[test]
+    fn a_message_left_out_without_a_gap_is_a_violation() {
+        stage().bad(Observation::Receives(m(1), m(0), 3));
+        let mut reported = stage();
+        reported.ok(Observation::Misses(m(1), Some("m0".into())));
+        reported.ok(Observation::Receives(m(1), m(0), 3));
+        let mut unsent = stage();
+        unsent.ok(Observation::Published(m(0), 2, Outcome::NotSent));
+        unsent.ok(Observation::Receives(m(1), m(0), 3));
+    }
+
+    #[test]
+    fn a_message_that_comes_twice_or_late_is_a_violation() {
+        let mut stage = stage();
+        stage.ok(Observation::Receives(m(1), m(0), 2));
+        stage.bad(Observation::Receives(m(1), m(0), 2));
+        stage.bad(Observation::Receives(m(1), m(0), 1));
+    }
+
+    #[test]
+    fn a_tail_lost_without_a_gap_is_a_violation() {
+        let mut lost = stage();
+        lost.ok(Observation::Receives(m(1), m(0), 2));
+        lost.bad(Observation::Closes);
+        let mut reported = stage();
+        reported.ok(Observation::Misses(m(1), None));
+        reported.ok(Observation::Closes);
+    }
+}

@@ -1,0 +1,71 @@
+use std::collections::BTreeMap;
+
+use super::{Invariant, Verdict, that};
+use crate::state::{Process, WorldState};
+use crate::observation::Observation;
+
+/// No work runs and no message is delivered after a shutdown has returned.
+///
+/// W1; H17, B3, E13. When a shutdown reports that all work has ended, the process has no open hold.
+/// After any shutdown, whatever it reported, no work begins, acts, or receives a message.
+#[derive(Debug, Default)]
+pub struct NoWorkAfterStop {
+    down: BTreeMap<Process, bool>,
+}
+
+impl NoWorkAfterStop {
+    fn works(&self, process: Process, what: &str) -> Verdict {
+        that(!self.down.contains_key(&process), || {
+            format!("{process} {what} after its shutdown has returned")
+        })
+    }
+}
+
+impl Invariant for NoWorkAfterStop {
+    fn name(&self) -> &'static str {
+        "NO-WORK-AFTER-STOP"
+    }
+
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
+        match seen {
+            Observation::ShutDown(process, clean) => {
+                self.down.insert(*process, *clean);
+                let mut open = state.open_holds().map(|(_, hold)| hold);
+                let left = open.find(|hold| hold.process == *process);
+                that(!clean || left.is_none(), || {
+                    let what = left.map_or("", |hold| &hold.what);
+                    format!("{process} has shut down, and works on {what}")
+                })
+            }
+            Observation::Begins(id) => self.works(state.holds[*id].process, "begins work"),
+            Observation::Handles(id, ..) => self.works(state.holds[*id].process, "handles an event"),
+            Observation::Receives(process, ..) => self.works(*process, "receives a message"),
+            _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::kit::{Stage, m};
+    use super::*;
+
+    #[test]
+    fn work_that_is_left_over_is_a_violation() {
+        let mut stage = Stage::new(NoWorkAfterStop::default());
+        let hold = stage.owner(0, 1);
+        stage.ok(Observation::Begins(hold));
+        stage.ok(Observation::ShutDown(m(0), false));
+        stage.bad(Observation::ShutDown(m(0), true));
+    }
+
+    #[test]
+    fn work_or_a_message_afterwards_is_a_violation() {
+        let mut stage = Stage::new(NoWorkAfterStop::default());
+        stage.ok(Observation::ShutDown(m(0), true));
+        let hold = stage.owner(0, 1);
+        stage.bad(Observation::Begins(hold));
+        stage.bad(Observation::Receives(m(0), m(1), 1));
+        stage.ok(Observation::Receives(m(1), m(0), 1));
+    }
+}

@@ -1,0 +1,196 @@
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coordinator_memory::Event;
+use coordinator_node::core::{FencingToken, Group, Incarnation, MemberId};
+
+use super::{Invariant, Verdict};
+use crate::faults::Class;
+use crate::state::WorldState;
+use crate::observation::{Observation, Swap};
+
+/// For one ttl after a store outage no member is counted as ended, so that members can reconnect.
+///
+/// G4; M7. Checked at every swap within a ttl of an outage longer than a ttl, if the planner ran
+/// throughout the outage. No incarnation that the swap counts as ended was live when the outage
+/// began, unless it has ended since or a new incarnation of its id has begun. A planner whose clock
+/// jumps during or after the outage is exempt, because it believes that the ttl has passed.
+#[derive(Debug, Default)]
+pub struct OutageGrace {
+    /// The current incarnation of each member, and when it expires by the store's wall clock.
+    incarnations: BTreeMap<(Group, MemberId), (Incarnation, Duration)>,
+    /// Keyed by group too, because planners of two groups may get the same token.
+    planners: BTreeMap<(Group, FencingToken), MemberId>,
+    outage: Option<Outage>,
+    /// When the clock of each member last jumped.
+    jumped: BTreeMap<usize, Duration>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Outage {
+    began: Duration,
+    /// The start of the outage by the store's wall clock.
+    wall: Duration,
+    ended: Option<Duration>,
+}
+
+impl OutageGrace {
+    /// The outage, if this swap's planner must spare the members that were live when it began.
+    fn spares(&self, state: &WorldState, swap: &Swap) -> Option<Outage> {
+        let outage = self.outage?;
+        let (ended, ttl) = (outage.ended?, state.timing.ttl);
+        let long = ended.saturating_sub(outage.began) >= ttl.mul_f64(1.01);
+        let recent = state.now < ended + ttl.mul_f64(0.99);
+        let planner = self.planners.get(&(swap.group.clone(), swap.next.planner))?;
+        let mut hosts = state.hosts.iter().enumerate();
+        let (at, host) =
+            hosts.find(|(_, facts)| facts.names.get(&facts.generation) == Some(planner))?;
+        let jumped = self.jumped.get(&at).is_some_and(|when| *when >= outage.began);
+        let lived_through = host.alive && host.running_since < outage.began && !jumped;
+        (long && recent && lived_through).then_some(outage)
+    }
+
+    /// A swap ends the incarnations that it names for good, so a later swap only repeats that.
+    fn swapped(&mut self, state: &WorldState, swap: &Swap) -> Verdict {
+        let outage = self.spares(state, swap);
+        for (id, incarnation) in &swap.ended {
+            let expires = self.end(&swap.group, id, *incarnation);
+            if expires.zip(outage).is_some_and(|(expires, outage)| expires > outage.wall) {
+                return Err(format!("{id} is counted as ended within the grace after an outage"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Forgets an incarnation. Returns when it would have expired, unless it had ended before.
+    fn end(&mut self, group: &Group, id: &MemberId, incarnation: Incarnation) -> Option<Duration> {
+        let name = (group.clone(), id.clone());
+        let (_, expires) = *self.incarnations.get(&name).filter(|latest| latest.0 == incarnation)?;
+        self.incarnations.remove(&name);
+        Some(expires)
+    }
+
+    fn take(&mut self, state: &WorldState, event: &Event) {
+        match event {
+            Event::Granted { key, owner, token, .. } => {
+                if let Some((group, _)) = key.as_str().split_once("/planner/") {
+                    self.planners.insert((group.into(), *token), owner.clone());
+                }
+            }
+            Event::Joined { group, id, incarnation } => {
+                let latest = (*incarnation, state.wall() + state.timing.ttl);
+                self.incarnations.insert((group.clone(), id.clone()), latest);
+            }
+            Event::Beat { group, id, incarnation, ttl } => {
+                let latest = self.incarnations.get_mut(&(group.clone(), id.clone()));
+                if let Some(latest) = latest.filter(|latest| latest.0 == *incarnation) {
+                    latest.1 = state.wall() + *ttl;
+                }
+            }
+            Event::Ended { group, id, incarnation, .. } => {
+                self.end(group, id, *incarnation);
+            }
+            Event::MemoryLost { .. } => self.incarnations.clear(),
+            _ => {}
+        }
+    }
+}
+
+impl Invariant for OutageGrace {
+    fn name(&self) -> &'static str {
+        "OUTAGE-GRACE"
+    }
+
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
+        match seen {
+            Observation::Fault(Class::StoreOutage, _) => {
+                let going_on = self.outage.is_some_and(|outage| outage.ended.is_none());
+                if !going_on {
+                    self.outage = Some(Outage {
+                        began: state.now,
+                        wall: state.wall(),
+                        ended: None,
+                    });
+                }
+            }
+            Observation::Healed(Class::StoreOutage, _) => {
+                if let Some(outage) = &mut self.outage {
+                    outage.ended = Some(state.now);
+                }
+            }
+            Observation::Fault(Class::ClockJump, Some(host)) => {
+                self.jumped.insert(*host, state.now);
+            }
+            Observation::Store(event) => self.take(state, event),
+            Observation::Swapped(swap) => return self.swapped(state, swap),
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::kit::{Stage, document, joined, swapped};
+    use super::*;
+
+    /// `m0` plans, and counts `m1` as ended `after` seconds after a 12 s outage.
+    fn declared_ended(after: u64) -> (Stage, Observation) {
+        let mut stage = Stage::new(OutageGrace::default());
+        stage.ok(joined(1, 1));
+        stage.ok(Observation::Store(Event::Granted {
+            key: "g/planner/orders".into(),
+            owner: MemberId::from("m0"),
+            instance: coordinator_node::core::Instance::from_bytes([1; 16]),
+            token: FencingToken::new(1),
+            ttl: Duration::from_secs(10),
+        }));
+        stage.at(5).ok(Observation::Fault(Class::StoreOutage, None));
+        stage.at(17).ok(Observation::Healed(Class::StoreOutage, None));
+        stage.at(17 + after);
+        let mut seen = swapped(None, document(5, &[Some((0, 5))]), &[0]);
+        if let Observation::Swapped(swap) = &mut seen {
+            swap.ended.push((MemberId::from("m1"), Incarnation::new(1)));
+        }
+        (stage, seen)
+    }
+
+    #[test]
+    fn a_member_live_before_an_outage_and_counted_as_ended_after_it_is_a_violation() {
+        let (mut stage, seen) = declared_ended(1);
+        stage.bad(seen);
+        let (mut later, seen) = declared_ended(11);
+        later.ok(seen);
+    }
+
+    #[test]
+    fn a_planner_of_another_group_with_the_same_token_is_another() {
+        let (mut stage, seen) = declared_ended(1);
+        stage.ok(Observation::Store(Event::Granted {
+            key: "other/planner/orders".into(),
+            owner: MemberId::from("m9"),
+            instance: coordinator_node::core::Instance::from_bytes([9; 16]),
+            token: FencingToken::new(1),
+            ttl: Duration::from_secs(10),
+        }));
+        stage.bad(seen);
+    }
+
+    #[test]
+    fn repeating_what_an_excused_planner_has_ended_is_no_violation() {
+        let (mut stage, seen) = declared_ended(1);
+        let mut by_a_newcomer = seen.clone();
+        if let Observation::Swapped(swap) = &mut by_a_newcomer {
+            swap.next.planner = FencingToken::new(2);
+        }
+        stage.ok(by_a_newcomer);
+        stage.ok(seen);
+    }
+
+    #[test]
+    fn a_member_with_a_new_incarnation_is_no_violation() {
+        let (mut stage, seen) = declared_ended(1);
+        stage.ok(joined(1, 2));
+        stage.ok(seen);
+    }
+}

@@ -1,0 +1,146 @@
+use std::collections::BTreeMap;
+
+use coordinator_memory::Event;
+use coordinator_node::core::{Group, Keyspace, ShardId};
+
+use super::{Invariant, Verdict, that};
+use crate::state::{WorldState, HeldName};
+use crate::observation::Observation;
+
+/// The position of a shard never goes back, and a new owner resumes where the previous one stopped.
+///
+/// C1, C2; H14. Checked on the store's events: no stored position is lower than the previous one,
+/// and a claim reads the latest one. Checked on the work: it is never told that a position is
+/// stored which the store lacks, and it loads what the store has read. A store that loses its data
+/// also loses positions.
+#[derive(Debug, Default)]
+pub struct PositionsNeverGoBack {
+    stored: BTreeMap<HeldName, u64>,
+    /// The highest position ever stored. It survives data loss in the store.
+    highest: BTreeMap<HeldName, u64>,
+}
+
+impl PositionsNeverGoBack {
+    fn saved(&mut self, what: &HeldName, position: u64) -> Verdict {
+        let highest = self.highest.entry(what.clone()).or_default();
+        *highest = position.max(*highest);
+        let last = self.stored.insert(what.clone(), position);
+        that(last.is_none_or(|last| last <= position), || {
+            format!("{what} is at {position} after {}", last.unwrap_or(0))
+        })
+    }
+
+    fn loaded(&self, what: &HeldName, position: Option<u64>) -> Verdict {
+        let last = self.stored.get(what).copied();
+        that(last.is_none() || position == last, || {
+            format!("{what} is read as {position:?}, but {last:?} is stored")
+        })
+    }
+}
+
+impl Invariant for PositionsNeverGoBack {
+    fn name(&self) -> &'static str {
+        "POSITIONS-NEVER-GO-BACK"
+    }
+
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
+        match seen {
+            Observation::Store(Event::Saved {
+                group,
+                keyspace,
+                shard,
+                position,
+                ..
+            }) => {
+                let what = what(group, keyspace, *shard);
+                number(position.as_str()).map_or(Ok(()), |position| self.saved(&what, position))
+            }
+            Observation::Store(Event::Loaded {
+                group,
+                keyspace,
+                shard,
+                position,
+                ..
+            }) => {
+                let position = position.as_ref().and_then(|it| number(it.as_str()));
+                self.loaded(&what(group, keyspace, *shard), position)
+            }
+            Observation::Saves(id, position) => {
+                let what = &state.holds[*id].what;
+                let highest = self.highest.get(what).copied().unwrap_or(0);
+                that(*position <= highest, || {
+                    format!("{what} is reported at {position}, but at most {highest} was stored")
+                })
+            }
+            Observation::Store(Event::MemoryLost { .. }) => {
+                self.stored.clear();
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn what(group: &Group, keyspace: &Keyspace, shard: ShardId) -> HeldName {
+    format!("{group}/{keyspace}/{shard}").into()
+}
+
+fn number(position: &str) -> Option<u64> {
+    position.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use coordinator_node::core::{FencingToken, Position};
+
+    use super::super::kit::{Stage, memory_lost};
+    use super::*;
+
+    fn saved(position: u64) -> Observation {
+        Observation::Store(Event::Saved {
+            group: "g".into(),
+            keyspace: "orders".into(),
+            shard: ShardId::new(0),
+            token: FencingToken::new(1),
+            position: Position::new(position.to_string()),
+        })
+    }
+
+    fn loaded(position: u64) -> Observation {
+        Observation::Store(Event::Loaded {
+            group: "g".into(),
+            keyspace: "orders".into(),
+            shard: ShardId::new(0),
+            token: FencingToken::new(1),
+            position: Some(Position::new(position.to_string())),
+        })
+    }
+
+    #[test]
+    fn a_position_that_goes_back_is_a_violation() {
+        let mut stage = Stage::new(PositionsNeverGoBack::default());
+        stage.ok(saved(4));
+        stage.ok(saved(5));
+        stage.bad(saved(3));
+        stage.ok(memory_lost());
+        stage.ok(saved(1));
+    }
+
+    #[test]
+    fn a_claim_that_reads_another_position_is_a_violation() {
+        let mut stage = Stage::new(PositionsNeverGoBack::default());
+        stage.ok(saved(4));
+        stage.ok(loaded(4));
+        stage.bad(loaded(3));
+    }
+
+    #[test]
+    fn an_answer_to_a_save_that_never_was_is_a_violation() {
+        let mut stage = Stage::new(PositionsNeverGoBack::default());
+        let hold = stage.owner(0, 1);
+        stage.ok(Observation::Begins(hold));
+        stage.ok(saved(4));
+        stage.ok(Observation::Saves(hold, 4));
+        stage.bad(Observation::Saves(hold, 5));
+    }
+}

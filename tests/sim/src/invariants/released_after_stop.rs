@@ -1,0 +1,71 @@
+use std::collections::BTreeMap;
+
+use coordinator_memory::Event;
+use coordinator_node::core::Key;
+
+use super::{Invariant, Verdict, that};
+use crate::state::{HoldId, WorldState, HoldKind};
+use crate::observation::Observation;
+
+/// A lease is released only after the work under it has stopped. Otherwise it expires.
+///
+/// W1, W5, P10; E13. Checked at every accepted release of an election or lock: no work runs under
+/// that token.
+#[derive(Debug, Default)]
+pub struct ReleasedAfterStop {
+    begun: BTreeMap<(Key, u64), HoldId>,
+}
+
+impl Invariant for ReleasedAfterStop {
+    fn name(&self) -> &'static str {
+        "RELEASED-AFTER-STOP"
+    }
+
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
+        match seen {
+            Observation::Begins(id) => {
+                let hold = &state.holds[*id];
+                if let HoldKind::Lease(key) = &hold.kind {
+                    self.begun.insert((key.clone(), hold.token), *id);
+                }
+                Ok(())
+            }
+            Observation::Store(Event::Released { key, token, .. }) => {
+                let hold = self.begun.get(&(key.clone(), token.get()));
+                let working = hold.map(|id| &state.holds[*id]);
+                let working = working.filter(|hold| hold.stopped.is_none());
+                that(working.is_none(), || {
+                    format!("{key} #{token} is released while its work still runs")
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coordinator_node::core::{FencingToken, MemberId};
+
+    use super::super::kit::{Stage, granted};
+    use super::*;
+
+    fn released(token: u64) -> Observation {
+        Observation::Store(Event::Released {
+            key: "g/leader".into(),
+            owner: MemberId::from("m0"),
+            token: FencingToken::new(token),
+        })
+    }
+
+    #[test]
+    fn a_release_while_the_work_goes_on_is_a_violation() {
+        let mut stage = Stage::new(ReleasedAfterStop::default());
+        stage.ok(granted(0, 1));
+        let hold = stage.leader(0, 1);
+        stage.ok(Observation::Begins(hold));
+        stage.bad(released(1));
+        stage.ok(Observation::Stops(hold));
+        stage.ok(released(1));
+    }
+}

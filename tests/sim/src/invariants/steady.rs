@@ -1,0 +1,62 @@
+use super::{Invariant, Verdict, that};
+use crate::state::{HoldId, Phase, WorldState};
+use crate::observation::Observation;
+
+/// In a settled, undisturbed fleet, no leader or owner changes.
+///
+/// T6, W7; E11, M5. Checked from the moment the fleet settles until the first request to leave: no
+/// hold on a wanted election or shard begins, ends, or is lost.
+#[derive(Debug, Default)]
+pub struct Steady {
+    disturbed: bool,
+}
+
+impl Steady {
+    fn changes(&self, state: &WorldState, id: HoldId) -> Verdict {
+        let hold = &state.holds[id];
+        let quiet = state.phase == Phase::Settled && !self.disturbed && !state.timing.restless;
+        that(!quiet || !state.wanted.contains(&hold.what), || {
+            let (process, what, token) = (hold.process, &hold.what, hold.token);
+            format!("{what} #{token} of {process} changes its holder without a cause")
+        })
+    }
+}
+
+impl Invariant for Steady {
+    fn name(&self) -> &'static str {
+        "STEADY"
+    }
+
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
+        match seen {
+            Observation::Settles => {
+                self.disturbed = false;
+                Ok(())
+            }
+            Observation::Leaves(_) | Observation::Returns(_) | Observation::Rolls(_) => {
+                self.disturbed = true;
+                Ok(())
+            }
+            Observation::Begins(id) | Observation::Lost(id, _) | Observation::Stops(id) => self.changes(state, *id),
+            _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::kit::{Stage, lost};
+    use super::*;
+
+    #[test]
+    fn a_term_that_ends_without_a_cause_is_a_violation() {
+        let mut stage = Stage::new(Steady::default());
+        let hold = stage.leader(0, 1);
+        stage.ok(Observation::Begins(hold));
+        stage.ok(Observation::Settles);
+        stage.ok(Observation::Sample);
+        stage.bad(lost(hold));
+        stage.ok(Observation::Leaves(0));
+        stage.ok(Observation::Stops(hold));
+    }
+}

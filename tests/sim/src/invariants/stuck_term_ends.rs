@@ -1,0 +1,61 @@
+use super::{Invariant, Verdict, that};
+use crate::state::{WorldState, HoldKind};
+use crate::observation::Observation;
+
+/// A leader whose work is stuck does not lead for ever.
+///
+/// W3; E21. Checked at every sample, if the election has a stall limit: no term whose work has
+/// shown no progress is trusted for longer than
+/// [`Timing::stuck_ends_within`](crate::bounds::Timing::stuck_ends_within), plus the drain
+/// timeout while it drains.
+#[derive(Debug, Default)]
+pub struct StuckTermEnds;
+
+impl Invariant for StuckTermEnds {
+    fn name(&self) -> &'static str {
+        "STUCK-TERM-ENDS"
+    }
+
+    fn see(&mut self, state: &WorldState, seen: &Observation) -> Verdict {
+        let (Observation::Sample, Some(bound)) = (seen, state.timing.stuck_ends_within()) else {
+            return Ok(());
+        };
+        let leads = |kind: &HoldKind| matches!(kind, HoldKind::Lease(_) | HoldKind::Vote);
+        for (_, hold) in state.open_holds() {
+            let Some(stuck) = hold.stuck.filter(|_| hold.is_trusted() && leads(&hold.kind)) else {
+                continue;
+            };
+            let bound = match hold.draining {
+                Some(_) => bound.clone().and("drain", state.timing.drain),
+                None => bound.clone(),
+            };
+            let waited = state.since(stuck);
+            that(waited <= bound.total(), || {
+                let (process, what) = (hold.process, &hold.what);
+                format!("{process} is stuck for {waited:.1?}, and still holds {what}; the bound is {bound}")
+            })?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::super::kit::Stage;
+    use super::*;
+
+    #[test]
+    fn a_stuck_leader_that_leads_on_is_a_violation() {
+        let mut stage = Stage::new(StuckTermEnds);
+        stage.state.timing.stall = Some(Duration::from_secs(3));
+        let hold = stage.leader(0, 1);
+        stage.ok(Observation::Begins(hold));
+        stage.at(100).ok(Observation::Stuck(hold, true));
+        stage.at(113).ok(Observation::Sample);
+        stage.at(114).bad(Observation::Sample);
+        stage.ok(Observation::Stuck(hold, false));
+        stage.ok(Observation::Sample);
+    }
+}

@@ -1,0 +1,237 @@
+//! The node processes and their roles.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use futures_util::future::select_all;
+
+use super::messages::NUMBERS_PER_PROCESS;
+use super::server::{Messages, Server};
+use coordinator_harness::process::Event;
+use coordinator_harness::{Program, Proxy};
+
+/// The durable topic.
+pub(super) const DURABLE: &str = "durable";
+/// The non-durable topic.
+pub(super) const NEWS: &str = "news";
+/// The number of shards in the keyspace.
+pub(super) const SHARDS: usize = 24;
+pub(super) const ELECTIONS: [&str; 2] = ["a", "b"];
+/// Shorter than the default, so that leases expire often.
+const TTL_MS: u64 = 1_000;
+
+/// One kind of node.
+struct Role {
+    member: Option<&'static str>,
+    /// Whether it connects through a fault-injecting proxy.
+    proxied: bool,
+    messages: Messages,
+    orders: &'static [&'static str],
+    /// The topic that it publishes to, and the settings for that.
+    publishes: Option<(&'static str, &'static str)>,
+}
+
+const WORK: &[&str] = &[
+    "lead a every=20",
+    "lead b every=20",
+    "hold l every=10 for=30",
+    "shards k 24 every=100",
+];
+
+/// The last two listen, and are never killed.
+const ROLES: &[Role] = &[
+    Role {
+        member: Some("n0"),
+        proxied: false,
+        messages: Messages::Durable,
+        orders: WORK,
+        publishes: Some((DURABLE, "every=20 size=100 each=1")),
+    },
+    Role {
+        member: Some("n1"),
+        proxied: true,
+        messages: Messages::Durable,
+        orders: WORK,
+        publishes: Some((DURABLE, "every=50 size=9000 each=1")),
+    },
+    Role {
+        member: Some("n2"),
+        proxied: false,
+        messages: Messages::Live,
+        orders: WORK,
+        publishes: Some((NEWS, "every=10 size=100 each=1")),
+    },
+    Role {
+        member: None,
+        proxied: true,
+        messages: Messages::Live,
+        orders: WORK,
+        publishes: Some((NEWS, "every=200 size=20000 each=1")),
+    },
+    Role {
+        member: None,
+        proxied: false,
+        messages: Messages::Live,
+        orders: WORK,
+        publishes: Some((NEWS, "every=1000 size=100000 each=1")),
+    },
+    Role {
+        member: Some("log"),
+        proxied: true,
+        messages: Messages::Durable,
+        orders: &["subscribe durable start=oldest"],
+        publishes: None,
+    },
+    Role {
+        member: Some("ear"),
+        proxied: false,
+        messages: Messages::Live,
+        orders: &["subscribe news capacity=8192"],
+        publishes: None,
+    },
+];
+
+/// The number of nodes that may be killed.
+pub(super) const KILLABLE: usize = 5;
+
+/// One node.
+pub(super) struct Node {
+    role: &'static Role,
+    index: usize,
+    starts: u64,
+    pub(super) proxy: Option<Proxy>,
+    /// `None` between an exit and the restart.
+    pub(super) program: Option<Program>,
+    pub(super) suspended: bool,
+    /// Whether its exit is expected, because it was killed or told to leave.
+    pub(super) is_ending: bool,
+}
+
+impl Node {
+    /// The name of its current process in the lease history.
+    pub(super) fn process_name(&self) -> String {
+        format!("{}/{}", self.index, self.starts)
+    }
+
+    /// Whether it only listens.
+    pub(super) fn listens(&self) -> bool {
+        self.role.publishes.is_none()
+    }
+
+    /// Its resident memory in megabytes, if available.
+    pub(super) fn megabytes(&self) -> Option<f64> {
+        let id = self.program.as_ref()?.id();
+        let text = std::fs::read_to_string(format!("/proc/{id}/status")).ok()?;
+        let line = text.lines().find(|line| line.starts_with("VmRSS:"))?;
+        let kilobytes: f64 = line.split_whitespace().nth(1)?.parse().ok()?;
+        Some(kilobytes / 1024.0)
+    }
+}
+
+/// All nodes.
+pub(super) struct Fleet {
+    pub(super) nodes: Vec<Node>,
+    server: Server,
+    program: PathBuf,
+    beside: Option<PathBuf>,
+}
+
+impl Fleet {
+    /// Starts them all.
+    pub(super) fn start(
+        server: &Server,
+        program: &Path,
+        beside: Option<&Path>,
+    ) -> io::Result<Self> {
+        let mut fleet = Self {
+            nodes: Vec::new(),
+            server: server.clone(),
+            program: program.to_path_buf(),
+            beside: beside.map(Path::to_path_buf),
+        };
+        for (index, role) in ROLES.iter().enumerate() {
+            let proxy = if role.proxied {
+                Some(Proxy::to(server.address())?)
+            } else {
+                None
+            };
+            fleet.nodes.push(Node {
+                role,
+                index,
+                starts: 0,
+                proxy,
+                program: None,
+                suspended: false,
+                is_ending: false,
+            });
+            fleet.start_node(index)?;
+        }
+        Ok(fleet)
+    }
+
+    /// Starts a new process for a node.
+    pub(super) fn start_node(&mut self, index: usize) -> io::Result<()> {
+        let node = &self.nodes[index];
+        let (role, starts) = (node.role, node.starts + 1);
+        let port = node.proxy.as_ref().map(Proxy::port);
+        let url = self.server.url_of_node(port, role.messages);
+        let mut orders: Vec<String> = role.orders.iter().map(|&order| order.to_owned()).collect();
+        if let Some((topic, settings)) = role.publishes {
+            let from = (index as u64 * 10_000 + starts) * NUMBERS_PER_PROCESS + 1;
+            orders.push(format!(
+                "publish {topic} {} from={from} {settings}",
+                NUMBERS_PER_PROCESS - 1
+            ));
+        }
+        // Each restart switches the version, to cover all mixtures, upgrades and downgrades.
+        let is_beside = (index as u64 + starts).is_multiple_of(2);
+        let program = self.beside.as_ref().filter(|_| is_beside);
+        let program = program.unwrap_or(&self.program);
+        let program = node_program(program, &url, role.member, &orders)?;
+        let node = &mut self.nodes[index];
+        node.starts = starts;
+        node.suspended = false;
+        node.is_ending = false;
+        node.program = Some(program);
+        Ok(())
+    }
+
+    /// Starts an extra node that reads the whole log.
+    pub(super) fn start_reader(&self) -> io::Result<Program> {
+        let orders = ["subscribe durable start=oldest".to_owned()];
+        let url = self.server.url_of_node(None, Messages::Durable);
+        node_program(&self.program, &url, None, &orders)
+    }
+
+    /// The next event of any node. `None` means that the node has exited. Cancel safe.
+    pub(super) async fn next(&mut self) -> (usize, Option<Event>) {
+        let speaking = self
+            .nodes
+            .iter_mut()
+            .enumerate()
+            .filter_map(|(index, node)| {
+                let program = node.program.as_mut()?;
+                Some(Box::pin(async move { (index, program.next().await) }))
+            });
+        let speaking: Vec<_> = speaking.collect();
+        if speaking.is_empty() {
+            return std::future::pending().await;
+        }
+        select_all(speaking).await.0
+    }
+}
+
+fn node_program(
+    program: &Path,
+    url: &str,
+    member: Option<&str>,
+    orders: &[String],
+) -> io::Result<Program> {
+    let mut command = Command::new(program);
+    command.args(["--url", url, "--ttl", &TTL_MS.to_string()]);
+    if let Some(member) = member {
+        command.args(["--member", member]);
+    }
+    Program::start(command.args(orders))
+}
