@@ -3,8 +3,10 @@
 //! Running the programs ourselves gives each a time limit, and keeps benchmark arguments away from
 //! programs that are no benchmarks.
 
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use crate::error::Error;
 use crate::process;
@@ -18,6 +20,24 @@ pub(crate) struct Artifact {
     pub(crate) executable: PathBuf,
     /// The directory of its package.
     pub(crate) package: PathBuf,
+    /// Whether it contains the unit tests of a library.
+    pub(crate) is_library: bool,
+}
+
+impl Artifact {
+    /// How long a test program took to compile and link, without its dependencies, when it was last
+    /// built.
+    ///
+    /// Stable cargo doesn't report this, but it touches a file when it invokes the compiler.
+    pub(crate) fn build_time(&self) -> Option<Duration> {
+        let (_, hash) = self.executable.file_stem()?.to_str()?.rsplit_once('-')?;
+        let fingerprints = self.executable.parent()?.with_file_name(".fingerprint");
+        let mut units = fs::read_dir(fingerprints).ok()?.flatten();
+        let unit = units.find(|unit| unit.file_name().to_string_lossy().ends_with(hash))?;
+        let modified = |path: &Path| fs::metadata(path).and_then(|file| file.modified()).ok();
+        let invoked = modified(&unit.path().join("invoked.timestamp"))?;
+        modified(&self.executable)?.duration_since(invoked).ok()
+    }
 }
 
 /// Runs a cargo command, and returns the programs of this kind: `example`, `bench` or `bin`.
@@ -69,6 +89,7 @@ fn program(message: &str) -> Option<Artifact> {
         name: string(target, "name")?,
         executable: string(message, "executable")?.into(),
         package: manifest.parent()?.to_path_buf(),
+        is_library: target.contains(r#""kind":["lib"]"#),
     })
 }
 
@@ -100,6 +121,7 @@ mod tests {
             name: "leader".to_owned(),
             executable: "/w/target/debug/examples/leader".into(),
             package: "/w/examples".into(),
+            is_library: false,
         };
         assert_eq!(artifact("example", MESSAGE), Some(expected));
     }

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use crate::background::{self, Background};
 use crate::error::Error;
 use crate::process::{self, cargo};
-use crate::provision::{Servers, Store, install_extras};
+use crate::provision::{Servers, Store};
 use crate::report::Steps;
 use crate::{docs, examples, models, packages, test};
 
@@ -40,15 +40,15 @@ fn everything() -> Result<(), Error> {
     steps.step("format", || {
         process::run(&mut cargo(["fmt", "--all", "--check"]))
     });
-    install_extras();
-    // Cargo locks the directory of a profile while it builds, so all is built before the lints start.
-    steps.step("build of the tests", || test::build().map(drop));
+    steps.step("quick tests", || test::run_as_command(&[]));
+    // Cargo locks a profile's directory while it builds, so build everything before the lints start.
+    steps.step("build of the slow tests", || test::build_all().map(drop));
     let mut built = Vec::new();
     steps.step("build of the examples", || {
         examples::build(&[]).map(|examples| built = examples)
     });
     let beside = start_idle("beside-tests", &["ci", BESIDE_TESTS]);
-    steps.step("tests", test::run_as_command);
+    steps.step("slow tests", || test::run_as_command(&["--slow"]));
     // Not beside the tests: it runs by the clock, and they would leave it little of the processor.
     let simulation = start_idle("simulation", &SIMULATION);
     steps.step("examples", || examples::run_each(&built));
@@ -68,6 +68,7 @@ fn everything() -> Result<(), Error> {
     steps.step("packages", packages::run);
     steps.step("simulation", || simulation?.finish());
     steps.step("beside the tests", || beside?.finish());
+    steps.step("every test in one tier", test::check_coverage);
     steps.finish()
 }
 

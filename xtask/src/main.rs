@@ -37,12 +37,17 @@ The commands of this project.
 
 usage: cargo xtask <command> [arguments]
 
-  test [ARGS]            every test of the workspace, doctests included. ARGS go to `cargo test` as they are:
+  test                   the quick tier: unit tests, virtual-time tests, the README's programs, a short
+                         simulation, and one conformance pass each on SQLite, Postgres and Redis.
+                         Servers are found on the machine and started in a temporary directory, or
+                         installed where that is allowed (TESTING.md)
+  test --slow            the slow tier: every other test
+  test --all             both tiers, and a check that each test ran exactly once
+  test ARGS              `cargo test ARGS` with servers and timeouts, regardless of tiers:
                            cargo xtask test -p coordinator-node
                            cargo xtask test resign
-                           cargo xtask test -- --test-threads 1
-                         The servers that tests need are found on the machine, started for this run
-                         in a temporary folder, or installed where that is allowed (TESTING.md)
+                           cargo xtask test --test postgres -- --test-threads 1
+                         Add --skips to any of these to list every skipped test
   servers                start those servers, print the variables that tell tests of them, and stay
                          until the input ends or Ctrl-C
   examples [NAME..]      run every example (or those named) with a time limit each; all but the

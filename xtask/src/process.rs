@@ -203,11 +203,16 @@ pub(crate) fn announce(command: &Command) {
     eprintln!("$ {}", line(command));
 }
 
-/// The command line, as one would type it.
-pub(crate) fn line(command: &Command) -> String {
+/// The name of the program, without its directory.
+pub(crate) fn name(command: &Command) -> String {
     let program = Path::new(command.get_program());
     let name = program.file_stem().unwrap_or(program.as_os_str());
-    let mut line = name.to_string_lossy().into_owned();
+    name.to_string_lossy().into_owned()
+}
+
+/// The command line, as one would type it.
+pub(crate) fn line(command: &Command) -> String {
+    let mut line = name(command);
     for argument in command.get_args() {
         line.push(' ');
         line.push_str(&argument.to_string_lossy());

@@ -1,40 +1,58 @@
-//! `cargo xtask test`: every test of the workspace, doctests included.
+//! `cargo xtask test`: runs the quick tier, the full tier, or the tests that cargo arguments select.
 
+mod coverage;
 mod lanes;
+mod plan;
 mod tally;
+mod tiers;
+mod watch;
 
 use std::env;
 use std::io::{IsTerminal, stdout};
 use std::process::Command;
 use std::thread;
+use std::time::Instant;
 
+pub(crate) use self::coverage::check as check_coverage;
 use self::tally::{FAILURES, Tally};
+use self::tiers::Tier;
 use crate::artifacts::{self, Artifact};
 use crate::error::Error;
 use crate::process;
 use crate::provision::Servers;
 
-/// So many tests of one program run at once, at least: those on servers wait most of the time, for a lease to end.
+/// The minimum number of test threads for tests in real time. They mostly wait for leases to expire.
 const THREADS: usize = 12;
-/// How the harness is told.
-const THREADS_NAME: &str = "RUST_TEST_THREADS";
+const THREADS_VARIABLE: &str = "RUST_TEST_THREADS";
 
-/// What every run compiles.
-const ALL: [&str; 3] = ["test", "--all-features", "--no-fail-fast"];
+/// Every run uses the same features, so that the tiers share their build.
+const CARGO_TEST: [&str; 3] = ["test", "--all-features", "--no-fail-fast"];
 
-/// Tests that pass keep their output to themselves. With this the harness hands it over, and we show
-/// nothing of it but the skipped checks.
+/// Makes the harness print the output of passing tests, which is where they report skips.
 const SHOW_OUTPUT: &str = "--show-output";
 
-/// Compiles every test program, and runs none.
-pub(crate) fn build() -> Result<Vec<Artifact>, Error> {
-    artifacts::build_tests(process::cargo(ALL).args(["--workspace", "--no-run"]))
+/// Our flag for listing every skipped test.
+const SKIPS: &str = "--skips";
+
+pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
+    let list_skips = arguments.iter().any(|argument| argument == SKIPS);
+    let arguments = arguments.iter().filter(|argument| *argument != SKIPS);
+    let arguments: Vec<String> = arguments.cloned().collect();
+    let mut tally = Tally::default();
+    let outcome = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        [] => run_tier(Tier::Quick, &mut tally),
+        ["--slow"] => run_tier(Tier::Slow, &mut tally),
+        ["--all"] => run_both_tiers(&mut tally),
+        _ => run_selected(&arguments, &mut tally),
+    };
+    print!("{}", tally.summary(list_skips));
+    outcome
 }
 
-/// Runs `cargo xtask test` as the README has it. The error names the tests that failed.
-pub(crate) fn run_as_command() -> Result<(), Error> {
+/// Runs `cargo xtask test` as a user would. The error repeats the failures.
+pub(crate) fn run_as_command(arguments: &[&str]) -> Result<(), Error> {
     let mut command = process::cargo(["xtask", "test"]);
-    process::announce(&command);
+    process::announce(command.args(arguments));
     let mut failures = Vec::new();
     let status = process::read_lines(&mut command, |line| {
         println!("{line}");
@@ -46,34 +64,68 @@ pub(crate) fn run_as_command() -> Result<(), Error> {
         .map_err(|error| Error::Unexpected(format!("{error}\n{}", failures.join("\n"))))
 }
 
-pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
-    let servers = Servers::for_tests(arguments)?;
-    let mut tally = Tally::default();
-    let outcome = if arguments.is_empty() {
-        lanes::run(&build()?, &servers, &mut tally)
-    } else {
-        run_by_cargo(arguments, &servers, &mut tally)
-    };
-    tally.show();
-    outcome?;
-    if tally.passed == 0 && arguments.is_empty() {
-        return Err(Error::Unexpected("not a single test was run".to_owned()));
-    }
-    Ok(())
+/// Compiles every test program in the workspace.
+pub(crate) fn build_all() -> Result<Vec<Artifact>, Error> {
+    build(&[])
 }
 
-fn run_by_cargo(arguments: &[String], servers: &Servers, tally: &mut Tally) -> Result<(), Error> {
-    let mut command = process::cargo(ALL);
+fn build(targets: &[&str]) -> Result<Vec<Artifact>, Error> {
+    let mut command = process::cargo(CARGO_TEST);
+    command.args(["--workspace", "--no-run"]).args(targets);
+    artifacts::build_tests(&mut command)
+}
+
+fn run_both_tiers(tally: &mut Tally) -> Result<(), Error> {
+    let quick = run_tier(Tier::Quick, tally);
+    let slow = run_tier(Tier::Slow, tally);
+    quick.and(slow).and_then(|()| check_coverage())
+}
+
+fn run_tier(tier: Tier, tally: &mut Tally) -> Result<(), Error> {
+    coverage::forget(tier)?;
+    let servers = match tier {
+        Tier::Quick => Servers::for_quick_tier()?,
+        Tier::Slow => Servers::for_full_tier()?,
+    };
+    let started = Instant::now();
+    let programs = match tier {
+        Tier::Quick => build(&tiers::quick_targets())?,
+        Tier::Slow => build_all()?,
+    };
+    let built_in = started.elapsed();
+    let jobs = plan::jobs(tier, &programs)?;
+    let (ran, outcome) = lanes::run(jobs, &servers, tally);
+    println!(
+        "\n{tier} tier: built in {:.0} s, ran in {:.0} s",
+        built_in.as_secs_f64(),
+        started.elapsed().saturating_sub(built_in).as_secs_f64()
+    );
+    coverage::record(tier, &ran)?;
+    if ran.is_empty() && outcome.is_ok() {
+        return Err(Error::Unexpected(format!("the {tier} tier ran no tests")));
+    }
+    outcome
+}
+
+/// Passes the arguments to `cargo test`, with servers and the timeout.
+fn run_selected(arguments: &[String], tally: &mut Tally) -> Result<(), Error> {
+    if arguments.iter().any(|argument| argument == "--slow") {
+        return Err(Error::Usage(
+            "`--slow` runs a whole tier; omit it to select tests by package or name".to_owned(),
+        ));
+    }
+    let servers = Servers::for_tests(arguments)?;
+    let mut command = process::cargo(CARGO_TEST);
     if !arguments
         .iter()
-        .any(|argument| argument == "-p" || argument.starts_with("--package"))
+        .any(|argument| argument.starts_with("-p") || argument.starts_with("--package"))
     {
         command.arg("--workspace");
     }
     command.args(arguments);
     process::announce(&command);
-    let ours = !has_own_output(arguments);
-    if ours {
+    let filtered = !has_own_output(arguments);
+    if filtered {
         if !arguments.iter().any(|argument| argument == "--") {
             command.arg("--");
         }
@@ -82,20 +134,20 @@ fn run_by_cargo(arguments: &[String], servers: &Servers, tally: &mut Tally) -> R
     if stdout().is_terminal() && env::var_os("CARGO_TERM_COLOR").is_none() {
         command.env("CARGO_TERM_COLOR", "always");
     }
-    prepare(&mut command, servers);
-    let status = process::read_lines(&mut command, |line| {
-        if tally.read(line) || !ours {
+    servers.tell(&mut command);
+    set_threads(&mut command, cores().max(THREADS));
+    let status = watch::run(&mut command, watch::Limits::default(), |line| {
+        if tally.read(line) || !filtered {
             println!("{line}");
         }
     })?;
     process::succeeded(&command, status)
 }
 
-/// Tells tests where the servers are, and how many of them run at once.
-fn prepare(command: &mut Command, servers: &Servers) {
-    servers.tell(command);
-    if env::var_os(THREADS_NAME).is_none() {
-        command.env(THREADS_NAME, cores().max(THREADS).to_string());
+/// Sets the number of test threads, unless the user has.
+fn set_threads(command: &mut Command, threads: usize) {
+    if env::var_os(THREADS_VARIABLE).is_none() {
+        command.env(THREADS_VARIABLE, threads.to_string());
     }
 }
 

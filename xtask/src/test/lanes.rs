@@ -1,258 +1,259 @@
-//! Overlaps the test programs. `cargo-nextest` could do that, but a Rust toolchain must be enough.
+//! Schedules the jobs of a tier. `cargo-nextest` could do that, but a Rust toolchain must be enough.
 //!
 //! Cargo runs one program at a time, and most programs end with a few tests that only wait. Here
-//! the next program starts beside those last tests. Programs in virtual time cannot miss a deadline,
-//! so they run in a lane of their own, with the lowest priority.
+//! the next program starts alongside those last tests, and CPU-bound tests run in a second lane.
+//! Exclusive programs and load tests follow when both lanes are done.
 
-use std::env;
-use std::process::{Command, Stdio};
+use std::fs::{self, File};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Sender};
 use std::thread::{self, Scope};
+use std::time::{Duration, Instant};
 
+use super::plan::Job;
 use super::tally::Tally;
-use super::{ALL, SHOW_OUTPUT, THREADS_NAME, cores, prepare};
-use crate::artifacts::Artifact;
-use crate::background;
+use super::tiers::Lane;
+use super::watch::{self, Event, Limits};
+use super::{THREADS, cores, coverage, set_threads};
 use crate::error::Error;
 use crate::process;
 use crate::provision::Servers;
 
-/// The programs whose tests run in virtual time, or know no time.
-const IN_VIRTUAL_TIME: [&str; 7] = [
-    "coordinator_core",
-    "demo",
-    "handoff",
-    "models",
-    "nodes",
-    "scenarios",
-    "votes",
-];
-/// A test of those programs has this in its name if it needs the real clock.
-const IN_REAL_TIME: &str = "in_real_time";
-/// This program runs last and alone in its lane: a process that waits for the processor while it holds
-/// the file stalls its whole fleet.
-const LAST: &str = "sqlite_faults";
-
-/// The next program of a lane starts when no more than so many of its tests are left.
+/// The next job of a lane starts when the running ones have at most this many tests left.
 const TAIL: usize = 4;
-/// The harness's words for a test that may hang, or has failed. They are shown at once, because the
-/// program may never end.
-const URGENT: [&str; 2] = ["has been running for over", "... FAILED"];
 
-struct Job {
-    name: String,
-    command: Command,
-}
-
-/// What a running job reports to the thread that prints.
+/// What a job sends to the thread that prints.
 enum Report {
-    Line(String),
-    Ended {
-        name: String,
-        lines: Vec<String>,
-        outcome: Result<(), Error>,
-    },
+    /// Printed immediately, because the job may never finish.
+    Warning(String),
+    Finished(Box<Finished>),
 }
 
-/// Runs the programs and the doctests. The output of each is shown in one piece, when it has ended.
+struct Finished {
+    job: Job,
+    run_time: Duration,
+    stdout: Vec<String>,
+    stderr: String,
+    /// The tests that passed or failed.
+    ran: Vec<String>,
+    outcome: Result<(), Error>,
+}
+
+/// Runs the jobs and prints a row for each. Also returns the ids of the tests that ran.
 pub(super) fn run(
-    programs: &[Artifact],
+    mut jobs: Vec<Job>,
     servers: &Servers,
     tally: &mut Tally,
-) -> Result<(), Error> {
-    let mut failed = Vec::new();
+) -> (Vec<String>, Result<(), Error>) {
+    for job in &mut jobs {
+        servers.tell(&mut job.command);
+        set_threads(&mut job.command, threads(job.lane));
+    }
+    println!("\n  build     run  tests  program");
+    let (mut ran, mut failed) = (Vec::new(), Vec::new());
+    let (reports, received) = mpsc::channel();
     thread::scope(|scope| {
-        let (reports, received) = mpsc::channel();
-        for mut jobs in lanes(programs) {
-            for job in &mut jobs {
-                prepare(&mut job.command, servers);
-            }
-            let reports = reports.clone();
-            scope.spawn(move || run_lane(scope, jobs, &reports));
-        }
-        drop(reports);
+        scope.spawn(move || schedule(jobs, &reports));
         for report in received {
             match report {
-                Report::Line(line) => println!("{line}"),
-                Report::Ended {
-                    name,
-                    lines,
-                    outcome,
-                } => {
-                    println!("--> {name}");
-                    let shown = lines.iter().filter(|line| tally.read(line));
-                    shown.for_each(|line| println!("{line}"));
-                    failed.extend(outcome.err().map(|error| format!("{name}: {error}")));
+                Report::Warning(line) => println!("{line}"),
+                Report::Finished(finished) => {
+                    finished.print(tally);
+                    let program = &finished.job.program;
+                    if finished.job.tests.is_some() {
+                        ran.extend(finished.ran.iter().map(|test| coverage::id(program, test)));
+                    }
+                    if let Err(error) = &finished.outcome {
+                        failed.push(format!("{program}: {error}"));
+                    }
                 }
             }
         }
     });
     if failed.is_empty() {
-        return Ok(());
+        return (ran, Ok(()));
     }
-    Err(Error::Unexpected(failed.join("\n")))
+    (ran, Err(Error::Unexpected(failed.join("\n"))))
 }
 
-/// The jobs in real time, and those in virtual time. Each test is in exactly one of them.
-fn lanes(programs: &[Artifact]) -> [Vec<Job>; 2] {
-    let mut command = process::cargo(ALL);
-    command.args(["--workspace", "--doc", "--", SHOW_OUTPUT]);
-    let name = "doctests".to_owned();
-    let (mut real, mut virtual_, mut last) = (vec![Job { name, command }], vec![], vec![]);
-    for program in programs {
-        let plain = Command::new(&program.executable);
-        if IN_VIRTUAL_TIME.contains(&program.name.as_str()) {
-            let mut idle = background::idle(&program.executable);
-            // They never wait, so more threads would only make each test slower. With a single
-            // thread the harness would not report a hang.
-            if env::var_os(THREADS_NAME).is_none() {
-                idle.arg(format!("--test-threads={}", cores().max(2)));
-            }
-            virtual_.push(job(program, idle, &["--skip", IN_REAL_TIME]));
-            real.push(job(program, plain, &[IN_REAL_TIME]));
-        } else if program.name == LAST {
-            last.push(job(program, plain, &[]));
-        } else {
-            real.push(job(program, plain, &[]));
-        }
+/// At least two, because with one thread the harness doesn't name a test that hangs.
+fn threads(lane: Lane) -> usize {
+    match lane {
+        Lane::RealTime => cores().max(THREADS),
+        Lane::Compute => cores().max(2),
+        Lane::Exclusive | Lane::Load => 2,
     }
-    real.append(&mut last);
-    [real, virtual_]
 }
 
-/// Starts the program as cargo would: in the folder of its package.
-fn job(program: &Artifact, mut command: Command, filter: &[&str]) -> Job {
-    command.current_dir(&program.package).stdin(Stdio::null());
-    command.env("CARGO_MANIFEST_DIR", &program.package);
-    command.arg(SHOW_OUTPUT).args(filter);
-    let package = program.package.strip_prefix(process::root());
-    let package = package.unwrap_or(&program.package).display();
-    let name = format!("{package}: {} {}", program.name, filter.join(" "));
-    let name = name.trim_end().to_owned();
-    Job { name, command }
+fn schedule(jobs: Vec<Job>, reports: &Sender<Report>) {
+    let (real_time, rest): (Vec<_>, Vec<_>) =
+        jobs.into_iter().partition(|job| job.lane == Lane::RealTime);
+    let (compute, alone): (Vec<_>, Vec<_>) =
+        rest.into_iter().partition(|job| job.lane == Lane::Compute);
+    thread::scope(|scope| {
+        scope.spawn(|| run_lane(scope, compute, 1, reports));
+        run_lane(scope, real_time, TAIL, reports);
+    });
+    for job in alone {
+        run_job(job, reports, |_| {});
+    }
 }
 
-fn run_lane<'scope>(scope: &'scope Scope<'scope, '_>, jobs: Vec<Job>, reports: &Sender<Report>) {
-    // How many tests each job that was started has left. Unknown until it says so.
-    let mut left: Vec<Option<usize>> = Vec::new();
+fn run_lane<'scope>(
+    scope: &'scope Scope<'scope, '_>,
+    jobs: Vec<Job>,
+    tail: usize,
+    reports: &'scope Sender<Report>,
+) {
+    // The number of tests that each started job has left.
+    let mut left: Vec<usize> = Vec::new();
     let (progress, changes) = mpsc::channel();
     for (index, job) in jobs.into_iter().enumerate() {
-        let tail = if job.name.ends_with(LAST) { 0 } else { TAIL };
-        while !has_room(&left, tail) {
+        while left.iter().sum::<usize>() > tail {
             let Ok((index, count)) = changes.recv() else {
                 return;
             };
-            left[index] = Some(count);
+            left[index] = count;
         }
-        left.push(None);
-        let (progress, reports) = (progress.clone(), reports.clone());
+        // Doctests are mostly compiled, which occupies one core.
+        left.push(job.tests.as_ref().map_or(1, Vec::len));
+        let progress = progress.clone();
         scope.spawn(move || {
-            // Nobody listens once the last job has started.
-            let tell = |count| progress.send((index, count)).unwrap_or_default();
-            run_job(job, &reports, tell);
-            tell(0);
+            // The receiver is gone once the last job has started.
+            let set_left = |count| progress.send((index, count)).unwrap_or_default();
+            run_job(job, reports, set_left);
+            set_left(0);
         });
     }
 }
 
-fn has_room(left: &[Option<usize>], tail: usize) -> bool {
-    let all: Option<usize> = left.iter().copied().sum();
-    all.is_some_and(|all| all <= tail)
-}
-
-fn run_job(Job { name, mut command }: Job, reports: &Sender<Report>, tell_left: impl Fn(usize)) {
-    // The receiver lives until all senders are gone.
+fn run_job(mut job: Job, reports: &Sender<Report>, set_left: impl Fn(usize)) {
+    // The receiver outlives all senders.
     let report = |report| reports.send(report).unwrap_or_default();
-    // Cargo runs many programs for the doctests, and counts each by itself.
-    let is_counted = !command.get_args().any(|argument| argument == "--doc");
-    let (mut lines, mut left) = (Vec::new(), None);
-    let status = process::read_lines(&mut command, |line| {
-        if URGENT.iter().any(|words| line.contains(words)) {
-            report(Report::Line(format!("{name}: {line}")));
-        }
-        left = tests_left(left, line);
-        if let Some(left) = left.filter(|_| is_counted) {
-            tell_left(left);
-        }
-        lines.push(line.to_owned());
+    let started = Instant::now();
+    let (mut stdout, mut ran) = (Vec::new(), Vec::new());
+    let (status, stderr) = capture_stderr(|stderr| {
+        watch::run(job.command.stderr(stderr), Limits::default(), |line| {
+            let event = Event::parse(line);
+            if let Some(Event::Finished { test, result }) = event
+                && ["ok", "FAILED"].contains(&result)
+            {
+                ran.push(test.to_owned());
+                if let Some(tests) = &job.tests {
+                    set_left(tests.len().saturating_sub(ran.len()));
+                }
+            }
+            if matches!(event, Some(Event::Slow(_))) || line.ends_with("... FAILED") {
+                report(Report::Warning(format!("{}: {line}", job.program)));
+            }
+            stdout.push(line.to_owned());
+        })
     });
-    let outcome = status.and_then(|status| process::succeeded(&command, status));
-    let is_empty = is_counted && lines.iter().take(2).any(|line| line == "running 0 tests");
-    if outcome.is_err() || !is_empty {
-        report(Report::Ended {
-            name,
-            lines,
-            outcome,
-        });
+    let outcome = status.and_then(|status| {
+        match job.tests.iter().flatten().find(|test| !ran.contains(test)) {
+            _ if !status.success() => Err(Error::Unexpected(format!("failed ({status})"))),
+            Some(test) => Err(Error::Unexpected(format!(
+                "test `{test}` did not run; tests must not be `#[ignore]`d"
+            ))),
+            None => Ok(()),
+        }
+    });
+    report(Report::Finished(Box::new(Finished {
+        job,
+        run_time: started.elapsed(),
+        stdout,
+        stderr,
+        ran,
+        outcome,
+    })));
+}
+
+/// Gives `run` a file for a program's standard error, and returns what was written to it. A pipe
+/// would stay open for as long as any server that the program started.
+fn capture_stderr<T>(run: impl FnOnce(File) -> Result<T, Error>) -> (Result<T, Error>, String) {
+    static COUNT: AtomicUsize = AtomicUsize::new(0);
+    let count = COUNT.fetch_add(1, Ordering::Relaxed);
+    let name = format!("test-{}-{count}.stderr", std::process::id());
+    let path = process::target_dir().join(name);
+    let file = File::create(&path).map_err(Error::io(format!("create {}", path.display())));
+    let outcome = file.and_then(run);
+    let written = fs::read(&path).unwrap_or_default();
+    drop(fs::remove_file(&path));
+    (outcome, String::from_utf8_lossy(&written).into_owned())
+}
+
+impl Finished {
+    /// Prints the job's row, and its output if it failed.
+    fn print(&self, tally: &mut Tally) {
+        let seconds = |time: Duration| format!("{:.1} s", time.as_secs_f64());
+        let build = self.job.build_time.map_or_else(|| "-".to_owned(), seconds);
+        let (run, count) = (seconds(self.run_time), self.ran.len());
+        let note = match (&self.outcome, self.job.lane, self.ran.first()) {
+            (Err(_), ..) => "  FAILED".to_owned(),
+            (Ok(()), Lane::Load, Some(test)) => format!(" ({test})"),
+            _ => String::new(),
+        };
+        println!("{build:>7} {run:>7} {count:>6}  {}{note}", self.job.program);
+        for line in &self.stdout {
+            if tally.read(line) && self.outcome.is_err() && !line.ends_with("... ok") {
+                println!("{line}");
+            }
+        }
+        if self.outcome.is_err() {
+            print!("{}", self.stderr);
+        }
     }
 }
 
-/// Follows the harness, which first says `running 12 tests` and then `test name ... ok` for each.
-fn tests_left(before: Option<usize>, line: &str) -> Option<usize> {
-    let Some(before) = before else {
-        let (count, _) = line.strip_prefix("running ")?.split_once(' ')?;
-        return count.parse().ok();
-    };
-    let has_ended = line.starts_with("test ") && line.contains(" ... ");
-    Some(before.saturating_sub(has_ended.into()))
-}
-
-#[cfg(test)]
+#[cfg(all(test, unix))]
 mod tests {
+    use std::process::Command;
+
     use super::*;
 
-    fn program(name: &str) -> Artifact {
-        Artifact {
-            name: name.to_owned(),
-            executable: name.into(),
-            package: process::root().join("tests"),
+    fn job(name: &str, lane: Lane, script: &str) -> Job {
+        let mut command = Command::new("sh");
+        command.args(["-c", script]);
+        Job {
+            program: name.to_owned(),
+            lane,
+            command,
+            tests: Some(vec!["a".to_owned()]),
+            build_time: None,
         }
     }
 
-    #[test]
-    fn every_test_has_one_lane() {
-        let lanes = lanes(&["nodes", LAST, "unknown"].map(program));
-        let names = lanes.map(|jobs| jobs.into_iter().map(|job| job.name).collect::<Vec<_>>());
-        let real = [
-            "doctests",
-            "tests: nodes in_real_time",
-            "tests: unknown",
-            "tests: sqlite_faults",
-        ];
-        assert_eq!(names, [&real[..], &["tests: nodes --skip in_real_time"]]);
-    }
-
-    #[test]
-    fn the_next_program_waits_for_the_tail_of_all_others() {
-        assert!(has_room(&[], TAIL));
-        assert!(has_room(&[Some(0), Some(1), Some(TAIL - 1)], TAIL));
-        assert!(!has_room(&[Some(1), Some(TAIL)], TAIL));
-        assert!(!has_room(&[Some(0), None], TAIL));
-    }
-
-    #[test]
-    fn tests_are_counted_down_as_they_end() {
-        let lines = [
-            "",
-            "running 3 tests",
-            "test a ... ok",
-            "running 1 test",
-            "test b ... FAILED",
-        ];
-        assert_eq!(lines.into_iter().fold(None, tests_left), Some(1));
-    }
-
-    #[cfg(unix)]
-    #[test]
-    fn a_program_that_dies_is_a_failure_and_stops_no_other() {
-        let programs = ["false", "/no/such/program", "true"];
-        let jobs = programs.map(|name| job(&program(name), Command::new(name), &[]));
+    /// The name of each job and whether it passed, in the order in which they finished.
+    fn outcomes(jobs: Vec<Job>) -> Vec<(String, bool)> {
         let (reports, received) = mpsc::channel();
-        thread::scope(|scope| run_lane(scope, jobs.into(), &reports));
-        let passed = received.try_iter().map(|report| match report {
-            Report::Ended { outcome, .. } => outcome.is_ok(),
-            Report::Line(line) => panic!("{line}"),
+        schedule(jobs, &reports);
+        let finished = received.try_iter().filter_map(|report| match report {
+            Report::Finished(it) => Some((it.job.program, it.outcome.is_ok())),
+            Report::Warning(_) => None,
         });
-        assert_eq!(passed.collect::<Vec<_>>(), [false, false, true]);
+        finished.collect()
+    }
+
+    const PASS: &str = "echo 'test a ... ok'";
+
+    #[test]
+    fn a_job_fails_if_it_crashes_or_omits_a_test_and_others_still_run() {
+        let mut found = outcomes(vec![
+            job("crashes", Lane::RealTime, &format!("{PASS}; exit 1")),
+            job("ignores", Lane::RealTime, "echo 'test a ... ignored'"),
+            job("omits", Lane::Compute, "true"),
+            job("passes", Lane::RealTime, PASS),
+        ]);
+        found.retain(|(_, passed)| *passed);
+        assert_eq!(found, [("passes".to_owned(), true)]);
+    }
+
+    #[test]
+    fn load_tests_run_after_both_lanes() {
+        let lanes = [Lane::Load, Lane::Compute, Lane::RealTime];
+        let jobs = lanes.map(|lane| job(&format!("{lane:?}"), lane, PASS));
+        let found = outcomes(jobs.into());
+        assert_eq!(found.len(), 3);
+        assert_eq!(found[2].0, "Load");
     }
 }

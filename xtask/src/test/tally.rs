@@ -1,11 +1,12 @@
 //! Counts what test programs report, and keeps their failures and skips for the end.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// What a conformance check prints when the backend does not claim what it checks.
+/// The prefix of the line that a skipped test prints: `skipped NAME: REASON`.
 const SKIPPED: &str = "skipped ";
-/// So many are shown that were skipped for one reason, or only the first: a suite that a variable leaves out has hundreds.
-const MANY: usize = 50;
+/// The summary shows this many of the most common reasons for skips.
+const REASONS: usize = 3;
 
 /// The line from which the failures are repeated, since a long log hides them.
 pub(super) const FAILURES: &str = "tests that failed:";
@@ -15,7 +16,7 @@ const CAUSE_LINES: usize = 6;
 /// What the test programs have said so far.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Tally {
-    pub(super) passed: u64,
+    passed: u64,
     failed: u64,
     ignored: u64,
     skipped: Vec<String>,
@@ -27,7 +28,7 @@ pub(super) struct Tally {
 impl Tally {
     /// Reads one line, and says whether it is worth showing.
     pub(super) fn read(&mut self, line: &str) -> bool {
-        let line = without_colours(line);
+        let line = without_colors(line);
         if let Some(counts) = line.strip_prefix("test result: ") {
             self.in_output_of_passed = false;
             self.passed += count(counts, "passed");
@@ -61,44 +62,47 @@ impl Tally {
         }
     }
 
-    pub(super) fn show(&self) {
-        if !self.skipped.is_empty() {
-            println!("tests and checks skipped, each with its reason:");
-            for check in folded(&self.skipped) {
-                println!("  {check}");
-            }
+    /// The skips, the failures and the totals. Empty if no test has run.
+    pub(super) fn summary(&self, list_skips: bool) -> String {
+        if *self == Self::default() {
+            return String::new();
         }
-        if self.failed > 0 {
-            println!("{FAILURES}\n{}", self.failures.join("\n"));
+        let mut lines = Vec::new();
+        if list_skips {
+            lines.extend(self.skipped.iter().map(|skip| format!("{SKIPPED}{skip}")));
+        } else if !self.skipped.is_empty() {
+            lines.push("skipped (add --skips for the full list):".to_owned());
+            lines.extend(by_reason(&self.skipped));
         }
-        let skipped = self.ignored + self.skipped.len() as u64;
-        let passed = self.passed - (self.skipped.len() as u64).min(self.passed);
-        println!(
-            "tests: {passed} passed, {} failed, {skipped} skipped",
-            self.failed
-        );
+        if !self.failures.is_empty() {
+            lines.push(format!("{FAILURES}\n{}", self.failures.join("\n")));
+        }
+        let skipped = self.skipped.len() as u64;
+        lines.push(format!(
+            "tests: {} passed, {} failed, {} skipped\n",
+            self.passed.saturating_sub(skipped),
+            self.failed,
+            self.ignored + skipped
+        ));
+        lines.join("\n")
     }
 }
 
-/// The same, but of many with one reason only the first.
-fn folded(skipped: &[String]) -> Vec<String> {
-    let reason = |check: &str| check.split_once(": ").map(|(_, why)| why.to_owned());
-    let mut lines = Vec::new();
-    let mut counts = BTreeMap::<Option<String>, usize>::new();
-    for check in skipped {
-        *counts.entry(reason(check)).or_default() += 1;
+/// A line for each of the most common reasons, and one for the rest.
+fn by_reason(skipped: &[String]) -> Vec<String> {
+    let mut counts = BTreeMap::<&str, usize>::new();
+    for skip in skipped {
+        let reason = skip.split_once(": ").map_or("", |(_, reason)| reason);
+        *counts.entry(reason).or_default() += 1;
     }
-    for check in skipped {
-        match counts.get_mut(&reason(check)) {
-            Some(count) if *count > MANY => {
-                lines.push(format!("{check} (and {} more)", *count - 1));
-                *count = 0;
-            }
-            Some(0) | None => {}
-            Some(_) => lines.push(check.clone()),
-        }
+    let mut counts: Vec<_> = counts.into_iter().collect();
+    counts.sort_by_key(|&(_, count)| Reverse(count));
+    if counts.len() > REASONS + 1 {
+        let others = counts.drain(REASONS..).map(|(_, count)| count).sum();
+        counts.push(("for other reasons", others));
     }
-    lines
+    let line = |(reason, count)| format!("{count:>5}  {reason:.110}");
+    counts.into_iter().map(line).collect()
 }
 
 /// The number before a word: `12 passed; 0 failed;`.
@@ -113,8 +117,8 @@ fn count(counts: &str, word: &str) -> u64 {
     0
 }
 
-/// The text without terminal colour codes.
-fn without_colours(line: &str) -> String {
+/// The text without terminal color codes.
+pub(super) fn without_colors(line: &str) -> String {
     let mut plain = String::new();
     let mut letters = line.chars();
     while let Some(letter) = letters.next() {
@@ -142,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn results_of_several_programs_add_up_also_in_colour() {
+    fn results_of_several_programs_add_up_also_in_color() {
         let (tally, _) = tally(&[
             "test result: ok. 12 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.00s",
             "test result: \u{1b}[31mFAILED\u{1b}(B\u{1b}[m. 3 passed; 2 failed; 0 ignored; 0 measured; 7 filtered out",
@@ -196,14 +200,17 @@ mod tests {
     }
 
     #[test]
-    fn many_that_were_skipped_for_one_reason_take_one_line() {
-        let mut skipped: Vec<String> = (0..=MANY).map(|at| format!("bus {at}: why")).collect();
-        skipped.insert(1, "lock 9: other".to_owned());
+    fn skips_are_summarized_by_their_most_common_reasons() {
+        let reasons = ["e", "a", "b", "e", "c", "d", "e", "d"];
+        let skipped = reasons.map(|reason| format!("bus::check: {reason}"));
         assert_eq!(
-            folded(&skipped),
-            ["bus 0: why (and 50 more)", "lock 9: other"]
+            by_reason(&skipped),
+            [
+                "    3  e",
+                "    2  d",
+                "    1  a",
+                "    2  for other reasons"
+            ]
         );
-        skipped.truncate(3);
-        assert_eq!(folded(&skipped), skipped);
     }
 }

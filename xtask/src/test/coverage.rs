@@ -1,0 +1,84 @@
+//! Proves that the two tiers together run every test exactly once.
+//!
+//! Each tier records the tests for which the harness reported a result. The check compares these
+//! records with the tests that a plain `cargo test --workspace` would run.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
+
+use super::plan;
+use super::tiers::Tier;
+use crate::error::Error;
+use crate::process;
+
+/// The identifier of a test in the records.
+pub(super) fn id(program: &str, test: &str) -> String {
+    format!("{program} {test}")
+}
+
+/// Clears the record of a tier, so that an aborted run can't pass on the record of an earlier one.
+pub(super) fn forget(tier: Tier) -> Result<(), Error> {
+    record(tier, &[])
+}
+
+pub(super) fn record(tier: Tier, ran: &[String]) -> Result<(), Error> {
+    let path = path(tier);
+    fs::write(&path, ran.join("\n")).map_err(Error::io(format!("write {}", path.display())))
+}
+
+/// Checks the most recent run of each tier.
+pub(crate) fn check() -> Result<(), Error> {
+    let mut existing = Vec::new();
+    for program in super::build_all()? {
+        let name = plan::name_of(&program);
+        existing.extend(plan::list(&program)?.iter().map(|test| id(&name, test)));
+    }
+    let mut ran = Vec::new();
+    for path in [Tier::Quick, Tier::Slow].map(path) {
+        let record = fs::read_to_string(&path);
+        let record = record.map_err(Error::io(format!("read {}", path.display())))?;
+        ran.extend(record.lines().map(str::to_owned));
+    }
+    let violations = violations(&existing, &ran);
+    if !violations.is_empty() {
+        let shown = &violations[..violations.len().min(20)];
+        return Err(Error::Unexpected(format!(
+            "every test must run in exactly one tier, but {} did not:\n{}",
+            violations.len(),
+            shown.join("\n")
+        )));
+    }
+    println!("each of {} tests ran in exactly one tier", existing.len());
+    Ok(())
+}
+
+fn violations(existing: &[String], ran: &[String]) -> Vec<String> {
+    let mut runs: BTreeMap<&str, usize> = existing.iter().map(|id| (id.as_str(), 0)).collect();
+    for id in ran {
+        *runs.entry(id).or_default() += 1;
+    }
+    let wrong = runs.into_iter().filter(|&(_, count)| count != 1);
+    wrong
+        .map(|(id, count)| format!("  {id} ran {count} times"))
+        .collect()
+}
+
+fn path(tier: Tier) -> PathBuf {
+    process::target_dir().join(format!("{tier}-tier.txt"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_test_in_neither_tier_or_in_both_is_a_violation() {
+        let existing = ["once", "never", "twice"].map(str::to_owned);
+        let ran = ["twice", "once", "twice"].map(str::to_owned);
+        assert_eq!(
+            violations(&existing, &ran),
+            ["  never ran 0 times", "  twice ran 2 times"]
+        );
+    }
+}

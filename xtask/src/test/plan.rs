@@ -1,0 +1,111 @@
+//! Lists the tests in the compiled programs, and groups those of one tier into jobs.
+
+use std::collections::BTreeMap;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use super::tiers::{self, Lane, Program, Tier};
+use super::{CARGO_TEST, SHOW_OUTPUT};
+use crate::artifacts::Artifact;
+use crate::error::Error;
+use crate::process;
+
+/// One process that runs tests.
+pub(super) struct Job {
+    /// The name of its program, as [`name_of`] returns it.
+    pub(super) program: String,
+    pub(super) lane: Lane,
+    pub(super) command: Command,
+    /// The tests that it must run. Unknown for doctests.
+    pub(super) tests: Option<Vec<String>>,
+    pub(super) build_time: Option<Duration>,
+}
+
+pub(super) fn jobs(tier: Tier, programs: &[Artifact]) -> Result<Vec<Job>, Error> {
+    let mut jobs = Vec::new();
+    for artifact in programs {
+        let package = package_of(artifact);
+        let program = Program {
+            package: &package,
+            name: &artifact.name,
+            is_library: artifact.is_library,
+        };
+        let mut lanes = BTreeMap::<Lane, Vec<String>>::new();
+        for test in list(artifact)? {
+            let (its_tier, lane) = tiers::classify(program, &test);
+            if its_tier == tier {
+                lanes.entry(lane).or_default().push(test);
+            }
+        }
+        let mut build_time = artifact.build_time();
+        for (lane, tests) in lanes {
+            let per_job = if lane == Lane::Load { 1 } else { tests.len() };
+            for tests in tests.chunks(per_job) {
+                jobs.push(job(artifact, lane, tests, build_time.take()));
+            }
+        }
+    }
+    if tier == Tier::Quick {
+        jobs.push(doctests());
+    }
+    Ok(jobs)
+}
+
+/// The package directory and the target name, which together identify a program.
+pub(super) fn name_of(artifact: &Artifact) -> String {
+    let name = if artifact.is_library {
+        "lib"
+    } else {
+        &artifact.name
+    };
+    format!("{}: {name}", package_of(artifact))
+}
+
+/// Asks a program for the names of its tests.
+pub(super) fn list(artifact: &Artifact) -> Result<Vec<String>, Error> {
+    let mut command = command(artifact);
+    command.args(["--list", "--format=terse"]);
+    let mut tests = Vec::new();
+    let status = process::read_lines(&mut command, |line| {
+        tests.extend(line.strip_suffix(": test").map(str::to_owned));
+    })?;
+    process::succeeded(&command, status).map(|()| tests)
+}
+
+fn job(artifact: &Artifact, lane: Lane, tests: &[String], build_time: Option<Duration>) -> Job {
+    let mut command = command(artifact);
+    command.args([SHOW_OUTPUT, "--exact"]).args(tests);
+    Job {
+        program: name_of(artifact),
+        lane,
+        command,
+        tests: Some(tests.to_vec()),
+        build_time,
+    }
+}
+
+fn doctests() -> Job {
+    let mut command = process::cargo(CARGO_TEST);
+    command.args(["--workspace", "--doc", "--", SHOW_OUTPUT]);
+    Job {
+        program: "doctests".to_owned(),
+        lane: Lane::Compute,
+        command,
+        tests: None,
+        build_time: None,
+    }
+}
+
+/// Starts the program as cargo would, in the directory of its package.
+fn command(artifact: &Artifact) -> Command {
+    let mut command = Command::new(&artifact.executable);
+    command.current_dir(&artifact.package).stdin(Stdio::null());
+    command.env("CARGO_MANIFEST_DIR", &artifact.package);
+    command
+}
+
+fn package_of(artifact: &Artifact) -> String {
+    let package = artifact.package.strip_prefix(process::root());
+    let package = package.unwrap_or(&artifact.package);
+    package.to_string_lossy().replace('\\', "/")
+}

@@ -1,0 +1,170 @@
+//! Assigns every test to a tier and a lane.
+
+use std::fmt;
+
+/// `cargo xtask test` runs the quick tier, `--slow` the rest, and `--all` both.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Tier {
+    Quick,
+    Slow,
+}
+
+impl fmt::Display for Tier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Quick => "quick",
+            Self::Slow => "slow",
+        })
+    }
+}
+
+/// How a test shares the machine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Lane {
+    /// Mostly waits on the real clock, so many run concurrently.
+    RealTime,
+    /// Only uses the CPU, so one runs per core.
+    Compute,
+    /// Its program runs while no other does.
+    Exclusive,
+    /// Saturates the machine, so it runs while no other test does.
+    Load,
+}
+
+/// The programs in `tests/` directories that belong to the quick tier, as (package directory, name).
+/// Unit tests of libraries always do. Every other program is in the slow tier.
+const QUICK: &[(&str, &str)] = &[
+    ("coordinator-core", "handoff"),
+    ("coordinator-core", "old_names"),
+    ("coordinator-core", "records"),
+    ("coordinator-backend-kit", "records"),
+    ("coordinator-memory", "behaviour"),
+    ("coordinator-node", "nodes"),
+    ("coordinator-sqlite", "conformance"),
+    ("tests/docs", "citations"),
+    ("tests/docs", "documents"),
+    ("tests/docs", "layers"),
+    ("tests/integration", "conformance"),
+    ("tests/sim", "scenarios"),
+    ("tests/sim", "simulation"),
+    ("tests/sim", "votes"),
+];
+
+/// The binaries whose unit tests belong to the quick tier.
+const QUICK_BINARIES: &[(&str, &str)] = &[("coordinator-cli", "coordinator"), ("xtask", "xtask")];
+
+/// The packages whose tests run in virtual time or use no clock.
+const COMPUTE: &[&str] = &[
+    "coordinator-core",
+    "coordinator-memory",
+    "coordinator-node",
+    "examples/demo",
+    "tests/docs",
+    "tests/models",
+    "tests/sim",
+];
+
+/// A test in one of those packages has this in its name if it needs the real clock.
+const IN_REAL_TIME: &str = "in_real_time";
+
+/// A process that is descheduled while it holds the SQLite file stalls its whole fleet.
+const EXCLUSIVE: &[(&str, &str)] = &[("tests/integration", "sqlite_faults")];
+
+/// Load tests live in a module with this name.
+const LOAD_MODULE: &str = "load";
+
+/// The load tests of the conformance kit, whose names are public API.
+const LOAD_CHECKS: &[&str] = &["thousands_of_leases_are_kept"];
+
+/// A test program, as far as it determines the tier and lane of its tests.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Program<'a> {
+    /// The directory of its package, relative to the workspace.
+    pub(super) package: &'a str,
+    pub(super) name: &'a str,
+    pub(super) is_library: bool,
+}
+
+/// The cargo arguments that build the programs of the quick tier.
+pub(super) fn quick_targets() -> Vec<&'static str> {
+    let tests = QUICK.iter().map(|&(_, name)| ["--test", name]);
+    let binaries = QUICK_BINARIES.iter().map(|&(_, name)| ["--bin", name]);
+    let mut targets: Vec<_> = tests.chain(binaries).collect();
+    targets.sort_unstable();
+    targets.dedup();
+    [vec!["--lib"], targets.concat()].concat()
+}
+
+pub(super) fn classify(program: Program<'_>, test: &str) -> (Tier, Lane) {
+    let id = (program.package, program.name);
+    let lane = if is_load(test) {
+        Lane::Load
+    } else if EXCLUSIVE.contains(&id) {
+        Lane::Exclusive
+    } else if COMPUTE.contains(&program.package) && !test.contains(IN_REAL_TIME) {
+        Lane::Compute
+    } else {
+        Lane::RealTime
+    };
+    let is_quick = program.is_library || QUICK.contains(&id) || QUICK_BINARIES.contains(&id);
+    if is_quick && lane != Lane::Load {
+        (Tier::Quick, lane)
+    } else {
+        (Tier::Slow, lane)
+    }
+}
+
+fn is_load(test: &str) -> bool {
+    test.split("::")
+        .any(|part| part == LOAD_MODULE || LOAD_CHECKS.contains(&part))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(package: &str, name: &str, test: &str) -> (Tier, Lane) {
+        let program = Program {
+            package,
+            name,
+            is_library: name.starts_with("coordinator_"),
+        };
+        classify(program, test)
+    }
+
+    #[test]
+    fn an_unlisted_program_is_slow_and_a_library_is_quick() {
+        assert_eq!(of("new", "faults", "a"), (Tier::Slow, Lane::RealTime));
+        assert_eq!(
+            of("new", "coordinator_new", "a"),
+            (Tier::Quick, Lane::RealTime)
+        );
+    }
+
+    #[test]
+    fn programs_with_one_name_are_told_apart_by_package() {
+        assert_eq!(of("tests/integration", "conformance", "a").0, Tier::Quick);
+        assert_eq!(of("examples/nats", "conformance", "a").0, Tier::Slow);
+    }
+
+    #[test]
+    fn load_tests_are_slow_even_in_a_quick_program() {
+        for test in ["bus::load::a", "sqlite::lock::thousands_of_leases_are_kept"] {
+            let found = of("coordinator-sqlite", "conformance", test);
+            assert_eq!(found, (Tier::Slow, Lane::Load));
+        }
+        assert_eq!(
+            of("coordinator-sqlite", "conformance", "a_load_fails").0,
+            Tier::Quick
+        );
+    }
+
+    #[test]
+    fn a_test_on_the_real_clock_leaves_the_compute_lane() {
+        assert_eq!(of("coordinator-node", "nodes", "a").1, Lane::Compute);
+        assert_eq!(
+            of("coordinator-node", "nodes", "a_in_real_time").1,
+            Lane::RealTime
+        );
+    }
+}
