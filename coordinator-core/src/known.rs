@@ -1,5 +1,5 @@
-//! The members of groups as a backend knows them, so that its store sends only the changes. For
-//! authors of backends.
+//! The members of groups as a backend knows them, so that its store sends only the changes (G8).
+//! For authors of backends.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};

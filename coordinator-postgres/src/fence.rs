@@ -1,4 +1,4 @@
-//! Transactions of the application that commit only while a lease is the newest of its key.
+//! Transactions of the application that commit only while a lease is the newest of its key (F1).
 
 use std::fmt;
 use std::future::Future;

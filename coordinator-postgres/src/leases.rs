@@ -1,4 +1,4 @@
-//! Leases on named keys: rows that end by the server's clock, requested in batches.
+//! Leases on named keys: rows that end by the server's clock (R3), requested in batches.
 //!
 //! This works over direct connections and through poolers. They differ in how soon others learn of
 //! a release or a death: at once by notifications and the proof of life, otherwise by polling.

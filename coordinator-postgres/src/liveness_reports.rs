@@ -139,8 +139,8 @@ impl LivenessReports {
         self.session_losses.send_modify(|count| *count += 1);
     }
 
-    /// Sends a report. Returns the session identity under which it counts, and whether the store
-    /// had marked this process as dead.
+    /// Sends a report. Returns the session identity under which it counts (I3), and whether the
+    /// store had marked this process as dead.
     pub(crate) async fn report(
         &self,
         session: &Session,

@@ -59,6 +59,7 @@ const STEPS: &[Step] = &[
             include_str!("../sql/0002/40_topic_ids.sql"),
             include_str!("../sql/0002/45_publish.sql"),
             include_str!("../sql/0002/50_views.sql"),
+            // Interoperates with processes that still use schema version 1 (P21).
             include_str!("../sql/0002/90_old_programs.sql"),
         ],
     ),

@@ -1,5 +1,5 @@
 //! The guarantees that follow from the server's settings. They are read when the backend connects,
-//! and again whenever another server may have taken over.
+//! and again whenever another server may have taken over (D3).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -96,7 +96,7 @@ pub struct Vote<R = StdRng> {
     role: Role,
     /// The highest term in which this voter has voted or followed.
     term: u64,
-    /// The highest term that this voter has heard of.
+    /// The highest term that this voter has heard of. Every reply carries it (V8).
     highest: u64,
     /// The vote that it has cast in `term` (V6).
     voted: Option<(MemberId, LeaderId)>,

@@ -1,4 +1,4 @@
-//! The lease on one key, judged by the store's clock alone.
+//! The lease on one key, judged by the store's clock alone (R3).
 
 use std::time::Duration;
 

@@ -162,6 +162,7 @@ fn check_payload_limit(
     .into())
 }
 
+/// Two voters are less available than one, because a quorum needs both (V11).
 fn warn_if_two_voters(config: &VoteConfig) {
     if let Quorum::Fixed(names) = &config.quorum
         && names.len() == 2

@@ -1,5 +1,5 @@
 //! Batches requests: those that arrive while a statement is under way leave together in the next
-//! one, so that one commit serves many.
+//! one, so that one commit serves many (P20).
 //!
 //! Each operation has its own queue and statement, so a renewal never waits behind many
 //! acquisitions.

@@ -1,7 +1,7 @@
 //! Watches the next process in a ring of all processes of the schema.
 //!
 //! A session of its own waits for that process's liveness lock. When the lock is granted, the
-//! server checks the death, marks the process, and notifies those who wait for its leases.
+//! server checks the death, marks the process, and notifies those who wait for its leases (P15).
 
 use std::pin::Pin;
 use std::sync::Arc;

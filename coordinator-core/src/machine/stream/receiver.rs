@@ -71,7 +71,7 @@ impl Receiver {
     /// Counts a frame that has no cursor, and returns what to do with it.
     #[must_use]
     pub fn accept(&mut self, now: Moment, frame: &Frame) -> Receipt {
-        // A message from a channel of the store, where messages have no numbers.
+        // A message from a channel of the store, where messages have no numbers (U22).
         if frame.stream == 0 {
             return Receipt::Deliver;
         }

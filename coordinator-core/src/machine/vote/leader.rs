@@ -133,6 +133,7 @@ impl<R: Rng> Vote<R> {
         waits.then(|| newest.sent + self.repeat_interval())
     }
 
+    /// How long to wait before repeating an unanswered heartbeat. This bounds the traffic (V10).
     fn repeat_interval(&self) -> Duration {
         self.config.trust.ttl() / 6
     }
