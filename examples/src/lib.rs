@@ -1,6 +1,6 @@
 //! Helpers for the examples that use a store: a temporary schema or namespace, so that a run leaves
-//! nothing behind. The examples are next to this crate's `src/`, one topic each; the demo is in
-//! `demo/`.
+//! nothing behind. The examples are next to this crate's `src/`, one topic each. The demo is a
+//! separate package in `demo/`.
 
 mod scratch;
 mod space;

@@ -109,8 +109,6 @@ fn refused(field: &Field, allowed: impl Into<String>) -> InputError {
 
 #[cfg(test)]
 mod tests {
-    use encoding_rs::WINDOWS_1252;
-
     use super::*;
 
     const TABLE: &str = "seq,author,files,insertions,deletions\n7,Zoë,3,205,1\n8,dev-2,1,0,4\n";
@@ -186,6 +184,14 @@ mod tests {
     }
 
     #[test]
+    fn utf_16_that_ends_in_half_a_character_is_rejected() {
+        let units = TABLE.trim_end().encode_utf16();
+        let bytes: Vec<u8> = units.flat_map(u16::to_le_bytes).chain([b'2']).collect();
+        let error = error(bytes);
+        assert!(error.contains("found `4\u{fffd}`"), "{error}");
+    }
+
+    #[test]
     fn columns_are_found_by_name_and_further_ones_are_ignored() {
         let text = "note;deletions;Files;author;insertions;seq\n\
                     \"two\n\nlines; and a \"\"quote\"\"\";1;3;Zoë;205;7\n\
@@ -233,7 +239,8 @@ mod tests {
 
     #[test]
     fn a_name_in_a_code_page_is_refused_and_not_guessed() {
-        let (bytes, ..) = WINDOWS_1252.encode(TABLE);
+        let latin_1 = |char| u8::try_from(char).unwrap();
+        let bytes: Vec<u8> = TABLE.chars().map(latin_1).collect();
         assert_eq!(
             error(bytes),
             "line 2, column `author`: found `Zo\u{fffd}`, allowed is Unicode text: save the file \

@@ -3,7 +3,6 @@
 use std::iter;
 
 use csv::{ReaderBuilder, StringRecord};
-use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE};
 
 /// The characters that may separate values.
 const SEPARATORS: [u8; 3] = [b'\t', b';', b','];
@@ -68,13 +67,23 @@ pub(super) fn read<const N: usize>(
 /// Decodes UTF-8 and UTF-16. Line endings become `\n`, and invalid bytes become U+FFFD.
 fn decode(bytes: &[u8]) -> String {
     // Column names begin in ASCII, so without a byte order mark a zero byte indicates UTF-16.
-    let encoding = match bytes {
-        [0, _, ..] => UTF_16BE,
-        [_, 0, ..] => UTF_16LE,
-        _ => UTF_8,
+    let text = match bytes {
+        [0xfe, 0xff, ..] | [0, _, ..] => decode_utf16(bytes, u16::from_be_bytes),
+        [0xff, 0xfe, ..] | [_, 0, ..] => decode_utf16(bytes, u16::from_le_bytes),
+        _ => String::from_utf8_lossy(bytes).into_owned(),
     };
-    let (text, ..) = encoding.decode(bytes);
+    let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
     text.replace("\r\n", "\n").replace('\r', "\n") + "\n"
+}
+
+fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
+    let (pairs, odd_byte) = bytes.as_chunks();
+    let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
+    let mut text = String::from_utf16_lossy(&units);
+    if !odd_byte.is_empty() {
+        text.push(char::REPLACEMENT_CHARACTER);
+    }
+    text
 }
 
 /// Shortens a text for an error, and keeps control characters off the terminal.

@@ -1,7 +1,8 @@
 //! A fleet shares real work through joins, leaves, crashes, pauses and cuts; at the end its
 //! result is compared with that of a single process.
 //!
-//! Run it with `cargo run --release --example demo`. Add `-- --help` for the options.
+//! Run it with `cargo run -p coordinator-demo`. Add `-- --help` for the options. The `servers`
+//! feature adds Postgres and Redis.
 //!
 //! | module | purpose |
 //! |---|---|
@@ -15,12 +16,14 @@
 //! | `state`, `view`, `screen` | the display |
 
 #![cfg_attr(
-    not(unix),
-    allow(dead_code, reason = "what a fleet of processes needs besides")
+    not(all(unix, feature = "servers")),
+    allow(dead_code, reason = "some items are only used by a fleet of processes")
 )]
 
 mod camera;
 mod chaos;
+#[cfg(test)]
+mod dependency_tests;
 mod director;
 mod faults;
 mod fleet;
@@ -29,12 +32,12 @@ mod ledger;
 mod memory;
 mod moves;
 mod observer;
-#[cfg(unix)]
+#[cfg(all(unix, feature = "servers"))]
 mod on_store;
 mod options;
-#[cfg(unix)]
+#[cfg(all(unix, feature = "servers"))]
 mod postgres;
-#[cfg(unix)]
+#[cfg(all(unix, feature = "servers"))]
 mod redis;
 mod run;
 mod screen;
@@ -66,9 +69,10 @@ const INTERRUPTED: u8 = 130;
 /// The default speed of virtual time on a terminal.
 const LIVE_SPEED: Speed = Speed::Times(10.0);
 
-fn main() -> ExitCode {
+/// Runs the demo with the arguments of this process, and returns its exit code.
+pub fn main() -> ExitCode {
     let options = Options::parse();
-    #[cfg(unix)]
+    #[cfg(all(unix, feature = "servers"))]
     if let Some(name) = &options.as_node {
         return on_store::be_node(name, &options);
     }
@@ -88,13 +92,19 @@ fn demonstrate(options: &Options) -> anyhow::Result<ExitCode> {
     let run = Run::prepare(options)?;
     let ended = match place {
         Place::Memory => play_in_memory(run, options)?,
-        #[cfg(unix)]
+        #[cfg(all(unix, feature = "servers"))]
         Place::Postgres(url) => play_on::<postgres::Schema>(run, url, options)?,
-        #[cfg(unix)]
+        #[cfg(all(unix, feature = "servers"))]
         Place::Redis(url) => play_on::<redis::Namespace>(run, url, options)?,
+        // The message omits the URL, because it may contain a password.
+        #[cfg(all(unix, not(feature = "servers")))]
+        Place::Postgres(_) | Place::Redis(_) => anyhow::bail!(
+            "this build of the demo only runs in memory; for Postgres or Redis, run\n\n    \
+             cargo run -p coordinator-demo --features servers -- --backend URL"
+        ),
         #[cfg(not(unix))]
         Place::Postgres(_) | Place::Redis(_) => anyhow::bail!(
-            "nodes are killed and frozen by the signals of Unix: here there is `memory:` only"
+            "the demo needs Unix signals to run on Postgres or Redis; omit --backend to run it in memory"
         ),
     };
     let mut out = io::stdout().lock();
@@ -131,7 +141,7 @@ fn play_in_memory(run: Run, options: &Options) -> anyhow::Result<Ended> {
     runtime.block_on(run.play(screen, speed, signal::terminate()))
 }
 
-#[cfg(unix)]
+#[cfg(all(unix, feature = "servers"))]
 fn play_on<G: on_store::Sandbox>(run: Run, url: &str, options: &Options) -> anyhow::Result<Ended> {
     // Nodes are killed when the thread that started them ends, so everything runs on this thread.
     let runtime = tokio::runtime::Builder::new_current_thread()

@@ -8,7 +8,7 @@ use std::str::FromStr;
 use clap::Parser;
 
 /// The input that comes with the demo.
-pub(crate) const DEFAULT_INPUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/commits.csv");
+pub(crate) const DEFAULT_INPUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../data/commits.csv");
 
 /// The node limit. Each node is a full member with its own heartbeat, and all run on one thread.
 const MAX_NODES: u16 = 100;
@@ -29,7 +29,7 @@ const MAX_SPEED: f64 = 10_000.0;
 /// With --backend postgres://… or redis://… each node is a process, which is really killed and
 /// frozen, and a run takes about a minute. Everything is kept in a new schema or namespace,
 /// `coordinator_demo_` and a number, which is removed in the end; a role of Postgres must be allowed
-/// to create one.
+/// to create one. Both stores need the Cargo feature `servers`.
 ///
 /// Exit code 0: the result is equal; 1: it is not; 2: bad flags or input, or no store.
 #[derive(Debug, Clone, Parser)]
