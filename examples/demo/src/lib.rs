@@ -13,7 +13,7 @@
 //! | `faults`, `chaos` | the fault schedule, and fault injection |
 //! | `observer`, `moves`, `watch` | observation of the fleet from outside |
 //! | `verdict` | the comparison with a single process |
-//! | `state`, `view`, `screen` | the display |
+//! | `state`, `view`, `screen`, `terminal` | the display |
 
 #![cfg_attr(
     not(all(unix, feature = "servers")),
@@ -43,6 +43,7 @@ mod run;
 mod screen;
 mod source;
 mod state;
+mod terminal;
 mod verdict;
 mod view;
 mod watch;

@@ -4,11 +4,10 @@ use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use crossterm::event::{self, Event, KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
-use ratatui::DefaultTerminal;
 
 use crate::options::Speed;
 use crate::state::{State, thousands};
-use crate::view;
+use crate::terminal::Terminal;
 
 /// Frames per real second.
 const FRAMES: f64 = 20.0;
@@ -30,7 +29,7 @@ pub(crate) struct Screen {
 }
 
 enum Surface {
-    Live(DefaultTerminal),
+    Live(Terminal),
     Lines(Lines<Box<dyn Write>>),
 }
 
@@ -44,7 +43,7 @@ impl Screen {
     /// Opens a live view. The terminal is restored on drop, and on a panic.
     pub(crate) fn live(speed: Speed) -> io::Result<Self> {
         Ok(Self {
-            surface: Surface::Live(ratatui::try_init()?),
+            surface: Surface::Live(Terminal::open()?),
             pace: Pace::of(speed),
         })
     }
@@ -74,7 +73,7 @@ impl Screen {
             .map_or(Duration::ZERO, |pace| pace.wait(state.now));
         match &mut self.surface {
             Surface::Live(terminal) => {
-                terminal.draw(|frame| view::draw(frame, state))?;
+                terminal.draw(state)?;
                 wait_for_key(wait)
             }
             Surface::Lines(lines) => {
@@ -82,15 +81,6 @@ impl Screen {
                 std::thread::sleep(wait);
                 Ok(UserChoice::GoOn)
             }
-        }
-    }
-}
-
-impl Drop for Screen {
-    fn drop(&mut self) {
-        match self.surface {
-            Surface::Live(_) => ratatui::restore(),
-            Surface::Lines(_) => {}
         }
     }
 }

@@ -1,12 +1,8 @@
 //! The map of shard owners.
 
-use ratatui::Frame;
-use ratatui::layout::Rect;
-use ratatui::style::{Color, Style, Stylize};
-use ratatui::text::{Line, Span};
-use ratatui::widgets::Paragraph;
+use crossterm::style::{Color, Stylize};
 
-use super::panel;
+use super::text::{Line, Size, Span, panel, span};
 use crate::state::{NodeState, Phase, ShardState, State, thousands};
 
 /// Columns before the map (name, state, count) and behind it (events).
@@ -17,27 +13,26 @@ const BEHIND: usize = 8;
 const WIDEST: usize = 4;
 
 /// Lines besides those of nodes: the frame, the shards' numbers, "nobody", "saved".
-const OTHERS: u16 = 5;
+const OTHERS: usize = 5;
 
 /// The preferred height of the map, at most `room`.
-pub(super) fn height(state: &State, room: u16) -> u16 {
-    let nodes = u16::try_from(state.nodes.len()).unwrap_or(u16::MAX);
-    nodes.saturating_add(OTHERS).min(room).max(OTHERS + 1)
+pub(super) fn height(state: &State, room: usize) -> usize {
+    (state.nodes.len() + OTHERS).min(room).max(OTHERS + 1)
 }
 
 /// A node's colour.
 pub(super) fn color(node: usize) -> Color {
     const COLORS: [Color; 10] = [
+        Color::DarkCyan,
+        Color::DarkGreen,
+        Color::DarkYellow,
+        Color::DarkBlue,
+        Color::DarkMagenta,
+        Color::Red,
         Color::Cyan,
         Color::Green,
-        Color::Yellow,
         Color::Blue,
         Color::Magenta,
-        Color::LightRed,
-        Color::LightCyan,
-        Color::LightGreen,
-        Color::LightBlue,
-        Color::LightMagenta,
     ];
     COLORS[node % COLORS.len()]
 }
@@ -45,12 +40,12 @@ pub(super) fn color(node: usize) -> Color {
 /// A state's colour.
 pub(super) fn phase_color(phase: Phase) -> Color {
     match phase {
-        Phase::Joining | Phase::Leaving => Color::Blue,
-        Phase::Live => Color::Green,
-        Phase::Left => Color::DarkGray,
-        Phase::Crashed => Color::Red,
-        Phase::Paused => Color::Yellow,
-        Phase::Cut => Color::Magenta,
+        Phase::Joining | Phase::Leaving => Color::DarkBlue,
+        Phase::Live => Color::DarkGreen,
+        Phase::Left => Color::DarkGrey,
+        Phase::Crashed => Color::DarkRed,
+        Phase::Paused => Color::DarkYellow,
+        Phase::Cut => Color::DarkMagenta,
     }
 }
 
@@ -73,23 +68,20 @@ impl Scale {
     }
 }
 
-pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, state: &State) {
-    let legend = Line::from(" █ at work  ▒ draining  ░ stopped  × nobody's ").dim();
-    let block = panel(" nodes and their shards ").title_bottom(legend.right_aligned());
-    let inner = block.inner(area);
-    frame.render_widget(block, area);
-    let room = usize::from(inner.width).saturating_sub(BEFORE + BEHIND);
+pub(super) fn draw(size: Size, state: &State) -> Vec<Line> {
+    let room = size.inner().width.saturating_sub(BEFORE + BEHIND);
     let scale = Scale::of(state.shards.len(), room);
     let mut lines = vec![ruler(state, scale)];
-    let nodes_room = usize::from(inner.height.saturating_sub(OTHERS - 2));
+    let nodes_room = size.height.saturating_sub(OTHERS);
     lines.extend(node_lines(state, scale, nodes_room));
     lines.push(nobody(state, scale));
     lines.push(saved(state, scale));
-    frame.render_widget(Paragraph::new(lines), inner);
+    let legend = " █ at work  ▒ draining  ░ stopped  × nobody's ";
+    panel(size, " nodes and their shards ", legend, lines)
 }
 
 /// The shard numbers, spaced so that they fit.
-fn ruler(state: &State, scale: Scale) -> Line<'static> {
+fn ruler(state: &State, scale: Scale) -> Line {
     let columns = state.shards.len().div_ceil(scale.shards);
     let mut text = String::new();
     for column in 0..columns {
@@ -101,16 +93,12 @@ fn ruler(state: &State, scale: Scale) -> Line<'static> {
         }
     }
     let width = columns * scale.width;
-    Line::from(vec![
-        Span::from(format!("{:<BEFORE$}", "")),
-        Span::from(format!("{text:<width$}")),
-        Span::from(format!("{:>BEHIND$}", "saved")),
-    ])
-    .dim()
+    let text = format!("{:<BEFORE$}{text:<width$}{:>BEHIND$}", "", "saved");
+    Line(vec![span(text).dim()])
 }
 
 /// One line per node. If there is no room for all, only the nodes that still take part are shown.
-fn node_lines(state: &State, scale: Scale, room: usize) -> Vec<Line<'static>> {
+fn node_lines(state: &State, scale: Scale, room: usize) -> Vec<Line> {
     let gone = |node: &NodeState| match node.phase {
         Phase::Left => true,
         Phase::Joining
@@ -129,26 +117,27 @@ fn node_lines(state: &State, scale: Scale, room: usize) -> Vec<Line<'static>> {
     } else {
         room.saturating_sub(1)
     };
-    let mut lines: Vec<Line<'static>> = shown[..fits]
+    let mut lines: Vec<Line> = shown[..fits]
         .iter()
         .map(|index| node_line(state, scale, *index))
         .collect();
     if fits < shown.len() {
-        lines.push(Line::from(format!("  … and {} more", shown.len() - fits)).dim());
+        let more = format!("  … and {} more", shown.len() - fits);
+        lines.push(Line(vec![span(more).dim()]));
     }
     lines
 }
 
-fn node_line(state: &State, scale: Scale, index: usize) -> Line<'static> {
+fn node_line(state: &State, scale: Scale, index: usize) -> Line {
     let node = &state.nodes[index];
     let planner = state.planner.as_ref();
     let plans = planner.is_some_and(|(name, _)| *name == node.name);
     let name: String = node.name.chars().take(9).collect();
     let mut spans = vec![
-        Span::from(if plans { "★" } else { " " }).yellow(),
-        Span::from(format!("{name:<10}")).fg(color(index)).bold(),
-        Span::from(format!("{:<8}", node.phase.word())).fg(phase_color(node.phase)),
-        Span::from(format!("{:>4} ", state.shards_of(index))),
+        span(if plans { "★" } else { " " }).dark_yellow(),
+        span(format!("{name:<10}")).with(color(index)).bold(),
+        span(format!("{:<8}", node.phase.word())).with(phase_color(node.phase)),
+        span(format!("{:>4} ", state.shards_of(index))),
     ];
     for shards in state.shards.chunks(scale.shards) {
         let own = |shard: &&ShardState| shard.owner == Some(index);
@@ -156,28 +145,26 @@ fn node_line(state: &State, scale: Scale, index: usize) -> Line<'static> {
         let draining = shards.iter().filter(own).any(|shard| shard.draining);
         spans.push(cell(scale, owned, owned_style(node.phase, index, draining)));
     }
-    spans.push(Span::from(format!("{:>BEHIND$}", thousands(node.saved))));
-    Line::from(spans)
+    spans.push(span(format!("{:>BEHIND$}", thousands(node.saved))));
+    Line(spans)
 }
 
 /// The block of an owned shard: faint if the owner is stopped, and half-tone if it is draining.
-fn owned_style(phase: Phase, node: usize, draining: bool) -> (&'static str, Style) {
+fn owned_style(phase: Phase, node: usize, draining: bool) -> (&'static str, Color) {
     match phase {
-        Phase::Crashed | Phase::Paused | Phase::Cut | Phase::Left => {
-            ("░", Style::new().fg(phase_color(phase)))
-        }
+        Phase::Crashed | Phase::Paused | Phase::Cut | Phase::Left => ("░", phase_color(phase)),
         Phase::Joining | Phase::Live | Phase::Leaving => {
             let block = if draining { "▒" } else { "█" };
-            (block, Style::new().fg(color(node)))
+            (block, color(node))
         }
     }
 }
 
-fn cell(scale: Scale, owned: usize, (block, style): (&'static str, Style)) -> Span<'static> {
+fn cell(scale: Scale, owned: usize, (block, color): (&'static str, Color)) -> Span {
     let filled = scale.width.saturating_sub(1).max(1);
     let blank = " ".repeat(scale.width - filled);
     if owned == 0 {
-        return Span::from(format!("{:<1$}", "·", scale.width)).dark_gray();
+        return span(format!("{:<1$}", "·", scale.width)).dark_grey();
     }
     // If a column stands for several shards, the block's height shows how many the node owns.
     let block = if owned < scale.shards {
@@ -185,30 +172,30 @@ fn cell(scale: Scale, owned: usize, (block, style): (&'static str, Style)) -> Sp
     } else {
         block
     };
-    Span::styled(block.repeat(filled) + &blank, style)
+    span(block.repeat(filled) + &blank).with(color)
 }
 
 /// The line of unowned shards.
-fn nobody(state: &State, scale: Scale) -> Line<'static> {
+fn nobody(state: &State, scale: Scale) -> Line {
     let free = |shard: &&ShardState| shard.owner.is_none();
     let count = state.shards.iter().filter(free).count();
     let mut spans = vec![
-        Span::from(format!(" {:<18}", "nobody")).dim(),
-        Span::from(format!("{count:>4} ")),
+        span(format!(" {:<18}", "nobody")).dim(),
+        span(format!("{count:>4} ")),
     ];
     for shards in state.shards.chunks(scale.shards) {
         let free = shards.iter().filter(free).count();
         spans.push(match free {
-            0 => Span::from(" ".repeat(scale.width)),
-            _ => Span::from(format!("{:<1$}", "×", scale.width)).red().bold(),
+            0 => span(" ".repeat(scale.width)),
+            _ => span(format!("{:<1$}", "×", scale.width)).dark_red().bold(),
         });
     }
-    Line::from(spans)
+    Line(spans)
 }
 
 /// How much of each shard is saved.
-fn saved(state: &State, scale: Scale) -> Line<'static> {
-    let mut spans = vec![Span::from(format!("{:<BEFORE$}", " saved")).dim()];
+fn saved(state: &State, scale: Scale) -> Line {
+    let mut spans = vec![span(format!("{:<BEFORE$}", " saved")).dim()];
     for shards in state.shards.chunks(scale.shards) {
         let saved: usize = shards.iter().map(|shard| shard.saved).sum();
         let total: usize = shards.iter().map(|shard| shard.total).sum();
@@ -216,8 +203,8 @@ fn saved(state: &State, scale: Scale) -> Line<'static> {
         let block = [" ", "▁", "▂", "▃", "▄", "▅", "▆", "▇", "█"][level];
         let filled = scale.width.saturating_sub(1).max(1);
         let blank = " ".repeat(scale.width - filled);
-        spans.push(Span::from(block.repeat(filled) + &blank).green());
+        spans.push(span(block.repeat(filled) + &blank).dark_green());
     }
-    spans.push(Span::from(format!("{:>BEHIND$}", thousands(state.saved))));
-    Line::from(spans)
+    spans.push(span(format!("{:>BEHIND$}", thousands(state.saved))));
+    Line(spans)
 }

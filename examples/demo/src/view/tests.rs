@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use ratatui::Terminal;
-use ratatui::backend::TestBackend;
-
-use super::draw;
+use super::{Size, draw};
 use crate::state::{LogLine, NodeState, Phase, ShardState, State, Tone};
 
 /// Five nodes in five different states, and 32 shards. Shards 28 to 31 are unowned, and 4 is
@@ -60,12 +57,10 @@ fn repeat<T: Clone>(all: &[T], times: usize) -> Vec<T> {
 }
 
 /// Renders the state on a screen of this size, and returns the lines.
-fn lines(width: u16, height: u16, state: &State) -> Vec<String> {
-    let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
-    terminal.draw(|frame| draw(frame, state)).unwrap();
-    let buffer = terminal.backend().buffer();
-    let rows = buffer.content().chunks(usize::from(width));
-    rows.map(|row| row.iter().map(ratatui::buffer::Cell::symbol).collect())
+fn lines(width: usize, height: usize, state: &State) -> Vec<String> {
+    let lines = draw(Size { width, height }, state).into_iter();
+    lines
+        .map(|line| line.0.iter().map(|span| span.content().as_str()).collect())
         .collect()
 }
 
@@ -132,10 +127,19 @@ fn no_size_and_no_state_is_too_small_to_draw() {
         for width in [1, 2, 20, 59, 60, 80, 129, 130, 300] {
             for height in [1, 2, 13, 14, 24, 29, 30, 100] {
                 let lines = lines(width, height, &state);
-                assert_eq!(lines.len(), usize::from(height));
+                assert_eq!(lines.len(), height);
+                assert!(lines.iter().all(|line| line.chars().count() == width));
             }
         }
     }
+}
+
+#[test]
+fn control_characters_in_an_event_do_not_reach_the_terminal() {
+    let mut state = state();
+    state.log[59].text = "two\nlines\u{1b}[2J".into();
+    let lines = lines(80, 24, &state);
+    assert!(lines[22].contains("two lines [2J"), "{lines:#?}");
 }
 
 #[test]
