@@ -1,4 +1,4 @@
-//! This build reads all data written by a released version. `tests/data/README.md` describes the data.
+//! The Postgres schemas of `bcb5606`. They have no manifest, so the expected values are in this file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,16 +11,15 @@ use coordinator_core::{
     LockBackend, LockError, Member, MemberId, MemberState, MembershipStore, PlannerFence, Position,
     Save, ShardId, Start, Swap, Swapped, Topic,
 };
-use coordinator_harness::{Schema, fresh_schema};
-use coordinator_node::{Node, ShardConfig};
+use coordinator_node::Node;
 use coordinator_postgres::{Cursors, Leases, PostgresBackend, PostgresConfig, Spill};
-use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_postgres::Client;
-use tokio_postgres::types::FromSql;
-use xxhash_rust::xxh3::xxh3_64;
 
 use coordinator_integration::postgres::client;
+
+use crate::checks::owns_the_recorded_orders;
+use crate::postgres::Dump;
 
 const ADVISORY: &str = include_str!("../../../data/postgres-bcb5606-advisory.sql");
 const ROW: &str = include_str!("../../../data/postgres-bcb5606-row.sql");
@@ -31,17 +30,6 @@ const SOON: Duration = Duration::from_secs(60);
 /// The last token, incarnation and epoch of `far` in the data. It is above any clock, so the next number shows that the last
 /// one is remembered.
 const FAR: u64 = 5_000_000_000_000;
-
-/// Makes this server look like the one that wrote the data: its transaction ids are above those in the log, and the
-/// rows have its identity.
-const SAME_SERVER: [&str; 2] = [
-    "do $do$ begin
-        while pg_current_xact_id() <= (select xid from {schema}.log order by xid desc limit 1) loop commit; end loop;
-    end $do$",
-    "update {schema}.identity set memory = {schema}.memory();
-    update {schema}.fence set memory_identity = {schema}.memory();
-    update {schema}.row_lease set memory = (select memory || '/' || birth from {schema}.identity);",
-];
 
 /// For each key the highest token that was granted or announced.
 const TOKENS: &str = "select fence.key, greatest(fence.token, closing.token, row_lease.token)
@@ -54,21 +42,10 @@ const HELD_FOR: &str = "select extract(epoch from
     from {schema}.fence left join {schema}.beat using (id) left join {schema}.row_lease using (id)
     where fence.key = 'held'";
 
-/// Moves every time in the schema by an interval.
-const MOVE_TIMES: &str = "do $do$ declare one record; span interval := {by}; begin
-        for one in select attrelid::regclass as place, attname as name from pg_attribute
-            join pg_class on pg_class.oid = attrelid
-            where relnamespace = '{schema}'::regnamespace and relkind = 'r' and atttypid = 'timestamptz'::regtype
-        loop
-            execute format('update %s set %I = %I + %L', one.place, one.name, one.name, span);
-        end loop;
-    end $do$";
-
 /// A schema as the released version left it, under a different name.
 struct Released {
     leases: Leases,
-    schema: Schema,
-    client: Client,
+    dump: Dump,
     /// For each key the highest token.
     tokens: BTreeMap<String, FencingToken>,
     /// Until this time, only its holder may have the lease `held`.
@@ -78,72 +55,46 @@ struct Released {
 impl Released {
     /// Loads the data as if it had been written at this moment.
     async fn load(leases: Leases) -> Option<Self> {
-        let schema = fresh_schema()?;
         let data = match leases {
             Leases::Advisory => ADVISORY,
             Leases::Row => ROW,
         };
-        let name = schema.name();
-        let data = data
-            .replace(
-                "CREATE SCHEMA coordinator;",
-                &format!("CREATE SCHEMA {name};"),
-            )
-            .replace("\"coordinator\"", &format!("\"{name}\""))
-            .replace("coordinator.", &format!("{name}."));
-        // It changes settings of its session.
-        let loader = client(schema.url()).await;
-        loader.batch_execute(&data).await.expect("data");
         let mut released = Self {
             leases,
-            client: client(schema.url()).await,
-            schema,
+            dump: Dump::load(data).await?,
             tokens: BTreeMap::new(),
             held_until: Instant::now(),
         };
-        let tokens = released.client.query(&released.sql(TOKENS), &[]).await;
+        let tokens = released
+            .dump
+            .client
+            .query(&released.dump.sql(TOKENS), &[])
+            .await;
         let tokens = tokens.expect("tokens");
         released.tokens = tokens
             .iter()
             .map(|row| (row.get(0), token(row.get(1))))
             .collect();
-        let held_for: f64 = released.ask(HELD_FOR).await;
+        let held_for: f64 = released.dump.ask(HELD_FOR).await;
         released.held_until = Instant::now() + Duration::from_secs_f64(held_for);
         let age = "clock_timestamp() - (select max(at) from {schema}.log)";
-        released.run(&MOVE_TIMES.replace("{by}", age)).await;
+        released.dump.move_times(age).await;
         Some(released)
-    }
-
-    /// Statements in which `{schema}` stands for the schema.
-    fn sql(&self, statements: &str) -> String {
-        statements.replace("{schema}", self.schema.name())
-    }
-
-    async fn run(&self, statements: &str) {
-        let done = self.client.batch_execute(&self.sql(statements)).await;
-        done.expect("statements that run");
-    }
-
-    /// The one value that a query gives.
-    async fn ask<T: for<'a> FromSql<'a>>(&self, query: &str) -> T {
-        let row = self.client.query_one(&self.sql(query), &[]).await;
-        row.expect("one row").get(0)
     }
 
     /// Holds read locks on all tables until it is dropped, as `pg_dump` does, possibly for hours.
     async fn back_up(&self) -> Client {
-        let backup = client(self.schema.url()).await;
+        let backup = client(self.dump.schema.url()).await;
         let locks = "select string_agg(format('lock table {schema}.%I in access share mode', tablename), ';') \
             from pg_tables where schemaname = '{schema}'";
-        let locks: String = self.ask(locks).await;
+        let locks: String = self.dump.ask(locks).await;
         let begun = backup.batch_execute(&format!("begin; {locks}")).await;
         begun.expect("a transaction that reads");
         backup
     }
 
     fn config(&self) -> PostgresConfig {
-        let config = PostgresConfig::new(self.schema.url()).schema(self.schema.name());
-        config.leases(self.leases)
+        self.dump.config().leases(self.leases)
     }
 
     async fn connect(&self, change: fn(PostgresConfig) -> PostgresConfig) -> Backend {
@@ -153,9 +104,9 @@ impl Released {
 
     /// Whether a transaction of the holder of this token could still write.
     async fn is_fenced(&self, key: &str, token: FencingToken) -> bool {
-        let fence = self.sql("select {schema}.fence");
+        let fence = self.dump.sql("select {schema}.fence");
         let fence = format!("{fence}('{key}', {token})");
-        let refused = self.client.batch_execute(&fence).await.err();
+        let refused = self.dump.client.batch_execute(&fence).await.err();
         let code = refused.map(|error| error.code().map(|code| code.code().to_owned()));
         assert!(
             matches!(
@@ -175,11 +126,7 @@ impl Released {
         if !same_server {
             return Cursor::new(position);
         }
-        let log: String = self.ask("select {schema}.log_identity()").await;
-        let log = format!("{:016x}", xxh3_64(log.as_bytes()));
-        let mut parts: Vec<&str> = position.split('.').collect();
-        parts[1] = &log;
-        Cursor::new(parts.join("."))
+        Cursor::new(self.dump.adopt_cursor(&position).await)
     }
 }
 
@@ -431,34 +378,7 @@ async fn a_node_takes_over(released: &Released) {
         .member("carl")
         .ttl(TTL);
     let node = node.start().await.expect("a node");
-    let (sender, mut shards) = mpsc::unbounded_channel();
-    let owner = node.clone();
-    let running = tokio::spawn(async move {
-        let work = owner.run_shards(ShardConfig::new("orders", 4), move |shard| {
-            let sender = sender.clone();
-            async move {
-                let position = shard.load::<String>().await?;
-                sender.send((shard.id().get(), position))?;
-                shard.draining().await;
-                Ok(())
-            }
-        });
-        work.await
-    });
-    let mut positions = BTreeMap::new();
-    while positions.len() < 4 {
-        let (shard, position) = timeout(SOON, shards.recv())
-            .await
-            .expect("in time")
-            .expect("a shard");
-        positions.insert(shard, position.expect("a position"));
-    }
-    assert_eq!(
-        positions,
-        (0..4)
-            .map(|shard| (shard, format!("order {shard}")))
-            .collect()
-    );
+    let running = owns_the_recorded_orders(&node).await;
     let leadership = timeout(SOON, node.election("leader").campaign()).await;
     let leadership = leadership.expect("in time").expect("elected");
     assert!(leadership.term().token > released.tokens["shop/election/leader"]);
@@ -472,9 +392,7 @@ async fn opens_in_place(leases: Leases) {
     let Some(released) = Released::load(leases).await else {
         return;
     };
-    for statement in SAME_SERVER {
-        released.run(statement).await;
-    }
+    released.dump.adopt().await;
     let backup = released.back_up().await;
     let backend = released.connect(|config| config).await;
     drop(backup);
@@ -483,7 +401,9 @@ async fn opens_in_place(leases: Leases) {
     for key in ["released", "kept", "run-out", "far"] {
         is_granted_at_once(&released, locks, key).await;
     }
-    let last = released.ask("select token from {schema}.fence where key = 'announced'");
+    let last = released
+        .dump
+        .ask("select token from {schema}.fence where key = 'announced'");
     let last = token(last.await);
     assert!(released.is_fenced("announced", last).await);
     let granted = is_granted(&released, locks, "held").await;
@@ -509,7 +429,7 @@ async fn opens_as_a_backup(leases: Leases) {
         return;
     };
     // Without this the log of another server may be refused, and the error says so.
-    released.run("select {schema}.log_repair()").await;
+    released.dump.run("select {schema}.log_repair()").await;
     let backend = released.connect(|config| config).await;
     let locks = backend.locks.as_ref().expect("locks");
     for key in ["released", "unknown"] {
@@ -519,8 +439,7 @@ async fn opens_as_a_backup(leases: Leases) {
     }
     drop(backend);
     // As if the longest TTL had passed.
-    let longest = MOVE_TIMES.replace("{by}", "interval '-30 seconds'");
-    released.run(&longest).await;
+    released.dump.move_times("interval '-30 seconds'").await;
     let backend = released.connect(|config| config).await;
     let locks = backend.locks.as_ref().expect("locks");
     for key in released.tokens.keys() {
@@ -537,21 +456,21 @@ async fn opens_as_a_backup(leases: Leases) {
 }
 
 #[tokio::test]
-async fn data_of_bcb5606_with_leases_by_session_lock_opens_in_place() {
+async fn data_with_leases_by_session_lock_opens_in_place() {
     opens_in_place(Leases::Advisory).await;
 }
 
 #[tokio::test]
-async fn data_of_bcb5606_with_leases_by_row_opens_in_place() {
+async fn data_with_leases_by_row_opens_in_place() {
     opens_in_place(Leases::Row).await;
 }
 
 #[tokio::test]
-async fn data_of_bcb5606_with_leases_by_session_lock_opens_as_a_backup() {
+async fn data_with_leases_by_session_lock_opens_as_a_backup() {
     opens_as_a_backup(Leases::Advisory).await;
 }
 
 #[tokio::test]
-async fn data_of_bcb5606_with_leases_by_row_opens_as_a_backup() {
+async fn data_with_leases_by_row_opens_as_a_backup() {
     opens_as_a_backup(Leases::Row).await;
 }

@@ -1,0 +1,243 @@
+//! Writes a recording to a store. `record.sh` builds this program in a checkout of a release.
+//!
+//! `record nodes URL` runs two nodes, and exits without shutting them down. `record rest URL` waits
+//! until they have expired, writes the remaining data, and prints the manifest.
+
+mod inventory;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, UNIX_EPOCH};
+
+use coordinator_core::{
+    Acquisition, Backend, BoxError, Checkpoint, Claim, ClaimId, Document, Epoch, FencingToken,
+    Group, Heartbeat, Incarnation, Instance, Join, Joined, Key, Keyspace, KeyspaceReport, Layout,
+    Position, Routing, ShardId, Start, Swap, Swapped, Topic,
+};
+use coordinator_node::{Incoming, Node, ScheduleState, ShardConfig, connect};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use inventory::{FLEET, SHOP, history, inventory};
+
+type Result<T = ()> = std::result::Result<T, BoxError>;
+
+const NODE_TTL: Duration = Duration::from_secs(5);
+/// Longer than any test may run, so that what is live stays live.
+const LONG_TTL: Duration = Duration::from_secs(600);
+const POLL: Duration = Duration::from_millis(100);
+
+#[tokio::main]
+async fn main() -> Result {
+    let arguments: Vec<_> = std::env::args().collect();
+    let backend = connect(&arguments[2]).await?;
+    if arguments[1] == "nodes" {
+        run_nodes(backend).await?;
+    } else {
+        println!("{:#}", write_rest(backend).await?);
+    }
+    Ok(())
+}
+
+async fn run_nodes(backend: Backend) -> Result {
+    let ann = start(&backend, "ann").await?;
+    ann.lock("import").acquire().await?.release().await?;
+    let _leadership = ann.election("leader").campaign().await?;
+    until(&backend, &["position [order 3]"]).await?;
+    let bob = start(&backend, "bob").await?;
+    let schedule = bob.schedule("report", "* * * * * *");
+    let schedule = schedule.time_zone("Europe/Berlin");
+    tokio::spawn(schedule.run(async |_| Err("the printer is offline".into())));
+    until(&backend, &["orders: shard", " at bob"]).await?;
+    until(&backend, &["reports: shard", " at bob"]).await?;
+    until(&backend, &["shards orders", "from ann to bob"]).await?;
+    // Lets the remaining handoffs and history entries reach the store.
+    sleep(NODE_TTL).await;
+    until(&backend, &["printer is offline"]).await?;
+    std::process::exit(0)
+}
+
+async fn start(backend: &Backend, name: &str) -> Result<Node> {
+    let node = Node::builder(SHOP).backend(backend.clone()).member(name);
+    let node = node.ttl(NODE_TTL).keep_history().start().await?;
+    let (fixed, dense) = (node.clone(), node.clone());
+    tokio::spawn(async move {
+        let work = fixed.run_shards(ShardConfig::new("orders", 4), |shard| async move {
+            shard.load::<String>().await?;
+            shard.save(format!("order {}", shard.id())).await?;
+            shard.draining().await;
+            Ok(())
+        });
+        work.await
+    });
+    tokio::spawn(async move {
+        let work = dense.run_dense("reports", |shard| async move {
+            while shard.tick(NODE_TTL).await {}
+            Ok(())
+        });
+        work.await
+    });
+    Ok(node)
+}
+
+/// Waits for a line of the inventory that contains all these texts.
+async fn until(backend: &Backend, texts: &[&str]) -> Result {
+    let matches = |line: &String| texts.iter().all(|text| line.contains(text));
+    while !inventory(backend).await?.iter().any(matches) {
+        sleep(POLL).await;
+    }
+    Ok(())
+}
+
+async fn write_rest(backend: Backend) -> Result<Value> {
+    sleep(2 * NODE_TTL).await;
+    // Numbers normally follow the clock. These floors give the test numbers that it can recognize.
+    let floor = u64::try_from(UNIX_EPOCH.elapsed()?.as_millis())? + 3_600_000;
+    let numbers = json!({
+        "held": lease(&backend, "held", LONG_TTL, floor, false).await?,
+        "released": lease(&backend, "released", LONG_TTL, floor + 1_000, true).await?,
+        "expired": lease(&backend, "expired", 5 * POLL, floor + 2_000, false).await?,
+        "living": living_member(&backend, floor + 3_000).await?,
+        "left": ended_members(&backend, floor + 4_000).await?,
+        "epoch": assignment(&backend, floor + 5_000).await?,
+    });
+    checkpoints(&backend).await?;
+    let cursor = messages(&backend).await?;
+    sleep(20 * POLL).await;
+    let schedule = ScheduleState::read(&backend, &SHOP.into(), "report").await?;
+    let last_run = schedule.and_then(|state| state.last).ok_or("no run")?;
+    assert!(!history(&backend).await?.is_empty());
+    Ok(json!({
+        "numbers": numbers,
+        "cursor": cursor,
+        "last_due_millis": last_run.due.as_millisecond(),
+        "inventory": inventory(&backend).await?,
+        "recorded_at_micros": u64::try_from(UNIX_EPOCH.elapsed()?.as_micros())?,
+    }))
+}
+
+async fn lease(
+    backend: &Backend,
+    name: &str,
+    ttl: Duration,
+    floor: u64,
+    release: bool,
+) -> Result<u64> {
+    let locks = backend.locks.as_ref().ok_or("no locks")?;
+    let key = Key::scoped(&FLEET.into(), "lock", name);
+    let claim = Claim::new(
+        key,
+        "ann".into(),
+        Instance::from_random(1),
+        ClaimId::new(1),
+        ttl,
+    );
+    let claim = claim.floor(Some(FencingToken::new(floor)));
+    let Acquisition::Granted(token) = locks.acquire(&claim).await? else {
+        return Err("the lease is held".into());
+    };
+    if release {
+        locks.release(&claim, token, None).await?;
+    }
+    Ok(token.get())
+}
+
+async fn join(backend: &Backend, name: &str, edit: impl FnOnce(&mut Join)) -> Result<Incarnation> {
+    let members = backend.members.as_ref().ok_or("no members")?;
+    let mut join = Join::new(
+        FLEET.into(),
+        name.into(),
+        Instance::from_random(1),
+        LONG_TTL,
+    );
+    edit(&mut join);
+    match members.join(&join).await? {
+        Joined::Member { incarnation, .. } => Ok(incarnation),
+        Joined::Taken(_) => Err("the name is taken".into()),
+    }
+}
+
+async fn living_member(backend: &Backend, floor: u64) -> Result<u64> {
+    let members = backend.members.as_ref().ok_or("no members")?;
+    let incarnation = join(backend, "living", |join| {
+        join.floor = Some(Incarnation::new(floor));
+        join.profile.metadata = BTreeMap::from([("address".into(), "192.0.2.7:80".into())]);
+        (join.profile.zone, join.profile.weight) = (Some("north".into()), 3);
+        join.profile.keyspaces.insert("invoices".into());
+    });
+    let incarnation = incarnation.await?;
+    let mut beat = Heartbeat::new(FLEET.into(), "living".into(), incarnation, 1, LONG_TTL);
+    let report = KeyspaceReport {
+        seen: Epoch::new(7),
+        draining: [2, 5].map(ShardId::new).into(),
+    };
+    beat.report.insert("invoices".into(), report);
+    members.heartbeat(&beat).await?;
+    Ok(incarnation.get())
+}
+
+/// Returns the incarnation of the member `left`.
+async fn ended_members(backend: &Backend, floor: u64) -> Result<u64> {
+    let members = backend.members.as_ref().ok_or("no members")?;
+    let group = Group::from(FLEET);
+    join(backend, "expired", |join| join.ttl = 5 * POLL).await?;
+    let evicted = join(backend, "evicted", |_| {}).await?;
+    members.evict(&group, &"evicted".into(), evicted).await?;
+    let left = join(backend, "left", |join| {
+        join.floor = Some(Incarnation::new(floor))
+    })
+    .await?;
+    members.leave(&group, &"left".into(), left).await?;
+    Ok(left.get())
+}
+
+async fn assignment(backend: &Backend, floor: u64) -> Result<u64> {
+    let store = backend.assignments.as_ref().ok_or("no assignments")?;
+    let (group, keyspace) = (Group::from(FLEET), Keyspace::from("invoices"));
+    let planner = FencingToken::new(5);
+    store.lead(&group, &keyspace, planner).await?;
+    let document = Document::new(planner, Layout::Fixed { shards: 2 }, Routing::default());
+    let mut swap = Swap::new(group, keyspace, planner, document.encode()?);
+    swap.floor = Some(Epoch::new(floor));
+    match store.swap(&swap).await? {
+        Swapped::Stored(epoch) => Ok(epoch.get()),
+        other => Err(format!("{other:?}").into()),
+    }
+}
+
+/// Shard 0 has a position. Shard 1 is claimed, and has none.
+async fn checkpoints(backend: &Backend) -> Result {
+    let store = backend.checkpoints.as_ref().ok_or("no checkpoints")?;
+    let (group, keyspace) = (Group::from(FLEET), Keyspace::from("invoices"));
+    let token = FencingToken::new(10);
+    for shard in [0, 1] {
+        store
+            .load(&group, &keyspace, ShardId::new(shard), token)
+            .await?;
+    }
+    let position = Position::new("invoice 42");
+    let checkpoint = Checkpoint::new(group, keyspace, ShardId::new(0), token, position);
+    store.save(&checkpoint.number(3)).await?;
+    Ok(())
+}
+
+/// Publishes three messages. Returns the cursor after the first, if the bus is durable.
+async fn messages(backend: &Backend) -> Result<Option<String>> {
+    let operator = Node::builder(SHOP).backend(backend.clone());
+    let operator = operator.operator().await?;
+    let topic = Topic::<String>::new("events");
+    for text in ["first event", "second event", "third event"] {
+        operator.bus().publish(&topic, &text.to_owned()).await?;
+    }
+    if !backend.bus.as_ref().ok_or("no bus")?.capabilities().durable {
+        return Ok(None);
+    }
+    let mut events = operator
+        .bus()
+        .subscribe(&topic)
+        .start(Start::Oldest)
+        .await?;
+    match events.next().await {
+        Some(Incoming::Message(first)) => Ok(first.cursor.map(|it| it.as_str().to_owned())),
+        other => Err(format!("{other:?}").into()),
+    }
+}

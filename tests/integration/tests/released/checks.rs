@@ -1,0 +1,288 @@
+//! The assertions, which are the same for every store and use only the public API.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use coordinator_core::{
+    Acquisition, Backend, Checkpoint, Claim, ClaimId, Clock, Cursor, FencingToken, GapCause, Group,
+    Heartbeat, HeartbeatOutcome, Incarnation, Instance, Join, Joined, Key, Keyspace, Load,
+    LockError, Moment, PlannerFence, Position, Release, Renewal, Save, ShardId, Start, Swap,
+    Swapped, Topic,
+};
+use coordinator_node::{Incoming, Node, RunError, ShardConfig};
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout};
+
+use crate::inventory::{FLEET, SHOP, history, inventory};
+use crate::recording::{MAX_TTL, Manifest, Server};
+
+/// Turns a hang into a failure.
+const DEADLINE: Duration = Duration::from_secs(120);
+
+/// This build reads exactly what the release read from the same data.
+pub(crate) async fn everything_is_read_back(backend: &Backend, manifest: &Manifest) {
+    let found = inventory(backend).await.expect("readable data");
+    let only_in = |these: &[String], those: &[String]| -> Vec<String> {
+        these
+            .iter()
+            .filter(|line| !those.contains(line))
+            .cloned()
+            .collect()
+    };
+    assert!(
+        found == manifest.inventory,
+        "the inventory differs; missing: {:#?}, unexpected: {:#?}",
+        only_in(&manifest.inventory, &found),
+        only_in(&found, &manifest.inventory)
+    );
+}
+
+/// The recorded lease excludes others until its holder releases it.
+pub(crate) async fn the_holder_keeps_its_lease(backend: &Backend, manifest: &Manifest) {
+    let locks = backend.locks.as_ref().expect("locks");
+    let token = FencingToken::new(manifest.numbers.held);
+    let answer = locks.acquire(&claim("held")).await.expect("an answer");
+    assert!(
+        matches!(&answer, Acquisition::HeldBy(holder) if holder.token == token),
+        "{answer:?}"
+    );
+    let mut recorded = claim("held");
+    (recorded.owner, recorded.instance) = ("ann".into(), Instance::from_random(1));
+    let renewal = locks.renew(&recorded, token).await;
+    assert_eq!(renewal.expect("an answer"), Renewal::Renewed);
+    let release = locks.release(&recorded, token, None).await;
+    assert_eq!(release.expect("an answer"), Release::Released);
+    is_granted_above(backend, "held", manifest.numbers.held).await;
+}
+
+pub(crate) async fn the_live_member_stays(backend: &Backend, manifest: &Manifest) {
+    let members = backend.members.as_ref().expect("members");
+    let incarnation = Incarnation::new(manifest.numbers.living);
+    let beat = Heartbeat::new(FLEET.into(), "living".into(), incarnation, 2, MAX_TTL);
+    let outcome = members.heartbeat(&beat).await.expect("an answer");
+    assert!(
+        matches!(outcome, HeartbeatOutcome::Alive { .. }),
+        "{outcome:?}"
+    );
+}
+
+pub(crate) async fn nothing_is_granted(backend: &Backend) {
+    let locks = backend.locks.as_ref().expect("locks");
+    for name in ["released", "unknown"] {
+        let answer = locks.acquire(&claim(name)).await;
+        assert!(
+            matches!(answer, Err(LockError::Quarantined { .. })),
+            "{name}: {answer:?}"
+        );
+    }
+}
+
+/// New tokens, incarnations and epochs exceed the recorded ones, which are far ahead of the clock.
+pub(crate) async fn numbers_keep_rising(backend: &Backend, manifest: &Manifest) {
+    let numbers = manifest.numbers;
+    is_granted_above(backend, "released", numbers.released).await;
+    is_granted_above(backend, "expired", numbers.expired).await;
+
+    let members = backend.members.as_ref().expect("members");
+    let join = Join::new(
+        FLEET.into(),
+        "left".into(),
+        Instance::from_random(2),
+        MAX_TTL,
+    );
+    match members.join(&join).await.expect("an answer") {
+        Joined::Member { incarnation, .. } => is_above(incarnation.get(), numbers.left),
+        Joined::Taken(member) => panic!("the name is taken by {member:?}"),
+    }
+
+    let assignments = backend.assignments.as_ref().expect("assignments");
+    let (group, keyspace) = (Group::from(FLEET), Keyspace::from("invoices"));
+    let stored = assignments.load(&group, &keyspace).await;
+    let stored = stored.expect("an answer").expect("a document");
+    let mut swap = Swap::new(group, keyspace, FencingToken::new(5), stored.document);
+    swap.expected = Some(stored.epoch);
+    match assignments.swap(&swap).await.expect("an answer") {
+        Swapped::Stored(epoch) => is_above(epoch.get(), numbers.epoch),
+        other => panic!("the swap failed: {other:?}"),
+    }
+}
+
+/// Planners and shard owners from before the recording are still rejected, and so are outdated saves.
+pub(crate) async fn old_tokens_stay_fenced(backend: &Backend) {
+    let (group, keyspace) = (Group::from(FLEET), Keyspace::from("invoices"));
+    let assignments = backend.assignments.as_ref().expect("assignments");
+    let lead = assignments
+        .lead(&group, &keyspace, FencingToken::new(4))
+        .await;
+    assert!(
+        matches!(lead, Ok(PlannerFence::Fenced { by }) if by.get() == 5),
+        "{lead:?}"
+    );
+
+    let checkpoints = backend.checkpoints.as_ref().expect("checkpoints");
+    let (shard, owner) = (ShardId::new(0), FencingToken::new(10));
+    let load = checkpoints
+        .load(&group, &keyspace, shard, FencingToken::new(9))
+        .await;
+    assert_eq!(load.expect("an answer"), Load::Fenced { by: owner });
+    let outdated = Checkpoint::new(group, keyspace, shard, owner, Position::new("invoice 41"));
+    let save = checkpoints.save(&outdated.number(2)).await;
+    assert_eq!(save.expect("an answer"), Save::Superseded);
+}
+
+/// A reader receives the messages after its cursor, and then new ones. After a restore it is first told that the log
+/// was reset, and may receive older messages again.
+pub(crate) async fn a_reader_resumes(backend: &Backend, cursor: Cursor, server: Server) {
+    let operator = Node::builder(SHOP).backend(backend.clone());
+    let operator = operator.operator().await.expect("an operator");
+    let topic = Topic::<String>::new("events");
+    let events = operator.bus().subscribe(&topic).start(Start::After(cursor));
+    let mut events = events.await.expect("a valid cursor");
+    let published = operator
+        .bus()
+        .publish(&topic, &"new event".to_owned())
+        .await;
+    published.expect("a published message");
+    let mut received = Vec::<String>::new();
+    while received.last().is_none_or(|last| last != "new event") {
+        received.push(match in_time(events.next()).await {
+            Some(Incoming::Message(message)) => message.payload,
+            Some(Incoming::Gap(gap)) if gap.cause == GapCause::LogReset => "reset".to_owned(),
+            other => panic!("unexpected {other:?} after {received:?}"),
+        });
+    }
+    let mut expected = vec!["second event", "third event", "new event"];
+    if server == Server::Other {
+        received.retain(|text| text != "first event");
+        expected.insert(0, "reset");
+    }
+    assert_eq!(received, expected);
+}
+
+/// The schedule is due every second. A new leader whose clock is just before the last recorded due time must wait for
+/// the one after it.
+pub(crate) async fn the_schedule_resumes(backend: &Backend, manifest: &Manifest) {
+    let next_due = manifest.last_due_millis + 1_000;
+    let mut backend = backend.clone();
+    backend.clock = Some(Arc::new(SteppingClock {
+        started: Instant::now(),
+        wall_millis: AtomicU64::new(manifest.last_due_millis - 1_000),
+        stop_millis: next_due,
+    }));
+    let node = Node::builder(SHOP).backend(backend).member("dora");
+    let node = node.start().await.expect("a node");
+    let (sender, mut runs) = mpsc::unbounded_channel();
+    let schedule = node
+        .schedule("report", "* * * * * *")
+        .time_zone("Europe/Berlin");
+    let running = tokio::spawn(schedule.run(move |run| {
+        let sent = sender.send(run.due.as_millisecond().cast_unsigned());
+        async move { Ok(sent?) }
+    }));
+    let first = in_time(runs.recv()).await;
+    node.shutdown().await.expect("a shutdown");
+    running.await.expect("no panic").expect("a schedule");
+    assert_eq!(first, Some(next_due), "the first due time that ran");
+}
+
+/// A node of this build takes over the election and the shards of the expired nodes, and extends their history.
+pub(crate) async fn a_node_takes_over(backend: &Backend, manifest: &Manifest) {
+    let node = Node::builder(SHOP).backend(backend.clone()).member("carl");
+    let node = node.keep_history().start().await.expect("a node");
+    let running = owns_the_recorded_orders(&node).await;
+    drop(
+        in_time(node.election("leader").campaign())
+            .await
+            .expect("a term"),
+    );
+    node.shutdown().await.expect("a shutdown");
+    running.await.expect("no panic").expect("shards that ran");
+
+    let history = history(backend).await.expect("a history");
+    let (new, old): (Vec<_>, Vec<_>) = history.iter().partition(|line| line.contains("carl"));
+    let recorded = manifest.inventory.iter();
+    let recorded: Vec<_> = recorded
+        .filter(|line| line.starts_with("history"))
+        .collect();
+    assert_eq!(old, recorded);
+    let has_term = |line: &&String| line.contains("election leader [] from - to carl");
+    assert!(new.iter().any(has_term), "{new:#?}");
+}
+
+/// Asserts that the node gets all four shards of `orders` with their positions. Returns the task that runs them.
+pub(crate) async fn owns_the_recorded_orders(node: &Node) -> JoinHandle<Result<(), RunError>> {
+    let (sender, mut shards) = mpsc::unbounded_channel();
+    let owner = node.clone();
+    let running = tokio::spawn(async move {
+        let work = owner.run_shards(ShardConfig::new("orders", 4), move |shard| {
+            let sender = sender.clone();
+            async move {
+                sender.send((shard.id().get(), shard.load::<String>().await?))?;
+                shard.draining().await;
+                Ok(())
+            }
+        });
+        work.await
+    });
+    let mut positions = BTreeMap::new();
+    while positions.len() < 4 {
+        positions.extend([in_time(shards.recv()).await.expect("a shard")]);
+    }
+    let recorded = (0..4).map(|shard| (shard, Some(format!("order {shard}"))));
+    assert_eq!(positions, recorded.collect());
+    running
+}
+
+fn claim(name: &str) -> Claim {
+    let key = Key::scoped(&FLEET.into(), "lock", name);
+    Claim::new(
+        key,
+        "carl".into(),
+        Instance::from_random(2),
+        ClaimId::new(1),
+        MAX_TTL,
+    )
+}
+
+async fn is_granted_above(backend: &Backend, name: &str, recorded: u64) {
+    let locks = backend.locks.as_ref().expect("locks");
+    match locks.acquire(&claim(name)).await.expect("an answer") {
+        Acquisition::Granted(token) => is_above(token.get(), recorded),
+        Acquisition::HeldBy(holder) => panic!("`{name}` is held by {holder:?}"),
+    }
+}
+
+#[track_caller]
+fn is_above(new: u64, recorded: u64) {
+    assert!(new > recorded, "{new} is not above {recorded}");
+}
+
+async fn in_time<T>(future: impl Future<Output = T>) -> T {
+    timeout(DEADLINE, future).await.expect("no hang")
+}
+
+/// A wall clock that advances half a second per reading until it stops, so the machine's load cannot make a schedule
+/// skip a due time.
+struct SteppingClock {
+    started: Instant,
+    wall_millis: AtomicU64,
+    stop_millis: u64,
+}
+
+impl Clock for SteppingClock {
+    fn now(&self) -> Moment {
+        Moment::since_origin(self.started.elapsed())
+    }
+
+    fn steady(&self) -> Moment {
+        self.now()
+    }
+
+    fn wall_millis(&self) -> u64 {
+        let millis = self.wall_millis.fetch_add(500, Ordering::Relaxed);
+        millis.min(self.stop_millis)
+    }
+}

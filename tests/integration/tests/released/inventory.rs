@@ -1,0 +1,173 @@
+//! Lists everything in a recording, through the public API.
+//!
+//! The recorder in `tests/data/record` compiles this file against the release, and stores the result
+//! in the manifest. The lines must therefore keep their format.
+
+use std::time::UNIX_EPOCH;
+
+use coordinator_core::{
+    Backend, BoxError, Document, EndReason, Group, Key, Layout, MemberId, MemberState, Slot,
+};
+use coordinator_node::{Node, ScheduleState};
+
+type Lines = Result<Vec<String>, BoxError>;
+
+/// The group in which nodes ran.
+pub(crate) const SHOP: &str = "shop";
+/// The group that was written through the backend traits.
+pub(crate) const FLEET: &str = "fleet";
+
+/// Returns one line for each lease holder, member, shard, checkpoint, schedule and history entry.
+pub(crate) async fn inventory(backend: &Backend) -> Lines {
+    let mut lines = holders(backend).await?;
+    for group in [SHOP, FLEET].map(Group::from) {
+        lines.extend(members(backend, &group).await?);
+        lines.extend(assignments(backend, &group).await?);
+    }
+    lines.extend(checkpoints(backend).await?);
+    lines.extend(schedule(backend).await?);
+    lines.extend(history(backend).await?);
+    Ok(lines)
+}
+
+async fn holders(backend: &Backend) -> Lines {
+    let locks = backend.locks.as_ref().ok_or("no locks")?;
+    let mut lines = Vec::new();
+    for group in [SHOP, FLEET] {
+        for (key, holder) in locks.holders(&Key::from(format!("{group}/"))).await? {
+            let (owner, instance, token) = (holder.owner, holder.instance, holder.token);
+            lines.push(format!("lease {key}: {owner} {instance}, token {token}"));
+        }
+    }
+    Ok(lines)
+}
+
+async fn members(backend: &Backend, group: &Group) -> Lines {
+    let store = backend.members.as_ref().ok_or("no members")?;
+    let mut lines = Vec::new();
+    for member in store.snapshot(group).await?.members {
+        let name = format!("member {group}/{} {}", member.id, member.incarnation);
+        let (state, profile) = (state(member.state), member.profile);
+        let keyspaces = list(&profile.keyspaces);
+        lines.push(format!(
+            "{name}: {state}, instance {}, keyspaces [{keyspaces}]",
+            member.instance
+        ));
+        // A store may drop the rest when it notices that the member has ended.
+        if state == "live" {
+            lines.push(format!(
+                "{name}: beat {}, TTL {:?}, zone {:?}, weight {}, metadata {:?}",
+                member.beat, member.ttl, profile.zone, profile.weight, profile.metadata
+            ));
+            for (keyspace, report) in member.report {
+                let (seen, draining) = (report.seen, list(&report.draining));
+                lines.push(format!(
+                    "{name}: has seen epoch {seen} of {keyspace}, drains [{draining}]"
+                ));
+            }
+        }
+    }
+    lines.sort();
+    Ok(lines)
+}
+
+fn state(state: MemberState) -> &'static str {
+    match state {
+        MemberState::Live { evicted: false, .. } => "live",
+        MemberState::Live { evicted: true, .. } => "evicted",
+        // Cleanup may turn a due member into an expired one at any time.
+        MemberState::Due => "expired",
+        MemberState::Ended { reason, .. } => match reason {
+            EndReason::Expired => "expired",
+            EndReason::Left => "left",
+            EndReason::Evicted => "evicted and ended",
+            EndReason::Died => "died",
+        },
+    }
+}
+
+async fn assignments(backend: &Backend, group: &Group) -> Lines {
+    let store = backend.assignments.as_ref().ok_or("no assignments")?;
+    let mut lines = Vec::new();
+    for keyspace in store.keyspaces(group).await? {
+        let stored = store.load(group, &keyspace).await?.ok_or("no document")?;
+        let document = Document::decode(stored.epoch, &stored.document)?;
+        let name = format!("assignment {group}/{keyspace}");
+        let layout = if document.layout == Layout::Dense {
+            "dense"
+        } else {
+            "fixed"
+        };
+        lines.push(format!(
+            "{name}: {layout}, epoch {}, planner {}",
+            stored.epoch, document.planner
+        ));
+        for (shard, slot) in document.numbered() {
+            lines.push(match (document.owner(shard), slot) {
+                (Some((id, incarnation)), Slot::Owned { token, .. }) => {
+                    format!("{name}: shard {shard} at {id} {incarnation}, token {token}")
+                }
+                _ => format!("{name}: shard {shard} is not owned"),
+            });
+        }
+    }
+    Ok(lines)
+}
+
+async fn checkpoints(backend: &Backend) -> Lines {
+    let store = backend.checkpoints.as_ref().ok_or("no checkpoints")?;
+    let mut lines = Vec::new();
+    for (group, keyspace) in [(SHOP, "orders"), (FLEET, "invoices")] {
+        for (shard, stored) in store.list(&group.into(), &keyspace.into()).await? {
+            lines.push(format!(
+                "checkpoint {group}/{keyspace} {shard}: fence {}, position [{}]",
+                stored.fence,
+                list(&stored.position)
+            ));
+        }
+    }
+    Ok(lines)
+}
+
+async fn schedule(backend: &Backend) -> Lines {
+    let state = ScheduleState::read(backend, &SHOP.into(), "report").await?;
+    let mut lines = Vec::new();
+    if let Some(state) = state {
+        let (cron, zone, next) = (state.cron, state.time_zone, list(state.next));
+        lines.push(format!("schedule: `{cron}` in {zone}, next at {next}"));
+        lines.extend(state.last.map(|run| {
+            let (ended, error) = (list(run.ended), list(run.error));
+            format!(
+                "schedule: {} ran {} with token {} from {} to {ended}, error [{error}]",
+                run.member, run.due, run.token, run.began
+            )
+        }));
+    }
+    Ok(lines)
+}
+
+pub(crate) async fn history(backend: &Backend) -> Lines {
+    let operator = Node::builder(SHOP).backend(backend.clone());
+    let mut lines = Vec::new();
+    for entry in operator.operator().await?.history().await? {
+        let at = entry.at.duration_since(UNIX_EPOCH)?.as_millis();
+        let [from, to] =
+            [&entry.from, &entry.to].map(|id| id.as_ref().map_or("-", MemberId::as_str));
+        // The cause of a grant is not stored: the reader derives it.
+        let is_grant = entry.to.is_some() && entry.shards.is_empty();
+        let cause = if is_grant { "granted" } else { &entry.cause };
+        lines.push(format!(
+            "history {at}: {} {} [{}] from {from} to {to}, token {}: {cause}",
+            entry.kind,
+            entry.name,
+            list(&entry.shards),
+            entry.token
+        ));
+    }
+    Ok(lines)
+}
+
+fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
+    let items: Vec<_> = items.into_iter().map(|item| item.to_string()).collect();
+    items.join(" ")
+}

@@ -1,0 +1,69 @@
+//! Copies a database file into a temporary directory.
+
+use std::fs;
+use std::path::Path;
+
+use coordinator_core::{Backend, Cursor};
+use coordinator_node::sqlite::SqliteConfig;
+use rusqlite::Connection;
+use tempfile::TempDir;
+
+use crate::recording::{MAX_TTL, Recording, Server, Store};
+
+const FILE: &str = "sqlite.db";
+const SIDECAR: &str = "sqlite.db-run";
+
+pub(crate) struct Sqlite(TempDir);
+
+impl Store for Sqlite {
+    const NAME: &str = "sqlite";
+
+    async fn load(recording: &Recording, server: Server) -> Option<Self> {
+        let directory = TempDir::new().expect("a directory");
+        let file = directory.path().join(FILE);
+        fs::write(&file, recording.read(FILE)).expect("a copy");
+        edit(&file, recording).expect("a valid database");
+        // A backup consists of the database alone.
+        if server == Server::Same {
+            fs::create_dir(directory.path().join(SIDECAR)).expect("a directory");
+            for name in ["lock", "max_ttl"].map(|name| format!("{SIDECAR}/{name}")) {
+                let content = recording.move_times(&recording.read(&name));
+                fs::write(directory.path().join(name), content).expect("a copy");
+            }
+        }
+        Some(Self(directory))
+    }
+
+    async fn connect(&self) -> Backend {
+        let config = SqliteConfig::new(self.0.path().join(FILE)).max_ttl(MAX_TTL);
+        config.connect().await.expect("this build opens the file")
+    }
+
+    fn cursor(&self) -> Option<Cursor> {
+        None
+    }
+
+    /// A file that no process uses has no holders to wait for, so it is not quarantined.
+    async fn skip_quarantine(&self) {}
+}
+
+fn edit(file: &Path, recording: &Recording) -> rusqlite::Result<()> {
+    let mut connection = Connection::open(file)?;
+    let transaction = connection.transaction()?;
+    // Generations and revisions are times in microseconds.
+    let age = recording.age_micros;
+    transaction.execute_batch(&format!(
+        "UPDATE state SET generation = generation + {age}, revision = revision + {age};
+         UPDATE record SET revision = revision + {age};
+         UPDATE message SET revision = revision + {age}, written = written + {age} / 1000000;"
+    ))?;
+    let records: Vec<(String, Vec<u8>)> = transaction
+        .prepare("SELECT name, value FROM record")?
+        .query_map((), |row| row.try_into())?
+        .collect::<Result<_, _>>()?;
+    for (name, value) in records {
+        let value = recording.move_times(&recording.edit(&value));
+        transaction.execute("UPDATE record SET value = ? WHERE name = ?", (value, name))?;
+    }
+    transaction.commit()
+}
