@@ -1,11 +1,6 @@
 //! Operations that users perform on the database file, and the ways to write its path.
 #![cfg(unix)]
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::print_stdout,
-    reason = "a test"
-)]
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test")]
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -263,20 +258,18 @@ async fn a_wrong_url_or_file_is_refused_with_what_to_do() {
 async fn a_full_disk_loses_nothing() {
     const NAME: &str = "a_full_disk_loses_nothing";
     let Some(disk) = std::env::var_os("SMALL_DISK") else {
-        let folder = new_folder();
-        let with_disk = |program: &Path| {
-            let script = r#"mount -t tmpfs -o size=1m disk "$SMALL_DISK" && exec "$0" "$1""#;
-            let mut command = Command::new("unshare");
-            command
-                .args(["-rm", "sh", "-c", script])
-                .arg(program)
-                .arg(NAME);
-            command.env("SMALL_DISK", folder.path()).output()
+        let Some(unshare) = coordinator_servers::Tool::Unshare.or_skip() else {
+            return;
         };
-        if !with_disk("true".as_ref()).is_ok_and(|it| it.status.success()) {
-            return println!("skipped {NAME}: `unshare` cannot mount a file system here");
-        }
-        let output = with_disk(&std::env::current_exe().unwrap()).unwrap();
+        let folder = new_folder();
+        let script = r#"mount -t tmpfs -o size=1m disk "$SMALL_DISK" && exec "$0" "$1""#;
+        let output = Command::new(unshare)
+            .args(["-rm", "sh", "-c", script])
+            .arg(std::env::current_exe().unwrap())
+            .arg(NAME)
+            .env("SMALL_DISK", folder.path())
+            .output()
+            .unwrap();
         let output = String::from_utf8_lossy(&output.stdout);
         return assert!(output.contains("1 passed"), "{output}");
     };

@@ -8,6 +8,7 @@ mod install;
 mod instead;
 mod postgres;
 mod redis;
+mod tools;
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -16,7 +17,7 @@ use std::process::Command;
 
 use coordinator_servers::{POSTGRES_URL, REDIS_URL, REQUIRE};
 
-pub(crate) use self::install::install_extras;
+use self::tools::TOOLS;
 use crate::error::Error;
 
 /// A store that some tests need.
@@ -24,11 +25,18 @@ pub(crate) trait Server {
     /// The packages whose tests need it.
     fn needed_by(&self) -> &'static [&'static str];
 
-    /// All parts that tests may need, by their names in [`REQUIRE`].
-    fn parts(&self) -> &'static [&'static str];
+    /// The parts that CI requires, by their names in [`REQUIRE`].
+    fn parts(&self, extras: Extras) -> &'static [&'static str];
 
     /// Finds a running server, or starts one that stops when the returned guard is dropped.
-    fn start(&self) -> Result<Box<dyn Running>, Error>;
+    fn start(&self, extras: Extras) -> Result<Box<dyn Running>, Error>;
+}
+
+/// Whether a run needs the programs that accompany a server, such as PgBouncer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Extras {
+    Without,
+    With,
 }
 
 /// A running store.
@@ -76,7 +84,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
         let text = format!("`servers` takes no argument, and got `{argument}`");
         return Err(Error::Usage(text));
     }
-    let servers = Servers::start(SERVERS.iter().copied())?;
+    let servers = Servers::for_full_tier()?;
     for (name, value) in servers.told() {
         println!("export {name}={}", quoted(&value));
     }
@@ -95,18 +103,35 @@ pub(crate) struct Servers {
 }
 
 impl Servers {
-    /// Starts or finds every store that a `cargo test` with these arguments needs.
+    /// Starts or finds Postgres and Redis. Installs neither PgBouncer nor any optional tool.
+    pub(crate) fn for_quick_tier() -> Result<Self, Error> {
+        Self::start(SERVERS.iter().copied(), Extras::Without)
+    }
+
+    /// Provides every server and tool that any test needs.
+    pub(crate) fn for_full_tier() -> Result<Self, Error> {
+        Self::for_tests(&[])
+    }
+
+    /// Provides the servers and tools that a `cargo test` with these arguments needs.
     pub(crate) fn for_tests(arguments: &[String]) -> Result<Self, Error> {
-        let servers = SERVERS.iter().copied();
-        Self::start(servers.filter(|server| is_needed(server.needed_by(), arguments)))
+        let all = SERVERS.iter().copied();
+        let needed = all.filter(|server| is_needed(server.needed_by(), arguments));
+        let mut servers = Self::start(needed, Extras::With)?;
+        for (tool, package) in TOOLS {
+            if is_needed(&[package], arguments) && tools::is_required(tool, in_ci())? {
+                servers.required.push(tool.part());
+            }
+        }
+        Ok(servers)
     }
 
     /// Starts or finds one store for an optional step. If it is unavailable, prints why and returns
     /// `None`, except in CI, where that is an error.
     pub(crate) fn if_there(store: Store) -> Result<Option<Self>, Error> {
-        match Self::start(std::iter::once(store.server())) {
+        match Self::start(std::iter::once(store.server()), Extras::Without) {
             Ok(servers) => Ok(Some(servers)),
-            Err(Error::Server(why)) if env::var_os("CI").is_none() => {
+            Err(Error::Server(why)) if !in_ci() => {
                 eprintln!("{why}");
                 Ok(None)
             }
@@ -121,15 +146,17 @@ impl Servers {
         urls.next().map(|(_, url)| url)
     }
 
-    fn start(wanted: impl Iterator<Item = &'static dyn Server>) -> Result<Self, Error> {
-        let in_ci = env::var_os("CI").is_some();
+    fn start(
+        wanted: impl Iterator<Item = &'static dyn Server>,
+        extras: Extras,
+    ) -> Result<Self, Error> {
         let mut servers = Self::default();
         for server in wanted {
-            let running = server.start()?;
+            let running = server.start(extras)?;
             eprintln!("{}", running.described());
             // Tests must use every available part. In CI, all parts are required.
-            let must = if in_ci {
-                server.parts().to_vec()
+            let must = if in_ci() {
+                server.parts(extras).to_vec()
             } else {
                 running.parts()
             };
@@ -150,12 +177,17 @@ impl Servers {
             .iter()
             .flat_map(|running| running.told())
             .collect();
-        // Do not override a value that the user has set.
-        if env::var_os(REQUIRE).is_none() && !self.required.is_empty() {
+        // Do not override a value that the user has set. An empty list is passed too: tests
+        // print their skips on stdout only if the variable exists.
+        if env::var_os(REQUIRE).is_none() {
             told.push((REQUIRE, self.required.join(",").into()));
         }
         told
     }
+}
+
+fn in_ci() -> bool {
+    env::var_os("CI").is_some()
 }
 
 /// Whether a `cargo test` with these arguments runs tests of one of the packages.

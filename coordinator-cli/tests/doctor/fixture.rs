@@ -1,12 +1,9 @@
 //! Runs the command, and reads its findings.
 
-use std::fmt::Display;
-use std::io::{Write as _, stderr};
 use std::process::Command;
-use std::{env, thread};
 
 use coordinator_node::Node;
-use coordinator_servers::REQUIRE;
+pub(crate) use coordinator_servers::skip::found;
 use serde_json::Value;
 
 /// Checks the exit code, and returns all output. The home folder must stay empty.
@@ -81,22 +78,4 @@ pub(crate) async fn seen_member(url: &str) -> Node {
         "none in group `other`",
     );
     node
-}
-
-/// If a program is missing, skips the test with a message, or fails if the program is required.
-pub(crate) fn found<T>(part: &str, program: Result<T, impl Display>) -> Option<T> {
-    let skip = |why| {
-        let required = env::var(REQUIRE).unwrap_or_default();
-        assert!(
-            required.split(',').all(|it| it.trim() != part),
-            "{REQUIRE} asks for {part}: {why}"
-        );
-        writeln!(
-            stderr(),
-            "skipped {}: {why}",
-            thread::current().name().unwrap()
-        )
-        .unwrap();
-    };
-    program.map_err(skip).ok()
 }

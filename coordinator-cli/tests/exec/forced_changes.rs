@@ -3,14 +3,14 @@
 //! `COORDINATOR_TEST_CHANGES` is the number of changes of each kind, for each store and language.
 
 use std::env;
-use std::fmt::Display;
 use std::io::pipe;
 use std::process::Command;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use coordinator_node::Node;
-use coordinator_servers::{Binaries, Postgres, REQUIRE, Redis, RedisProgram, Stop, Template};
+use coordinator_servers::skip::found;
+use coordinator_servers::{Binaries, Postgres, Redis, RedisProgram, Stop, Template, Tool};
 use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP};
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
@@ -33,7 +33,9 @@ setInterval(() => console.log(`${process.env.RUN} ${Number(process.hrtime.bigint
 
 #[test]
 fn on_sqlite() {
-    let Some(python) = python() else { return };
+    let Some(python) = Tool::Python.or_skip() else {
+        return;
+    };
     let lab = Lab::new();
     // A file has no server to restart. It is locked until all leases are lost, and then deleted.
     force_changes(&lab, "sqlite:fleet.db?max_ttl_seconds=1", |outage| {
@@ -77,7 +79,10 @@ fn on_redis() {
 async fn postgres_keeps_the_lock_of_a_killed_supervisor_from_a_rival_that_would_not_wait() {
     let Some(server) = postgres() else { return };
     let lab = Lab::new();
-    let options = format!("--backend {}?direct=true --lock job", server.url());
+    let options = format!(
+        "--backend {}?direct=true --lock job --ttl 30s",
+        server.url()
+    );
     let mut holder = lab.exec(&options, "echo held; cat");
     holder.after("held");
     let rival = Node::builder("default")
@@ -94,14 +99,9 @@ async fn postgres_keeps_the_lock_of_a_killed_supervisor_from_a_rival_that_would_
 fn force_changes(lab: &Lab, url: &str, mut restart: impl FnMut(&mut dyn FnMut())) {
     let changes = env::var("COORDINATOR_TEST_CHANGES").map_or(1, |text| text.parse().unwrap());
     let programs = [
-        ("bash", interpreter("bash", "-c", "echo $BASH"), "-c", BASH),
-        ("python", python(), "-Sc", PYTHON),
-        (
-            "node",
-            interpreter("node", "-p", "process.execPath"),
-            "-e",
-            NODE,
-        ),
+        ("bash", Tool::Bash.or_skip(), "-c", BASH),
+        ("python", Tool::Python.or_skip(), "-Sc", PYTHON),
+        ("node", Tool::Node.or_skip(), "-e", NODE),
     ];
     let mut fleets = Vec::new();
     for (name, path, flag, script) in programs {
@@ -109,7 +109,7 @@ fn force_changes(lab: &Lab, url: &str, mut restart: impl FnMut(&mut dyn FnMut())
         let mut command = lab.command(&format!(
             "exec --group {name} --elect job --ttl 1s -- sh -c"
         ));
-        command.args([WRAPPER, "sh", &path, flag, script]);
+        command.args([WRAPPER, "sh"]).arg(path).args([flag, script]);
         command
             .env("COORDINATOR_URL", url)
             .env("COORDINATOR_LOG", "off");
@@ -282,29 +282,4 @@ fn postgres() -> Option<Postgres> {
     let template = Template::of_this_run(&binaries).unwrap();
     let template = template.unwrap_or_else(|| Template::make(binaries).unwrap());
     Some(Postgres::start(&template, &[]).unwrap())
-}
-
-pub(crate) fn python() -> Option<String> {
-    interpreter("python3", "-c", "import sys; print(sys.executable)")
-}
-
-/// Asks an interpreter for its path, because the shims of version managers need the real home.
-fn interpreter(name: &str, flag: &str, script: &str) -> Option<String> {
-    let output = found(name, Command::new(name).args([flag, script]).output())?;
-    Some(String::from_utf8(output.stdout).unwrap().trim().to_owned())
-}
-
-fn found<T>(part: &str, result: Result<T, impl Display>) -> Option<T> {
-    let skip = |why| {
-        let required = env::var(REQUIRE).unwrap_or_default();
-        assert!(
-            !required.split(',').any(|word| word.trim() == part),
-            "{REQUIRE} asks for {part}: {why}"
-        );
-        println!(
-            "skipped {} with {part}: {why}",
-            std::thread::current().name().unwrap()
-        );
-    };
-    result.map_err(skip).ok()
 }

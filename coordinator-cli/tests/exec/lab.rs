@@ -19,7 +19,7 @@ impl Lab {
         Self(TempDir::new_in(coordinator_servers::memory_dir()).unwrap())
     }
 
-    pub(crate) fn program(&self, program: &str) -> Command {
+    pub(crate) fn program(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = Command::new(program);
         command
             .env_clear()

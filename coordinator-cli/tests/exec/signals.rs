@@ -37,7 +37,7 @@ fn the_children_of_a_shell_get_their_time_to_finish() {
     let lab = Lab::new();
     let script =
         "(trap 'sleep 0.3; echo saved; exit' TERM; echo ready; while :; do sleep 1; done); true";
-    let mut process = lab.exec("--lock job", script);
+    let mut process = lab.exec("--lock job --drain-timeout 1h", script);
     process.after("ready");
     process.child.signal(SIGTERM);
     process.after("saved");
@@ -49,7 +49,7 @@ fn the_children_of_a_shell_get_their_time_also_if_all_are_signalled_at_once() {
     let lab = Lab::new();
     let save = "trap \"\" TERM; echo saving; sleep 1; echo saved; exit";
     let script = format!("(trap '{save}' TERM; echo group=$$; while :; do sleep 1; done); true");
-    let mut process = lab.exec("--lock job", &script);
+    let mut process = lab.exec("--lock job --drain-timeout 1h", &script);
     let group = Pid::from_raw(process.after("group=").parse().unwrap());
     // Stop the supervisor, so that it sees its own signal and the shell's exit at the same time.
     process.child.signal(SIGSTOP);
@@ -109,7 +109,7 @@ fn the_program_dies_with_the_watchdog_even_if_the_supervisor_dies_too() {
 
 #[test]
 fn the_program_reads_the_terminal_and_then_the_caller_does() {
-    let Some(python) = crate::forced_changes::python() else {
+    let Some(python) = coordinator_servers::Tool::Python.or_skip() else {
         return;
     };
     let lab = Lab::new();

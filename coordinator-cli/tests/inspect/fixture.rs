@@ -1,10 +1,8 @@
-use std::fmt::Display;
-use std::io::{Write as _, stderr};
 use std::process::Stdio;
 use std::time::Duration;
 
 use coordinator_node::{Node, NodeBuilder, ShardConfig};
-use coordinator_servers::REQUIRE;
+pub(crate) use coordinator_servers::skip::found;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
@@ -153,17 +151,4 @@ pub(crate) async fn line_with(output: Option<impl AsyncRead + Unpin>, part: &str
             return line;
         }
     }
-}
-
-/// If a program is missing, skips the test with a message, or fails if the program is required.
-pub(crate) fn found<T>(part: &str, program: Result<T, impl Display>) -> Option<T> {
-    let skip = |why| {
-        let required = std::env::var(REQUIRE).unwrap_or_default();
-        assert!(
-            required.split(',').all(|it| it.trim() != part),
-            "{REQUIRE} asks for {part}: {why}"
-        );
-        writeln!(stderr(), "skipped a test that needs {part}: {why}").ok();
-    };
-    program.map_err(skip).ok()
 }

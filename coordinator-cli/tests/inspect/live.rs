@@ -3,7 +3,7 @@
 use std::os::fd::OwnedFd;
 
 use coordinator_node::ShardConfig;
-use coordinator_servers::{Redis, RedisProgram, find_program, is_root};
+use coordinator_servers::{Redis, RedisProgram, Tool, is_root};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::pty::{Winsize, openpty};
 use nix::sys::termios::{LocalFlags, tcgetattr};
@@ -129,9 +129,7 @@ async fn serve_is_not_ready_while_the_store_is_away() {
 
 #[tokio::test]
 async fn the_page_shows_names_as_text_in_chromium() {
-    let names = ["chromium", "chromium-browser", "google-chrome"];
-    let program = names.iter().find_map(|name| find_program(name, &[]));
-    let Some(program) = found("chromium", program.ok_or("it is not on the search path")) else {
+    let Some(program) = Tool::Chromium.or_skip() else {
         return;
     };
     let fleet = Fleet::new();

@@ -1,5 +1,5 @@
 //! The conformance kit, with a private server for each check.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a test")]
+#![allow(clippy::unwrap_used, reason = "a test")]
 
 mod server;
 
@@ -95,7 +95,7 @@ coordinator_conformance::backend!(nats, fixture());
 #[tokio::test]
 async fn a_shard_goes_on_from_its_checkpoint_on_the_next_node() {
     let Some(server) = Server::start() else {
-        return println!("skipped a_shard_goes_on: there is no `nats-server`");
+        return;
     };
     for expected in 0..2_u64 {
         let backend = connect(&server.url, "fleet").await;

@@ -27,11 +27,10 @@ pub mod process;
 pub mod redis;
 pub mod schema;
 mod settings;
-mod skip;
 mod warnings;
 
 pub use coordinator_conformance::proxy;
-pub use coordinator_servers::{Error, Reply, Stop};
+pub use coordinator_servers::{Error, Reply, Stop, skip};
 pub use pgbouncer::{PgBouncer, Pooling};
 pub use postgres::{Postgres, shared};
 #[cfg(unix)]

@@ -20,7 +20,9 @@ mod probe;
 mod programs;
 mod random;
 mod redis;
+pub mod skip;
 mod template;
+mod tool;
 
 pub use account::{Account, is_root};
 pub use binaries::{Binaries, OLDEST};
@@ -38,6 +40,7 @@ pub use redis::{
     in_a_cluster, replica_in_a_cluster, sentinel, slots,
 };
 pub use template::Template;
+pub use tool::Tool;
 
 /// The URL of a Postgres server for all tests. Set by `cargo xtask test`, or by a user who has a
 /// server.
@@ -58,8 +61,9 @@ pub const REDIS_URL: &str = "COORDINATOR_TEST_REDIS_URL";
 pub const REDIS_BIN: &str = "COORDINATOR_TEST_REDIS_BIN";
 
 /// The required parts, separated by commas: `postgres` and `redis` (a server to use),
-/// `postgres-bin` and `redis-bin` (programs to start servers), `pgbouncer`. A test that lacks a
-/// required part fails instead of being skipped.
+/// `postgres-bin` and `redis-bin` (programs to start servers), `pgbouncer`, and each [`Tool`]:
+/// `nats`, `chromium`, `bash`, `python3`, `node` and `unshare`. A test that lacks a required part
+/// fails instead of being skipped.
 pub const REQUIRE: &str = "COORDINATOR_TEST_REQUIRE";
 
 /// Where packages put PgBouncer besides the search path.

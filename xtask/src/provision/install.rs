@@ -1,6 +1,5 @@
 //! Installs servers with the system's package manager, if that is allowed.
 
-use std::env;
 use std::io::stderr;
 use std::process::Command;
 use std::time::Duration;
@@ -21,6 +20,9 @@ pub(crate) enum Package {
     Redis,
     Nats,
     Chromium,
+    Bash,
+    Python,
+    Node,
 }
 
 /// A package manager, and its package names.
@@ -87,7 +89,7 @@ struct Rights {
 pub(crate) fn install(package: Package) -> Result<bool, Error> {
     let rights = Rights {
         root: is_root()?,
-        ci: env::var_os("CI").is_some(),
+        ci: super::in_ci(),
     };
     let Some(manager) = manager() else {
         return Ok(false);
@@ -106,21 +108,6 @@ pub(crate) fn install(package: Package) -> Result<bool, Error> {
         done = process::run_for(command.args(&words[1..]).stdout(stderr()), LIMIT);
     }
     done.map(|()| true)
-}
-
-/// In CI, tries to install the programs without which some tests are skipped.
-pub(crate) fn install_extras() {
-    for (program, package) in [
-        ("nats-server", Package::Nats),
-        ("chromium", Package::Chromium),
-    ] {
-        if env::var_os("CI").is_some()
-            && find_program(program, &["/usr/sbin"]).is_none()
-            && let Err(error) = install(package)
-        {
-            eprintln!("{error}");
-        }
-    }
 }
 
 /// The command with which the user can install the packages.
@@ -154,6 +141,9 @@ impl Manager {
             Package::Redis => self.redis,
             Package::Nats => &["nats-server"],
             Package::Chromium => &["chromium"],
+            Package::Bash => &["bash"],
+            Package::Python => &["python3"],
+            Package::Node => &["nodejs"],
         }
     }
 

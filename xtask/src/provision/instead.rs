@@ -1,7 +1,5 @@
 //! Fallbacks for a machine on which no server programs are found.
 
-use std::env;
-
 use coordinator_servers as local;
 
 use super::container::{self, Container};
@@ -33,7 +31,7 @@ impl<P> Ways<P> {
     /// the error lists the reasons.
     pub(crate) fn instead(&self, missing: &local::Error) -> Result<Instead<P>, String> {
         let mut ways: [Way<P>; 2] = [Self::in_container, Self::installed];
-        if env::var_os("CI").is_some() {
+        if super::in_ci() {
             ways.reverse();
         }
         let mut complaints = vec![missing.to_string()];

@@ -9,7 +9,7 @@ use coordinator_servers::{Binaries, POSTGRES_BIN, POSTGRES_TEMPLATE, POSTGRES_UR
 use super::container::Container;
 use super::install::{self, Package};
 use super::instead::{Instead, Ways};
-use super::{Running, Server};
+use super::{Extras, Running, Server};
 use crate::error::Error;
 
 /// The parts that tests can require: a running server, programs to start servers, and a pooler.
@@ -34,11 +34,14 @@ impl Server for Postgres {
         ]
     }
 
-    fn parts(&self) -> &'static [&'static str] {
-        &[SERVER, PROGRAMS, POOLER]
+    fn parts(&self, extras: Extras) -> &'static [&'static str] {
+        match extras {
+            Extras::Without => &[SERVER, PROGRAMS],
+            Extras::With => &[SERVER, PROGRAMS, POOLER],
+        }
     }
 
-    fn start(&self) -> Result<Box<dyn Running>, Error> {
+    fn start(&self, extras: Extras) -> Result<Box<dyn Running>, Error> {
         let given = env::var_os(POSTGRES_URL);
         let mut binaries = Binaries::find();
         if let Err(error) = &binaries
@@ -57,7 +60,7 @@ impl Server for Postgres {
             Some(url) => Source::Given(url),
             None => Source::private(binaries.as_ref().map_err(no_server)?)?,
         };
-        let pooler = given_or_installed_pooler(&source);
+        let pooler = given_or_installed_pooler(&source, extras);
         Ok(Box::new(Found {
             source,
             binaries: binaries.ok(),
@@ -167,10 +170,11 @@ fn on_another_way(missing: &local::Error) -> Result<Instead<Binaries>, Error> {
     ways.instead(missing).map_err(no_server)
 }
 
-/// Returns whether a pooler is available. Installs one only if we started the server.
-fn given_or_installed_pooler(source: &Source) -> bool {
+/// Returns whether a pooler is available. Installs one only if the run needs it and we started the
+/// server.
+fn given_or_installed_pooler(source: &Source, extras: Extras) -> bool {
     let there = || local::find_program("pgbouncer", local::PGBOUNCER_PLACES).is_some();
-    if there() || matches!(source, Source::Given(_)) {
+    if there() || extras == Extras::Without || matches!(source, Source::Given(_)) {
         return there();
     }
     match install::install(Package::PgBouncer) {

@@ -9,7 +9,7 @@ use coordinator_servers::{REDIS_BIN, REDIS_URL, RedisProgram};
 use super::container::Container;
 use super::install::{self, Package};
 use super::instead::{Instead, Ways};
-use super::{Running, Server};
+use super::{Extras, Running, Server};
 use crate::error::Error;
 
 /// The parts that tests can require: a running server, and a program to start servers.
@@ -30,11 +30,11 @@ impl Server for Redis {
         ]
     }
 
-    fn parts(&self) -> &'static [&'static str] {
+    fn parts(&self, _: Extras) -> &'static [&'static str] {
         &[SERVER, PROGRAM]
     }
 
-    fn start(&self) -> Result<Box<dyn Running>, Error> {
+    fn start(&self, _: Extras) -> Result<Box<dyn Running>, Error> {
         let mut program = RedisProgram::find();
         if let Some(url) = env::var_os(REDIS_URL) {
             return Ok(Box::new(Found {

@@ -3,7 +3,7 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 
-use coordinator_servers::{Cleaner, Folder, find_program};
+use coordinator_servers::{Cleaner, Folder, Tool};
 
 pub(crate) struct Server {
     pub(crate) url: String,
@@ -13,9 +13,9 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// `None` if the program is not installed.
+    /// Reports the calling test as skipped and returns `None` if the server is not installed.
     pub(crate) fn start() -> Option<Self> {
-        let program = find_program("nats-server", &["/usr/sbin"])?;
+        let program = Tool::Nats.or_skip()?;
         let folder = Folder::new(None).unwrap();
         let settings = "host: 127.0.0.1\nport: -1\nmax_payload: 4MB\njetstream { store_dir: data }";
         std::fs::write(folder.path().join("settings"), settings).unwrap();

@@ -43,7 +43,9 @@ impl Full {
             server.set(&[("max_notify_queue_pages", PAGES)]).await?;
             server.restart(Stop::Fast).await?;
         } else if env::var_os(ASKED).is_none() {
-            println!("skipped: this server's queue has 8 GB, and {ASKED} is not set");
+            coordinator_harness::skip::skip(format!(
+                "filling this server's 8 GB notification queue is slow; set {ASKED} to do it"
+            ));
             return Ok(None);
         }
         let hog = connect(&server.url()).await?;
