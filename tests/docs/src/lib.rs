@@ -1,6 +1,8 @@
 //! Compiles the programs in the README and the manual as doctests. The tests in `tests/` check links, rule
 //! citations and module layering.
 
+pub mod tree;
+
 /// The programs of the page on other languages.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/other-languages.md")]

@@ -4,64 +4,65 @@ use std::env;
 use std::error::Error;
 use std::fmt::Write;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use coordinator_docs::tree::{self, root};
 use coordinator_node::telemetry::{METRICS, MetricKind};
 
 type Checked = Result<(), Box<dyn Error>>;
 
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
-}
-
-/// All documents of the project: those at the top, and those in `docs`.
-fn documents() -> Result<Vec<PathBuf>, Box<dyn Error>> {
-    let mut found = Vec::new();
-    for directory in [root(), root().join("docs")] {
-        for entry in fs::read_dir(directory)? {
-            found.push(entry?.path());
-        }
-    }
-    found.retain(|path| path.extension().is_some_and(|extension| extension == "md"));
-    found.sort();
+#[test]
+fn every_file_that_a_document_names_or_links_to_exists() -> Checked {
+    let documents = tree::files(&root(), &["md"])?;
     assert!(
-        found.len() >= 4,
-        "these are all the documents that were found: {found:?}"
+        documents
+            .iter()
+            .any(|it| it == "coordinator-node/README.md")
     );
-    Ok(found)
+    let mut violations = Vec::new();
+    for document in documents {
+        let text = fs::read_to_string(root().join(&document))?;
+        violations.extend(broken_paths(&document, &text));
+    }
+    assert!(violations.is_empty(), "{violations:#?}");
+    Ok(())
 }
 
 #[test]
-fn every_file_that_a_document_names_or_links_to_exists() -> Checked {
-    let mut violations = String::new();
-    for document in documents()? {
-        let text = fs::read_to_string(&document)?;
-        for path in named(&text) {
-            if !root().join(path).exists() {
-                writeln!(violations, "{} names {path}", document.display())?;
-            }
-        }
-        let directory = document.parent().ok_or("a document has no directory")?;
-        for path in linked(&text) {
-            if !directory.join(path).exists() {
-                writeln!(violations, "{} links to {path}", document.display())?;
-            }
-        }
-    }
-    if violations.is_empty() {
-        Ok(())
-    } else {
-        Err(violations.into())
-    }
+fn planted_paths_that_do_not_exist_are_found() {
+    let text = "`src/lib.rs`, `tests/sim`, `src/gone.sql`, `tests/gone`, `and/or`, [a](Cargo.toml), [b](gone.md)";
+    let expected = [
+        "coordinator-node/README.md names src/gone.sql",
+        "coordinator-node/README.md names tests/gone",
+        "coordinator-node/README.md links to gone.md",
+    ];
+    assert_eq!(broken_paths("coordinator-node/README.md", text), expected);
 }
 
-/// The paths in backticks that contain a slash and have a known extension. They are relative to the project root.
+/// A link is relative to its document. A path in backticks may also be relative to the project root, or to the
+/// crate that holds the SQL or the Lua.
+fn broken_paths(document: &str, text: &str) -> Vec<String> {
+    let directory = root().join(Path::new(document).with_file_name(""));
+    let is_missing = |path: &&str| !directory.join(path).exists();
+    let bases = ["", "coordinator-postgres", "coordinator-redis"].map(|base| root().join(base));
+    let is_elsewhere = |path: &str| bases.iter().any(|base| base.join(path).exists());
+    let named = named(text).filter(|path| is_missing(path) && !is_elsewhere(path));
+    let named = named.map(|path| format!("{document} names {path}"));
+    let linked = linked(text).filter(is_missing);
+    let linked = linked.map(|path| format!("{document} links to {path}"));
+    named.chain(linked).collect()
+}
+
+/// The paths in backticks: words with a slash that have a known extension, or start in a known directory.
 fn named(text: &str) -> impl Iterator<Item = &str> {
     let code = text.split('`').skip(1).step_by(2);
-    let endings = [".rs", ".md", ".toml", ".csv"];
+    let endings = [".rs", ".md", ".toml", ".csv", ".sql", ".lua"];
+    let directories = ["docs/", "examples/", "tests/", "xtask/"];
     code.filter(move |code| {
-        let is_path = code.contains('/') && !code.contains([' ', '*', '<', ':', '\n']);
-        is_path && endings.iter().any(|ending| code.ends_with(ending))
+        let is_path = code.contains('/') && !code.contains([' ', '*', '<', '{', ':', '\n']);
+        is_path
+            && (endings.iter().any(|ending| code.ends_with(ending))
+                || directories.iter().any(|it| code.starts_with(it)))
     })
 }
 

@@ -1,4 +1,4 @@
-//! The modules of each library lie in layers: none imports a sibling that imports it, directly or through
+//! The modules of each `coordinator-*` crate lie in layers: none imports a sibling that imports it, directly or through
 //! others. A module may use the items of its parent.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,15 +6,10 @@ use std::error::Error;
 use std::fs;
 use std::path::Path;
 
-const CRATES: [&str; 7] = [
-    "backend-kit",
-    "core",
-    "memory",
-    "node",
-    "postgres",
-    "redis",
-    "sqlite",
-];
+use coordinator_docs::tree::{self, root};
+
+/// Its modules are lists of checks, which borrow each other's helpers and have no layers.
+const EXEMPT: &str = "coordinator-conformance";
 
 /// A keyspace hands out shard leases, and each lease reports its end to its keyspace.
 const ALLOWED: (&str, &str) = ("keyspace::served", "keyspace::shard_lease");
@@ -29,12 +24,12 @@ fn read(folder: &Path, parent: &[&str], imports: &mut Imports) -> Result<(), Box
         let name = name.ok_or("a file without a name")?;
         let module = [parent, &[name]].concat();
         // Unit tests may import what they like.
-        if name.ends_with("tests") || name == "lib" {
+        if name.ends_with("tests") || ["lib", "main"].contains(&name) {
             continue;
         }
         if path.is_dir() {
             read(&path, &module, imports)?;
-        } else {
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
             let code = fs::read_to_string(&path)?;
             let code = code.split("#[cfg(test)]\nmod tests {").next();
             note(&module, code.unwrap_or_default(), imports);
@@ -102,15 +97,19 @@ fn circles(mut imports: Imports) -> Imports {
 
 #[test]
 fn no_module_imports_one_that_imports_it() -> Result<(), Box<dyn Error>> {
-    for name in CRATES {
-        let folder =
-            Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../coordinator-{name}/src"));
+    let manifests = tree::files(&root(), &["toml"])?;
+    let crates = manifests
+        .iter()
+        .filter_map(|it| it.strip_suffix("/Cargo.toml"));
+    let mut cycles = BTreeMap::new();
+    for name in crates.filter(|name| name.starts_with("coordinator-") && *name != EXEMPT) {
         let mut imports = Imports::new();
-        read(&folder, &[], &mut imports)?;
-        assert!(imports.len() > 3, "coordinator-{name}: {imports:?}");
-        let circles = circles(imports);
-        assert!(circles.is_empty(), "coordinator-{name}: {circles:#?}");
+        read(&root().join(name).join("src"), &[], &mut imports)?;
+        assert!(imports.len() > 3, "{name}: {imports:?}");
+        cycles.insert(name, circles(imports));
     }
+    assert!(cycles.contains_key("coordinator-core"), "{cycles:?}");
+    assert!(cycles.values().all(Imports::is_empty), "{cycles:#?}");
     Ok(())
 }
 

@@ -23,6 +23,15 @@ pub(crate) fn rules(text: &str) -> Vec<Defined> {
     .collect()
 }
 
+/// The ids in the table under "Retired rules": `| P4 | …`.
+pub(crate) fn retired_rules(text: &str) -> Vec<&str> {
+    let lines = text.lines().skip_while(|line| *line != "## Retired rules");
+    let section = lines.skip(1).take_while(|line| !line.starts_with("## "));
+    let rows = section.filter_map(|line| line.strip_prefix('|')).skip(2);
+    rows.filter_map(|row| Some(row.split_once('|')?.0.trim()))
+        .collect()
+}
+
 /// The scenarios: `| E1 | C | …`.
 pub(crate) fn scenarios(text: &str) -> Vec<Defined> {
     let rows = text
@@ -50,7 +59,9 @@ pub(crate) struct Index {
 impl Index {
     pub(crate) fn of_rules(rules: &[Defined], citations: &[Citation]) -> Self {
         let row = |rule: &Defined| {
-            let cells = vec![code(&rule.id, citations), tests(&rule.id, citations)];
+            let mut shown = tests(&rule.id, citations);
+            shown.extend(files(&rule.id, citations, Citation::simulates));
+            let cells = vec![files(&rule.id, citations, Citation::implements), shown];
             (rule.id.clone(), cells)
         };
         let head = "| rule | kept in | shown by |\n|---|---|---|\n".to_owned();
@@ -142,13 +153,10 @@ fn parts<'a>(name: &str, text: &'a str) -> Result<(&'a str, &'a str, &'a str), S
     Ok((&text[..start], &text[start..stop], &text[stop..]))
 }
 
-/// The files whose code cites an id.
-fn code(id: &str, citations: &[Citation]) -> BTreeSet<String> {
-    let cited = citations
-        .iter()
-        .filter(|cited| cited.id == id && cited.place == Place::Code);
-    let ours = cited.filter(|cited| !cited.file.starts_with("coordinator-conformance"));
-    ours.map(|cited| format!("`{}`", cited.file)).collect()
+/// The files that cite an id in a certain role.
+fn files(id: &str, citations: &[Citation], role: fn(&Citation) -> bool) -> BTreeSet<String> {
+    let cited = citations.iter().filter(|it| it.id == id && role(it));
+    cited.map(|cited| format!("`{}`", cited.file)).collect()
 }
 
 /// The tests that cite an id, by file.

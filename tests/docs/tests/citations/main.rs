@@ -6,17 +6,18 @@
 
 mod index;
 mod scan;
+mod validity;
 
-use std::collections::BTreeSet;
 use std::env;
 use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use coordinator_docs::tree::root;
 use index::{Defined, Index};
 use scan::{Citation, Place};
 
-type Checked = Result<(), Box<dyn Error>>;
+type Checked<T = ()> = Result<T, Box<dyn Error>>;
 
 /// Scenarios marked C that the memory backend cannot show, and why. There is none at present.
 const NOT_SHOWN: &[(&str, &str)] = &[];
@@ -40,23 +41,22 @@ const NOT_FAULTED_ON_REDIS: &[(&str, &str)] = &[
 
 /// The directories of tests that inject faults into real servers. Those in `common_faults` run on both stores.
 const FAULTS: &[&str] = &[
-    "tests/integration/tests/postgres",
-    "tests/integration/tests/common_faults",
+    "tests/integration/tests/postgres/",
+    "tests/integration/tests/postgres_faults/",
+    "tests/integration/tests/common_faults/",
 ];
 const FAULTS_ON_REDIS: &[&str] = &[
-    "tests/integration/tests/redis",
-    "tests/integration/tests/common_faults",
+    "tests/integration/tests/redis/",
+    "tests/integration/tests/redis_faults/",
+    "tests/integration/tests/redis_topologies/",
+    "tests/integration/tests/common_faults/",
 ];
 
 /// The directory of the simulation tests.
-const SIMULATION: &str = "tests/";
+const SIMULATION: &str = "tests/sim/tests/";
 
 /// Rules that no test can show yet, and why.
 const RULES_NOT_SHOWN: &[(&str, &str)] = &[];
-
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
-}
 
 fn document(name: &str) -> Result<(PathBuf, String), Box<dyn Error>> {
     let path = root().join("docs").join(name);
@@ -69,32 +69,6 @@ fn no_violations(violations: &[String]) -> Checked {
         return Ok(());
     }
     Err(format!("\n{}\n", violations.join("\n")).into())
-}
-
-/// The tests and conformance checks that cite an id.
-fn shown<'a>(citations: &'a [Citation], id: &'a str) -> impl Iterator<Item = &'a Citation> {
-    let shows = |place: &Place| matches!(place, Place::Test(_) | Place::Check(_));
-    citations
-        .iter()
-        .filter(move |cited| cited.id == id && shows(&cited.place))
-}
-
-#[test]
-fn every_id_that_a_source_cites_is_defined() -> Checked {
-    let mut defined = index::rules(&document("protocols.md")?.1);
-    defined.extend(index::scenarios(&document("scenarios.md")?.1));
-    let known: BTreeSet<_> = defined.iter().map(|defined| defined.id.as_str()).collect();
-    let citations = scan::citations(&root())?;
-    let unknown = citations
-        .iter()
-        .filter(|cited| !known.contains(cited.id.as_str()));
-    let violation = |cited: &Citation| {
-        format!(
-            "{}:{} cites {}, which no document defines",
-            cited.file, cited.line, cited.id
-        )
-    };
-    no_violations(&unknown.map(violation).collect::<Vec<_>>())
 }
 
 #[test]
@@ -146,31 +120,45 @@ fn every_rule_is_shown_by_a_test_or_named_with_the_reason() -> Checked {
 
 /// Checks that each id is cited by a test below one of these directories, or is listed as an exception.
 fn complete(wanted: &[&Defined], below: &[&str], exceptions: &[(&str, &str)]) -> Checked {
-    assert!(!wanted.is_empty(), "the document defines nothing");
     let citations = scan::citations(&root())?;
+    let tests = citations.iter().filter(|cited| {
+        matches!(cited.place, Place::Test(_) | Place::Check(_))
+            && below.iter().any(|below| cited.file.starts_with(below))
+    });
+    no_violations(&uncovered(
+        wanted,
+        &tests.collect::<Vec<_>>(),
+        "test",
+        exceptions,
+    ))
+}
+
+/// Reports ids that are neither cited nor listed as exceptions, and exceptions that are obsolete. `source` says where
+/// the citations come from.
+fn uncovered(
+    wanted: &[&Defined],
+    citations: &[&Citation],
+    source: &str,
+    exceptions: &[(&str, &str)],
+) -> Vec<String> {
+    assert!(!wanted.is_empty(), "the document defines nothing");
     let mut violations = Vec::new();
-    for defined in wanted {
-        let tests = shown(&citations, &defined.id)
-            .filter(|cited| below.iter().any(|below| cited.file.starts_with(below)))
-            .count();
-        let exception = exceptions.iter().find(|(id, _)| *id == defined.id);
-        match (tests, exception) {
-            (0, None) => violations.push(format!("{}: no test cites it", defined.id)),
-            (0, Some(_)) | (1.., None) => {}
-            (1.., Some((id, reason))) => violations.push(format!(
-                "{id} is an exception (\"{reason}\"), but tests cite it: strike it from the list"
+    for Defined { id, .. } in wanted {
+        let is_cited = citations.iter().any(|cited| cited.id == *id);
+        match (is_cited, exceptions.iter().find(|(it, _)| it == id)) {
+            (false, None) => violations.push(format!("{id}: no {source} cites it")),
+            (false, Some(_)) | (true, None) => {}
+            (true, Some((_, reason))) => violations.push(format!(
+                "{id} is cited now: remove its exception (\"{reason}\")"
             )),
         }
     }
-    for (id, _) in exceptions
-        .iter()
-        .filter(|(id, _)| wanted.iter().all(|one| one.id != *id))
-    {
-        violations.push(format!(
-            "{id} is an exception, but not among what must be shown"
-        ));
+    for (id, _) in exceptions {
+        if wanted.iter().all(|one| one.id != *id) {
+            violations.push(format!("{id} needs no exception: remove it"));
+        }
     }
-    no_violations(&violations)
+    violations
 }
 
 #[test]

@@ -4,24 +4,19 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use coordinator_docs::tree;
+
 /// Letters of rules, and of scenarios.
 const LETTERS: &str = "TKIPRFDVGSCUWELMHB";
 
-/// Directories whose sources are read.
-const ROOTS: &[&str] = &[
-    "coordinator-core",
-    "coordinator-node",
-    "coordinator-memory",
-    "coordinator-conformance",
-    "examples",
-    "tests",
+/// The only directories that are not scanned.
+const EXCLUDED: &[&str] = &[
+    // This test, which names ids without citing them.
+    "tests/docs/tests/citations/",
+    // Frozen copies of released programs, and dumps of the data that they wrote.
+    "tests/released/",
+    "tests/data/",
 ];
-
-/// The directory of this test, which names ids without citing them.
-const OURSELVES: &str = "tests/docs/tests/citations";
-
-/// Old copies of the examples.
-const RELEASED: &str = "tests/released";
 
 /// One mention of an id.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,6 +25,21 @@ pub(crate) struct Citation {
     pub(crate) file: String,
     pub(crate) line: usize,
     pub(crate) place: Place,
+}
+
+impl Citation {
+    /// Whether this is in shipped code, as opposed to a test, a test tool or an example.
+    pub(crate) fn implements(&self) -> bool {
+        self.place == Place::Code
+            && self.file.starts_with("coordinator-")
+            && !self.file.starts_with("coordinator-conformance/")
+    }
+
+    /// Whether this is in the simulator or in a model.
+    pub(crate) fn simulates(&self) -> bool {
+        let directories = ["tests/sim/src/", "tests/models/src/"];
+        self.place == Place::Code && directories.iter().any(|it| self.file.starts_with(it))
+    }
 }
 
 /// The location of a citation.
@@ -45,41 +55,24 @@ pub(crate) enum Place {
     Elsewhere,
 }
 
-/// All citations in the sources below `root`.
+/// All citations in the Rust, SQL and Lua sources below `root`.
 pub(crate) fn citations(root: &Path) -> io::Result<Vec<Citation>> {
     let mut found = Vec::new();
-    for directory in ROOTS {
-        read_directory(root, directory, &mut found)?;
-    }
-    Ok(found)
-}
-
-fn read_directory(root: &Path, directory: &str, found: &mut Vec<Citation>) -> io::Result<()> {
-    let mut names = Vec::new();
-    for entry in fs::read_dir(root.join(directory))? {
-        let entry = entry?;
-        let name = entry.file_name().to_string_lossy().into_owned();
-        names.push((format!("{directory}/{name}"), entry.file_type()?.is_dir()));
-    }
-    names.sort();
-    for (path, is_directory) in names {
-        if is_directory && path != OURSELVES && path != RELEASED {
-            read_directory(root, &path, found)?;
-        } else if Path::new(&path)
-            .extension()
-            .is_some_and(|extension| extension == "rs")
-        {
+    for path in tree::files(root, &["rs", "sql", "lua"])? {
+        if !EXCLUDED.iter().any(|excluded| path.starts_with(excluded)) {
             found.extend(in_file(&path, &fs::read_to_string(root.join(&path))?));
         }
     }
-    Ok(())
+    Ok(found)
 }
 
 /// All citations in one source.
 pub(crate) fn in_file(path: &str, text: &str) -> Vec<Citation> {
     let lines: Vec<&str> = text.lines().collect();
+    let is_rust = Path::new(path).extension().is_some_and(|it| it == "rs");
     let mut reader = Reader {
         path,
+        comment_marker: if is_rust { "//" } else { "--" },
         lines: &lines,
         is_test: is_test_file(path),
         function: None,
@@ -99,6 +92,7 @@ fn is_test_file(path: &str) -> bool {
 /// Goes through one source from top to bottom.
 struct Reader<'a> {
     path: &'a str,
+    comment_marker: &'static str,
     lines: &'a [&'a str],
     is_test: bool,
     /// The function that began last, and whether it is a test.
@@ -118,7 +112,7 @@ impl<'a> Reader<'a> {
         if let Some((check, covers)) = self.check(number) {
             let place = Place::Check(check.to_owned());
             self.cite(number, covers, &place, found);
-        } else if let Some((_, comment)) = line.split_once("//") {
+        } else if let Some((_, comment)) = line.split_once(self.comment_marker) {
             let place = self.place(number);
             self.cite(number, comment, &place, found);
         }

@@ -1,0 +1,34 @@
+//! Lists the project's files, so that no check needs its own list of crates or documents.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The root of the workspace.
+pub fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+/// All files below `root` with one of these extensions, as sorted relative paths. Hidden
+/// directories and build output are left out.
+pub fn files(root: &Path, extensions: &[&str]) -> io::Result<Vec<String>> {
+    let (mut found, mut directories) = (Vec::new(), vec![String::new()]);
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(root.join(&directory))? {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if entry.file_type()?.is_dir() {
+                let is_output = name == "target" || entry.path().join("CACHEDIR.TAG").exists();
+                if !is_output && !name.starts_with('.') {
+                    directories.push(format!("{directory}{name}/"));
+                }
+            } else if let Some((_, extension)) = name.rsplit_once('.')
+                && extensions.contains(&extension)
+            {
+                found.push(format!("{directory}{name}"));
+            }
+        }
+    }
+    found.sort();
+    Ok(found)
+}

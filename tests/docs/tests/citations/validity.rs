@@ -1,0 +1,103 @@
+//! Every cited id is defined, and every rule is cited by the code that implements it.
+
+use crate::index::{self, Defined};
+use crate::scan::{self, Citation};
+use crate::{Checked, document, no_violations, root, uncovered};
+
+/// Released migrations can't be edited, so they may still cite retired rules.
+const RELEASED_MIGRATIONS: &[&str] = &[
+    "coordinator-postgres/sql/0001/",
+    "coordinator-postgres/sql/0002/",
+];
+
+/// Rules that have no code of their own, and why.
+const NOT_IMPLEMENTED: &[(&str, &str)] = &[
+    ("R4", "states the guarantee that follows from R1 to R3"),
+    ("F4", "states the guarantee that follows from F1 to F3"),
+];
+
+#[test]
+fn every_id_that_a_source_cites_is_defined() -> Checked {
+    no_violations(&invalid(&scan::citations(&root())?)?)
+}
+
+#[test]
+fn every_rule_is_cited_by_its_implementation() -> Checked {
+    no_violations(&unimplemented(&scan::citations(&root())?)?)
+}
+
+#[test]
+fn retired_ids_are_not_reused() -> Checked {
+    let protocols = document("protocols.md")?.1;
+    let retired = index::retired_rules(&protocols);
+    assert!(!retired.is_empty(), "the list of retired rules is missing");
+    let mut reused = index::rules(&protocols);
+    reused.retain(|rule| retired.contains(&rule.id.as_str()));
+    assert_eq!(reused, []);
+    Ok(())
+}
+
+fn invalid(citations: &[Citation]) -> Checked<Vec<String>> {
+    let protocols = document("protocols.md")?.1;
+    let retired = index::retired_rules(&protocols);
+    let mut defined = index::rules(&protocols);
+    defined.extend(index::scenarios(&document("scenarios.md")?.1));
+    let violation = |Citation { id, file, line, .. }: &Citation| {
+        if retired.contains(&id.as_str()) {
+            let is_released = RELEASED_MIGRATIONS.iter().any(|it| file.starts_with(it));
+            (!is_released).then(|| format!("{file}:{line} cites {id}, which is retired"))
+        } else {
+            let is_defined = defined.iter().any(|defined| defined.id == *id);
+            (!is_defined).then(|| format!("{file}:{line} cites {id}, which no document defines"))
+        }
+    };
+    Ok(citations.iter().filter_map(violation).collect())
+}
+
+fn unimplemented(citations: &[Citation]) -> Checked<Vec<String>> {
+    let rules = index::rules(&document("protocols.md")?.1);
+    let rules: Vec<&Defined> = rules.iter().collect();
+    let code: Vec<_> = citations.iter().filter(|it| it.implements()).collect();
+    Ok(uncovered(&rules, &code, "library code", NOT_IMPLEMENTED))
+}
+
+#[test]
+fn planted_citations_of_unknown_and_retired_rules_are_found() -> Checked {
+    let tree = tempfile::tempdir()?;
+    for (path, text) in [
+        ("coordinator-new/src/lib.rs", "// T1, T99."),
+        ("coordinator-postgres/sql/0001/locks.sql", "-- P9, P98."),
+        ("coordinator-postgres/sql/0003/locks.sql", "-- P9."),
+        ("coordinator-redis/lua/renew.lua", "return 1 -- D97."),
+        ("target/debug/build/generated.rs", "// T96."),
+        ("tests/released/old/example.rs", "// T95."),
+    ] {
+        let path = tree.path().join(path);
+        std::fs::create_dir_all(path.parent().ok_or("no parent")?)?;
+        std::fs::write(path, text)?;
+    }
+    let expected = [
+        "coordinator-new/src/lib.rs:1 cites T99, which no document defines",
+        "coordinator-postgres/sql/0001/locks.sql:1 cites P98, which no document defines",
+        "coordinator-postgres/sql/0003/locks.sql:1 cites P9, which is retired",
+        "coordinator-redis/lua/renew.lua:1 cites D97, which no document defines",
+    ];
+    assert_eq!(invalid(&scan::citations(tree.path())?)?, expected);
+    Ok(())
+}
+
+#[test]
+fn a_rule_that_only_tests_and_examples_cite_is_not_implemented() -> Checked {
+    let mut citations = scan::citations(&root())?;
+    citations.retain(|cited| cited.id != "I7");
+    for path in [
+        "coordinator-conformance/src/lock.rs",
+        "coordinator-redis/tests/identity.rs",
+        "examples/leader.rs",
+        "tests/sim/src/store.rs",
+    ] {
+        citations.extend(scan::in_file(path, "// I7."));
+    }
+    assert_eq!(unimplemented(&citations)?, ["I7: no library code cites it"]);
+    Ok(())
+}
