@@ -1,62 +1,61 @@
-//! The SQL and the Lua decide as `coordinator_core::rules` does: both get the same random requests,
-//! and their answers are compared whole, except for spans of time and versions.
+//! Random requests for leases, members, assignments and checkpoints, before, during and after a
+//! quarantine.
 //!
-//! Each request has a floor that is hours ahead, so the clock chooses no number. A lease or member
-//! either outlasts the run, or has the shortest TTL and is waited out at once.
-#![allow(clippy::unwrap_used, reason = "a test")]
+//! Requests have a floor that is hours ahead, so the clock chooses no number. A lease or member
+//! either outlasts the run, or has the shortest TTL, which the run waits out immediately.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
-use std::time::{Duration, UNIX_EPOCH};
+use std::ops::Range;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use coordinator_core::rules::{
     AssignmentRecord, CheckpointRecord, GroupRecord, LeaseRecord, Refusal, RequestContext,
 };
 use coordinator_core::trust::MIN_TTL;
 use coordinator_core::{
-    Acquisition, Backend, Checkpoint, Claim, ClaimId, Epoch, FencingToken, Group, Heartbeat,
-    HeartbeatOutcome, Holder, Incarnation, Instance, Join, Joined, KeyspaceReport, Member,
-    MemberLife, MemberState, Moment, Position, Profile, ShardId, Swap,
+    Acquisition, Backend, Checkpoint, Claim, ClaimId, Epoch, ErrorKind, FencingToken, Group,
+    Heartbeat, HeartbeatOutcome, Holder, Incarnation, Instance, Join, Joined, KeyspaceReport,
+    Member, MemberLife, MemberState, Moment, Position, Profile, Renewal, ShardId, Swap,
 };
-use coordinator_harness::fresh_schema;
-use coordinator_harness::redis::fresh_space;
 use futures_util::future::join_all;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-const LONG: Duration = Duration::from_secs(300);
+use crate::store::{LONG, Store};
 
-#[tokio::test]
-async fn the_sql_follows_the_rules() {
-    if let Some(schema) = fresh_schema() {
-        compare(schema.url(), &format!("schema={}", schema.name())).await;
-    }
-}
+/// A store may turn a member that has been due for this long into a tombstone (G8).
+const SWEEP_AFTER: Duration = Duration::from_secs(60);
 
-#[tokio::test]
-async fn the_lua_follows_the_rules() {
-    if let Some(space) = fresh_space() {
-        compare(
-            space.url(),
-            &format!("namespace={}&trust_empty_store=true", space.name()),
-        )
-        .await;
-    }
-}
+/// The quarantine rules that the random requests must reach.
+const QUARANTINE_CASES: [&str; 5] = [
+    "acquire denied",
+    "join denied",
+    "lease restored",
+    "swap denied",
+    "untrusted renewal denied",
+];
 
-/// `COORDINATOR_SEED` is the first of 24 seeds.
-async fn compare(server: &str, parameters: &str) {
-    let separator = if server.contains('?') { '&' } else { '?' };
-    let url = format!(
-        "{server}{separator}{parameters}&max_ttl_seconds={}",
-        LONG.as_secs()
-    );
-    let backend = coordinator_node::connect(&url).await.unwrap();
-    let first = std::env::var("COORDINATOR_SEED").map_or(0, |seed| seed.parse().unwrap());
-    let runs = (first..first + 24).map(|seed| Run::new(backend.clone(), seed).play());
+pub(crate) async fn compare(store: &Store) {
+    let new_run = |seed| Run::new(store.backend.clone(), seed);
+    let mut runs: Vec<_> = crate::seeds().map(new_run).collect();
+    // A quarantine affects the whole store, so all runs enter and leave it together.
+    let phases = async {
+        join_all(runs.iter_mut().map(|run| run.play(1..141, None))).await;
+        store.start_quarantine().await;
+        for run in &mut runs {
+            run.lease.mark_inherited();
+        }
+        join_all(runs.iter_mut().map(|run| run.play(141..201, Some(LONG)))).await;
+        store.end_quarantine().await;
+        join_all(runs.iter_mut().map(|run| run.play(201..261, None))).await;
+    };
     tokio::select! {
-        _ = join_all(runs) => {}
-        () = hurry_renewals(&backend) => {}
+        () = phases => {}
+        () = hurry_renewals(&store.backend) => {}
     }
+    let reached: BTreeSet<_> = runs.into_iter().flat_map(|run| run.reached).collect();
+    assert_eq!(reached, QUARANTINE_CASES.into());
 }
 
 /// Postgres collects renewals for a tenth of the shortest TTL among them.
@@ -86,6 +85,9 @@ struct Run {
     assignment: AssignmentRecord,
     checkpoint: CheckpointRecord,
     grants: Vec<(Claim, FencingToken)>,
+    /// For each due member, a time before it became due.
+    due_since: BTreeMap<MemberLife, Instant>,
+    reached: BTreeSet<&'static str>,
     log: Vec<String>,
 }
 
@@ -107,42 +109,87 @@ impl Run {
             assignment: AssignmentRecord::default(),
             checkpoint: CheckpointRecord::default(),
             grants: Vec::new(),
+            due_since: BTreeMap::new(),
+            reached: BTreeSet::new(),
             log: Vec::new(),
         }
     }
 
-    async fn play(mut self) {
-        // After a minute a store may make tombstones of due members by itself.
-        let began = std::time::Instant::now();
-        for step in (1..=200).take_while(|_| began.elapsed().as_secs() < 50) {
+    async fn play(&mut self, steps: Range<u64>, quarantine: Option<Duration>) {
+        self.context.quarantine = quarantine;
+        for step in steps {
+            let began = Instant::now();
             let ttl = if self.below(6) == 0 { MIN_TTL } else { LONG };
-            match self.below(12) {
+            match self.below(13) {
                 0..2 => self.acquire(step, ttl).await,
                 2..4 => self.renew_or_release().await,
                 4..6 => self.join(ttl).await,
                 6..8 => self.heartbeat(ttl).await,
                 8 => self.leave_or_evict().await,
                 9..11 => self.plan(step).await,
+                11 => self.renew_forgotten_grant(step).await,
                 _ => self.checkpoint().await,
             }
             if ttl == MIN_TTL {
                 tokio::time::sleep(MIN_TTL + Duration::from_millis(10)).await;
                 self.context.now = self.context.now + MIN_TTL;
             }
-            let found = self
-                .store
-                .members
-                .as_ref()
-                .unwrap()
-                .snapshot(&self.group)
-                .await;
-            let expected = self.members.snapshot(self.context.now);
-            self.same(
-                &"snapshot",
-                &timeless(found.unwrap().members),
-                &timeless(expected.members),
-            );
-            self.log.pop();
+            self.compare_members(began).await;
+        }
+    }
+
+    async fn compare_members(&mut self, step_began: Instant) {
+        let store = self.store.members.clone().unwrap();
+        let found = store.snapshot(&self.group).await.unwrap().members;
+        self.follow_sweep(&found);
+        let expected = self.members.snapshot(self.context.now).members;
+        let due = expected.iter().filter(|it| it.state == MemberState::Due);
+        let since = |life| {
+            let since = *self.due_since.get(&life).unwrap_or(&step_began);
+            (life, since)
+        };
+        self.due_since = due.map(life_of).map(since).collect();
+        self.same(&"snapshot", &timeless(found), &timeless(expected));
+        self.log.pop();
+    }
+
+    /// The members that the store may sweep at any moment. Only a slow machine has any.
+    fn sweepable(&self) -> Vec<MemberLife> {
+        let old = self
+            .due_since
+            .iter()
+            .filter(|(_, since)| since.elapsed() >= SWEEP_AFTER);
+        old.map(|(life, _)| life.clone()).collect()
+    }
+
+    /// Ends the members that the store was allowed to sweep, and did.
+    fn follow_sweep(&mut self, found: &[Member]) {
+        let mut swap = Swap::new(
+            self.group.clone(),
+            "k".into(),
+            FencingToken::new(1),
+            "".into(),
+        );
+        swap.ended = self.sweepable();
+        swap.ended.retain(|life| {
+            let is_ended = |it: &Member| matches!(it.state, MemberState::Ended { .. });
+            found.iter().any(|it| life_of(it) == *life && is_ended(it))
+        });
+        if !swap.ended.is_empty() {
+            // A swap is the rules' only way to end a given due member. The sweep may have happened
+            // just before a quarantine began.
+            let context = RequestContext {
+                quarantine: None,
+                ..self.context
+            };
+            let mut scratch = AssignmentRecord::default();
+            scratch.swap(&swap, &mut self.members, context).unwrap();
+        }
+    }
+
+    fn reach(&mut self, case: &'static str, is_reached: bool) {
+        if is_reached && self.context.quarantine.is_some() {
+            self.reached.insert(case);
         }
     }
 
@@ -155,7 +202,7 @@ impl Run {
         let last = &self.log[self.log.len().saturating_sub(6)..];
         assert_eq!(
             store, rules,
-            "{}: the store is left, after {last:#?}",
+            "{}: the store (left) broke the rules, after {last:#?}",
             self.group
         );
     }
@@ -186,9 +233,10 @@ impl Run {
             .map_err(Refusal::kind);
         self.same(
             &claim,
-            &found.map(timeless).map_err(|it| it.kind()),
+            &found.map(timeless).map_err(|it| rounded(it.kind())),
             &expected,
         );
+        self.reach("acquire denied", is_quarantined(&expected));
         if let Ok(Acquisition::Granted(token)) = expected {
             claim.ttl = LONG;
             self.grants.push((claim, token));
@@ -205,12 +253,7 @@ impl Run {
         }
         let locks = self.store.locks.clone().unwrap();
         if self.below(2) == 0 {
-            let expected = self.lease.renew(&claim, token, self.context).unwrap();
-            self.same(
-                &("renew", &claim, token),
-                &locks.renew(&claim, token).await.unwrap(),
-                &expected,
-            );
+            self.renew(claim, token).await;
         } else {
             let expected = self.lease.release(&claim, token, None, self.context.now);
             self.same(
@@ -219,6 +262,43 @@ impl Run {
                 &expected,
             );
         }
+    }
+
+    /// Renews a grant that the store doesn't know, as if it had lost it.
+    async fn renew_forgotten_grant(&mut self, step: u64) {
+        let (key, instance) = (format!("{}/lock/k", self.group), self.below(2).into());
+        let instance = Instance::from_random(instance);
+        let claim = Claim::new(key.into(), "m".into(), instance, ClaimId::new(step), LONG);
+        let last = self.lease.token();
+        let token = FencingToken::new(last.get().max(self.floor) + self.below(3) - 1);
+        self.renew(claim.clone(), token).await;
+        if self.lease.token() != last {
+            self.reach("lease restored", true);
+            self.grants.push((claim, token));
+        }
+    }
+
+    async fn renew(&mut self, mut claim: Claim, token: FencingToken) {
+        claim.trusted = self.below(4) > 0;
+        // The contract lets a store deny an untrusted renewal in either way.
+        let outcome = |response| match response {
+            Err(ErrorKind::Quarantined { .. }) if !claim.trusted => Ok(Renewal::Lost),
+            other => other,
+        };
+        let found = self
+            .store
+            .locks
+            .as_ref()
+            .unwrap()
+            .renew(&claim, token)
+            .await;
+        let expected = self.lease.renew(&claim, token, self.context);
+        self.reach("untrusted renewal denied", expected.is_err());
+        self.same(
+            &("renew", &claim, token),
+            &outcome(found.map_err(|it| it.kind())),
+            &outcome(expected.map_err(Refusal::kind)),
+        );
     }
 
     fn profile(&mut self) -> Profile {
@@ -250,7 +330,9 @@ impl Run {
             ttl,
         );
         (join.profile, join.fixed) = (self.profile(), self.below(2) == 0);
-        join.floor = Some(Incarnation::new(self.floor));
+        // A quarantine denies a static name without a floor. At other times the clock would choose.
+        let omits_floor = join.fixed && self.context.quarantine.is_some() && self.below(2) == 0;
+        join.floor = (!omits_floor).then_some(Incarnation::new(self.floor));
         let outcome = |joined| match joined {
             Joined::Member {
                 incarnation,
@@ -266,8 +348,14 @@ impl Run {
             Joined::Taken(by) => (None, timeless(vec![*by])),
         };
         let found = self.store.members.as_ref().unwrap().join(&join).await;
+        if let Ok(Joined::Member { snapshot, .. }) = &found {
+            self.follow_sweep(&snapshot.members);
+        }
+        let found = found.map(outcome).map_err(|it| rounded(it.kind()));
         let expected = self.members.join(&join, &"m".into(), self.context);
-        self.same(&join, &outcome(found.unwrap()), &outcome(expected.unwrap()));
+        let expected = expected.map(outcome).map_err(Refusal::kind);
+        self.same(&join, &found, &expected);
+        self.reach("join denied", is_quarantined(&expected));
     }
 
     async fn heartbeat(&mut self, ttl: Duration) {
@@ -285,15 +373,17 @@ impl Run {
             );
         }
         beat.wants_reports = self.below(2) == 0;
-        let outcome = |answer| match answer {
-            HeartbeatOutcome::Alive { news, .. } => Ok(news.is_some()),
-            ended => Err(ended),
-        };
         let members = self.store.members.clone().unwrap();
         beat.known = members.snapshot(&self.group).await.unwrap().versions;
         let found = members.heartbeat(&beat).await.unwrap();
         beat.known = self.members.versions();
         let expected = self.members.heartbeat(&beat, &"m".into(), self.context.now);
+        // A sweep between the snapshot and the heartbeat would be news too.
+        let may_have_swept = !self.sweepable().is_empty();
+        let outcome = |answer| match answer {
+            HeartbeatOutcome::Alive { news, .. } => Ok(news.is_some() || may_have_swept),
+            ended => Err(ended),
+        };
         self.same(&beat, &outcome(found), &outcome(expected));
     }
 
@@ -342,8 +432,10 @@ impl Run {
         let expected = self
             .assignment
             .swap(&swap, &mut self.members, self.context)
-            .unwrap();
-        self.same(&swap, &store.swap(&swap).await.unwrap(), &expected);
+            .map_err(Refusal::kind);
+        let found = store.swap(&swap).await.map_err(|it| rounded(it.kind()));
+        self.same(&swap, &found, &expected);
+        self.reach("swap denied", is_quarantined(&expected));
     }
 
     async fn checkpoint(&mut self) {
@@ -369,6 +461,24 @@ impl Run {
             let expected = self.checkpoint.save(&new);
             self.same(&new, &store.save(&new).await.unwrap(), &expected);
         }
+    }
+}
+
+fn life_of(member: &Member) -> MemberLife {
+    (member.id.clone(), member.incarnation)
+}
+
+fn is_quarantined<T>(response: &Result<T, ErrorKind>) -> bool {
+    matches!(response, Err(ErrorKind::Quarantined { .. }))
+}
+
+/// Rounds the rest of a quarantine to its full length, if it is anywhere near that.
+fn rounded(kind: ErrorKind) -> ErrorKind {
+    match kind {
+        ErrorKind::Quarantined { ends_within } if ends_within.abs_diff(LONG) < LONG / 2 => {
+            ErrorKind::Quarantined { ends_within: LONG }
+        }
+        other => other,
     }
 }
 

@@ -1,0 +1,52 @@
+//! Compares the SQL and the Lua with `coordinator_core::rules`. Both get the same random requests,
+//! and must give the same responses, except for durations and versions.
+//!
+//! A seed always produces the same requests, however slow the machine is. `COORDINATOR_SEED` sets
+//! the first of 24 seeds.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test")]
+
+mod planted;
+mod requests;
+mod store;
+mod waiters;
+
+use std::ops::Range;
+
+use store::Store;
+
+fn seeds() -> Range<u64> {
+    let first = std::env::var("COORDINATOR_SEED").map_or(0, |seed| seed.parse().unwrap());
+    first..first + 24
+}
+
+/// I2, I6.
+#[tokio::test]
+async fn the_sql_follows_the_rules() {
+    if let Some(store) = Store::postgres().await {
+        requests::compare(&store).await;
+    }
+}
+
+/// I2, I6.
+#[tokio::test]
+async fn the_lua_follows_the_rules() {
+    if let Some(store) = Store::redis().await {
+        requests::compare(&store).await;
+    }
+}
+
+/// P2, P10.
+#[tokio::test]
+async fn the_sql_reserves_a_released_lease_for_the_right_waiter() {
+    if let Some(store) = Store::postgres().await {
+        waiters::compare(&store).await;
+    }
+}
+
+/// P2, P10, D2.
+#[tokio::test]
+async fn the_lua_reserves_a_released_lease_for_the_right_waiter() {
+    if let Some(store) = Store::redis().await {
+        waiters::compare(&store).await;
+    }
+}

@@ -1,0 +1,44 @@
+//! Proves that the comparisons can fail, by planting bugs in the SQL of a temporary schema.
+
+use std::panic::AssertUnwindSafe;
+
+use futures_util::FutureExt as _;
+
+use crate::store::Store;
+use crate::{requests, waiters};
+
+async fn assert_caught(comparison: impl Future<Output = ()>, evidence: &str) {
+    let panic = AssertUnwindSafe(comparison)
+        .catch_unwind()
+        .await
+        .unwrap_err();
+    let message = panic.downcast::<String>().unwrap();
+    assert!(
+        message.contains("broke the rules") && message.contains(evidence),
+        "{message}"
+    );
+}
+
+#[tokio::test]
+async fn a_grant_during_quarantine_is_caught() {
+    if let Some(store) = Store::postgres().await {
+        store
+            .edit_function(
+                "answer_claim",
+                "elsif quarantine > 0 then",
+                "elsif false then",
+            )
+            .await;
+        assert_caught(requests::compare(&store), "right: Err(Quarantined").await;
+    }
+}
+
+#[tokio::test]
+async fn serving_the_newest_waiter_first_is_caught() {
+    if let Some(store) = Store::postgres().await {
+        store
+            .edit_function("call_waiter", "order by w.since,", "order by w.since desc,")
+            .await;
+        assert_caught(waiters::compare(&store), "right: Err((").await;
+    }
+}
