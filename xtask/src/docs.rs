@@ -14,7 +14,7 @@ pub(crate) fn build() -> Result<(), Error> {
     document("-D warnings --cfg docsrs")
 }
 
-/// `cargo xtask api`: compares the public items with those that were released.
+/// `cargo xtask api`: compares the public API with that of each release.
 pub(crate) fn api(arguments: &[String]) -> Result<(), Error> {
     // Old names are hidden from readers, and still public.
     document("-Z unstable-options --output-format json --document-hidden-items")?;

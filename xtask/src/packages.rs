@@ -1,15 +1,17 @@
 //! `cargo xtask packages`: tests the crates as users get them, packaged or from git, in programs
 //! outside the checkout.
 
+mod released;
+
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use coordinator_servers::Folder;
 
 use crate::artifacts::{self, Artifact};
 use crate::error::Error;
-use crate::examples::{self, LIMIT};
+use crate::examples::LIMIT;
 use crate::process::{self, cargo};
 use crate::provision::{Servers, Store};
 
@@ -42,8 +44,12 @@ pub(crate) fn verify() -> Result<(), Error> {
     process::run(package().arg("--target-dir").arg(fresh.path()))
 }
 
+/// Packages the published crates. With `--workspace`, cargo would also package the test crates.
 fn package() -> Command {
-    cargo(["package", "--workspace", "--allow-dirty"])
+    let names = CRATES.iter().chain(&["coordinator-cli"]);
+    let mut package = cargo(["package", "--allow-dirty"]);
+    package.args(names.map(|name| format!("--package={name}")));
+    package
 }
 
 /// Creates a git repository of the current files, committed or not.
@@ -106,7 +112,7 @@ fn readme_from_git(outside: &Path, repository: &Path) -> Result<(), Error> {
     )
 }
 
-/// Builds `tests/released` against what `cargo package` has packed, and runs its programs.
+/// Builds the programs of all releases against the packaged crates, and runs them.
 fn released_from_packages(outside: &Path, repository: &Path) -> Result<(), Error> {
     // The one build below compiles all packages, at a fraction of the cost of a build for each.
     process::run(package().arg("--no-verify"))?;
@@ -116,34 +122,8 @@ fn released_from_packages(outside: &Path, repository: &Path) -> Result<(), Error
         .env("GIT_DIR", repository)
         .env("GIT_WORK_TREE", ".");
     process::run(git.args(["restore", "--source=HEAD", "tests/released"]))?;
-    let mut ending = Vec::new();
-    for program in build(&outside.join("tests/released"), &patches?)? {
-        let command = &mut Command::new(&program.executable);
-        command.current_dir(process::root()).stdin(Stdio::null());
-        match program.name.trim_start_matches("released_") {
-            "readme_election" => process::run_until_it_prints(command, LEADS, LIMIT)?,
-            "readme_bus" => process::run_until_it_prints(command, "4711 costs 999 cents", LIMIT)?,
-            "readme_shards" => keeps_running(command)?,
-            "demo" => process::run_for(
-                command.args(["--input", "examples/data/commits.csv"]),
-                5 * LIMIT,
-            )?,
-            _ => ending.push(program),
-        }
-    }
-    examples::run_each(&ending)
-}
-
-/// Checks that a program keeps running. For programs that print nothing and exit only on an error.
-fn keeps_running(command: &mut Command) -> Result<(), Error> {
-    match process::run_for(command, LIMIT / 20) {
-        Err(Error::TimedOut { .. }) => Ok(()),
-        Ok(()) => Err(Error::Unexpected(format!(
-            "`{}` ended",
-            process::line(command)
-        ))),
-        failed => failed,
-    }
+    let programs = build(&outside.join("tests/released"), &patches?)?;
+    released::run(&programs, outside)
 }
 
 /// Unpacks a package, and returns the argument that makes cargo use it.

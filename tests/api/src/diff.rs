@@ -1,6 +1,8 @@
-//! The difference between two lists of public items, apart from renames that keep the old name.
+//! The difference between two versions of the API, apart from renames that keep the old name.
 
 use std::collections::BTreeSet;
+
+use crate::api::Api;
 
 /// The words that declare a name, which must stay even if it is renamed.
 const DECLARATIONS: [&str; 7] = [
@@ -8,49 +10,76 @@ const DECLARATIONS: [&str; 7] = [
 ];
 
 pub(crate) struct Diff {
-    pub(crate) added: Vec<String>,
-    /// Items that are gone or have changed (`-`), and new variants and fields of exhaustive types (`+`).
+    /// Items that are new or have a new signature.
+    pub(crate) added: BTreeSet<String>,
+    /// Items that are gone or have changed (`-`), new variants and fields of exhaustive types (`+`),
+    /// and trait items that implementations must now define (`+ required`).
     pub(crate) breaking: Vec<String>,
 }
 
 impl Diff {
     /// `renamed` has lines `old -> new`, each for one or more segments of a path.
-    pub(crate) fn of(released: &str, present: &str, renamed: &str) -> Self {
+    pub(crate) fn of(released: &Api, present: &Api, renamed: &str) -> Self {
         let renames: Vec<_> = renamed
             .lines()
             .filter_map(|line| line.split_once(" -> "))
             .collect();
-        let read = |list: &str| -> BTreeSet<_> {
-            list.lines()
-                .map(|item| normalised(item, &renames))
-                .collect()
+        let items = |api: &Api| -> BTreeSet<_> {
+            let items = api.items.iter();
+            items.map(|item| normalised(item, &renames)).collect()
         };
-        let (released, present) = (read(released), read(present));
-        let exhaustive: Vec<_> = released
-            .iter()
-            .filter_map(|item| {
-                let name = item
-                    .strip_prefix("pub enum ")
-                    .or(item.strip_prefix("pub struct "))?;
-                Some(format!(
-                    "pub {}::",
-                    with_renames(name.split('<').next()?, &renames)
-                ))
-            })
-            .collect();
-        let added: Vec<_> = present.difference(&released).cloned().collect();
+        let (old, new) = (items(released), items(present));
+        let exhaustive = exhaustive(&old, &renames);
+        let added: BTreeSet<_> = new.difference(&old).cloned().collect();
         let extends = |item: &&String| exhaustive.iter().any(|name| item.contains(name));
-        let gone = released
-            .difference(&present)
-            .map(|item| format!("- {item}"));
-        let breaking = gone
+        let breaking = old
+            .difference(&new)
+            .map(|item| format!("- {item}"))
             .chain(added.iter().filter(extends).map(|item| format!("+ {item}")))
+            .chain(newly_required(released, present, &renames))
             .collect();
         Self { added, breaking }
     }
 }
 
-/// The item with today's names. The types that it mentions lose their modules, which may be private.
+/// The prefixes of the variants and fields of all exhaustive types.
+fn exhaustive(items: &BTreeSet<String>, renames: &[(&str, &str)]) -> Vec<String> {
+    let prefixes = items.iter().filter_map(|item| {
+        let name = item
+            .strip_prefix("pub enum ")
+            .or(item.strip_prefix("pub struct "))?;
+        let name = with_renames(name.split('<').next()?, renames);
+        Some(format!("pub {name}::"))
+    });
+    prefixes.collect()
+}
+
+/// Items of released traits that were added without a default, or have lost it.
+fn newly_required(released: &Api, present: &Api, renames: &[(&str, &str)]) -> Vec<String> {
+    let required = |api: &Api| -> BTreeSet<_> {
+        let paths = api.required.iter();
+        paths.map(|path| with_renames(path, renames)).collect()
+    };
+    let traits = released.items.iter().filter_map(|item| trait_path(item));
+    let traits: BTreeSet<_> = traits.map(|path| with_renames(path, renames)).collect();
+    required(present)
+        .difference(&required(released))
+        .filter(|path| {
+            path.rsplit_once("::")
+                .is_some_and(|(owner, _)| traits.contains(owner))
+        })
+        .map(|path| format!("+ required {path}"))
+        .collect()
+}
+
+/// The path of the trait that this item declares.
+pub(crate) fn trait_path(item: &str) -> Option<&str> {
+    let (_, declaration) = item.split_once("pub trait ")?;
+    Some(declaration.split([' ', '<']).next()?.trim_end_matches(':'))
+}
+
+/// The item with today's names. The item itself, or the type of an `impl`, keeps its whole path.
+/// Other types lose their modules, which may be private.
 fn normalised(item: &str, renames: &[(&str, &str)]) -> String {
     let is_separator = |letter: char| !letter.is_alphanumeric() && !"_:".contains(letter);
     let mut before_own_path = !item.starts_with("impl");
@@ -60,8 +89,10 @@ fn normalised(item: &str, renames: &[(&str, &str)]) -> String {
         let renamed = with_renames(path, renames);
         if !path.contains("::") {
             text += path;
+        } else if text.ends_with(" for ") {
+            text += &renamed;
         } else if !std::mem::take(&mut before_own_path) {
-            text += renamed.rsplit("::").next().unwrap_or_default();
+            text += &without_modules(&renamed);
         } else if DECLARATIONS.iter().any(|word| text.ends_with(word)) {
             text += path;
         } else {
@@ -70,6 +101,15 @@ fn normalised(item: &str, renames: &[(&str, &str)]) -> String {
         text += &piece[path.len()..];
     }
     text
+}
+
+/// Our own types keep their crate, because several crates have a `ConnectError`, for example.
+fn without_modules(path: &str) -> String {
+    let name = path.rsplit("::").next().unwrap_or_default();
+    match path.split_once("::") {
+        Some((library, _)) if library.starts_with("coordinator_") => format!("{library}::{name}"),
+        _ => name.to_owned(),
+    }
 }
 
 fn with_renames(path: &str, renames: &[(&str, &str)]) -> String {
@@ -85,7 +125,12 @@ mod tests {
     use super::*;
 
     fn breaking(released: &str, present: &str) -> Vec<String> {
-        Diff::of(released, present, "Old -> New").breaking
+        Diff::of(
+            &Api::new(released, ""),
+            &Api::new(present, ""),
+            "Old -> New",
+        )
+        .breaking
     }
 
     #[test]
@@ -107,9 +152,37 @@ mod tests {
     }
 
     #[test]
+    fn types_with_the_same_name_are_distinguished() {
+        let (first, second) = ("impl Send for a::x::Error", "impl Send for a::y::Error");
+        let released = format!("{first}\n{second}");
+        assert_eq!(breaking(&released, first), [format!("- {second}")]);
+        let released = "pub fn a::get() -> coordinator_redis::Error";
+        let present = released.replace("redis", "postgres");
+        assert_eq!(breaking(released, &present), [format!("- {released}")]);
+    }
+
+    #[test]
     fn a_new_variant_breaks_only_an_exhaustive_enum() {
         let released = "pub enum a::Closed\n#[non_exhaustive] pub enum a::Open";
         let present = format!("{released}\npub a::Closed::More\npub a::Open::More");
         assert_eq!(breaking(released, &present), ["+ pub a::Closed::More"]);
+    }
+
+    #[test]
+    fn a_new_required_method_breaks_only_a_released_trait() {
+        let items = "pub trait a::Old: Send\npub fn a::Old::get()\npub fn a::Old::list()";
+        let released = Api::new(items, "a::Old::get");
+        let breaking = |more, required| {
+            let present = Api::new(&format!("{items}\n{more}"), required);
+            Diff::of(&released, &present, "Old -> New").breaking
+        };
+        let new_method = "pub fn a::New::put()";
+        assert!(breaking(new_method, "a::New::get").is_empty());
+        assert_eq!(
+            breaking(new_method, "a::New::put"),
+            ["+ required a::New::put"]
+        );
+        assert_eq!(breaking("", "a::Old::list"), ["+ required a::New::list"]);
+        assert!(breaking("pub trait a::Other", "a::Other::get").is_empty());
     }
 }

@@ -1,91 +1,112 @@
-//! `cargo xtask api`: compares the public items of the crates with those that were released.
+//! `cargo xtask api`: compares the public API of the library crates with that of each release.
 #![allow(clippy::print_stdout, reason = "a command prints to its user")]
 
+mod accepted;
+mod api;
 mod diff;
+mod rustdoc;
 
-use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use anyhow::{Context, Result, bail, ensure};
 
+use api::Api;
 use diff::Diff;
 
-const CRATES: [&str; 8] = [
-    "backend_kit",
-    "conformance",
-    "core",
-    "memory",
-    "node",
-    "postgres",
-    "redis",
-    "sqlite",
-];
-
-/// Omitted items: traits that differ between compilers, and methods that their trait's line implies.
-const NOISE: [&str; 13] = [
-    "::Freeze for",
-    "::UnsafeUnpin for",
-    "::TrivialClone for",
-    "::StructuralPartialEq for",
-    " !core::",
-    "::assert_fields_are_eq(",
-    "::assert_receiver_is_total_eq(",
-    "::clone(",
-    "::cmp(",
-    "::eq(",
-    "::fmt(",
-    "::hash<",
-    "::partial_cmp(",
-];
-
 fn main() -> Result<()> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../released/api");
-    let read = |name: &'static str| fs::read_to_string(folder.join(name)).context(name);
-    let documentation = env::args().nth(1).context("run `cargo xtask api`")?;
-    let present = items(Path::new(&documentation))?;
-    let lists_added = match env::args().nth(2).as_deref() {
-        None => false,
-        Some("--added") => true,
-        Some("--release") => return Ok(fs::write(folder.join("items.txt"), present)?),
-        Some(other) => bail!("`{other}` is neither --added nor --release"),
-    };
-    let diff = Diff::of(&read("items.txt")?, &present, &read("renamed.txt")?);
-    for item in diff.added.iter().filter(|_| lists_added) {
-        println!("+ {item}");
-    }
-    let accepted = read("accepted.txt")?;
-    let mut unexplained = diff.breaking;
-    for line in accepted.lines().filter(|line| !line.is_empty()) {
-        if line.starts_with('#') {
-            println!("{line}");
-            continue;
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let releases = root.join("tests/released");
+    let arguments: Vec<_> = env::args().skip(1).collect();
+    let arguments: Vec<_> = arguments.iter().map(String::as_str).collect();
+    let (documentation, options) = arguments.split_first().context("run `cargo xtask api`")?;
+    let present = rustdoc::api(&root, Path::new(documentation))?;
+    match options {
+        [] => {
+            let added = check(&releases, &present)?.len();
+            println!("{added} items are not in any release");
         }
-        let explained = unexplained.extract_if(.., |change| change.contains(line));
-        println!("  {line} ({})", explained.count());
+        ["--added"] => {
+            for item in check(&releases, &present)? {
+                println!("+ {item}");
+            }
+        }
+        ["--release", name] => {
+            check(&releases, &present)?;
+            present.record(&releases, name)?;
+            println!("recorded tests/released/{name}/api");
+        }
+        _ => bail!("usage: cargo xtask api [--added | --release NAME]"),
     }
-    println!("{} items were added", diff.added.len());
-    ensure!(
-        unexplained.is_empty(),
-        "these changes may break programs. Undo them, or give the reason why they do not in \
-         tests/released/api/accepted.txt:\n{}",
-        unexplained.join("\n")
-    );
     Ok(())
 }
 
-/// All public items in rustdoc's JSON, one a line.
-fn items(documentation: &Path) -> Result<String> {
-    let mut lines = BTreeSet::new();
-    for name in CRATES {
-        let json = documentation.join(format!("coordinator_{name}.json"));
-        let api = public_api::Builder::from_rustdoc_json(&json)
-            .omit_blanket_impls(true)
-            .build();
-        let hint = "the version of `public-api` must fit this toolchain";
-        let api = api.with_context(|| format!("cannot read {}: {hint}", json.display()))?;
-        lines.extend(api.items().map(|item| format!("{item}\n")));
+/// Fails if `present` breaks a release. Returns the items that no release has.
+fn check(releases: &Path, present: &Api) -> Result<Vec<String>> {
+    let renamed = api::read(&releases.join("renamed.txt"))?;
+    let mut unreleased: Option<Vec<String>> = None;
+    let mut failures = Vec::new();
+    for release in folders(releases)? {
+        let name = release.file_name().unwrap_or_default().display();
+        let released = Api::read(&release.join("api"))?;
+        let diff = Diff::of(&released, present, &renamed);
+        let accepted = api::read(&release.join("api/accepted.txt"))?;
+        match accepted::check(&accepted, &diff) {
+            Ok(count) => {
+                let items = released.items.len();
+                println!("{name}: {items} items checked, {count} accepted changes");
+            }
+            Err(error) => failures.push(format!("tests/released/{name}/api/accepted.txt: {error}")),
+        }
+        let unreleased = unreleased.get_or_insert_with(|| diff.added.iter().cloned().collect());
+        unreleased.retain(|item| diff.added.contains(item));
     }
-    lines.retain(|line| !NOISE.iter().any(|noise| line.contains(noise)));
-    Ok(lines.into_iter().collect())
+    ensure!(failures.is_empty(), "{}", failures.join("\n\n"));
+    unreleased.context("tests/released contains no release")
+}
+
+/// The folders in `parent`, sorted by name.
+fn folders(parent: &Path) -> Result<Vec<PathBuf>> {
+    let mut folders = Vec::new();
+    for entry in
+        fs::read_dir(parent).with_context(|| format!("cannot list {}", parent.display()))?
+    {
+        folders.push(entry?.path());
+    }
+    folders.retain(|path| path.is_dir());
+    folders.sort();
+    Ok(folders)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn two_releases() -> tempfile::TempDir {
+        let releases = tempfile::tempdir().unwrap();
+        fs::write(releases.path().join("renamed.txt"), "").unwrap();
+        for (name, items) in [("1", "pub fn a::one()"), ("2", "pub fn a::two()")] {
+            Api::new(items, "").record(releases.path(), name).unwrap();
+        }
+        releases
+    }
+
+    #[test]
+    fn every_release_is_checked() {
+        let releases = two_releases();
+        let check = |items| check(releases.path(), &Api::new(items, ""));
+        let error = |items| check(items).unwrap_err().to_string();
+        assert!(error("pub fn a::two()").contains("- pub fn a::one()"));
+        assert!(error("pub fn a::one()").contains("- pub fn a::two()"));
+        let added = check("pub fn a::one()\npub fn a::two()\npub fn a::three()");
+        assert_eq!(added.unwrap(), ["pub fn a::three()"]);
+    }
+
+    #[test]
+    fn a_recorded_release_is_never_overwritten() {
+        let releases = two_releases();
+        assert!(Api::new("", "").record(releases.path(), "1").is_err());
+        let kept = Api::read(&releases.path().join("1/api")).unwrap();
+        assert!(kept.items.contains("pub fn a::one()"));
+    }
 }

@@ -1,0 +1,30 @@
+//! The interface through which the director starts nodes and injects faults.
+
+use crate::faults::Fault;
+
+pub(crate) const GROUP: &str = "demo";
+pub(crate) const KEYSPACE: &str = "commits";
+
+/// The nodes of a run. Each call returns at once, and notifies the observer.
+pub(crate) trait Fleet: Send + 'static {
+    /// Returns a name that no node has used yet.
+    fn new_name(&mut self) -> String;
+
+    /// Starts or restarts a node.
+    fn start(&mut self, name: &str);
+
+    /// Injects a fault into a running node. Not for [`Fault::Join`], which has no victim.
+    fn suffer(&mut self, name: &str, fault: Fault);
+
+    /// Repairs a fault that does not end by itself.
+    fn repair_all(&mut self, name: &str, fault: Fault);
+
+    /// Asks all nodes to drain and leave, and waits for them with a timeout.
+    fn end(self) -> impl Future<Output = ()> + Send;
+
+    /// Starts a node under a new name.
+    fn start_new(&mut self) {
+        let name = self.new_name();
+        self.start(&name);
+    }
+}

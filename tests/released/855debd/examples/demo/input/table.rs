@@ -1,0 +1,201 @@
+//! Reads a table, as spreadsheets and editors save it, by the names of its columns.
+
+use std::iter;
+
+use csv::{ReaderBuilder, StringRecord};
+use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE};
+
+/// The characters that may separate values.
+const SEPARATORS: [u8; 3] = [b'\t', b';', b','];
+
+/// A value, with its position in the file.
+#[derive(Debug)]
+pub(super) struct Field {
+    pub(super) line: u64,
+    pub(super) column: &'static str,
+    pub(super) value: String,
+}
+
+/// Why a text cannot be read as a table.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TableError {
+    #[error(transparent)]
+    Csv(#[from] csv::Error),
+    #[error(
+        "line {line}: found the columns `{found}`, needed is exactly one named `{name}`, in a CSV \
+         file with commas, semicolons or tabs"
+    )]
+    Column {
+        line: u64,
+        found: String,
+        name: &'static str,
+    },
+    #[error(
+        "line {line}: found {count} as the number of values in `{found}`, needed are {needed}, one \
+         for each column; put a value that contains the separator in quotes"
+    )]
+    Count {
+        line: u64,
+        found: String,
+        count: usize,
+        needed: usize,
+    },
+    #[error("line {line}: found a quote that is not closed in `{found}`: close or remove it")]
+    OpenQuote { line: u64, found: String },
+}
+
+/// Reads the values of these columns, row by row.
+pub(super) fn read<const N: usize>(
+    bytes: &[u8],
+    columns: [&'static str; N],
+) -> Result<Vec<[Field; N]>, TableError> {
+    let text = decode(bytes);
+    let names = |separator: &u8| {
+        let header = lines(&text, *separator).flatten().find(Line::is_header);
+        header.map_or(0, |header| header.names(&columns))
+    };
+    let separator = SEPARATORS.into_iter().max_by_key(names).unwrap_or(b',');
+    let all: Vec<Line> = lines(&text, separator).collect::<Result<_, _>>()?;
+    let titles = all.iter().position(Line::is_header).unwrap_or(0);
+    let [header, rows @ ..] = &all[titles..] else {
+        return Ok(Vec::new());
+    };
+    let places = header.places(columns)?;
+    let fields = |row: &Line| row.fields(header.values.len(), places);
+    rows.iter().map(fields).collect()
+}
+
+/// Decodes UTF-8 and UTF-16. Line endings become `\n`, and invalid bytes become U+FFFD.
+fn decode(bytes: &[u8]) -> String {
+    // Column names begin in ASCII, so without a byte order mark a zero byte indicates UTF-16.
+    let encoding = match bytes {
+        [0, _, ..] => UTF_16BE,
+        [_, 0, ..] => UTF_16LE,
+        _ => UTF_8,
+    };
+    let (text, ..) = encoding.decode(bytes);
+    text.replace("\r\n", "\n").replace('\r', "\n") + "\n"
+}
+
+/// Shortens a text for an error, and keeps control characters off the terminal.
+pub(super) fn excerpt(text: &str) -> String {
+    let printable = |char: char| if char.is_control() { ' ' } else { char };
+    text.chars().take(60).map(printable).collect()
+}
+
+/// A line that has a value, or several lines where a value in quotes has line breaks.
+struct Line {
+    number: u64,
+    values: Vec<String>,
+}
+
+impl Line {
+    fn filled(&self) -> usize {
+        self.values.iter().filter(|value| !value.is_empty()).count()
+    }
+
+    /// Whether the line can be the header. A title above the header has only one value.
+    fn is_header(&self) -> bool {
+        self.filled() > 1
+    }
+
+    /// Counts the values that name one of these columns.
+    fn names(&self, columns: &[&str]) -> usize {
+        let is_name = |value: &&String| columns.iter().any(|name| value.eq_ignore_ascii_case(name));
+        self.values.iter().filter(is_name).count()
+    }
+
+    /// Finds each column by its name.
+    fn places<const N: usize>(
+        &self,
+        columns: [&'static str; N],
+    ) -> Result<[(&'static str, usize); N], TableError> {
+        let mut places = columns.map(|name| (name, 0));
+        for (name, place) in &mut places {
+            let is_named = |at: &usize| self.values[*at].eq_ignore_ascii_case(name);
+            let mut found = (0..self.values.len()).filter(is_named);
+            let (Some(only), None) = (found.next(), found.next()) else {
+                return Err(TableError::Column {
+                    line: self.number,
+                    found: self.excerpt(),
+                    name,
+                });
+            };
+            *place = only;
+        }
+        Ok(places)
+    }
+
+    /// Takes the values of some columns, of `width` in all.
+    fn fields<const N: usize>(
+        &self,
+        width: usize,
+        places: [(&'static str, usize); N],
+    ) -> Result<[Field; N], TableError> {
+        if self.values.len() != width {
+            return Err(TableError::Count {
+                line: self.number,
+                found: self.excerpt(),
+                count: self.values.len(),
+                needed: width,
+            });
+        }
+        Ok(places.map(|(column, place)| Field {
+            line: self.number,
+            column,
+            value: self.values[place].clone(),
+        }))
+    }
+
+    fn excerpt(&self) -> String {
+        excerpt(&self.values.join(","))
+    }
+}
+
+/// Reads the lines that have a value.
+fn lines(text: &str, separator: u8) -> impl Iterator<Item = Result<Line, TableError>> {
+    let mut reader = ReaderBuilder::new()
+        .has_headers(false)
+        .flexible(true)
+        .delimiter(separator)
+        .from_reader(text.as_bytes());
+    let lines = iter::from_fn(move || read_line(&mut reader, text).transpose());
+    lines.filter(|line| line.as_ref().map_or(true, |line| line.filled() > 0))
+}
+
+/// Reads the next line. Returns `None` at the end.
+fn read_line(reader: &mut csv::Reader<&[u8]>, text: &str) -> Result<Option<Line>, TableError> {
+    #[expect(clippy::cast_possible_truncation, reason = "the text is in memory")]
+    let offset = |position: &csv::Position| position.byte() as usize;
+    let start = reader.position().clone();
+    let mut record = StringRecord::new();
+    if !reader.read_record(&mut record)? {
+        return Ok(None);
+    }
+    let read = &text[offset(&start)..offset(reader.position())];
+    // The reader skips empty lines.
+    let raw = read.trim_start_matches('\n');
+    let number = start.line() + (read.len() - raw.len()) as u64;
+    let raw = raw.trim_end();
+    if raw.contains('\n') && raw.matches('"').count() % 2 == 1 {
+        // The value may hide whole rows.
+        return Err(TableError::OpenQuote {
+            line: number,
+            found: excerpt(raw),
+        });
+    }
+    let values = record.iter().map(|value| unquoted(value).to_owned());
+    Ok(Some(Line {
+        number,
+        values: values.collect(),
+    }))
+}
+
+/// Removes spaces, and quotes that the CSV reader kept as text because a space precedes them.
+fn unquoted(value: &str) -> &str {
+    let value = value.trim();
+    let inner = value
+        .strip_prefix('"')
+        .and_then(|rest| rest.strip_suffix('"'));
+    inner.map_or(value, str::trim)
+}

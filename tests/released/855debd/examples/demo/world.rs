@@ -1,0 +1,145 @@
+//! The state that all parts of the demo share: the time, the event log, and the record of the run.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::faults::Fault;
+use crate::moves::Moves;
+use crate::observer::{Observer, OwnershipId};
+use crate::source::Source;
+use crate::state::{LogLine, NodeState, Phase, Tone};
+
+/// A handle on the shared record. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct World {
+    began: Instant,
+    source: Arc<Source>,
+    record: Arc<Mutex<Record>>,
+}
+
+/// Everything that has been seen so far.
+pub(crate) struct Record {
+    pub(crate) observer: Observer,
+    pub(crate) moves: Moves,
+    /// All nodes ever started, in the order of their first start.
+    pub(crate) nodes: Vec<NodeState>,
+    /// Whether each shard is being revoked.
+    pub(crate) draining: Vec<bool>,
+    /// The current planner and its token.
+    pub(crate) planner: Option<(String, u64)>,
+    /// The planner of each term.
+    pub(crate) terms: Vec<String>,
+    /// How often each fault has hit, and how often it hit a node at work.
+    pub(crate) faults: BTreeMap<Fault, Hits>,
+    pub(crate) log: Vec<LogLine>,
+}
+
+/// How often a fault has hit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Hits {
+    pub(crate) times: usize,
+    /// The number of hits on a node that owned shards.
+    pub(crate) at_work: usize,
+}
+
+impl World {
+    /// A world that begins now.
+    pub(crate) fn new(began: Instant, source: Source, shards: u16) -> Self {
+        Self {
+            began,
+            source: Arc::new(source),
+            record: Arc::new(Mutex::new(Record::new(shards))),
+        }
+    }
+
+    /// The true time since the start, which is the same for all nodes.
+    pub(crate) fn now(&self) -> Duration {
+        self.began.elapsed()
+    }
+
+    /// The instant that is `after` past the start.
+    pub(crate) fn moment(&self, after: Duration) -> Instant {
+        self.began + after
+    }
+
+    pub(crate) fn source(&self) -> &Source {
+        &self.source
+    }
+
+    /// Locks the record. Never hold the guard across an await.
+    pub(crate) fn record(&self) -> MutexGuard<'_, Record> {
+        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds a log entry.
+    pub(crate) fn log(&self, tone: Tone, text: impl Into<String>) {
+        self.log_at(self.now(), tone, text);
+    }
+
+    /// Adds a log entry with the time `at`.
+    pub(crate) fn log_at(&self, at: Duration, tone: Tone, text: impl Into<String>) {
+        let text = text.into();
+        self.record().log.push(LogLine { at, tone, text });
+    }
+
+    /// Records and logs a violated guarantee.
+    pub(crate) fn violated(&self, what: String) {
+        self.log(Tone::Wrong, what.as_str());
+        self.record().observer.violated(what);
+    }
+
+    /// Sets a node's phase.
+    pub(crate) fn enters(&self, name: &str, phase: Phase) {
+        let mut record = self.record();
+        if let Some(node) = record.nodes.iter_mut().find(|node| node.name == name) {
+            node.phase = phase;
+            return;
+        }
+        record.nodes.push(NodeState {
+            name: name.to_owned(),
+            phase,
+            saved: 0,
+        });
+    }
+}
+
+impl Record {
+    /// Creates an empty record.
+    pub(crate) fn new(shards: u16) -> Self {
+        Self {
+            observer: Observer::new(shards),
+            moves: Moves::default(),
+            nodes: Vec::new(),
+            draining: vec![false; usize::from(shards)],
+            planner: None,
+            terms: Vec::new(),
+            faults: BTreeMap::new(),
+            log: Vec::new(),
+        }
+    }
+
+    /// Records that the store has accepted a node's events up to `place`.
+    pub(crate) fn saved(&mut self, ownership: OwnershipId, node: &str, place: usize) {
+        let before = self.observer.saved_total();
+        self.observer.saved(ownership, place);
+        let added = self.observer.saved_total() - before;
+        if let Some(node) = self.nodes.iter_mut().find(|known| known.name == node) {
+            node.saved += added;
+        }
+    }
+
+    /// Whether all nodes have ended.
+    pub(crate) fn nobody_is_left(&self) -> bool {
+        let ended = |node: &NodeState| matches!(node.phase, Phase::Left | Phase::Crashed);
+        self.nodes.iter().all(ended)
+    }
+
+    /// The names of the nodes that are in this phase.
+    pub(crate) fn nodes_in(&self, phase: Phase) -> Vec<String> {
+        let there = self.nodes.iter().filter(|node| node.phase == phase);
+        there.map(|node| node.name.clone()).collect()
+    }
+}

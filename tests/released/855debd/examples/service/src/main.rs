@@ -1,0 +1,132 @@
+//! A service as it runs in production. Each process takes payments over HTTP and books those of its
+//! shards; one of them deletes old payments. README.md says how to run it.
+
+use std::env;
+use std::time::Duration;
+
+use anyhow::Context;
+use axum::Router;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::routing::{get, post};
+use coordinator_node::postgres::Fence;
+use coordinator_node::{Leadership, Node, OwnedShard, ShardConfig, WorkResult, signal};
+use sqlx::PgPool;
+use sqlx::postgres::PgPoolOptions;
+use tokio::net::TcpListener;
+use tracing::{info, warn};
+use tracing_subscriber::EnvFilter;
+
+const SHARDS: u16 = 16;
+
+#[tokio::main]
+async fn main() -> anyhow::Result<()> {
+    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| "info".into());
+    tracing_subscriber::fmt().with_env_filter(filter).init();
+    let url = env::var("DATABASE_URL")
+        .context("set DATABASE_URL to postgres://user:password@host/database")?;
+
+    let mut builder = Node::builder("payments")
+        .url(&url)
+        .wait_for_store(Duration::from_secs(60))
+        .shutdown_on(signal::terminate());
+    if let Ok(name) = env::var("POD_NAME") {
+        // A process that restarts under the same name within the grace period gets its shards back.
+        builder = builder.member(name);
+    }
+    let node = builder.start().await?;
+    let served = serve(&node, &url).await;
+    // Shut down after an error too, so that the others need not wait for leases to expire.
+    let stopped = node.shutdown().await;
+    served?;
+    Ok(stopped?)
+}
+
+/// Returns after SIGTERM, when requests and work have been finished.
+async fn serve(node: &Node, url: &str) -> anyhow::Result<()> {
+    let pool = PgPoolOptions::new().max_connections(8).connect(url).await?;
+    let tables = sqlx::raw_sql(include_str!("tables.sql"));
+    node.lock("migration")
+        .run(async |_| Ok(tables.execute(&pool).await?))
+        .await?;
+
+    let address = env::var("LISTEN").unwrap_or_else(|_| "127.0.0.1:8080".into());
+    let listener = TcpListener::bind(&address).await;
+    let listener = listener.with_context(|| format!("cannot listen on {address}: set LISTEN"))?;
+    info!("listening on {}", listener.local_addr()?);
+    let routes = Router::new()
+        // Liveness ignores the database: restarting every process does not bring it back.
+        .route("/healthz", get("ok\n"))
+        .route("/readyz", get(readiness).with_state(node.clone()))
+        .route("/pay/{account}/{cents}", post(pay).with_state(pool.clone()));
+    let http = axum::serve(listener, routes).with_graceful_shutdown(node.draining());
+
+    let cleaner = node.election("cleaner").run(|term| clean(term, &pool));
+    let accounts = ShardConfig::new("accounts", SHARDS).grace_period(Duration::from_secs(15));
+    let pool = pool.clone();
+    let booking = node
+        .sharding(accounts)
+        .run(async move |shard| book(shard, &pool).await);
+    tokio::try_join!(async { http.await.context("serving HTTP") }, async {
+        Ok(tokio::try_join!(cleaner, booking)?)
+    },)?;
+    Ok(())
+}
+
+async fn readiness(State(node): State<Node>) -> (StatusCode, String) {
+    let health = node.health();
+    let status = if health.is_ready() {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    };
+    (status, format!("{health:#?}\n"))
+}
+
+async fn pay(State(pool): State<PgPool>, Path((account, cents)): Path<(u32, i32)>) -> StatusCode {
+    let insert = sqlx::query("insert into payments (shard, account, cents) values ($1, $2, $3)")
+        .bind(i64::from(account % u32::from(SHARDS)))
+        .bind(i64::from(account))
+        .bind(cents);
+    match insert.execute(&pool).await {
+        Ok(_) => StatusCode::ACCEPTED,
+        Err(error) => {
+            warn!(%error, "a payment may not have been stored");
+            StatusCode::SERVICE_UNAVAILABLE
+        }
+    }
+}
+
+/// After an error, the node restarts this, logs a warning, and lists the shard in its health
+/// report.
+async fn book(shard: OwnedShard, pool: &PgPool) -> WorkResult {
+    const BOOK: &str = "
+        with due as (
+            update payments set booked = now() where shard = $1 and booked is null
+            returning account, cents
+        )
+        insert into balances select account, sum(cents) from due group by account
+        on conflict (account) do update set cents = balances.cents + excluded.cents";
+    while shard.tick(Duration::from_secs(1)).await {
+        let mut tx = pool.begin().await?;
+        sqlx::query(BOOK)
+            .bind(i32::from(shard.id().get()))
+            .execute(&mut *tx)
+            .await?;
+        shard.fence(&mut tx).await?; // refused if another process has taken the shard over
+        tx.commit().await?;
+    }
+    Ok(())
+}
+
+/// An error in a leader's work ends its `run`, so this function handles transient errors itself.
+async fn clean(term: Leadership, pool: &PgPool) -> WorkResult {
+    while term.tick(Duration::from_secs(60)).await {
+        let old = sqlx::query("delete from payments where booked < now() - interval '30 days'");
+        match old.execute(pool).await {
+            Ok(done) => info!(payments = done.rows_affected(), "cleaned up"),
+            Err(error) => warn!(%error, "cannot clean up"),
+        }
+    }
+    Ok(())
+}
