@@ -1,0 +1,49 @@
+//! The recorded facts: one file per release and aspect, one fact per line.
+
+use std::collections::BTreeSet;
+use std::env;
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+
+/// The name of a new release to record. Existing files are never overwritten.
+const RECORD: &str = "COORDINATOR_TEST_RECORD_CLI";
+
+pub(crate) type Facts = BTreeSet<String>;
+
+/// Fails unless `observed` contains the facts of every release.
+pub(crate) fn check(aspect: &str, observed: &Facts) {
+    if let Some(release) = env::var_os(RECORD) {
+        let folder = releases().join(release).join("cli");
+        fs::create_dir_all(&folder).unwrap();
+        let mut file = File::create_new(folder.join(format!("{aspect}.txt"))).unwrap();
+        for fact in observed {
+            writeln!(file, "{fact}").unwrap();
+        }
+    }
+    let missing = missing(aspect, observed);
+    assert!(
+        missing.is_empty(),
+        "these facts in tests/released/*/cli/{aspect}.txt no longer hold:\n{}",
+        missing.join("\n")
+    );
+}
+
+/// The recorded facts that `observed` lacks.
+pub(crate) fn missing(aspect: &str, observed: &Facts) -> Vec<String> {
+    let mut recorded = Facts::new();
+    for release in releases().read_dir().unwrap() {
+        let folder = release.unwrap().path().join("cli");
+        // The first release had no command.
+        if folder.is_dir() {
+            let text = fs::read_to_string(folder.join(format!("{aspect}.txt"))).unwrap();
+            recorded.extend(text.lines().map(str::to_owned));
+        }
+    }
+    assert!(!recorded.is_empty(), "no release has recorded {aspect}");
+    recorded.difference(observed).cloned().collect()
+}
+
+fn releases() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/released")
+}

@@ -1,0 +1,92 @@
+//! The routes and metrics of `serve`.
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::process::Child;
+
+use crate::facts::Facts;
+use crate::fleet::{Fleet, in_time, lines_until};
+
+const ROUTES: [&str; 8] = [
+    "/",
+    "/page.css",
+    "/page.js",
+    "/healthz",
+    "/readyz",
+    "/metrics",
+    "/state.json",
+    "/no-such-route",
+];
+
+pub(crate) async fn observe(fleet: &Fleet) -> Facts {
+    let _leader = fleet.started("--elect scheduler --member a").await;
+    let _holder = fleet.started("--lock deploy").await;
+    let _worker = fleet.started("--shards orders --count 2 --member b").await;
+    let server = Server::start(fleet).await;
+    let mut facts = Facts::new();
+    for route in ROUTES {
+        let head = server.get(route).await.head;
+        facts.insert(format!("GET {route}: {}", head.split(' ').nth(1).unwrap()));
+        let kind = head
+            .lines()
+            .find_map(|line| line.strip_prefix("content-type: "));
+        facts.extend(kind.map(|kind| format!("GET {route}: {}", kind.split(';').next().unwrap())));
+    }
+    for line in server.get("/metrics").await.body.lines() {
+        if let Some(declaration) = line.strip_prefix("# TYPE ") {
+            facts.insert(format!("metric {declaration}"));
+        } else if !line.starts_with('#') {
+            facts.extend(sample(line));
+        }
+    }
+    facts
+}
+
+/// One fact per label of a line such as `name{group="shop",state="owned"} 2`.
+fn sample(line: &str) -> Vec<String> {
+    let (name, rest) = line.split_once('{').unwrap_or((line, "}"));
+    let (labels, _) = rest.rsplit_once('}').unwrap();
+    let labels = labels.split_terminator(',');
+    labels
+        .map(|label| format!("metric {name} has {label}"))
+        .collect()
+}
+
+pub(crate) struct Server {
+    address: String,
+    _process: Child,
+}
+
+pub(crate) struct Response {
+    head: String,
+    pub(crate) body: String,
+}
+
+impl Server {
+    pub(crate) async fn start(fleet: &Fleet) -> Self {
+        let mut process = fleet.command("serve --listen 0").spawn().unwrap();
+        let line = lines_until(process.stdout.as_mut(), "http://")
+            .await
+            .pop()
+            .unwrap();
+        Self {
+            address: line.split('/').nth(2).unwrap().to_owned(),
+            _process: process,
+        }
+    }
+
+    pub(crate) async fn get(&self, route: &str) -> Response {
+        let mut stream = TcpStream::connect(&self.address).await.unwrap();
+        let request = format!("GET {route} HTTP/1.0\r\nHost: localhost\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut text = String::new();
+        in_time(route, stream.read_to_string(&mut text))
+            .await
+            .unwrap();
+        let (head, body) = text.split_once("\r\n\r\n").unwrap();
+        Response {
+            head: head.to_lowercase(),
+            body: body.to_owned(),
+        }
+    }
+}
