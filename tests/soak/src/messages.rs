@@ -72,9 +72,9 @@ impl Messages {
         ]
     }
 
-    /// Everything accepted must have arrived, in order and once, and nothing may be missing.
+    /// Reports accepted messages that a late reader did not find in the log.
     pub(super) fn lost_durably(&self, received: &BTreeSet<u64>) -> Vec<String> {
-        let mut found = self.received.violations.clone();
+        let mut found = Vec::new();
         let missing: Vec<_> = self.accepted.difference(received).take(10).collect();
         if !missing.is_empty() {
             let count = self.accepted.difference(received).count();
@@ -100,9 +100,13 @@ impl Messages {
             .count()
     }
 
-    /// Accepted messages that were skipped without a reported gap.
-    pub(super) fn lost_silently(&self) -> Vec<String> {
+    /// Reports messages that the subscriber got out of order, or missed without a reported gap. A
+    /// topic without traffic is reported too, because it proves nothing.
+    pub(super) fn delivery_violations(&self) -> Vec<String> {
         let mut found = self.received.violations.clone();
+        if self.accepted.is_empty() || self.received.count == 0 {
+            found.push("no message was both accepted and received".to_owned());
+        }
         let lost: Vec<_> = self.received.silent.difference(&self.failed).collect();
         // The fate of a message is unknown if its publisher was killed before the reply.
         let lost: Vec<_> = lost
@@ -125,19 +129,29 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_topic_that_delivered_nothing_is_not_clean() {
+        let mut messages = Messages::default();
+        assert_eq!(messages.delivery_violations().len(), 1);
+        messages.accepted(1);
+        assert_eq!(messages.delivery_violations().len(), 1);
+        messages.received(1);
+        assert!(messages.delivery_violations().is_empty());
+    }
+
+    #[test]
     fn a_message_missing_without_a_gap_is_found() {
         let mut messages = Messages::default();
         (1..9).for_each(|number| messages.accepted(number));
         (1..=2).for_each(|number| messages.received(number));
-        assert!(messages.lost_silently().is_empty());
+        assert!(messages.delivery_violations().is_empty());
         messages.gap();
         messages.received(5);
-        assert!(messages.lost_silently().is_empty(), "it was told");
+        assert!(messages.delivery_violations().is_empty(), "it was told");
         messages.received(8);
-        assert_eq!(messages.lost_silently().len(), 1);
+        assert_eq!(messages.delivery_violations().len(), 1);
         assert_eq!(messages.outstanding(), 0);
         messages.received(8);
-        assert_eq!(messages.lost_silently().len(), 2, "twice");
+        assert_eq!(messages.delivery_violations().len(), 2, "twice");
     }
 
     #[test]
@@ -149,7 +163,7 @@ mod tests {
         for number in [1, 3] {
             messages.received(number);
         }
-        assert!(messages.lost_silently().is_empty());
+        assert!(messages.delivery_violations().is_empty());
         let log = BTreeSet::from([1, 3]);
         assert!(messages.lost_durably(&log).is_empty());
         assert_eq!(messages.lost_durably(&BTreeSet::from([1])).len(), 1);

@@ -129,10 +129,15 @@ impl<T: FnMut(&str)> Soak<'_, T> {
         let rest = self.plan.length.saturating_sub(AROUND);
         let memory = self.under_faults(Instant::now() + rest).await?;
         self.check_recovery(sessions, &memory).await?;
+        self.leave().await?;
+        // After the shutdown, because leases change hands during it too.
         for line in self.hold_log.violations() {
             self.violated(&line);
         }
-        self.leave().await
+        if self.faults.is_empty() {
+            self.violated("no fault was injected");
+        }
+        Ok(())
     }
 
     /// Injects faults until `end`. Returns the listeners' memory use after warm-up.
@@ -465,8 +470,10 @@ impl<T: FnMut(&str)> Soak<'_, T> {
             self.violated("the durable subscriber has not received what was accepted last");
         }
         self.read_log().await?;
-        for line in self.topics[NEWS].lost_silently() {
-            self.violated(&format!("news: {line}"));
+        for topic in [DURABLE, NEWS] {
+            for line in self.topics[topic].delivery_violations() {
+                self.violated(&format!("{topic}: {line}"));
+            }
         }
         for node in &mut self.fleet.nodes {
             node.is_ending = true;
