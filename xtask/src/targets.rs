@@ -87,11 +87,13 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
             "  skipped targets have no standard library here; with `--install`, rustup is asked for it"
         );
     }
-    if failed.is_empty() {
-        Ok(())
-    } else {
-        Err(Error::Unexpected(failed.join("; ")))
+    if !failed.is_empty() {
+        return Err(Error::Unexpected(failed.join("; ")));
     }
+    if checked.is_empty() {
+        return Err(Error::Unexpected("no target was checked".to_owned()));
+    }
+    Ok(())
 }
 
 fn names(names: &[&str]) -> String {

@@ -87,6 +87,10 @@ fn main() -> ExitCode {
             );
             ExitCode::from(1)
         }
+        Ok((None, 0)) => {
+            eprintln!("sim: no seed was run");
+            ExitCode::from(2)
+        }
         Ok((None, tried)) => {
             println!("clean seeds={tried}");
             ExitCode::SUCCESS

@@ -2,10 +2,11 @@
 
 use std::io::Read;
 use std::ops::Range;
+use std::panic::resume_unwind;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
+use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
 use super::list::Mutant;
@@ -202,8 +203,11 @@ pub(crate) fn on_all_cores<T: Send>(count: usize, work: impl Fn(usize) -> T + Sy
         let cores: Vec<_> = (0..cores.min(count.max(1)))
             .map(|_| scope.spawn(one_core))
             .collect();
-        let joined = cores.into_iter().filter_map(|core| core.join().ok());
-        joined.flatten().collect()
+        // A lost result must not pass for a caught mutant.
+        let joined = cores.into_iter().map(ScopedJoinHandle::join);
+        joined
+            .flat_map(|done| done.unwrap_or_else(|panic| resume_unwind(panic)))
+            .collect()
     });
     done.sort_by_key(|(at, _)| *at);
     done.into_iter().map(|(_, result)| result).collect()
@@ -212,6 +216,12 @@ pub(crate) fn on_all_cores<T: Send>(count: usize, work: impl Fn(usize) -> T + Sy
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[should_panic(expected = "planted")]
+    fn a_hunt_that_panics_fails_the_run() {
+        on_all_cores(4, |at| assert_ne!(at, 2, "planted"));
+    }
 
     const MUTANT: Mutant = Mutant {
         name: "m",
