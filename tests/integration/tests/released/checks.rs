@@ -202,7 +202,8 @@ pub(crate) async fn a_node_takes_over(backend: &Backend, manifest: &Manifest) {
     running.await.expect("no panic").expect("shards that ran");
 
     let history = history(backend).await.expect("a history");
-    let (new, old): (Vec<_>, Vec<_>) = history.iter().partition(|line| line.contains("carl"));
+    let is_recorded = |line: &&String| manifest.inventory.contains(line);
+    let (old, new): (Vec<_>, Vec<_>) = history.iter().partition(is_recorded);
     let recorded = manifest.inventory.iter();
     let recorded: Vec<_> = recorded
         .filter(|line| line.starts_with("history"))
