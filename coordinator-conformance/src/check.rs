@@ -3,16 +3,14 @@
 use std::any::Any;
 use std::fmt;
 use std::future::poll_fn;
-use std::hash::{BuildHasher, RandomState};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::runtime;
 
 use crate::fixture::{Fixture, LocalFuture};
 use crate::lab::Lab;
 use crate::report::{Failure, Outcome, Report, Stop, Verdict, broken};
-use crate::second_process;
+use crate::{namespace, second_process};
 
 /// A test of one clause of a contract, which a backend passes or fails.
 pub struct Check<P: ?Sized + 'static> {
@@ -54,7 +52,11 @@ impl<P: ?Sized + 'static> Check<P> {
             drop(lab);
             second_process::exit(verdict);
         }
-        let lab = Lab::new(fixture, fresh_namespace(), seed, run);
+        let mut name = namespace::fresh();
+        if fixture.settings.adjustable_max_ttl {
+            name = namespace::unhurried(&name);
+        }
+        let lab = Lab::new(fixture, name, seed, run);
         let (covers, expected, seen) = match unless_it_panics((self.run)(&lab)).await {
             Ok(()) => return Outcome::Passed,
             Err(Stop::Skip(reason)) if lab.fixture.expected_skips.contains(&reason) => {
@@ -159,12 +161,4 @@ fn panic_text(panic: &(dyn Any + Send)) -> String {
         .cloned()
         .or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string))
         .unwrap_or_else(|| "no message".to_owned())
-}
-
-/// Returns a namespace that no other check uses, in this run or any other on the same store.
-fn fresh_namespace() -> String {
-    static COUNT: AtomicU64 = AtomicU64::new(0);
-    let count = COUNT.fetch_add(1, Ordering::Relaxed);
-    let run = RandomState::new().hash_one(std::process::id());
-    format!("conformance_{run:016x}_{count}")
 }

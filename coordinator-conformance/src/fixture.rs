@@ -54,6 +54,7 @@ pub(crate) struct Settings {
     pub(crate) virtual_time: bool,
     pub(crate) patience: Duration,
     pub(crate) max_ttl: Duration,
+    pub(crate) adjustable_max_ttl: bool,
     pub(crate) seed: u64,
 }
 
@@ -63,6 +64,7 @@ impl Default for Settings {
             virtual_time: false,
             patience: Duration::from_secs(5),
             max_ttl: MAX_TTL,
+            adjustable_max_ttl: false,
             seed: 1,
         }
     }
@@ -127,6 +129,16 @@ impl<P: ?Sized + 'static> Fixture<P> {
     /// Sets the longest TTL of the namespace (rule I4). 30 s by default.
     pub fn max_ttl(mut self, ttl: Duration) -> Self {
         self.settings.max_ttl = ttl;
+        self
+    }
+
+    /// Declares that the fixture opens every namespace with the `max_ttl` that
+    /// [`max_ttl_for`](crate::max_ttl_for) returns. This replaces [`Fixture::max_ttl`].
+    ///
+    /// Each check then chooses its own `max_ttl`. Most use ten minutes, so that no lease expires by
+    /// accident on a busy machine. Those that wait for a quarantine to end use two seconds.
+    pub fn adjustable_max_ttl(mut self) -> Self {
+        self.settings.adjustable_max_ttl = true;
         self
     }
 
@@ -246,7 +258,7 @@ pub enum Fault {
     NotOffered,
 }
 
-/// The faults that a test can inject into the store of a namespace. Each method returns
+/// The faults that a test can inject into the store of a namespace. Each fault is
 /// [`Fault::NotOffered`] by default.
 ///
 /// `connection` is the index of a connection in that namespace: from 0, in the order in which the
@@ -261,9 +273,18 @@ pub trait Faults: 'static + Send + Sync {
         Fault::NotOffered
     }
 
+    /// `async fn prepare_restart(&self, namespace: &str)`
+    ///
+    /// Called before the first connection to a namespace whose store will be restarted. If tests
+    /// share a server, use this to put the namespace on a private one. Does nothing by default.
+    async fn prepare_restart(&self, namespace: &str) {
+        let _ = namespace;
+    }
+
     /// `async fn restart(&self, namespace: &str) -> Fault`
     ///
-    /// Restarts the store without losing data.
+    /// Restarts the store without losing data. A store that cannot tell whether it lost any may
+    /// start a quarantine.
     async fn restart(&self, namespace: &str) -> Fault {
         let _ = namespace;
         Fault::NotOffered
@@ -284,6 +305,14 @@ pub trait Faults: 'static + Send + Sync {
     async fn roll_back(&self, namespace: &str) -> Fault {
         let _ = namespace;
         Fault::NotOffered
+    }
+
+    /// `async fn prepare_cut(&self, namespace: &str)`
+    ///
+    /// Called before the first connection to a namespace in which one will be cut. Use this to put
+    /// a proxy in front of these connections only. Does nothing by default.
+    async fn prepare_cut(&self, namespace: &str) {
+        let _ = namespace;
     }
 
     /// `async fn cut(&self, namespace: &str, connection: usize) -> Fault`

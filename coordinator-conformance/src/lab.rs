@@ -11,17 +11,21 @@ use coordinator_core::{ErrorKind, Instance, Topic};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::fixture::{Fault, Faults, Fixture, LocalFuture, Settings};
+use crate::namespace::{self, max_ttl_for};
 use crate::random::Random;
 use crate::report::{Stop, Verdict, broken};
 use crate::skip::Skip;
 
-/// A TTL that outlasts every check.
+/// The longest that a check keeps trying. Also the TTL that must outlast a check, unless the fixture
+/// has an adjustable `max_ttl`.
 pub(crate) const LONG: Duration = Duration::from_secs(20);
 /// The initial TTL of checks that wait for an expiry. It is doubled if a slow store made the
 /// attempt inconclusive.
 pub(crate) const SHORT: Duration = Duration::from_millis(300);
 /// Added to such a TTL, to maximize the error of a store that rounds down to tenths of a second.
 const UNEVEN: Duration = Duration::from_millis(99);
+/// Added to such a TTL if it must also cover the shutdown of a runtime.
+const SHUTDOWN: Duration = Duration::from_millis(1_601);
 /// The maximum number of attempts of such a check.
 const ATTEMPTS: u32 = 8;
 /// The poll interval while waiting for a change in the store.
@@ -30,27 +34,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The minimum downtime of a store that loses its data.
 const AWAY: Duration = Duration::from_millis(10);
 
-/// The suffix of a namespace whose records must outlast thousands of requests.
-const UNHURRIED: &str = "_u";
-pub(crate) const UNHURRIED_TTL: Duration = Duration::from_mins(10);
-
-/// Returns the `max_ttl` with which to open a namespace. This is `usual`, as in
-/// [`Fixture::max_ttl`], or ten minutes if the check fills a group. Without it, on a slow store or
-/// a busy machine the first members expire before the last have joined, and the check ends with
-/// [`Skip::TooSlow`].
-///
-/// ```
-/// # use std::time::Duration;
-/// # let namespace = "any";
-/// let max_ttl = coordinator_conformance::max_ttl_for(namespace, Duration::from_secs(30));
-/// ```
-pub fn max_ttl_for(namespace: &str, usual: Duration) -> Duration {
-    if namespace.ends_with(UNHURRIED) {
-        UNHURRIED_TTL
-    } else {
-        usual
-    }
-}
+/// The values of `max_ttl`, in seconds, that [`Lab::with_short_max_ttl`] tries in turn.
+const SHORT_MAX_TTLS: [u64; 6] = [2, 4, 8, 16, 32, 64];
 
 /// The environment of one check.
 pub(crate) struct Lab<P: ?Sized> {
@@ -59,6 +44,11 @@ pub(crate) struct Lab<P: ?Sized> {
     pub(crate) run: u64,
     /// The sequence of the last frame that each instance has published on each topic.
     pub(crate) published: RefCell<BTreeMap<(Instance, Topic), u64>>,
+    /// Whether `wait_turn` was seen to block on a free key, which the contract allows.
+    pub(crate) waits_on_free_keys: Cell<bool>,
+    /// The earliest moment at which the store's last quarantine can have begun.
+    lost_at: Cell<Instant>,
+    has_restarted: Cell<bool>,
     namespace: String,
     seed: u64,
     random: RefCell<Random>,
@@ -75,11 +65,18 @@ pub(crate) enum Observation {
 }
 
 impl<P: ?Sized + 'static> Lab<P> {
-    pub(crate) fn new(fixture: Fixture<P>, namespace: String, seed: u64, run: u64) -> Self {
+    pub(crate) fn new(mut fixture: Fixture<P>, namespace: String, seed: u64, run: u64) -> Self {
+        let settings = &mut fixture.settings;
+        if settings.adjustable_max_ttl {
+            settings.max_ttl = max_ttl_for(&namespace, settings.max_ttl);
+        }
         Self {
             fixture,
             run,
             published: RefCell::default(),
+            waits_on_free_keys: Cell::new(false),
+            lost_at: Cell::new(Instant::now()),
+            has_restarted: Cell::new(false),
             namespace,
             seed,
             random: RefCell::new(Random::new(seed)),
@@ -101,7 +98,12 @@ impl<P: ?Sized + 'static> Lab<P> {
 
     /// A TTL that outlasts the check, capped at the namespace's `max_ttl`.
     pub(crate) fn long(&self) -> Duration {
-        LONG.min(self.settings().max_ttl)
+        let settings = self.settings();
+        if settings.adjustable_max_ttl {
+            settings.max_ttl
+        } else {
+            LONG.min(settings.max_ttl)
+        }
     }
 
     pub(crate) fn patience(&self) -> Duration {
@@ -115,12 +117,12 @@ impl<P: ?Sized + 'static> Lab<P> {
 
     /// Opens a connection in another namespace.
     pub(crate) async fn connect_elsewhere(&self) -> Result<Arc<P>, Stop> {
-        self.dial(&format!("{}_b", self.namespace)).await
+        self.dial(&namespace::elsewhere(&self.namespace)).await
     }
 
     /// Opens a connection in a namespace for which [`max_ttl_for`] returns a long TTL.
     pub(crate) async fn connect_unhurried(&self) -> Result<Arc<P>, Stop> {
-        self.dial(&format!("{}{UNHURRIED}", self.namespace)).await
+        self.dial(&namespace::unhurried(&self.namespace)).await
     }
 
     async fn dial(&self, namespace: &str) -> Result<Arc<P>, Stop> {
@@ -150,6 +152,31 @@ impl<P: ?Sized + 'static> Lab<P> {
         answered.map_err(|error| broken(format!("an answer to {what}"), error))
     }
 
+    /// Awaits the answer to an idempotent call after a restart. Each stale connection of a pool may
+    /// fail once, so errors that the contract calls retryable are retried.
+    pub(crate) async fn answer_after_restart<T, E: fmt::Debug>(
+        &self,
+        what: &str,
+        call: impl AsyncFn() -> Result<T, E>,
+        kind: fn(&E) -> ErrorKind,
+    ) -> Result<T, Stop> {
+        let deadline = Instant::now() + self.patience() * 2;
+        loop {
+            match self.within(what, call()).await? {
+                Ok(answer) => return Ok(answer),
+                Err(error) if is_retryable(kind(&error)) && Instant::now() < deadline => {
+                    sleep(POLL_INTERVAL).await;
+                }
+                Err(error) => {
+                    return Err(broken(
+                        format!("an answer to {what} after the restart"),
+                        error,
+                    ));
+                }
+            }
+        }
+    }
+
     /// Requires that the call fails with `Rejected`.
     pub(crate) async fn rejected<T: fmt::Debug, E: fmt::Debug>(
         &self,
@@ -171,10 +198,43 @@ impl<P: ?Sized + 'static> Lab<P> {
         kind: fn(&E) -> ErrorKind,
     ) -> Result<Duration, Stop> {
         let answered = self.within(what, answer).await?;
+        let expected = format!("{what} to be `Quarantined`");
         match answered.as_ref().map_err(kind) {
             Err(ErrorKind::Quarantined { ends_within }) => Ok(ends_within),
-            _ => Err(broken(format!("{what} to be `Quarantined`"), answered)),
+            Ok(_) => self.during_quarantine(Err(broken(expected, answered))),
+            Err(_) => Err(broken(expected, answered)),
         }
+    }
+
+    /// Passes on the verdict on an answer that has just arrived and that only has to hold during
+    /// the quarantine. A failure is inconclusive if the quarantine may have ended by now.
+    pub(crate) fn during_quarantine<T>(&self, verdict: Result<T, Stop>) -> Result<T, Stop> {
+        unless_late(self.lost_at.get(), self.settings().max_ttl, verdict)
+    }
+
+    /// Runs an experiment whose duration grows with `max_ttl`, such as one that waits for a
+    /// quarantine to end. If the fixture allows it, uses a namespace with a short `max_ttl`, and a
+    /// longer one each time the answers came too late.
+    pub(crate) async fn with_short_max_ttl(
+        &self,
+        experiment: impl AsyncFn(&Self) -> Verdict,
+    ) -> Verdict {
+        if !self.settings().adjustable_max_ttl {
+            return experiment(self).await;
+        }
+        for seconds in SHORT_MAX_TTLS {
+            let name = namespace::with_max_ttl(&self.namespace, seconds);
+            let lab = Self::new(self.fixture.clone(), name, self.seed, self.run);
+            match experiment(&lab).await {
+                Err(Stop::Skip(Skip::TooSlow)) => {}
+                Err(Stop::Fail { expected, seen }) => {
+                    let seen = format!("{seen}, in namespace `{}`", lab.namespace);
+                    return Err(Stop::Fail { expected, seen });
+                }
+                verdict @ (Ok(()) | Err(Stop::Skip(_))) => return verdict,
+            }
+        }
+        Err(Stop::Skip(Skip::TooSlow))
     }
 
     /// Polls until `done` returns true. The deadline is `limit`, the time that the contract allows
@@ -217,10 +277,15 @@ impl<P: ?Sized + 'static> Lab<P> {
         ))
     }
 
+    /// Extends a TTL of [`Self::timed`], so that it also covers the shutdown of a runtime.
+    pub(crate) fn with_time_for_shutdown(&self, ttl: Duration) -> Duration {
+        (ttl + SHUTDOWN).min(self.settings().max_ttl)
+    }
+
     /// Handles a TTL whose expiry was not observed in time. For a short TTL, a slow machine or a
     /// store that rounds up can explain this. For the longest TTL it is a failure.
     pub(crate) fn outlasted(&self, expected: &str, ttl: Duration) -> Result<Observation, Stop> {
-        if ttl * 2 < self.long() {
+        if ttl * 2 < LONG.min(self.settings().max_ttl) {
             return Ok(Observation::TooLate);
         }
         Err(broken(
@@ -242,6 +307,7 @@ impl<P: ?Sized + 'static> Lab<P> {
     }
 
     pub(crate) async fn forget(&self) -> Verdict {
+        self.lost_at.set(Instant::now());
         self.fault(Skip::NoForget, async |faults, at| faults.forget(at).await)
             .await?;
         // Simulate a short downtime, because afterwards the store has only its clock to rely on (K4).
@@ -249,7 +315,17 @@ impl<P: ?Sized + 'static> Lab<P> {
         Ok(())
     }
 
+    pub(crate) async fn prepare_restart(&self) {
+        self.fixture.faults.prepare_restart(&self.namespace).await;
+    }
+
+    /// Whether calls may fail on connections that a restart has closed.
+    pub(crate) fn has_restarted(&self) -> bool {
+        self.has_restarted.get()
+    }
+
     pub(crate) async fn restart(&self) -> Verdict {
+        self.has_restarted.set(true);
         self.fault(Skip::NoRestart, async |faults, at| faults.restart(at).await)
             .await
     }
@@ -260,10 +336,15 @@ impl<P: ?Sized + 'static> Lab<P> {
     }
 
     pub(crate) async fn roll_back(&self) -> Verdict {
+        self.lost_at.set(Instant::now());
         self.fault(Skip::NoRollBack, async |faults, at| {
             faults.roll_back(at).await
         })
         .await
+    }
+
+    pub(crate) async fn prepare_cut(&self) {
+        self.fixture.faults.prepare_cut(&self.namespace).await;
     }
 
     pub(crate) async fn cut(&self, connection: usize) -> Verdict {
@@ -301,6 +382,24 @@ pub(crate) fn observed_within(asked: Instant, limit: Duration) -> Observation {
     } else {
         Observation::TooLate
     }
+}
+
+/// Passes on the verdict on an answer that has just arrived and that only has to hold within `limit`
+/// of `asked`. After that, a failure is inconclusive.
+pub(crate) fn unless_late<T>(
+    asked: Instant,
+    limit: Duration,
+    verdict: Result<T, Stop>,
+) -> Result<T, Stop> {
+    verdict.map_err(|stop| match observed_within(asked, limit) {
+        Observation::InTime => stop,
+        Observation::TooLate => Stop::Skip(Skip::TooSlow),
+    })
+}
+
+/// Whether the error only says that the store did not answer.
+pub(crate) fn is_retryable(kind: ErrorKind) -> bool {
+    matches!(kind, ErrorKind::Unavailable | ErrorKind::Indeterminate)
 }
 
 /// Sleeps until `asked + passed`. This waits for time to pass, not for an event.

@@ -46,13 +46,15 @@
 //!
 //! By default the checks run in real time, with TTLs of a few hundred milliseconds. Every call has
 //! a deadline ([`Fixture::patience`]), so a backend that hangs fails. If the store answers too late
-//! for a conclusive result, the experiment is repeated with a longer TTL. If the store uses tokio's
-//! clock, call [`Fixture::virtual_time`]. Waiting then takes no real time, and more can be checked:
-//! that tombstones are kept for an hour, and that random calls match a model to the millisecond.
+//! for a conclusive result, the experiment is repeated with a longer TTL. A wrong answer is never
+//! retried. If the store uses tokio's clock, call [`Fixture::virtual_time`]. Waiting then takes no
+//! real time, and more can be checked: that tombstones are kept for an hour, and that random calls
+//! match a model to the millisecond.
 //!
 //! To check how a store handles the loss of its data, its last writes or a connection, the fixture
 //! must be able to inject these faults: implement [`Faults`]. These checks wait for the store's
-//! quarantine to end, also in real time. A [`proxy`] can cut TCP connections.
+//! quarantine to end, also in real time; [`Fixture::adjustable_max_ttl`] shortens it. A [`proxy`]
+//! can cut TCP connections.
 //!
 //! ```
 //! use coordinator_conformance::{Fault, Faults, Fixture, lock};
@@ -130,6 +132,7 @@ mod join;
 mod lab;
 pub mod lock;
 pub mod members;
+mod namespace;
 mod probe;
 mod process;
 pub mod proxy;
@@ -143,7 +146,7 @@ pub use check::Check;
 #[doc(hidden)]
 pub use coordinator_core as core;
 pub use fixture::{Fault, Faults, Fixture, Planning};
-pub use lab::max_ttl_for;
+pub use namespace::max_ttl_for;
 pub use report::{Failure, Outcome, Report};
 pub use second_process::inherited_address;
 pub use skip::Skip;

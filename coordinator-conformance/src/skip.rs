@@ -34,9 +34,10 @@ pub enum Skip {
     /// The store exists only in the memory of one process, or in its virtual time. If this skip is
     /// expected, no second process is started.
     NoSecondProcess,
-    /// A group could not be filled within the longest TTL (see [`max_ttl_for`](crate::max_ttl_for)),
-    /// thousands of leases could not be kept, or no waiter's turn could be taken in time. The checks
-    /// of how long a TTL lasts are never skipped.
+    /// The store's answers were measured to be too late to prove anything: to fill a group within
+    /// the longest TTL (see [`max_ttl_for`](crate::max_ttl_for)), to keep thousands of leases, to
+    /// take a waiter's turn, or to observe a lease or a quarantine within `max_ttl`. This never
+    /// excuses a wrong answer, and the checks of how long a TTL lasts are never skipped.
     TooSlow,
 }
 

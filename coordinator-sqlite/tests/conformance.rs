@@ -6,11 +6,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use coordinator_conformance::{Fault, Faults, Fixture, Skip, inherited_address, max_ttl_for};
+use coordinator_core::trust::MAX_TTL;
 use coordinator_core::{Backend, async_trait};
 use coordinator_sqlite::SqliteConfig;
 use tempfile::TempDir;
-
-const MAX_TTL: Duration = Duration::from_secs(20);
 
 struct Files(TempDir);
 
@@ -58,7 +57,7 @@ fn files() -> Fixture<Backend> {
         .address(move |_| address.clone())
         .expect_skips([Skip::NoCut, Skip::NotFair, Skip::NotDurable])
         .faults(files)
-        .max_ttl(MAX_TTL)
+        .adjustable_max_ttl()
         .patience(Duration::from_secs(30))
 }
 

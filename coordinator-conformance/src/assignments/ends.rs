@@ -108,18 +108,11 @@ pub(super) async fn an_evicted_life_ends_with_its_ttl(lab: &Plans) -> Verdict {
             let known = planner.load().await?.map(|stored| stored.epoch);
             let (fleet, asked) = (&planner.fleet, Instant::now());
             let membership = fleet.join(&id, ttl).await?;
-            let marked = fleet
-                .evict_is(
-                    &membership.id,
-                    membership.incarnation,
-                    Eviction::Marked,
-                    "it is live",
-                )
-                .await;
+            let eviction = fleet.evict(&membership.id, membership.incarnation).await?;
             if observed_within(asked, ttl) == Observation::TooLate {
                 return Ok(Observation::TooLate);
             }
-            marked?;
+            require_eq("`evict` of a live member", &eviction, &Eviction::Marked)?;
             let mut swap = planner.request_ending(known, &[&membership]);
             let what = format!("a `swap` that counts {id} as ended to be `NotEnded`");
             let observation = lasts(&what, asked, ttl, async || {

@@ -1,8 +1,9 @@
 //! Checks that epochs only increase.
 
-use coordinator_core::{Epoch, NUMBER_LIMIT, PlannerFence, Swapped};
+use coordinator_core::{AssignmentError, Epoch, NUMBER_LIMIT, PlannerFence, Swapped};
 
 use super::client::Plans;
+use super::loss::stored_after;
 use crate::report::{Verdict, require, require_eq};
 use crate::second_process::{SecondProcess, is_second, serve};
 use crate::timing::follows_the_clock;
@@ -47,26 +48,23 @@ pub(super) async fn epochs_exceed_the_floor(lab: &Plans) -> Verdict {
 }
 
 pub(super) async fn epochs_rise_over_a_restart(lab: &Plans) -> Verdict {
-    let planner = lab.planner().await?;
-    let first = planner.put(None, "first").await?;
-    let before = planner.load().await?;
-    lab.restart().await?;
-    lab.eventually(
-        "the store to answer after its restart",
-        lab.patience(),
-        async || {
-            let asked = planner.store.load(&planner.fleet.group, &planner.keyspace);
-            Ok(lab.within("load", asked).await?.is_ok())
-        },
-    )
-    .await?;
-    require_eq(
-        "the document after a restart",
-        &planner.load().await?,
-        &before,
-    )?;
-    let second = planner.put(Some(first), "second").await?;
-    rises("a restart", first, second)
+    lab.with_short_max_ttl(async |lab| {
+        lab.prepare_restart().await;
+        let planner = lab.planner().await?;
+        let first = planner.put(None, "first").await?;
+        let before = planner.load().await?;
+        lab.restart().await?;
+        let (group, keyspace) = (&planner.fleet.group, &planner.keyspace);
+        let load = async || planner.store.load(group, keyspace).await;
+        let after = lab
+            .answer_after_restart("`load`", load, AssignmentError::kind)
+            .await?;
+        require_eq("the document after a restart", &after, &before)?;
+        let swap = planner.request(Some(first), "second");
+        let second = stored_after(&planner, &swap, lab.settings().max_ttl * 2).await?;
+        rises("a restart", first, second)
+    })
+    .await
 }
 
 pub(super) async fn leading_reads_and_makes_no_epoch(lab: &Plans) -> Verdict {

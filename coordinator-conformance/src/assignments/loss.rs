@@ -2,20 +2,21 @@
 
 use std::time::Duration;
 
-use coordinator_core::{AssignmentError, Epoch, Swap, Swapped};
+use coordinator_core::{AssignmentError, Epoch, ErrorKind, Swap, Swapped};
 use tokio::time::sleep;
 
 use super::client::{Planner, Plans};
 use super::epochs::rises;
+use crate::lab::is_retryable;
 use crate::report::{Stop, Verdict, broken, require, require_eq};
 
 /// Waits until the quarantine has passed, and swaps.
-async fn stored_after(
+pub(super) async fn stored_after(
     planner: &Planner<'_>,
     swap: &Swap,
     quarantine: Duration,
 ) -> Result<Epoch, Stop> {
-    let mut stored = None;
+    let (mut stored, mut may_be_stored) = (None, false);
     let what = "a stored document after the quarantine";
     planner
         .lab
@@ -24,6 +25,13 @@ async fn stored_after(
                 Ok(Swapped::Stored(epoch)) => stored = Some(epoch),
                 Err(AssignmentError::Quarantined { ends_within, .. }) => {
                     sleep(ends_within.min(quarantine)).await;
+                }
+                Err(error) if planner.lab.has_restarted() && is_retryable(error.kind()) => {
+                    may_be_stored |= error.kind() == ErrorKind::Indeterminate;
+                }
+                // There is no other planner, so this conflicts with its own earlier attempt.
+                Ok(Swapped::Conflict { found: Some(epoch) }) if may_be_stored => {
+                    stored = Some(epoch)
                 }
                 other => return Err(broken(what, other)),
             }
@@ -34,34 +42,40 @@ async fn stored_after(
 }
 
 pub(super) async fn a_store_that_forgot_refuses_swaps_at_first(lab: &Plans) -> Verdict {
-    let planner = lab.planner().await?;
-    planner.put(None, "first").await?;
-    lab.forget().await?;
-    let swap = planner.request(None, "first again");
-    let asked = planner.store.swap(&swap);
-    let left = lab
-        .quarantined("swap", asked, AssignmentError::kind)
-        .await?;
-    let longest = lab.settings().max_ttl * 2;
-    require(
-        left <= longest,
-        format!("a quarantine of at most {longest:?}"),
-        left,
-    )?;
-    require_eq(
-        "the document after a loss of data",
-        &planner.load().await?,
-        &None,
-    )?;
-    stored_after(&planner, &swap, left).await?;
-    Ok(())
+    lab.with_short_max_ttl(async |lab| {
+        let planner = lab.planner().await?;
+        planner.put(None, "first").await?;
+        lab.forget().await?;
+        let swap = planner.request(None, "first again");
+        let asked = planner.store.swap(&swap);
+        let left = lab
+            .quarantined("swap", asked, AssignmentError::kind)
+            .await?;
+        let longest = lab.settings().max_ttl * 2;
+        require(
+            left <= longest,
+            format!("a quarantine of at most {longest:?}"),
+            left,
+        )?;
+        require_eq(
+            "the document after a loss of data",
+            &planner.load().await?,
+            &None,
+        )?;
+        stored_after(&planner, &swap, left).await?;
+        Ok(())
+    })
+    .await
 }
 
 pub(super) async fn epochs_rise_over_a_loss_of_memory(lab: &Plans) -> Verdict {
-    let planner = lab.planner().await?;
-    let before = planner.put(None, "first").await?;
-    lab.forget().await?;
-    let swap = planner.request(None, "first again");
-    let after = stored_after(&planner, &swap, lab.settings().max_ttl * 2).await?;
-    rises("a loss of data", before, after)
+    lab.with_short_max_ttl(async |lab| {
+        let planner = lab.planner().await?;
+        let before = planner.put(None, "first").await?;
+        lab.forget().await?;
+        let swap = planner.request(None, "first again");
+        let after = stored_after(&planner, &swap, lab.settings().max_ttl * 2).await?;
+        rises("a loss of data", before, after)
+    })
+    .await
 }

@@ -6,6 +6,7 @@ use super::client::{Bus, Listener, Short};
 use crate::report::{Stop, Verdict, broken, require};
 
 pub(super) async fn a_cut_feed_says_so_and_comes_back(lab: &Bus) -> Verdict {
+    lab.prepare_cut().await;
     // The first connection is the one that is cut.
     let (bob, ann) = (lab.peer("bob").await?, lab.peer("ann").await?);
     let mut feed = bob.listen(&["news"]).await?;

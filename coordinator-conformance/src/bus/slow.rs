@@ -51,15 +51,13 @@ pub(super) async fn what_a_slow_feed_misses_is_seen(lab: &Bus) -> Verdict {
             .collect();
         ann.publish(&batch).await?;
     }
-    let (mut last, began) = (0, Instant::now());
+    let (mut last, mut markers, began) = (0, Vec::new(), Instant::now());
     // Draining may take long, so the time limit does not apply to the first markers.
-    for markers in 0.. {
-        if markers >= 5 && began.elapsed() > lab.patience() {
-            break;
-        }
+    while markers.len() < 5 || began.elapsed() <= lab.patience() {
         let marker = ann.frame("news", "marker");
         ann.publish(std::slice::from_ref(&marker)).await?;
-        if reads_up_to(&mut slow, &mut last, &marker).await? {
+        markers.push(marker);
+        if reads_up_to(&mut slow, &mut last, &markers).await? {
             return Ok(());
         }
     }
@@ -69,17 +67,17 @@ pub(super) async fn what_a_slow_feed_misses_is_seen(lab: &Bus) -> Verdict {
     ))
 }
 
-/// Reads until the marker arrives. Returns false if the feed goes silent first: the queue was full,
-/// so the marker was dropped.
+/// Reads until one of the markers arrives. Returns false if the feed goes silent first: they are
+/// delayed, or were dropped because the queue was full.
 async fn reads_up_to(
     slow: &mut Listener<'_>,
     last: &mut u64,
-    marker: &Frame,
+    markers: &[Frame],
 ) -> Result<bool, Stop> {
     while let Ok(event) = timeout(QUIET, slow.feed.next()).await {
         match event {
             Some(FeedEvent::Frame { frame, .. }) => {
-                // Increasing sequences make every gap visible, because the marker has the highest.
+                // Increasing sequences make every gap visible, because the markers have the highest.
                 let wanted = format!("a frame after {last}, once and in order");
                 require(
                     frame.sequence > *last,
@@ -87,7 +85,7 @@ async fn reads_up_to(
                     Short(&frame),
                 )?;
                 *last = frame.sequence;
-                if frame == *marker {
+                if markers.contains(&frame) {
                     return Ok(true);
                 }
             }

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use coordinator_core::{CheckpointError, MAX_NAME_BYTES, MAX_POSITION_BYTES, ShardId};
+use coordinator_core::{
+    CheckpointError, FencingToken, MAX_NAME_BYTES, MAX_POSITION_BYTES, ShardId,
+};
 use tokio::time::sleep;
 
 use super::client::{Checkpoints, load_fenced, loaded, save_fenced};
 use crate::lab::SHORT;
 use crate::probe::odd_names;
-use crate::report::{Verdict, require};
+use crate::report::{Verdict, require, require_eq};
 
 pub(super) async fn shards_do_not_touch_each_other(lab: &Checkpoints) -> Verdict {
     let mut worker = lab.worker().await?;
@@ -92,24 +94,21 @@ pub(super) async fn positions_outlast_leases(lab: &Checkpoints) -> Verdict {
 }
 
 pub(super) async fn positions_survive_a_restart(lab: &Checkpoints) -> Verdict {
+    lab.prepare_restart().await;
     let worker = lab.worker().await?;
     worker.load(5).await?;
     worker.saved(5, 2, "page 2").await?;
     lab.restart().await?;
-    let blind = worker.checkpoint(4, 9, "page 9");
-    lab.eventually(
-        "the store to answer after its restart",
-        lab.patience(),
-        async || Ok(lab.within("save", worker.store.save(&blind)).await?.is_ok()),
-    )
-    .await?;
-    let late = (4, 9, "page 9");
-    worker
-        .save_is(late, save_fenced(Some(5)), "a higher token has loaded")
-        .await?;
-    worker
-        .load_is(5, loaded(Some("page 2")), "it is saved")
-        .await
+    let (store, kind) = (&worker.store, CheckpointError::kind);
+    let late = worker.checkpoint(4, 9, "page 9");
+    let save = async || store.save(&late).await;
+    let answer = lab.answer_after_restart("`save`", save, kind).await?;
+    let what = "`save` with token 4 after a restart, where a higher token has loaded";
+    require_eq(what, &answer, &save_fenced(Some(5)))?;
+    let (group, keyspace, token) = (&worker.group, &worker.keyspace, FencingToken::new(5));
+    let load = async || store.load(group, keyspace, worker.shard, token).await;
+    let answer = lab.answer_after_restart("`load`", load, kind).await?;
+    require_eq("`load` after a restart", &answer, &loaded(Some("page 2")))
 }
 
 pub(super) async fn too_long_a_position_is_rejected(lab: &Checkpoints) -> Verdict {

@@ -9,7 +9,7 @@ use coordinator_core::{
     MemberId, Release, Renewal,
 };
 
-use crate::lab::Lab;
+use crate::lab::{Lab, SHORT};
 use crate::report::{Stop, Verdict, broken, require_eq};
 
 pub(crate) type Locks = Lab<dyn LockBackend>;
@@ -40,6 +40,14 @@ impl Locks {
             claims: Cell::new(0),
         }
     }
+}
+
+/// The claim with a short TTL, for a renewal after which the lease is not needed. A backend may
+/// delay consecutive renewals by a fraction of their TTL in order to batch them.
+pub(super) fn briefly(claim: &Claim) -> Claim {
+    let mut claim = claim.clone();
+    claim.ttl = SHORT;
+    claim
 }
 
 impl Client<'_> {
@@ -130,12 +138,26 @@ impl Client<'_> {
         wanted: Renewal,
         why: &str,
     ) -> Verdict {
-        let renewed = self.renew(claim, token).await?;
+        let renewed = match wanted {
+            Renewal::Renewed => self.renew(claim, token).await?,
+            Renewal::Lost => self.renew(&briefly(claim), token).await?,
+        };
         require_eq(
             &format!("`renew` of {}, where {why}", claim.key),
             &renewed,
             &wanted,
         )
+    }
+
+    pub(crate) async fn release(
+        &self,
+        claim: &Claim,
+        token: FencingToken,
+    ) -> Result<Release, Stop> {
+        let asked = self.backend.release(claim, token, None);
+        self.lab
+            .answer(&format!("`release` of {}", claim.key), asked)
+            .await
     }
 
     /// Releases, and requires the answer `wanted`.
@@ -146,10 +168,9 @@ impl Client<'_> {
         wanted: Release,
         why: &str,
     ) -> Verdict {
-        let asked = self.backend.release(claim, token, None);
-        let what = format!("`release` of {}", claim.key);
-        let released = self.lab.answer(&what, asked).await?;
-        require_eq(&format!("{what}, where {why}"), &released, &wanted)
+        let released = self.release(claim, token).await?;
+        let what = format!("`release` of {}, where {why}", claim.key);
+        require_eq(&what, &released, &wanted)
     }
 
     /// Releases a lease that must still be held.

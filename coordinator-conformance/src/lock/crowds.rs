@@ -1,20 +1,19 @@
-//! Checks with many waiters or many leases.
+//! Checks with several waiters.
 
 use std::cell::RefCell;
-use std::sync::Arc;
+use std::future::pending;
 use std::time::Duration;
 
-use coordinator_core::{Acquisition, Claim, FencingToken, Key, LockBackend, Renewal};
-use tokio::sync::{Semaphore, watch};
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use coordinator_core::Key;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
 
 use super::client::{Client, Locks};
-use super::hints::{SOON, take_turn};
+use super::waiting::{SOON, becomes_known, round_trips, served_before, take_turn};
 use crate::join::join_all;
 use crate::lab::Observation;
 use crate::process::Process;
-use crate::report::{Stop, Verdict, broken, require, require_eq};
+use crate::report::{Stop, Verdict, require_eq};
 use crate::skip::Skip;
 
 /// Enough waiters to expose a queue that is read in parts, or kept per process.
@@ -22,33 +21,16 @@ const WAITERS: usize = 50;
 const PROCESSES: usize = 5;
 /// The duration of a turn that its waiter does not take (clause 9).
 const TURN: Duration = Duration::from_secs(1);
-/// Enough leases to expose a backend that renews them sequentially.
-const LEASES: usize = 3_000;
-/// The limit on concurrent acquires. The check is about keeping leases, and a store may refuse a
-/// larger burst.
-const ACQUIRED_AT_ONCE: usize = 250;
-/// The TTL of these leases, and a fallback for a machine that is too slow for the first.
-const TTLS: [Duration; 2] = [Duration::from_millis(1_200), Duration::from_secs(10)];
-
-/// Returns when the store has registered a wait that began earlier on the same connection. There is
-/// no signal for that, so this waits for a few round trips.
-pub(super) async fn becomes_known(waiter: &Client<'_>, key: &Key) -> Verdict {
-    sleep(Duration::from_millis(10)).await;
-    for _ in 0..3 {
-        waiter.holder(key).await?;
-    }
-    Ok(())
-}
 
 pub(super) async fn waiters_are_served_in_order(lab: &Locks) -> Verdict {
-    served_in_order(lab, 3, 3, SOON + lab.patience()).await
+    served_in_order(lab, 3, 3).await
 }
 
 pub(super) async fn many_waiters_are_served_in_order(lab: &Locks) -> Verdict {
-    served_in_order(lab, WAITERS, PROCESSES, lab.long()).await
+    served_in_order(lab, WAITERS, PROCESSES).await
 }
 
-async fn served_in_order(lab: &Locks, count: usize, clients: usize, limit: Duration) -> Verdict {
+async fn served_in_order(lab: &Locks, count: usize, clients: usize) -> Verdict {
     let ann = &lab.client("ann").await?;
     let capabilities = ann.backend.capabilities();
     if !(capabilities.fair && capabilities.wakes) {
@@ -59,17 +41,16 @@ async fn served_in_order(lab: &Locks, count: usize, clients: usize, limit: Durat
         processes.push(lab.client(&format!("w-{number}")).await?);
     }
     let waiters = &processes.iter().cycle().take(count).collect::<Vec<_>>();
-    lab.timed(|_, key| Box::pin(serve(lab, ann, waiters, Key::new(key), limit)))
+    lab.timed(|_, key| Box::pin(serve(lab, ann, waiters, Key::new(key))))
         .await
 }
 
-/// Each waiter starts once the store has registered the previous one, and waits at most `limit`.
+/// Each waiter starts once the store has registered the previous one.
 async fn serve(
     lab: &Locks,
     ann: &Client<'_>,
     waiters: &[&Client<'_>],
     key: Key,
-    limit: Duration,
 ) -> Result<Observation, Stop> {
     let (key, count) = (&key, waiters.len());
     let (claim, token) = ann.take(key, lab.long()).await?;
@@ -86,24 +67,36 @@ async fn serve(
                 begun.send_replace(number + 1);
                 known
             };
-            let (taken, known) = tokio::join!(take_turn(waiter, &claim, limit), known);
+            let (taken, known) = tokio::join!(take_turn(waiter, &claim), known);
             known?;
             served.borrow_mut().push(number);
             releases.borrow_mut().push(Instant::now());
-            waiter.let_go(&claim, taken?.0).await
+            waiter.let_go(&claim, taken?).await
         });
     let release = async {
         reaches(begun, count).await;
         releases.borrow_mut().push(Instant::now());
         ann.let_go(&claim, token).await
     };
-    let (released, waited) = tokio::join!(release, join_all(waiting));
-    released?;
-    waited.into_iter().collect::<Verdict>()?;
+    let all_served = async { join_all(waiting).await.into_iter().collect::<Verdict>() };
+    let no_progress = async {
+        loop {
+            let before = served.borrow().len();
+            sleep(SOON + lab.patience()).await;
+            if served.borrow().len() == before {
+                return Ok(());
+            }
+        }
+    };
+    let expected = "`wait_turn` to return after a release";
+    served_before(expected, all_served, release, no_progress).await?;
     let (served, in_order) = (served.take(), (0..count).collect::<Vec<_>>());
-    // The store is right to skip a waiter that stalled for a whole turn.
+    // The store is right to skip a waiter that stalled for a whole turn. That cannot explain a
+    // waiter who was overtaken before the stall.
     let lapsed = |pair: &[Instant]| pair[1] - pair[0] >= TURN * 9 / 10;
-    if served != in_order && releases.take().windows(2).any(lapsed) {
+    if let Some(overtaken) = (0..count).find(|place| served[*place] != *place)
+        && releases.take().windows(2).take(overtaken + 1).any(lapsed)
+    {
         return Ok(Observation::TooLate);
     }
     require_eq("the order of service", &served, &in_order).map(|()| Observation::InTime)
@@ -136,11 +129,15 @@ pub(super) async fn a_turn_that_is_not_taken_passes_on(lab: &Locks) -> Verdict {
     );
     let (silent, mute) = (bob.claim(&key, lab.long()), amy.claim(&key, lab.long()));
     let next = dan.claim(&key, lab.long());
-    let never_asks = timeout(lab.long(), bob.backend.wait_turn(&silent));
+    let never_asks = bob.backend.wait_turn(&silent);
     let nor_does = async {
         becomes_known(&bob, &key).await?;
-        drop(timeout(lab.long(), amy.backend.wait_turn(&mute)).await);
+        drop(amy.backend.wait_turn(&mute).await);
         Ok::<_, Stop>(())
+    };
+    let ahead = async {
+        tokio::join!(never_asks, nor_does).1?;
+        pending::<Verdict>().await
     };
     let others = async {
         becomes_known(&amy, &key).await?;
@@ -151,23 +148,20 @@ pub(super) async fn a_turn_that_is_not_taken_passes_on(lab: &Locks) -> Verdict {
             _ = wait => {}
             known = becomes_known(&eve, &key) => known?,
         }
-        let released = async {
+        let release = async {
             becomes_known(&dan, &key).await?;
-            let released = Instant::now();
-            ann.let_go(&claim, token).await?;
-            Ok::<_, Stop>(released)
+            ann.let_go(&claim, token).await
         };
-        let (released, taken) = tokio::join!(released, take_turn(&dan, &next, lab.long()));
-        Ok::<_, Stop>(taken?.1.saturating_duration_since(released?))
+        let limit = TURN * lapses + SOON;
+        let expected = format!("the next waiter to get the lease within {limit:?} of the release");
+        let deadline = round_trips(&dan, limit);
+        served_before(&expected, take_turn(&dan, &next), release, deadline).await
     };
-    let (_called, silence, took) = tokio::join!(never_asks, nor_does, others);
-    silence?;
-    let (took, limit) = (took?, TURN * lapses + SOON);
-    require(
-        took < limit,
-        format!("the next waiter to get the lease within {limit:?} of the release"),
-        took,
-    )
+    tokio::select! {
+        biased;
+        failed = ahead => failed,
+        taken = others => taken.map(drop),
+    }
 }
 
 /// Waits in a process that ends without leaving the queue.
@@ -178,86 +172,4 @@ async fn waits_and_dies(lab: &Locks, key: &Key) -> Verdict {
     process.spawn(async move { backend.wait_turn(&claim).await });
     process.run(becomes_known(&waiter, key)).await?;
     process.end().await
-}
-
-pub(super) async fn thousands_of_leases_are_kept(lab: &Locks) -> Verdict {
-    let ann = lab.client("ann").await?;
-    let mut kept = Ok(());
-    for (round, ttl) in TTLS.into_iter().enumerate() {
-        let ttl = ttl.min(lab.settings().max_ttl);
-        let (mut leases, burst) = (JoinSet::new(), Arc::new(Semaphore::new(ACQUIRED_AT_ONCE)));
-        for number in 0..LEASES {
-            let key = Key::new(format!("{round}-{number}"));
-            leases.spawn(keep(
-                ann.backend.clone(),
-                ann.claim(&key, ttl),
-                burst.clone(),
-            ));
-        }
-        kept = Ok(());
-        while let Some(lease) = leases.join_next().await {
-            let lease = lease.unwrap_or_else(|panic| Err(panic.to_string()));
-            kept = kept.and(lease);
-        }
-        if kept.is_ok() {
-            break;
-        }
-    }
-    if kept.is_err() && lab.fixture.expected_skips.contains(&Skip::TooSlow) {
-        return Err(Stop::Skip(Skip::TooSlow));
-    }
-    let what = format!(
-        "{LEASES} leases to be kept through three TTLs, by one client (or list `Skip::TooSlow`)"
-    );
-    kept.map_err(|seen| broken(what, seen))
-}
-
-/// Acquires a free lease and renews it as a node does: every third of the TTL, with a deadline on
-/// each request, and with retries until the TTL is over.
-async fn keep(
-    backend: Arc<dyn LockBackend>,
-    claim: Claim,
-    burst: Arc<Semaphore>,
-) -> Result<(), String> {
-    let (ttl, key) = (claim.ttl, &claim.key);
-    let permit = burst.acquire().await;
-    let mut renewed = Instant::now();
-    let token = match backend.acquire(&claim).await {
-        Ok(Acquisition::Granted(token)) => token,
-        other => return Err(format!("{other:?} for {key}, which was free")),
-    };
-    drop(permit);
-    let began = Instant::now();
-    while began.elapsed() < ttl * 3 {
-        sleep_until(renewed + ttl / 3).await;
-        renewed = renew(&*backend, &claim, token, renewed).await?;
-    }
-    Ok(())
-}
-
-/// Renews a lease that was last renewed at `renewed`. Returns the time of the request.
-async fn renew(
-    backend: &dyn LockBackend,
-    claim: &Claim,
-    token: FencingToken,
-    renewed: Instant,
-) -> Result<Instant, String> {
-    let (ttl, key) = (claim.ttl, &claim.key);
-    loop {
-        let asked = Instant::now();
-        let answer = timeout(ttl / 3, backend.renew(claim, token)).await;
-        match answer {
-            Ok(Ok(Renewal::Renewed)) => return Ok(asked),
-            Ok(Ok(Renewal::Lost)) => {
-                let after = asked.duration_since(renewed);
-                return Err(format!("{key} was lost; asked to renew after {after:?}"));
-            }
-            Ok(Err(_)) | Err(_) if renewed.elapsed() < ttl => {
-                sleep(Duration::from_millis(10)).await;
-            }
-            Ok(Err(_)) | Err(_) => {
-                return Err(format!("{key} was not renewed in time: {answer:?}"));
-            }
-        }
-    }
 }

@@ -3,24 +3,24 @@
 use std::time::Duration;
 
 use coordinator_core::{Acquisition, FencingToken, Key};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::client::{Client, Locks};
 use crate::join::join_all;
 use crate::lab::{Observation, observed_within, until};
 use crate::process::Process;
-use crate::report::{Stop, Verdict, broken, require, require_eq};
-use crate::timing::lasts;
+use crate::report::{Stop, Verdict, broken, require_eq};
+use crate::timing::{lasts, outlasts_runtime};
 
 const CROWD: usize = 10;
 
 pub(super) async fn of_many_claims_at_once_one_is_granted(lab: &Locks) -> Verdict {
+    let mut clients = Vec::new();
+    for number in 0..CROWD {
+        clients.push(lab.client(&format!("member-{number}")).await?);
+    }
     for round in 0..5 {
         let key = Key::new(format!("crowd-{round}"));
-        let mut clients = Vec::new();
-        for number in 0..CROWD {
-            clients.push(lab.client(&format!("member-{number}")).await?);
-        }
         let asked = clients.iter().map(|client| async {
             let claim = client.claim(&key, lab.long());
             client.acquire(&claim).await
@@ -137,35 +137,38 @@ pub(super) async fn a_renewal_lasts_a_whole_ttl(lab: &Locks) -> Verdict {
 
 /// Simulates `main` returning while another thread keeps working and holds its guard.
 pub(super) async fn a_lease_outlives_the_runtime_of_its_holder(lab: &Locks) -> Verdict {
-    let (bob, key, ttl) = (
-        lab.client("bob").await?,
-        Key::new("k"),
-        Duration::from_secs(2),
-    );
-    let process = Process::start()?;
-    let ann = process.run(lab.client("ann")).await?;
-    let asked = Instant::now();
-    process.run(ann.take(&key, ttl)).await?;
-    process.end().await?;
-    let claim = bob.claim(&key, lab.long());
-    while observed_within(asked, ttl) == Observation::InTime {
-        let answer = bob.acquire(&claim).await?;
-        if observed_within(asked, ttl) == Observation::InTime {
-            let after = asked.elapsed();
-            require(
-                matches!(answer, Acquisition::HeldBy(_)),
-                format!(
-                    "ann to hold {key} for {ttl:?}: her backend still exists, though its runtime has ended"
-                ),
-                format!("{answer:?} after {after:?}"),
-            )?;
-        }
-        sleep(ttl / 50).await;
-    }
-    drop(ann);
-    bob.eventually_granted(&key, lab.long(), Duration::ZERO, "its TTL has passed")
-        .await?;
-    Ok(())
+    let bob = &lab.client("bob").await?;
+    lab.timed(|ttl, key| {
+        Box::pin(async move {
+            let (key, ttl) = (Key::new(key), lab.with_time_for_shutdown(ttl));
+            let process = Process::start()?;
+            let ann = process.run(lab.client("ann")).await?;
+            let asked = Instant::now();
+            process.run(ann.take(&key, ttl)).await?;
+            process.end().await?;
+            let claim = bob.claim(&key, lab.long());
+            let what = format!("ann to hold {key}");
+            let observation = outlasts_runtime(&what, asked, ttl, async || {
+                Ok(match bob.acquire(&claim).await? {
+                    Acquisition::HeldBy(_) => None,
+                    granted @ Acquisition::Granted(_) => Some(format!("{granted:?}")),
+                })
+            })
+            .await?;
+            drop(ann);
+            // Use the same claim, because its last request may have been granted.
+            let what = format!("{key} to be granted, for its TTL has passed");
+            lab.eventually(&what, Duration::ZERO, async || {
+                Ok(matches!(
+                    bob.acquire(&claim).await?,
+                    Acquisition::Granted(_)
+                ))
+            })
+            .await?;
+            Ok(observation)
+        })
+    })
+    .await
 }
 
 pub(super) async fn a_silent_holder_loses_its_lease(lab: &Locks) -> Verdict {

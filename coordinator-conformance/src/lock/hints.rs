@@ -5,18 +5,14 @@ use std::time::Duration;
 use coordinator_core::{Acquisition, Key};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::client::{Client, Locks};
-use super::crowds::becomes_known;
+use super::client::Locks;
+use super::waiting::{SOON, becomes_known, round_trips, served_before, take_turn};
 use crate::join::join_all;
-use crate::lab::SHORT;
+use crate::lab::{LONG, SHORT};
 use crate::probe::poll_times;
 use crate::report::{Stop, Verdict, broken, require};
 use crate::skip::Skip;
 
-/// The time allowed for a wake-up.
-pub(super) const SOON: Duration = Duration::from_secs(2);
-/// The maximum time for the store to register a waiter.
-const BEGUN: Duration = Duration::from_millis(60);
 /// The minimum time for which a turn is reserved for its claim.
 const SHORTEST_TURN: Duration = Duration::from_millis(125);
 
@@ -77,51 +73,20 @@ pub(super) async fn a_waiter_is_woken_by_a_release(lab: &Locks) -> Verdict {
     for _ in 0..3 {
         let (claim, token) = ann.take(&key, lab.long()).await?;
         let next = bob.claim(&key, lab.long());
-        let released = async {
-            sleep(BEGUN).await;
-            ann.let_go(&claim, token).await?;
-            Ok::<_, Stop>(Instant::now())
+        let release = async {
+            becomes_known(&bob, &key).await?;
+            ann.let_go(&claim, token).await
         };
-        let limit = SOON + BEGUN + lab.patience();
-        let waiter = async { take_turn(&bob, &next, limit).await };
-        let (released, taken) = tokio::join!(released, waiter);
-        let (token, at) = taken?;
-        let took = at.saturating_duration_since(released?);
-        require(
-            took < SOON,
-            format!("a wake-up within {SOON:?} of the release"),
-            took,
-        )?;
+        let expected = format!("a wake-up within {SOON:?} of the release");
+        let deadline = round_trips(&bob, SOON);
+        let token = served_before(&expected, take_turn(&bob, &next), release, deadline).await?;
         bob.let_go(&next, token).await?;
     }
     Ok(())
 }
 
-/// Waits for a turn and tries to acquire, until it succeeds. Relies on hints and does not poll.
-pub(super) async fn take_turn(
-    client: &Client<'_>,
-    claim: &coordinator_core::Claim,
-    limit: Duration,
-) -> Result<(coordinator_core::FencingToken, Instant), Stop> {
-    let began = Instant::now();
-    loop {
-        let left = limit.saturating_sub(began.elapsed());
-        let Ok(hint) = timeout(left, client.backend.wait_turn(claim)).await else {
-            return Err(broken(
-                "`wait_turn` to return after a release",
-                "it did not",
-            ));
-        };
-        hint.map_err(|error| broken("a hint from `wait_turn`", error))?;
-        if let Acquisition::Granted(token) = client.acquire(claim).await? {
-            return Ok((token, Instant::now()));
-        }
-        // Spurious hints are allowed, so do not spin on them.
-        sleep(Duration::from_millis(1)).await;
-    }
-}
-
-/// On a slow machine a turn may end before it is taken. The check is then repeated.
+/// On a slow machine a turn may end before it is taken. The check is then repeated. So it is
+/// after a spurious hint, which may cost the waiter its place, but only twice.
 pub(super) async fn a_turn_is_for_one_claim(lab: &Locks) -> Verdict {
     let (ann, bob) = (lab.client("ann").await?, lab.client("bob").await?);
     let capabilities = ann.backend.capabilities();
@@ -129,8 +94,9 @@ pub(super) async fn a_turn_is_for_one_claim(lab: &Locks) -> Verdict {
         return Err(Stop::Skip(Skip::NotFair));
     }
     let key = Key::new("k");
+    let expected = "the lease to be reserved for the claim that was woken";
     let (began, mut passed_by) = (Instant::now(), 0);
-    while began.elapsed() < lab.long() && passed_by < 3 {
+    while began.elapsed() < LONG && passed_by < 3 {
         let (claim, token) = ann.take(&key, lab.long()).await?;
         let (first, second) = (bob.claim(&key, lab.long()), bob.claim(&key, lab.long()));
         let released = async {
@@ -139,13 +105,20 @@ pub(super) async fn a_turn_is_for_one_claim(lab: &Locks) -> Verdict {
             ann.let_go(&claim, token).await?;
             Ok::<_, Stop>(at)
         };
-        let waited = timeout(lab.long(), bob.backend.wait_turn(&first));
-        let (released, _hint) = tokio::join!(released, waited);
+        let waited = async {
+            drop(timeout(SOON + lab.patience(), bob.backend.wait_turn(&first)).await);
+            Instant::now()
+        };
+        let (released, woken) = tokio::join!(released, waited);
+        let released = released?;
         let asked = bob.acquire(&second).await?;
-        let in_its_turn = released?.elapsed() < SHORTEST_TURN;
+        let in_its_turn = released.elapsed() < SHORTEST_TURN;
         match (asked, bob.acquire(&first).await?) {
             (Acquisition::HeldBy(_), Acquisition::Granted(token)) => {
                 return bob.let_go(&first, token).await;
+            }
+            (Acquisition::Granted(_), _) if in_its_turn && woken >= released => {
+                return Err(broken(expected, "another claim of the same process got it"));
             }
             (Acquisition::Granted(token), _) => {
                 passed_by += u32::from(in_its_turn);
@@ -163,7 +136,7 @@ pub(super) async fn a_turn_is_for_one_claim(lab: &Locks) -> Verdict {
         return Err(Stop::Skip(Skip::TooSlow));
     }
     Err(broken(
-        "the lease to be reserved for the claim that was woken",
+        expected,
         "another claim of the same process got it, each time",
     ))
 }
@@ -188,18 +161,14 @@ pub(super) async fn who_asks_with_another_claim_is_served(lab: &Locks) -> Verdic
         }
     });
     let release = async {
-        sleep(BEGUN).await;
+        for waiter in &waiters {
+            becomes_known(waiter, key).await?;
+        }
         ann.let_go(&claim, token).await
     };
-    let served = async { tokio::join!(release, join_all(waiting)) };
-    let Ok((released, waited)) = timeout(lab.long(), served).await else {
-        return Err(broken(
-            format!("both to get the lease within {:?}", lab.long()),
-            "one did not",
-        ));
-    };
-    released?;
-    waited.into_iter().collect()
+    let both = async { join_all(waiting).await.into_iter().collect::<Verdict>() };
+    let expected = format!("both to get the lease within {LONG:?}");
+    served_before(&expected, both, release, round_trips(&ann, LONG)).await
 }
 
 pub(super) async fn hints_grant_nothing(lab: &Locks) -> Verdict {

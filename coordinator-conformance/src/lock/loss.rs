@@ -9,7 +9,8 @@ use tokio::time::{sleep, timeout};
 
 use super::client::{Client, Locks};
 use super::tokens::rises;
-use crate::report::{Stop, Verdict, broken, require};
+use crate::lab::is_retryable;
+use crate::report::{Stop, Verdict, broken, require, require_eq};
 
 /// Requires that the claim fails with `Quarantined`, and returns the remaining quarantine time.
 async fn quarantined(client: &Client<'_>, claim: &Claim) -> Result<Duration, Stop> {
@@ -25,7 +26,7 @@ async fn quarantined(client: &Client<'_>, claim: &Claim) -> Result<Duration, Sto
 }
 
 /// Waits until the quarantine has passed, and takes the key.
-async fn granted_after(
+pub(super) async fn granted_after(
     client: &Client<'_>,
     claim: &Claim,
     quarantine: Duration,
@@ -42,6 +43,7 @@ async fn granted_after(
                 Err(LockError::Quarantined { ends_within, .. }) => {
                     sleep(ends_within.min(quarantine)).await;
                 }
+                Err(error) if client.lab.has_restarted() && is_retryable(error.kind()) => {}
                 Err(error) => return Err(broken(what, error)),
             }
             Ok(grant.is_some())
@@ -51,63 +53,71 @@ async fn granted_after(
 }
 
 pub(super) async fn a_store_that_forgot_grants_nothing_at_first(lab: &Locks) -> Verdict {
-    let (ann, bob) = (lab.client("ann").await?, lab.client("bob").await?);
-    let (held, fresh) = (Key::new("held"), Key::new("fresh"));
-    ann.take(&held, lab.long()).await?;
-    lab.forget().await?;
-    let claim = bob.claim(&held, lab.long());
-    quarantined(&bob, &claim).await?;
-    // This also applies to a key that nobody held, because the store cannot know that.
-    quarantined(&bob, &bob.claim(&fresh, lab.long())).await?;
-    let left = quarantined(&bob, &claim).await?;
-    granted_after(&bob, &claim, left).await?;
-    Ok(())
+    lab.with_short_max_ttl(async |lab| {
+        let (ann, bob) = (lab.client("ann").await?, lab.client("bob").await?);
+        let (held, fresh) = (Key::new("held"), Key::new("fresh"));
+        ann.take(&held, lab.long()).await?;
+        lab.forget().await?;
+        let claim = bob.claim(&held, lab.long());
+        quarantined(&bob, &claim).await?;
+        // This also applies to a key that nobody held, because the store cannot know that.
+        quarantined(&bob, &bob.claim(&fresh, lab.long())).await?;
+        let left = quarantined(&bob, &claim).await?;
+        granted_after(&bob, &claim, left).await?;
+        Ok(())
+    })
+    .await
 }
 
 pub(super) async fn tokens_rise_over_a_loss_of_memory(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
-    let (claim, before) = ann.take(&key, lab.long()).await?;
-    ann.let_go(&claim, before).await?;
-    lab.forget().await?;
-    let claim = bob.claim(&key, lab.long());
-    let after = granted_after(&bob, &claim, lab.settings().max_ttl * 2).await?;
-    rises("a loss of data", before, after)
+    lab.with_short_max_ttl(async |lab| {
+        let (ann, bob, key) = (
+            lab.client("ann").await?,
+            lab.client("bob").await?,
+            Key::new("k"),
+        );
+        let (claim, before) = ann.take(&key, lab.long()).await?;
+        ann.release(&claim, before).await?;
+        lab.forget().await?;
+        let claim = bob.claim(&key, lab.long());
+        let after = granted_after(&bob, &claim, lab.settings().max_ttl * 2).await?;
+        rises("a loss of data", before, after)
+    })
+    .await
 }
 
 pub(super) async fn a_holder_registers_again_after_a_loss_of_memory(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
-    let ttl = lab.settings().max_ttl;
-    let (claim, token) = ann.take(&key, ttl).await?;
-    lab.forget().await?;
-    ann.renew_is(
-        &claim,
-        token,
-        Renewal::Renewed,
-        "the store forgot, and knows no higher token",
-    )
-    .await?;
-    bob.sees(&key, &ann, token).await?;
-    let rival = bob.claim(&key, ttl);
-    let refused = lab.within("acquire", bob.backend.acquire(&rival)).await?;
-    require(
-        matches!(
-            refused.as_ref().map_err(LockError::kind),
-            Ok(Acquisition::HeldBy(_)) | Err(ErrorKind::Quarantined { .. })
-        ),
-        "a refusal: the old holder has restored its lease",
-        refused,
-    )?;
-    ann.let_go(&claim, token).await?;
-    let after = granted_after(&bob, &rival, ttl * 2).await?;
-    rises("a restored lease", token, after)
+    lab.with_short_max_ttl(async |lab| {
+        let (ann, bob, key) = (
+            lab.client("ann").await?,
+            lab.client("bob").await?,
+            Key::new("k"),
+        );
+        let ttl = lab.settings().max_ttl;
+        let (claim, token) = ann.take(&key, ttl).await?;
+        lab.forget().await?;
+        let renewal = ann.renew(&claim, token).await?;
+        let what = "`renew` of k, where the store forgot, and knows no higher token";
+        lab.during_quarantine(require_eq(what, &renewal, &Renewal::Renewed))?;
+        let holder = bob.holder(&key).await?;
+        let holder = holder.map(|holder| (holder.owner, holder.instance, holder.token));
+        let wanted = Some((ann.owner.clone(), ann.instance, token));
+        lab.during_quarantine(require_eq("the holder of k", &holder, &wanted))?;
+        let rival = bob.claim(&key, ttl);
+        let refused = lab.within("acquire", bob.backend.acquire(&rival)).await?;
+        let expected = "a refusal: the old holder has restored its lease";
+        match refused {
+            Ok(Acquisition::HeldBy(_)) | Err(LockError::Quarantined { .. }) => {}
+            Ok(granted) => lab.during_quarantine(Err(broken(expected, granted)))?,
+            Err(error) => return Err(broken(expected, error)),
+        }
+        let release = ann.release(&claim, token).await?;
+        let what = "`release` of k, which was restored";
+        lab.during_quarantine(require_eq(what, &release, &Release::Released))?;
+        let after = granted_after(&bob, &rival, ttl * 2).await?;
+        rises("a restored lease", token, after)
+    })
+    .await
 }
 
 pub(super) async fn an_older_holder_does_not_register_over_a_newer(lab: &Locks) -> Verdict {
@@ -168,23 +178,27 @@ pub(super) async fn a_grant_without_trust_does_not_register(lab: &Locks) -> Verd
 }
 
 pub(super) async fn tokens_rise_over_lost_writes(lab: &Locks) -> Verdict {
-    let (ann, bob, key) = (
-        lab.client("ann").await?,
-        lab.client("bob").await?,
-        Key::new("k"),
-    );
-    let (claim, token) = ann.take(&key, lab.long()).await?;
-    ann.let_go(&claim, token).await?;
-    lab.mark().await?;
-    let (_, lost) = ann.take(&key, lab.long()).await?;
-    lab.roll_back().await?;
-    let claim = bob.claim(&key, lab.long());
-    let left = quarantined(&bob, &claim).await?;
-    let after = granted_after(&bob, &claim, left).await?;
-    rises("a fail-over that lost the last grant", lost, after)
+    lab.with_short_max_ttl(async |lab| {
+        let (ann, bob, key) = (
+            lab.client("ann").await?,
+            lab.client("bob").await?,
+            Key::new("k"),
+        );
+        let (claim, token) = ann.take(&key, lab.long()).await?;
+        ann.release(&claim, token).await?;
+        lab.mark().await?;
+        let (_, lost) = ann.take(&key, lab.long()).await?;
+        lab.roll_back().await?;
+        let claim = bob.claim(&key, lab.long());
+        let left = quarantined(&bob, &claim).await?;
+        let after = granted_after(&bob, &claim, left).await?;
+        rises("a fail-over that lost the last grant", lost, after)
+    })
+    .await
 }
 
 pub(super) async fn a_cut_client_is_not_answered(lab: &Locks) -> Verdict {
+    lab.prepare_cut().await;
     let (ann, bob, key) = (
         lab.client("ann").await?,
         lab.client("bob").await?,

@@ -5,12 +5,14 @@ mod client;
 mod crowds;
 mod grants;
 mod hints;
+mod load;
 mod loss;
 mod model;
 mod names;
 mod processes;
 mod releases;
 mod tokens;
+mod waiting;
 
 use coordinator_core::LockBackend;
 
@@ -32,7 +34,7 @@ macro_rules! __lock_checks {
                 "While a client's backend exists, the end of its async runtime ends none of its leases.";
             processes::two_processes_share_their_leases ["lock 1", "lock 2", "lock 3"]
                 "A second process has the same leases, the same tokens and the same clock.";
-            crowds::thousands_of_leases_are_kept ["lock 2"]
+            load::thousands_of_leases_are_kept ["lock 2"]
                 "One client keeps three thousand leases through several TTLs.";
             grants::a_silent_holder_loses_its_lease ["lock 1", "lock 8"]
                 "A grant that is not renewed ends by itself.";
@@ -61,7 +63,7 @@ macro_rules! __lock_checks {
             releases::only_the_grant_itself_is_renewed ["lock 5"]
                 "A renewal with another token or another instance is refused.";
             releases::an_expired_grant_is_not_renewed ["lock 5", "R2"]
-                "An expired grant cannot be renewed, even if nobody has taken the key since.";
+                "An expired grant cannot be renewed, even just after its expiry and if nobody has taken the key since.";
             releases::a_superseded_grant_is_not_renewed ["lock 5", "E12"]
                 "The old holder's renewal neither succeeds nor extends its successor's grant.";
             releases::a_stale_token_releases_nothing ["lock 5", "L2"]

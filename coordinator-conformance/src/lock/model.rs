@@ -6,9 +6,10 @@ use std::time::Duration;
 use coordinator_core::{Acquisition, Claim, FencingToken, Key, Release, Renewal};
 use tokio::time::{Instant, sleep};
 
-use super::client::{Client, Locks};
+use super::client::{Client, Locks, briefly};
 use crate::random::Random;
-use crate::report::{Verdict, broken, require};
+use crate::report::{Stop, Verdict, broken, require};
+use crate::skip::Skip;
 
 const STEPS: usize = 250;
 
@@ -36,11 +37,19 @@ struct Run<'a> {
     leases: BTreeMap<Key, Lease>,
     /// Every grant so far, as a source of stale tokens.
     grants: Vec<Grant>,
+    /// In real time, when the first of the held leases may expire. Later answers prove nothing.
+    valid_until: Option<Instant>,
     random: Random,
     log: Vec<String>,
 }
 
 pub(super) async fn random_calls_match_the_model(lab: &Locks) -> Verdict {
+    // A backend may space renewals by a fraction of their TTL, so a long TTL would be slow.
+    lab.with_short_max_ttl(async |lab| compare_with_model(lab).await)
+        .await
+}
+
+async fn compare_with_model(lab: &Locks) -> Verdict {
     let mut run = Run {
         lab,
         clients: vec![
@@ -51,6 +60,7 @@ pub(super) async fn random_calls_match_the_model(lab: &Locks) -> Verdict {
         keys: vec![Key::new("k"), Key::new("l")],
         leases: BTreeMap::new(),
         grants: Vec::new(),
+        valid_until: None,
         random: lab.random(),
         log: Vec::new(),
     };
@@ -65,7 +75,9 @@ impl Run<'_> {
         if self.lab.settings().virtual_time {
             self.expire();
         } else {
+            self.note_first_expiry();
             self.renew_old_grants().await?;
+            self.note_first_expiry();
         }
         match self.random.below(12) {
             0..4 => self.claim_anew().await,
@@ -95,7 +107,13 @@ impl Run<'_> {
         }
     }
 
-    /// In real time no lease may expire, however slowly the store answers.
+    /// Allows 1 % for drift between two clocks.
+    fn note_first_expiry(&mut self) {
+        let held = self.leases.values().filter_map(|lease| lease.held.as_ref());
+        self.valid_until = held.map(|grant| grant.until - grant.claim.ttl / 100).min();
+    }
+
+    /// In real time no lease may expire, however long the run takes.
     async fn renew_old_grants(&mut self) -> Verdict {
         for key in self.keys.clone() {
             if let Some(grant) = self.lease(&key).held.clone()
@@ -116,7 +134,7 @@ impl Run<'_> {
     }
 
     async fn pass_time(&mut self) {
-        // In real time the duration of a call is unknown, so the leases are long and never expire.
+        // In real time the duration of a call is unknown, so the leases are kept from expiring.
         if self.lab.settings().virtual_time {
             let span = Duration::from_millis(self.random.next() % 1_500);
             self.log.push(format!("{span:?} pass"));
@@ -125,6 +143,12 @@ impl Run<'_> {
     }
 
     fn differs(&self, wanted: &str, seen: impl std::fmt::Debug) -> Verdict {
+        if self
+            .valid_until
+            .is_some_and(|until| Instant::now() >= until)
+        {
+            return Err(Stop::Skip(Skip::TooSlow));
+        }
         let from = self.log.len().saturating_sub(12);
         let story = self.log[from..].join("; ");
         Err(broken(format!("{wanted}, after: {story}"), seen))
@@ -210,9 +234,15 @@ impl Run<'_> {
     }
 
     async fn renew(&mut self, grant: Grant) -> Verdict {
+        let held = self.lease(&grant.claim.key).held.as_ref();
+        let claim = if held.is_some_and(|held| held.token == grant.token) {
+            grant.claim.clone()
+        } else {
+            briefly(&grant.claim)
+        };
         let asked = Instant::now();
         let answer = self.clients[grant.client]
-            .renew(&grant.claim, grant.token)
+            .renew(&claim, grant.token)
             .await?;
         self.log.push(format!(
             "{} renews {}: {answer:?}",

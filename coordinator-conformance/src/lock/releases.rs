@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use coordinator_core::{Acquisition, FencingToken, Key, MemberId, Release, Renewal};
+use coordinator_core::{Acquisition, Claim, FencingToken, Key, MemberId, Release, Renewal};
 use tokio::time::Instant;
 
-use super::client::{Client, Locks};
+use super::client::{Client, Locks, briefly};
 use super::tokens::rises;
+use crate::join::join_all;
 use crate::lab::{Observation, SHORT, observed_within, until};
 use crate::report::{Stop, Verdict, broken, require};
 use crate::skip::Skip;
+use crate::timing::{just_after_expiry, outlive};
 
 /// The time for which a lease is reserved for a successor (clause 7).
 const KEPT: Duration = Duration::from_secs(1);
@@ -33,7 +35,7 @@ pub(super) async fn only_the_grant_itself_is_renewed(lab: &Locks) -> Verdict {
     ann.renew_is(&other, token, Renewal::Lost, "the key differs")
         .await?;
     ann.sees_nobody(&other.key, "which nobody took").await?;
-    ann.renew_is(&claim, token, Renewal::Renewed, "the grant lasts")
+    ann.renew_is(&briefly(&claim), token, Renewal::Renewed, "the grant lasts")
         .await
 }
 
@@ -48,13 +50,60 @@ pub(super) async fn an_expired_grant_is_not_renewed(lab: &Locks) -> Verdict {
     ann.renew_is(&claim, token, Renewal::Lost, "the grant has expired")
         .await?;
     bob.sees_nobody(&key, "after a late renewal").await?;
-    // A retry of the claim is refused or gets a new grant, never the old one.
-    let again = lab.within("acquire", ann.backend.acquire(&claim)).await?;
-    match again {
+    is_not_granted_again(&ann, &claim, token).await?;
+    let requests = [Late::Renew, Late::Release, Late::Acquire];
+    let refused = join_all(requests.map(|late| is_refused_after_expiry(&ann, late))).await;
+    refused.into_iter().collect()
+}
+
+/// Requires that a retry of an expired claim is refused or gets a new grant, never the old one.
+async fn is_not_granted_again(client: &Client<'_>, claim: &Claim, token: FencingToken) -> Verdict {
+    let asked = client.backend.acquire(claim);
+    match client.lab.within("acquire", asked).await? {
         Ok(Acquisition::Granted(new)) => rises("an expiry", token, new),
         Ok(held @ Acquisition::HeldBy(_)) => Err(broken("a grant, or a permanent refusal", held)),
-        Err(_) => bob.sees_nobody(&key, "after a refused claim").await,
+        Err(_) => {
+            client
+                .sees_nobody(&claim.key, "after a refused claim")
+                .await
+        }
     }
+}
+
+/// A request that refers to an expired grant.
+#[derive(Debug, Clone, Copy)]
+enum Late {
+    Renew,
+    Release,
+    Acquire,
+}
+
+/// Sends the request just after the expiry, and before any read has made the store notice it. A
+/// grant may last longer than its TTL (clause 2), so this relies on the expiry that the store reports.
+async fn is_refused_after_expiry(client: &Client<'_>, late: Late) -> Verdict {
+    just_after_expiry(client.lab, &format!("late-{late:?}"), async |ttl, key| {
+        let (key, asked) = (Key::new(key), Instant::now());
+        let (claim, token) = client.take(&key, ttl).await?;
+        if let Some(holder) = client.holder(&key).await? {
+            let Some(free_in) = holder.free_in else {
+                return Ok(asked);
+            };
+            // Never wait less than the TTL, in case `free_in` is rounded down.
+            outlive(free_in.max(ttl)).await;
+        }
+        let why = "the TTL and the reported `free_in` have just passed";
+        match late {
+            Late::Renew => client.renew_is(&claim, token, Renewal::Lost, why).await?,
+            Late::Release => {
+                client
+                    .release_is(&claim, token, Release::NotHeld, why)
+                    .await?
+            }
+            Late::Acquire => is_not_granted_again(client, &claim, token).await?,
+        }
+        Ok(asked)
+    })
+    .await
 }
 
 /// Waits until nobody holds the key.

@@ -1,10 +1,12 @@
 //! Checks that fencing tokens only increase.
 
-use coordinator_core::{FencingToken, Key, NUMBER_LIMIT};
+use coordinator_core::{Acquisition, FencingToken, Key, LockError, NUMBER_LIMIT};
+use tokio::time::Instant;
 
-use super::client::{Client, Locks};
-use crate::lab::SHORT;
-use crate::report::{Verdict, require};
+use super::client::Locks;
+use super::loss::granted_after;
+use crate::lab::{SHORT, unless_late};
+use crate::report::{Verdict, require, require_eq};
 use crate::timing::follows_the_clock;
 
 /// Requires that the second token is higher, and small enough for every reader to represent exactly.
@@ -95,31 +97,38 @@ pub(super) async fn a_floor_from_far_ahead_is_ignored(lab: &Locks) -> Verdict {
 }
 
 pub(super) async fn tokens_rise_over_a_restart(lab: &Locks) -> Verdict {
-    let (ann, bob) = (lab.client("ann").await?, lab.client("bob").await?);
-    let (held, free) = (Key::new("held"), Key::new("free"));
-    let (_, kept) = ann.take(&held, lab.long()).await?;
-    let (claim, first) = ann.take(&free, lab.long()).await?;
-    ann.let_go(&claim, first).await?;
-    lab.restart().await?;
-    back_up(&bob, &held).await?;
-    bob.refused(&held, "the lease outlives a restart").await?;
-    bob.sees(&held, &ann, kept).await?;
-    let (_, second) = bob.take(&free, lab.long()).await?;
-    rises("a restart", first, second)
-}
-
-/// Waits until the store answers again.
-pub(super) async fn back_up(client: &Client<'_>, key: &Key) -> Verdict {
-    let what = "the store to answer after its restart";
-    let limit = client.lab.patience();
-    client
-        .lab
-        .eventually(what, limit, async || {
-            let answered = client
-                .lab
-                .within("holder", client.backend.holder(key))
-                .await?;
-            Ok(answered.is_ok())
-        })
-        .await
+    lab.with_short_max_ttl(async |lab| {
+        lab.prepare_restart().await;
+        let (ann, bob) = (lab.client("ann").await?, lab.client("bob").await?);
+        let (held, free, ttl) = (Key::new("held"), Key::new("free"), lab.long());
+        let (claim, first) = ann.take(&free, ttl).await?;
+        ann.release(&claim, first).await?;
+        let asked = Instant::now();
+        let (_, kept) = ann.take(&held, ttl).await?;
+        lab.restart().await?;
+        let read = async || bob.backend.holder(&held).await;
+        let holder = lab
+            .answer_after_restart("`holder`", read, LockError::kind)
+            .await?;
+        let holder = holder.map(|holder| (holder.owner, holder.instance, holder.token));
+        let wanted = Some((ann.owner.clone(), ann.instance, kept));
+        let is_kept = require_eq("the holder after a restart", &holder, &wanted);
+        unless_late(asked, ttl, is_kept)?;
+        let rival = bob.claim(&held, ttl);
+        // The store may be in quarantine, and the lease may have expired by now.
+        let acquire = async || match bob.backend.acquire(&rival).await {
+            Err(LockError::Quarantined { .. }) => Ok(None),
+            answer => answer.map(Some),
+        };
+        let answer = lab
+            .answer_after_restart("`acquire`", acquire, LockError::kind)
+            .await?;
+        let is_held = matches!(answer, Some(Acquisition::HeldBy(_)));
+        let expected = "`HeldBy`: the lease outlives a restart";
+        unless_late(asked, ttl, require(is_held, expected, answer))?;
+        let claim = bob.claim(&free, ttl);
+        let second = granted_after(&bob, &claim, lab.settings().max_ttl * 2).await?;
+        rises("a restart", first, second)
+    })
+    .await
 }

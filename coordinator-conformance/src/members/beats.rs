@@ -34,11 +34,12 @@ pub(super) async fn an_old_heartbeat_changes_nothing(lab: &Members) -> Verdict {
             let first = with(fleet.next_beat(&membership), report(3, &[1]));
             let second = with(fleet.next_beat(&membership), report(5, &[2]));
             let newest = Instant::now();
-            let sent = fleet.send(&second).await;
+            let answer = fleet.ask_beat(&second).await?;
             if observed_within(asked, ttl) == Observation::TooLate {
                 return Ok(Observation::TooLate);
             }
-            sent?;
+            let is_alive = matches!(answer, HeartbeatOutcome::Alive { .. });
+            require(is_alive, "`Alive` for a heartbeat within the ttl", answer)?;
             let record = fleet.record(&membership).await?;
             until(newest, ttl * 7 / 10).await;
             // Send the same heartbeat number with different contents, and a lower number.

@@ -179,6 +179,15 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
             .await
     }
 
+    pub(crate) async fn evict(
+        &self,
+        id: &MemberId,
+        incarnation: Incarnation,
+    ) -> Result<Eviction, Stop> {
+        let asked = self.store.evict(&self.group, id, incarnation);
+        self.lab.answer(&self.call("evict", id), asked).await
+    }
+
     pub(crate) async fn evict_is(
         &self,
         id: &MemberId,
@@ -186,9 +195,8 @@ impl<P: ?Sized + 'static> Fleet<'_, P> {
         wanted: Eviction,
         why: &str,
     ) -> Verdict {
-        let asked = self.store.evict(&self.group, id, incarnation);
+        let answer = self.evict(id, incarnation).await?;
         let what = self.call("evict", id);
-        let answer = self.lab.answer(&what, asked).await?;
         require_eq(&format!("{what}, where {why}"), &answer, &wanted)
     }
 

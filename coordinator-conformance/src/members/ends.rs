@@ -78,17 +78,11 @@ pub(super) async fn an_evicted_member_is_refused_and_lives_out_its_ttl(lab: &Mem
             membership.ttl = ttl;
             let asked = Instant::now();
             fleet.beat(&membership).await?;
-            let marked = fleet.evict_is(
-                &membership.id,
-                membership.incarnation,
-                Eviction::Marked,
-                "it is live",
-            );
-            let marked = marked.await;
+            let eviction = fleet.evict(&membership.id, membership.incarnation).await?;
             if observed_within(asked, ttl) == Observation::TooLate {
                 return Ok(Observation::TooLate);
             }
-            marked?;
+            require_eq("`evict` of a live member", &eviction, &Eviction::Marked)?;
             let what = format!("{id} to be `Live` and marked as evicted");
             let observation = lasts(&what, asked, ttl, async || {
                 let state = fleet.state(&membership).await?;

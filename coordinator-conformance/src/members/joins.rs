@@ -82,11 +82,11 @@ pub(super) async fn joining_twice_is_one_life(lab: &Members) -> Verdict {
 }
 
 pub(super) async fn of_many_that_join_under_one_name_one_does(lab: &Members) -> Verdict {
+    let mut fleets = Vec::new();
+    for _ in 0..8 {
+        fleets.push(lab.fleet().await?);
+    }
     for round in 0..5 {
-        let mut fleets = Vec::new();
-        for _ in 0..8 {
-            fleets.push(lab.fleet().await?);
-        }
         let name = format!("ann-{round}");
         let asked = fleets.iter().map(|fleet| async {
             let request = fleet.request(&name, lab.long());

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use coordinator_core::{ErrorKind, Eviction, Joined, MemberId, MembershipError};
+use coordinator_core::{ErrorKind, Eviction, HeartbeatOutcome, Joined, MemberId, MembershipError};
 use coordinator_core::{Group, Join, MAX_MEMBERS, MAX_METADATA_BYTES, MAX_NAME_BYTES, Profile};
 use tokio::time::Instant;
 
 use super::client::{Fleet, Members};
 use crate::join::join_all;
-use crate::lab::{Observation, UNHURRIED_TTL, observed_within};
+use crate::lab::{Observation, observed_within};
+use crate::namespace::UNHURRIED_TTL;
 use crate::probe::odd_names;
 use crate::report::{Stop, Verdict, broken, require, require_eq};
 use crate::skip::Skip;
@@ -217,9 +218,15 @@ pub(super) async fn a_full_group_takes_nobody_more(lab: &Members) -> Verdict {
     }))
     .await;
     let admitted = answers.into_iter().sum::<Result<usize, Stop>>()?;
-    let beat = fleet.beat(&memberships[0]).await;
-    in_time()?;
     let what = format!("the number of joins that get the last places of {MAX_MEMBERS}");
+    // Expiries can explain too many admissions, but not too few.
+    require(
+        admitted >= LAST_PLACES,
+        format!("{what}: {LAST_PLACES}"),
+        admitted,
+    )?;
+    let beat = fleet.ask_beat(&fleet.next_beat(&memberships[0])).await?;
+    in_time()?;
     require_eq(&what, &admitted, &LAST_PLACES)?;
     let records = fleet.snapshot().await?.members.len();
     require_eq(
@@ -227,5 +234,6 @@ pub(super) async fn a_full_group_takes_nobody_more(lab: &Members) -> Verdict {
         &records,
         &MAX_MEMBERS,
     )?;
-    beat
+    let is_alive = matches!(beat, HeartbeatOutcome::Alive { .. });
+    require(is_alive, "`Alive` for a heartbeat in a full group", beat)
 }

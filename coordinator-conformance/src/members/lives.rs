@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use coordinator_core::{HeartbeatOutcome, Incarnation, Joined, MemberId, MemberState};
-use tokio::time::{Instant, sleep};
+use coordinator_core::{HeartbeatOutcome, Incarnation, Joined, Leave, MemberId, MemberState};
+use tokio::time::Instant;
 
 use super::client::{Fleet, Members};
+use super::joins::rises;
+use crate::join::join_all;
 use crate::lab::{Observation, SHORT, observed_within, until};
 use crate::process::Process;
 use crate::report::{Stop, Verdict, broken, require, require_eq};
-use crate::timing::lasts;
+use crate::timing::{just_after_expiry, lasts, outlasts_runtime, outlive};
 
 pub(super) async fn a_member_is_listed_from_its_join(lab: &Members) -> Verdict {
     let (fleet, other) = (lab.fleet().await?, lab.fleet().await?);
@@ -64,30 +66,29 @@ pub(super) async fn a_member_lives_for_its_whole_ttl(lab: &Members) -> Verdict {
 
 /// Simulates `main` returning while another thread keeps working and holds a shard's guard.
 pub(super) async fn a_life_outlives_the_runtime_of_its_member(lab: &Members) -> Verdict {
-    let (bob, ttl) = (lab.fleet().await?, Duration::from_secs(2));
-    let process = Process::start()?;
-    let ann = process.run(lab.fleet()).await?;
-    let asked = Instant::now();
-    let membership = process.run(ann.join("ann", ttl)).await?;
-    // A backend may use a heartbeat to send the store evidence that the process is alive.
-    process.run(ann.beat(&membership)).await?;
-    process.end().await?;
-    while observed_within(asked, ttl) == Observation::InTime {
-        let state = bob.state(&membership).await?;
-        if observed_within(asked, ttl) == Observation::InTime {
-            let after = asked.elapsed();
-            require(
-                matches!(state, MemberState::Live { .. }),
-                format!(
-                    "ann to stay live for {ttl:?}: her store object still exists, though its runtime has ended"
-                ),
-                format!("{state:?} after {after:?}"),
-            )?;
-        }
-        sleep(ttl / 50).await;
-    }
-    drop(ann);
-    Ok(())
+    let bob = &lab.fleet().await?;
+    lab.timed(|ttl, id| {
+        Box::pin(async move {
+            let ttl = lab.with_time_for_shutdown(ttl);
+            let process = Process::start()?;
+            let ann = process.run(lab.fleet()).await?;
+            let mut membership = process.run(ann.join(&id, lab.long())).await?;
+            membership.ttl = ttl;
+            let asked = Instant::now();
+            // A backend may use a heartbeat to send the store evidence that the process is alive.
+            process.run(ann.beat(&membership)).await?;
+            process.end().await?;
+            let observation = outlasts_runtime("ann to stay live", asked, ttl, async || {
+                let state = bob.state(&membership).await?;
+                let is_live = matches!(state, MemberState::Live { .. });
+                Ok((!is_live).then(|| format!("{state:?}")))
+            })
+            .await;
+            drop(ann);
+            observation
+        })
+    })
+    .await
 }
 
 /// Requires that the member stays live and keeps its name during a TTL that began between `from` and now.
@@ -178,5 +179,68 @@ pub(super) async fn an_expired_member_is_never_revived(lab: &Members) -> Verdict
         .await?;
     fleet
         .sees_live(&next, "whatever the old incarnation sent")
-        .await
+        .await?;
+    let cases = [Late::Heartbeat, Late::Leave, Late::Join]
+        .into_iter()
+        .flat_map(|late| [(TtlFrom::Join, late), (TtlFrom::Heartbeat, late)]);
+    let refused = join_all(cases.map(|(from, late)| is_refused_after_expiry(&fleet, from, late)));
+    refused.await.into_iter().collect()
+}
+
+/// The request that starts a member's last TTL.
+#[derive(Debug, Clone, Copy)]
+enum TtlFrom {
+    Join,
+    Heartbeat,
+}
+
+/// A request of an incarnation whose TTL has passed.
+#[derive(Debug, Clone, Copy)]
+enum Late {
+    Heartbeat,
+    Leave,
+    Join,
+}
+
+/// Sends the request just after the TTL. Uses a group of its own, so that no other request has made
+/// the store notice the expiry.
+async fn is_refused_after_expiry<P: ?Sized + 'static>(
+    connection: &Fleet<'_, P>,
+    from: TtlFrom,
+    late: Late,
+) -> Verdict {
+    let (lab, name) = (connection.lab, format!("late-{late:?}-after-{from:?}"));
+    just_after_expiry(lab, &name, async |ttl, group| {
+        let fleet = Fleet {
+            lab,
+            store: connection.store.clone(),
+            group: group.into(),
+        };
+        let mut asked = Instant::now();
+        let join = match from {
+            TtlFrom::Join => fleet.request("ann", ttl),
+            TtlFrom::Heartbeat => fleet.request("ann", lab.long()),
+        };
+        let (mut membership, _) = fleet.enter(&join).await?;
+        if let TtlFrom::Heartbeat = from {
+            (membership.ttl, asked) = (ttl, Instant::now());
+            fleet.beat(&membership).await?;
+        }
+        outlive(ttl).await;
+        let why = "its ttl has just passed";
+        match late {
+            Late::Heartbeat => {
+                fleet
+                    .beat_is(&membership, HeartbeatOutcome::Expired, why)
+                    .await?
+            }
+            Late::Leave => fleet.leave_is(&membership, Leave::NotLive, why).await?,
+            Late::Join => {
+                let (next, _) = fleet.enter(&join).await?;
+                rises("an expiry", membership.incarnation, next.incarnation)?;
+            }
+        }
+        Ok(asked)
+    })
+    .await
 }

@@ -8,6 +8,7 @@ use crate::lab::SHORT;
 use crate::report::{Stop, Verdict, broken, require, require_eq};
 
 pub(super) async fn incarnations_rise_over_a_restart(lab: &Members) -> Verdict {
+    lab.prepare_restart().await;
     let fleet = lab.fleet().await?;
     let (ann, bob) = (
         fleet.join("ann", lab.long()).await?,
@@ -15,19 +16,23 @@ pub(super) async fn incarnations_rise_over_a_restart(lab: &Members) -> Verdict {
     );
     fleet.leave(&bob).await?;
     lab.restart().await?;
-    lab.eventually(
-        "the store to answer after its restart",
-        lab.patience(),
-        async || {
-            let asked = fleet.store.snapshot(&fleet.group);
-            Ok(lab.within("snapshot", asked).await?.is_ok())
-        },
-    )
-    .await?;
-    fleet.sees_live(&ann, "over a restart").await?;
-    fleet.beat(&ann).await?;
-    let again = fleet.join("bob", lab.long()).await?;
-    rises("a restart", bob.incarnation, again.incarnation)
+    let (store, kind) = (&fleet.store, MembershipError::kind);
+    let read = async || store.snapshot(&fleet.group).await;
+    let snapshot = lab.answer_after_restart("`snapshot`", read, kind).await?;
+    let state = snapshot.get(&ann.id, ann.incarnation).map(|ann| ann.state);
+    let is_live = matches!(state, Some(MemberState::Live { .. }));
+    require(is_live, "ann to be live after a restart", state)?;
+    let beat = fleet.next_beat(&ann);
+    let send = async || store.heartbeat(&beat).await;
+    let outcome = lab.answer_after_restart("`heartbeat`", send, kind).await?;
+    let is_alive = matches!(outcome, HeartbeatOutcome::Alive { .. });
+    require(is_alive, "`Alive` for ann after a restart", outcome)?;
+    let request = fleet.request("bob", lab.long());
+    let join = async || store.join(&request).await;
+    match lab.answer_after_restart("`join`", join, kind).await? {
+        Joined::Member { incarnation, .. } => rises("a restart", bob.incarnation, incarnation),
+        taken @ Joined::Taken(_) => Err(broken("`Member`: bob left before the restart", taken)),
+    }
 }
 
 pub(super) async fn incarnations_rise_over_a_loss_of_memory(lab: &Members) -> Verdict {
@@ -85,25 +90,29 @@ pub(super) async fn a_static_name_waits_for_the_end_of_the_quarantine(lab: &Memb
 }
 
 pub(super) async fn a_store_that_forgot_ends_nobody_at_first(lab: &Members) -> Verdict {
-    let fleet = lab.fleet().await?;
-    fleet.join("ann", lab.long()).await?;
-    lab.forget().await?;
-    let silent = fleet.join("bob", SHORT).await?;
-    fleet.gone(&silent).await?;
-    not_ended(&fleet, &silent).await?;
-    // The store may or may not let a rival join under the name meanwhile, but that must not turn
-    // the old incarnation into a tombstone.
-    let rival = fleet.request("bob", SHORT);
-    match lab.within("join", fleet.store.join(&rival)).await? {
-        Ok(Joined::Taken(_) | Joined::Member { .. }) => {}
-        Err(error) if matches!(MembershipError::kind(&error), ErrorKind::Quarantined { .. }) => {}
-        Err(other) => return Err(broken("a join, or a temporary refusal", other)),
-    }
-    not_ended(&fleet, &silent).await?;
-    fleet
-        .join_after("bob", SHORT, lab.settings().max_ttl * 2)
-        .await?;
-    Ok(())
+    lab.with_short_max_ttl(async |lab| {
+        let fleet = lab.fleet().await?;
+        fleet.join("ann", lab.long()).await?;
+        lab.forget().await?;
+        let silent = fleet.join("bob", SHORT).await?;
+        fleet.gone(&silent).await?;
+        not_ended(&fleet, &silent).await?;
+        // The store may or may not let a rival join under the name meanwhile, but that must not turn
+        // the old incarnation into a tombstone.
+        let rival = fleet.request("bob", SHORT);
+        match lab.within("join", fleet.store.join(&rival)).await? {
+            Ok(Joined::Taken(_) | Joined::Member { .. }) => {}
+            Err(error)
+                if matches!(MembershipError::kind(&error), ErrorKind::Quarantined { .. }) => {}
+            Err(other) => return Err(broken("a join, or a temporary refusal", other)),
+        }
+        not_ended(&fleet, &silent).await?;
+        fleet
+            .join_after("bob", SHORT, lab.settings().max_ttl * 2)
+            .await?;
+        Ok(())
+    })
+    .await
 }
 
 async fn not_ended<P: ?Sized + 'static>(
@@ -112,5 +121,6 @@ async fn not_ended<P: ?Sized + 'static>(
 ) -> Result<(), Stop> {
     let state = fleet.state(membership).await?;
     let ended = matches!(state, MemberState::Ended { .. });
-    require(!ended, "no tombstone during the quarantine", state)
+    let verdict = require(!ended, "no tombstone during the quarantine", state);
+    fleet.lab.during_quarantine(verdict)
 }

@@ -34,7 +34,7 @@ macro_rules! __members_checks {
             lives::a_silent_member_is_live_no_longer ["members 1", "M1"]
                 "A member that sends no heartbeat for its TTL is due.";
             lives::an_expired_member_is_never_revived ["members 1", "G1", "M2"]
-                "A heartbeat of a due incarnation is `Expired`, and changes nothing.";
+                "A heartbeat of a due incarnation is `Expired` and changes nothing, even just after its TTL.";
             joins::incarnations_rise ["members 2", "K1", "M2"]
                 "Each join of a name gets a higher incarnation than the one before.";
             joins::incarnations_follow_the_clock ["members 2", "K1"]

@@ -1,11 +1,13 @@
 //! Runs all checks of a part against a sabotaged backend, and compares which reject it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use coordinator_conformance::{Check, Fixture, Outcome, Skip};
 use coordinator_core::trust::{MAX_TTL, MIN_TTL};
+use tokio::time::Instant;
 
 use crate::support::Stores;
 
@@ -28,9 +30,6 @@ pub(crate) fn assert_rejected_by<P: ?Sized + 'static>(
         Skip::NotDurable,
         Skip::NoHandOver,
     ]);
-    // This skip would excuse a store that cannot keep thousands of leases.
-    let is_slow = meant.contains(&"thousands_of_leases_are_kept");
-    let fixture = fixture.expect_skips((!is_slow).then_some(Skip::TooSlow));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
@@ -118,6 +117,31 @@ impl Overlap {
         let answer = call.await;
         let others = self.0.fetch_sub(1, Ordering::SeqCst) > 1;
         (answer, others)
+    }
+}
+
+/// How late a request can be for a saboteur to still accept it.
+pub(crate) const GRACE: Duration = Duration::from_millis(400);
+
+/// Simulates lazy expiry with a grace period: reads report an expiry on time, but a record that has
+/// not been read since is treated as live for another [`GRACE`].
+#[derive(Debug, Default)]
+pub(crate) struct LazyExpiry(Mutex<BTreeMap<String, Instant>>);
+
+impl LazyExpiry {
+    pub(crate) fn extend(&self, record: String, ttl: Duration) {
+        self.0.lock().unwrap().insert(record, Instant::now() + ttl);
+    }
+
+    /// Makes all expiries so far final.
+    pub(crate) fn read(&self) {
+        let now = Instant::now();
+        self.0.lock().unwrap().retain(|_, expiry| *expiry > now);
+    }
+
+    pub(crate) fn is_in_grace(&self, record: &str) -> bool {
+        let expiry = self.0.lock().unwrap().get(record).copied();
+        expiry.is_some_and(|expiry| (expiry..=expiry + GRACE).contains(&Instant::now()))
     }
 }
 

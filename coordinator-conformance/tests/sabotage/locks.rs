@@ -1,12 +1,12 @@
 //! Sabotaged lock backends.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use coordinator_conformance::Fixture;
 use coordinator_conformance::lock::CHECKS;
+use coordinator_conformance::{Fixture, Skip};
 use coordinator_core::trust::{MAX_TTL, MIN_TTL};
 use coordinator_core::{
     Acquisition, Claim, ClaimId, FencingToken, Holder, Key, LockBackend, LockCapabilities,
@@ -14,7 +14,7 @@ use coordinator_core::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::harness::{Overlap, percent, whole_tenths};
+use crate::harness::{LazyExpiry, Overlap, percent, whole_tenths};
 use crate::support::{Defects, Stores};
 
 crate::saboteurs! {
@@ -136,6 +136,12 @@ crate::saboteurs! {
     ];
     /// Revives an expired grant, if nobody has the key.
     a_late_renewal_revives = RenewRevives => [an_expired_grant_is_not_renewed];
+    /// Accepts a renewal that is up to 0.4 s late, unless the expiry has been read.
+    a_renewal_in_a_grace_period_revives = RenewsInGrace => [an_expired_grant_is_not_renewed];
+    /// Likewise answers `Released` to a late release.
+    a_release_in_a_grace_period_succeeds = ReleasesInGrace => [an_expired_grant_is_not_renewed];
+    /// Likewise returns the expired grant to a late retry of its claim.
+    a_retry_in_a_grace_period_revives = RegrantsInGrace => [an_expired_grant_is_not_renewed];
     /// Answers `Renewed` to a superseded holder.
     a_superseded_holder_renews = RenewsSuperseded => [
         a_new_process_under_an_old_name_claims_anew,
@@ -172,6 +178,7 @@ crate::saboteurs! {
         a_release_frees_at_once,
         a_released_claim_is_never_granted_again,
         a_stale_token_releases_nothing,
+        a_turn_is_for_one_claim,
         a_turn_that_is_not_taken_passes_on,
         a_waiter_is_woken_by_a_release,
         an_older_holder_does_not_register_over_a_newer,
@@ -193,6 +200,7 @@ crate::saboteurs! {
     a_late_release_is_an_error = LateReleaseFails => [
         a_release_after_a_loss_is_answered,
         a_stale_token_releases_nothing,
+        an_expired_grant_is_not_renewed,
         random_calls_match_the_model,
     ];
     /// Refuses a reserved lease to the successor that it is reserved for.
@@ -225,6 +233,12 @@ crate::saboteurs! {
     ];
     /// Renews leases sequentially.
     renewals_wait_for_each_other = RenewsOneByOne => [thousands_of_leases_are_kept];
+    /// Loses one of thousands of leases, once. A second attempt would pass.
+    one_lease_of_thousands_is_lost_once = LosesOneLease => [thousands_of_leases_are_kept];
+    /// Keeps losing leases under load, in a fixture that expects `Skip::TooSlow`.
+    lost_leases_are_not_excused_as_slowness = LosesLeases => [thousands_of_leases_are_kept];
+    /// Gives one waiter's turn to another claim of the same process, once.
+    a_turn_is_shared_once = SharesOneTurn => [a_turn_is_for_one_claim];
     /// Treats the shutdown of the holder's async runtime as the end of its process.
     a_lease_ends_with_a_runtime = EndsWithRuntime => [a_lease_outlives_the_runtime_of_its_holder];
     /// Wakes the latest waiter first.
@@ -310,6 +324,9 @@ crate::in_real_time! {
     RepeatsAfterExpiry => tokens_rise_over_expiry, "lock 3", "a token above";
     FloorIgnored => tokens_exceed_the_floor, "lock 3", "floor that the caller";
     RenewRevives => an_expired_grant_is_not_renewed, "lock 5", "`renew` of";
+    RenewsInGrace => an_expired_grant_is_not_renewed, "lock 5", "`renew` of";
+    ReleasesInGrace => an_expired_grant_is_not_renewed, "lock 5", "`release` of";
+    RegrantsInGrace => an_expired_grant_is_not_renewed, "lock 5", "a token above";
     RenewsAnyToken => only_the_grant_itself_is_renewed, "lock 5", "`renew` of";
     GrantsInARace => of_many_claims_at_once_one_is_granted, "lock 1", "one grant";
 }
@@ -335,7 +352,9 @@ fn sabotaged(flaw: Flaw) -> (Fixture<dyn LockBackend>, Stores) {
         });
         Some(locks)
     });
-    (fixture, stores)
+    // This skip must excuse no flaw except slowness itself.
+    let too_slow = (flaw != Flaw::RenewsOneByOne).then_some(Skip::TooSlow);
+    (fixture.expect_skips(too_slow), stores)
 }
 
 /// The state that the saboteurs of one namespace share.
@@ -348,6 +367,9 @@ struct Notes {
     /// Grants whose runtime has ended.
     ended: Mutex<BTreeMap<Key, (Claim, FencingToken)>>,
     renewing: tokio::sync::Mutex<()>,
+    renewals: AtomicU64,
+    has_shared_a_turn: AtomicBool,
+    expiry: LazyExpiry,
 }
 
 /// The saboteurs' state of one key.
@@ -501,6 +523,14 @@ impl Saboteur {
         holder
     }
 
+    /// Whether this is the key's last grant, and has expired unnoticed a moment ago.
+    fn is_in_grace(&self, key: &Key, token: FencingToken) -> bool {
+        let note = self.note(key);
+        note.reported == Some(token)
+            && !note.released
+            && self.notes.expiry.is_in_grace(key.as_str())
+    }
+
     /// Copies the claim with a different claim id.
     fn anew(claim: &Claim) -> Claim {
         let mut claim = claim.clone();
@@ -521,6 +551,15 @@ impl Saboteur {
             Flaw::ForgetsInstance if first == Some((claim.owner.clone(), claim.id)) => {
                 Acquisition::Granted(holder.token)
             }
+            Flaw::SharesOneTurn if own => {
+                if let Some(woken) = note.waiting
+                    && !self.notes.has_shared_a_turn.swap(true, Ordering::SeqCst)
+                    && let Ok(granted @ Acquisition::Granted(_)) = self.inner.acquire(&woken).await
+                {
+                    return granted;
+                }
+                Acquisition::HeldBy(holder)
+            }
             Flaw::AcquireWaits => {
                 sleep(holder.free_in.unwrap_or_default() * 9 / 10).await;
                 Acquisition::HeldBy(holder)
@@ -534,6 +573,11 @@ impl Saboteur {
             .note(&claim.key)
             .grant
             .is_some_and(|(_, known)| known == token);
+        if !known {
+            self.notes
+                .expiry
+                .extend(claim.key.as_str().into(), claim.ttl);
+        }
         match self.flaw {
             Flaw::RetryProlongs if known => {
                 let _renewed = self.inner.renew(claim, token).await;
@@ -559,6 +603,7 @@ impl Saboteur {
             (Flaw::RenewRevives, None) => {
                 !note.released && note.grant.is_some_and(|(_, last)| last == token)
             }
+            (Flaw::RenewsInGrace, None) => self.is_in_grace(&claim.key, token),
             (Flaw::RenewsSuperseded, Some(holder)) => holder.instance != claim.instance,
             (Flaw::RegistersAnyone, _) => forgot,
             _ => false,
@@ -579,6 +624,13 @@ impl LockBackend for Saboteur {
         }
         let claim = &claim;
         let note = self.note(&claim.key);
+        if let Some((last, token)) = &note.grant
+            && self.flaw == Flaw::RegrantsInGrace
+            && last == claim
+            && self.is_in_grace(&claim.key, *token)
+        {
+            return Ok(Acquisition::Granted(*token));
+        }
         if let Some((next, since)) = note.kept {
             let refuses = match self.flaw {
                 Flaw::KeptForEver => claim.owner != next,
@@ -652,7 +704,10 @@ impl LockBackend for Saboteur {
     async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, LockError> {
         let mut claim = self.distort(claim);
         let token = self.truth(&claim.key, token);
+        let count = self.notes.renewals.fetch_add(1, Ordering::SeqCst) + 1;
         match self.flaw {
+            Flaw::LosesOneLease if count == 2_000 => return Ok(Renewal::Lost),
+            Flaw::LosesLeases if count.is_multiple_of(2_000) => return Ok(Renewal::Lost),
             Flaw::Renewal10Short => claim.ttl = percent(claim.ttl, 90),
             Flaw::Renewal15Short => claim.ttl = percent(claim.ttl, 85),
             Flaw::RenewalInTenths => claim.ttl = whole_tenths(claim.ttl),
@@ -669,7 +724,12 @@ impl LockBackend for Saboteur {
             _ => {}
         }
         match self.inner.renew(&claim, token).await? {
-            Renewal::Renewed => Ok(Renewal::Renewed),
+            Renewal::Renewed => {
+                self.notes
+                    .expiry
+                    .extend(claim.key.as_str().into(), claim.ttl);
+                Ok(Renewal::Renewed)
+            }
             Renewal::Lost => self.distort_loss(&claim, token).await,
         }
     }
@@ -717,6 +777,11 @@ impl LockBackend for Saboteur {
                 }
                 Ok(Release::NotHeld)
             }
+            Release::NotHeld
+                if self.flaw == Flaw::ReleasesInGrace && self.is_in_grace(&claim.key, token) =>
+            {
+                Ok(Release::Released)
+            }
             Release::NotHeld => Ok(Release::NotHeld),
         }
     }
@@ -724,6 +789,7 @@ impl LockBackend for Saboteur {
     async fn holder(&self, key: &Key) -> Result<Option<Holder>, LockError> {
         let key = &self.distort_key(key);
         let holder = self.inner.holder(key).await?;
+        self.notes.expiry.read();
         if self.flaw == Flaw::GuessesHolder && self.note(key).grant.is_none() {
             let instance = coordinator_core::Instance::from_random(7);
             return Ok(Some(Holder::new(
@@ -745,7 +811,7 @@ impl LockBackend for Saboteur {
                 sleep(Duration::from_millis(100) / (1 + late * late)).await;
                 Ok(())
             }
-            Flaw::WaitTakes => {
+            Flaw::WaitTakes | Flaw::SharesOneTurn => {
                 self.change(&claim.key, |note| note.waiting = Some(claim.clone()));
                 self.inner.wait_turn(&claim).await
             }

@@ -14,7 +14,7 @@ use coordinator_core::{
     Snapshot, StoreId, Version, Versions, async_trait,
 };
 
-use crate::harness::{Overlap, percent, whole_tenths};
+use crate::harness::{GRACE, LazyExpiry, Overlap, percent, whole_tenths};
 use crate::support::{Defects, Stores};
 
 crate::saboteurs! {
@@ -62,11 +62,23 @@ crate::saboteurs! {
         random_calls_match_the_model,
         versions_rest_without_changes,
     ];
+    /// Adds 0.4 s to the TTL of each heartbeat, so that the next one can be that late.
+    heartbeats_have_a_grace_period = HeartbeatsAddGrace => [
+        an_expired_member_is_never_revived,
+        random_calls_match_the_model,
+    ];
+    /// Accepts a heartbeat that is up to 0.4 s late, unless the expiry has been read.
+    a_heartbeat_in_a_grace_period_revives = RevivesInGrace => [an_expired_member_is_never_revived];
+    /// Likewise answers `Left` to a late leave.
+    a_leave_in_a_grace_period_succeeds = LeavesInGrace => [an_expired_member_is_never_revived];
+    /// Likewise returns the expired incarnation to a late retry of its join.
+    a_join_in_a_grace_period_revives = RejoinsInGrace => [an_expired_member_is_never_revived];
     /// Gives later incarnations lower numbers.
     incarnations_fall = IncarnationsFall => [
         a_due_name_is_free_and_leaves_a_tombstone,
         a_missing_record_is_entered_as_evicted,
         a_static_name_waits_for_the_end_of_the_quarantine,
+        an_expired_member_is_never_revived,
         incarnations_exceed_the_floor,
         incarnations_follow_the_clock,
         incarnations_rise,
@@ -270,11 +282,15 @@ crate::saboteurs! {
     ];
     /// Answers `Left` to an incarnation that is due.
     a_due_life_leaves = DueLeaves => [
+        an_expired_member_is_never_revived,
         leaving_touches_only_its_own_life,
         random_calls_match_the_model,
     ];
     /// Gives a due incarnation back to its own instance.
-    a_due_life_joins_again = DueRejoins => [a_due_name_is_free_and_leaves_a_tombstone];
+    a_due_life_joins_again = DueRejoins => [
+        a_due_name_is_free_and_leaves_a_tombstone,
+        an_expired_member_is_never_revived,
+    ];
 }
 
 crate::in_real_time! {
@@ -288,7 +304,18 @@ crate::in_real_time! {
     DueHidesEviction => an_evicted_member_is_refused_and_lives_out_its_ttl, "members 6", "`heartbeat` of";
     DueLeaves => leaving_touches_only_its_own_life, "members 5", "`leave` of bob in fleet";
     DueRejoins => a_due_name_is_free_and_leaves_a_tombstone, "members 3", "an incarnation above";
-    TakesEverybody => a_full_group_takes_nobody_more, "members 11", "last places";
+    HeartbeatsAddGrace => an_expired_member_is_never_revived, "members 1", "`heartbeat` of";
+    RevivesInGrace => an_expired_member_is_never_revived, "members 1", "`heartbeat` of";
+    LeavesInGrace => an_expired_member_is_never_revived, "members 1", "`leave` of";
+    RejoinsInGrace => an_expired_member_is_never_revived, "members 1", "an incarnation above";
+}
+
+mod load {
+    use super::{CHECKS, Flaw, sabotaged};
+
+    crate::in_real_time! {
+        TakesEverybody => a_full_group_takes_nobody_more, "members 11", "last places";
+    }
 }
 
 fn sabotaged(flaw: Flaw) -> (Fixture<dyn MembershipStore>, Stores) {
@@ -319,6 +346,7 @@ struct Notes {
     beats: AtomicU64,
     waits: AtomicU64,
     overlap: Overlap,
+    expiry: LazyExpiry,
     newest: Mutex<BTreeMap<(Group, MemberId, Incarnation), u64>>,
     reports: Mutex<BTreeMap<(MemberId, Incarnation), Report>>,
     first: Mutex<Option<Versions>>,
@@ -508,6 +536,19 @@ impl Saboteur {
         }
     }
 
+    /// Returns the incarnation of this name that has expired unnoticed a moment ago, if any.
+    async fn in_grace(&self, group: &Group, id: &MemberId) -> Option<Member> {
+        if !self.notes.expiry.is_in_grace(&format!("{group}/{id}")) {
+            return None;
+        }
+        let mut members = self.inner.snapshot(group).await.ok()?.members.into_iter();
+        members.find(|member| member.id == *id && member.state == MemberState::Due)
+    }
+
+    fn note_ttl(&self, group: &Group, id: &MemberId, ttl: Duration) {
+        self.notes.expiry.extend(format!("{group}/{id}"), ttl);
+    }
+
     async fn state(
         &self,
         group: &Group,
@@ -534,6 +575,16 @@ fn short(name: &str) -> String {
 impl MembershipStore for Saboteur {
     async fn join(&self, join: &Join) -> Result<Joined, MembershipError> {
         let join = &self.distort_join(join);
+        if self.flaw == Flaw::RejoinsInGrace
+            && let Some(due) = self.in_grace(&join.group, &join.id).await
+            && due.instance == join.instance
+        {
+            return Ok(Joined::Member {
+                incarnation: due.incarnation,
+                memory: MemoryId::new("none"),
+                snapshot: Snapshot::default(),
+            });
+        }
         let (joined, raced) = self.notes.overlap.race(self.inner.join(join)).await;
         let joined = match joined {
             Err(MembershipError::Rejected { .. }) if self.flaw == Flaw::TakesEverybody => {
@@ -550,6 +601,9 @@ impl MembershipStore for Saboteur {
             }
             joined => joined,
         }?;
+        if matches!(joined, Joined::Member { .. }) {
+            self.note_ttl(&join.group, &join.id, join.ttl);
+        }
         if let (Joined::Member { incarnation, .. }, Flaw::EndsWithRuntime) = (&joined, self.flaw) {
             let ends = Ends(Arc::clone(&self.notes), join.id.clone(), *incarnation);
             tokio::spawn(async move {
@@ -624,6 +678,9 @@ impl MembershipStore for Saboteur {
             Flaw::Heartbeat10Short => beat.ttl = percent(beat.ttl, 90),
             Flaw::Heartbeat15Short => beat.ttl = percent(beat.ttl, 85),
             Flaw::HeartbeatInTenths => beat.ttl = whole_tenths(beat.ttl),
+            Flaw::HeartbeatsAddGrace if (MIN_TTL..=MAX_TTL).contains(&beat.ttl) => {
+                beat.ttl = (beat.ttl + GRACE).min(MAX_TTL);
+            }
             _ => {}
         }
         let member_life = (beat.id.clone(), beat.incarnation);
@@ -652,7 +709,18 @@ impl MembershipStore for Saboteur {
             }
             _ => {}
         }
-        match self.inner.heartbeat(&beat).await? {
+        if self.flaw == Flaw::RevivesInGrace
+            && let Some(due) = self.in_grace(&beat.group, &beat.id).await
+            && due.incarnation == beat.incarnation
+        {
+            let memory = MemoryId::new("none");
+            return Ok(HeartbeatOutcome::Alive { memory, news: None });
+        }
+        let outcome = self.inner.heartbeat(&beat).await?;
+        if matches!(outcome, HeartbeatOutcome::Alive { .. }) {
+            self.note_ttl(&beat.group, &beat.id, beat.ttl);
+        }
+        match outcome {
             HeartbeatOutcome::Alive { memory, news } => Ok(HeartbeatOutcome::Alive {
                 memory: self.name_memory(memory),
                 news: news
@@ -702,6 +770,12 @@ impl MembershipStore for Saboteur {
         {
             return Ok(Leave::Left);
         }
+        if self.flaw == Flaw::LeavesInGrace
+            && let Some(due) = self.in_grace(group, id).await
+            && due.incarnation == incarnation
+        {
+            return Ok(Leave::Left);
+        }
         let left = self.inner.leave(group, id, incarnation).await?;
         if left == Leave::NotLive && self.flaw == Flaw::LeavesByName {
             let snapshot = self.inner.snapshot(group).await?;
@@ -736,6 +810,7 @@ impl MembershipStore for Saboteur {
     }
 
     async fn snapshot(&self, group: &Group) -> Result<Snapshot, MembershipError> {
+        self.notes.expiry.read();
         let ended = std::mem::take(&mut *self.notes.ended.lock().unwrap());
         for (id, incarnation) in ended {
             self.inner.leave(group, &id, incarnation).await?;

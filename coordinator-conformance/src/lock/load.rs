@@ -1,0 +1,136 @@
+//! The check of one client that holds thousands of leases.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_core::{Acquisition, Claim, FencingToken, Key, LockBackend, Renewal};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::client::{Client, Locks};
+use crate::lab::{Observation, is_retryable, observed_within};
+use crate::report::{Stop, Verdict, broken};
+use crate::skip::Skip;
+
+/// Enough leases to expose a backend that renews them sequentially.
+const LEASES: usize = 3_000;
+/// The limit on concurrent acquires. The check is about keeping leases, and a store may refuse a
+/// larger burst.
+const ACQUIRED_AT_ONCE: usize = 250;
+/// The TTL of these leases, and a fallback for a machine that is too slow for the first.
+const TTLS: [Duration; 2] = [Duration::from_millis(1_200), Duration::from_secs(10)];
+/// The pause before a request that got no answer is sent again.
+const RETRY_AFTER: Duration = Duration::from_millis(10);
+
+/// Why a lease was not kept.
+enum NotKept {
+    /// The store gave an answer that no delay can explain.
+    Wrong(String),
+    /// The TTL passed before the store answered.
+    Late(String),
+}
+
+pub(super) async fn thousands_of_leases_are_kept(lab: &Locks) -> Verdict {
+    let ann = lab.client("ann").await?;
+    let what = format!("{LEASES} leases to be kept through three TTLs, by one client");
+    let mut late = String::new();
+    for (round, ttl) in TTLS.into_iter().enumerate() {
+        match keep_all(&ann, round, ttl.min(lab.settings().max_ttl)).await {
+            Ok(()) => return Ok(()),
+            Err(NotKept::Wrong(seen)) => return Err(broken(what, seen)),
+            Err(NotKept::Late(seen)) => late = seen,
+        }
+    }
+    if lab.fixture.expected_skips.contains(&Skip::TooSlow) {
+        return Err(Stop::Skip(Skip::TooSlow));
+    }
+    Err(broken(format!("{what} (or list `Skip::TooSlow`)"), late))
+}
+
+/// A wrong answer for any lease outweighs late answers for the others.
+async fn keep_all(client: &Client<'_>, round: usize, ttl: Duration) -> Result<(), NotKept> {
+    let (mut leases, burst) = (JoinSet::new(), Arc::new(Semaphore::new(ACQUIRED_AT_ONCE)));
+    for number in 0..LEASES {
+        let claim = client.claim(&Key::new(format!("{round}-{number}")), ttl);
+        leases.spawn(keep(client.backend.clone(), claim, burst.clone()));
+    }
+    let mut kept = Ok(());
+    while let Some(lease) = leases.join_next().await {
+        match lease.map_err(|panic| NotKept::Wrong(panic.to_string()))? {
+            wrong @ Err(NotKept::Wrong(_)) => return wrong,
+            lease @ (Ok(()) | Err(NotKept::Late(_))) => kept = kept.and(lease),
+        }
+    }
+    kept
+}
+
+/// Acquires a free lease and renews it as a node does: every third of the TTL, with a deadline on
+/// each request, and with retries until the TTL is over.
+async fn keep(
+    backend: Arc<dyn LockBackend>,
+    claim: Claim,
+    burst: Arc<Semaphore>,
+) -> Result<(), NotKept> {
+    let permit = burst.acquire().await;
+    let mut renewed = Instant::now();
+    let token = acquire(&*backend, &claim).await?;
+    drop(permit);
+    let began = Instant::now();
+    while began.elapsed() < claim.ttl * 3 {
+        sleep_until(renewed + claim.ttl / 3).await;
+        renewed = renew(&*backend, &claim, token, renewed).await?;
+    }
+    Ok(())
+}
+
+async fn acquire(backend: &dyn LockBackend, claim: &Claim) -> Result<FencingToken, NotKept> {
+    let (ttl, key, began) = (claim.ttl, &claim.key, Instant::now());
+    loop {
+        let answer = timeout(ttl, backend.acquire(claim)).await;
+        match &answer {
+            Ok(Ok(Acquisition::Granted(token))) => return Ok(*token),
+            Ok(Err(error)) if is_retryable(error.kind()) => {}
+            Ok(other) => {
+                return Err(NotKept::Wrong(format!(
+                    "{other:?} for {key}, which was free"
+                )));
+            }
+            Err(_) => {}
+        }
+        if began.elapsed() >= ttl {
+            return Err(NotKept::Late(format!(
+                "{key} was not granted within {ttl:?}: {answer:?}"
+            )));
+        }
+        sleep(RETRY_AFTER).await;
+    }
+}
+
+/// Renews a lease whose last successful request was sent at `renewed`. Returns the new send time.
+async fn renew(
+    backend: &dyn LockBackend,
+    claim: &Claim,
+    token: FencingToken,
+    renewed: Instant,
+) -> Result<Instant, NotKept> {
+    let (ttl, key) = (claim.ttl, &claim.key);
+    loop {
+        let asked = Instant::now();
+        let answer = timeout(ttl / 3, backend.renew(claim, token)).await;
+        let is_late = observed_within(renewed, ttl) == Observation::TooLate;
+        let seen = || {
+            let after = renewed.elapsed();
+            format!("{answer:?} for {key} after {after:?}, with a ttl of {ttl:?}")
+        };
+        match &answer {
+            Ok(Ok(Renewal::Renewed)) => return Ok(asked),
+            Ok(Err(error)) if !is_retryable(error.kind()) => return Err(NotKept::Wrong(seen())),
+            Ok(Ok(Renewal::Lost) | Err(_)) | Err(_) if is_late => {
+                return Err(NotKept::Late(seen()));
+            }
+            Ok(Ok(Renewal::Lost)) => return Err(NotKept::Wrong(seen())),
+            Ok(Err(_)) | Err(_) => sleep(RETRY_AFTER).await,
+        }
+    }
+}
