@@ -6,5 +6,7 @@
 )]
 
 pub mod effects;
+pub mod planted;
 pub mod postgres;
+mod proxies;
 pub mod redis;

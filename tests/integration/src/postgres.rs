@@ -1,17 +1,23 @@
 //! Connections to temporary schemas, for the conformance checks and other tests.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use coordinator_conformance::{Fault, Faults, Fixture, Skip, inherited_address, max_ttl_for};
+use coordinator_core::trust::MAX_TTL;
 use coordinator_core::{Backend, async_trait};
-use coordinator_harness::{Schema, fresh_schema, shared};
+use coordinator_harness::{Postgres, Schema, Stop, fresh_schema, shared};
 use coordinator_postgres::{PostgresBackend, PostgresConfig, Spill, migration_sql, role_sql};
+use coordinator_servers::Binaries;
+use tokio::sync::OnceCell;
 use tokio_postgres::{Client, NoTls};
 
-/// The maximum TTL in conformance schemas. Checks that wait out a quarantine wait this long.
-pub const MAX_TTL: Duration = Duration::from_secs(20);
+use crate::planted::{Defect, wrap};
+use crate::proxies::Proxies;
+
+/// Whether this machine has the programs to start a private server.
+static CAN_START: LazyLock<bool> = LazyLock::new(|| Binaries::find().is_ok());
 
 /// The timeout of a call. It is long because, in a group of maximum size, each join returns all members.
 pub const MAX_WAIT: Duration = Duration::from_secs(30);
@@ -35,7 +41,17 @@ pub async fn connect(schema: &Schema, config: PostgresConfig) -> PostgresBackend
 
 /// Maps the namespaces of the checks to schemas, which are dropped with the last fixture.
 #[derive(Debug, Clone, Default)]
-struct Schemas(Arc<Mutex<BTreeMap<String, Schema>>>);
+struct Schemas(Arc<State>);
+
+/// The schemas come first, so that they are dropped while their server still runs.
+#[derive(Debug, Default)]
+struct State {
+    schemas: Mutex<BTreeMap<String, Schema>>,
+    proxies: Proxies,
+    /// The server of the namespaces whose checks restart it.
+    private: OnceCell<Option<Postgres>>,
+    defect: Option<Defect>,
+}
 
 /// The role that connects.
 #[derive(Debug, Clone)]
@@ -76,13 +92,20 @@ impl Role {
 }
 
 impl Schemas {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Schema>> {
+        self.0
+            .schemas
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// The URL and name of a namespace's schema, or `None` if there is no server.
     fn of(&self, namespace: &str) -> Option<(String, String)> {
         if let Some(address) = inherited_address() {
             let (schema, url) = address.split_once(' ')?;
             return Some((url.to_owned(), schema.to_owned()));
         }
-        let mut schemas = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut schemas = self.lock();
         if !schemas.contains_key(namespace) {
             schemas.insert(namespace.to_owned(), fresh_schema()?);
         }
@@ -91,7 +114,7 @@ impl Schemas {
     }
 
     fn drop_afterwards(&self, namespace: &str, role: &str) {
-        let mut schemas = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut schemas = self.lock();
         if let Some(schema) = schemas.get_mut(namespace) {
             schema.afterwards(format!("drop role {role}"));
             schema.afterwards(format!("drop owned by {role}"));
@@ -112,15 +135,24 @@ impl Schemas {
 
 /// The fixture for the conformance checks, with a schema for each namespace.
 pub fn store(change: fn(PostgresConfig) -> PostgresConfig) -> Fixture<Backend> {
-    store_for(Role::Owner, change)
+    store_for(Role::Owner, change, None)
 }
 
 /// Like `store`, with a least-privilege role.
 pub fn store_of_guest(change: fn(PostgresConfig) -> PostgresConfig) -> Fixture<Backend> {
-    store_for(Role::Guest(Arc::default()), change)
+    store_for(Role::Guest(Arc::default()), change, None)
 }
 
-fn store_for(who: Role, change: fn(PostgresConfig) -> PostgresConfig) -> Fixture<Backend> {
+/// Like `store` with default settings, but with a planted defect.
+pub fn defective_store(defect: Defect) -> Fixture<Backend> {
+    store_for(Role::Owner, |config| config, Some(defect))
+}
+
+fn store_for(
+    who: Role,
+    change: fn(PostgresConfig) -> PostgresConfig,
+    defect: Option<Defect>,
+) -> Fixture<Backend> {
     // This takes a moment if this process has to start the server.
     let has_server = inherited_address().or_else(shared).is_some();
     let of_bus: &[Skip] = match change(PostgresConfig::new("")).spill {
@@ -128,7 +160,10 @@ fn store_for(who: Role, change: fn(PostgresConfig) -> PostgresConfig) -> Fixture
         Spill::Overflow => &[Skip::NotDurable, Skip::NoPayloadLimit],
         Spill::Never => &[Skip::NotDurable],
     };
-    let schemas = Schemas::default();
+    let schemas = Schemas(Arc::new(State {
+        defect,
+        ..State::default()
+    }));
     let (faults, known) = (schemas.clone(), schemas.clone());
     let connect = async move |namespace: &str| {
         let (url, schema) = schemas.of(namespace)?;
@@ -137,10 +172,11 @@ fn store_for(who: Role, change: fn(PostgresConfig) -> PostgresConfig) -> Fixture
                 .schema(schema)
                 .max_ttl(max_ttl_for(namespace, MAX_TTL)),
         );
-        let config = who.config(&schemas, namespace, config).await;
+        let mut config = who.config(&schemas, namespace, config).await;
+        config.url = schemas.0.proxies.route(namespace, &config.url).await;
         let backend = PostgresBackend::connect(config).await;
         let backend = backend.expect("a server that runs takes connections");
-        Some(Arc::new(Backend::from(backend)))
+        Some(Arc::new(wrap(defect, backend.into())))
     };
     Fixture::shared(connect)
         .faults(faults)
@@ -148,10 +184,10 @@ fn store_for(who: Role, change: fn(PostgresConfig) -> PostgresConfig) -> Fixture
             let (url, schema) = known.of(namespace).expect("the check has connected");
             format!("{schema} {url}")
         })
-        .expect_skips([Skip::NoRestart, Skip::NoCut])
+        .expect_skips((!*CAN_START).then_some(Skip::NoRestart))
         .expect_skips(of_bus.iter().copied())
         .expect_skips((!has_server).then_some(Skip::NoPart))
-        .max_ttl(MAX_TTL)
+        .adjustable_max_ttl()
         .patience(MAX_WAIT)
 }
 
@@ -187,5 +223,37 @@ impl Faults for Schemas {
             update {schema}.identity set birth = gen_random_uuid(), memory = 'a server that is lost';";
         let statements = statements.replace("{tables}", TABLES);
         self.run(namespace, &statements).await
+    }
+
+    async fn prepare_restart(&self, namespace: &str) {
+        let start = async || Postgres::start(&[]).await.expect("a private server");
+        if let Some(server) = self.0.private.get_or_init(start).await {
+            self.lock()
+                .insert(namespace.to_owned(), Schema::at(server.url()));
+        }
+    }
+
+    /// An orderly restart. A crash may lose the last asynchronous commits, so it would be another fault.
+    async fn restart(&self, namespace: &str) -> Fault {
+        let Some(Some(server)) = self.0.private.get() else {
+            return Fault::NotOffered;
+        };
+        server.restart(Stop::Fast).await.expect("a restart");
+        match self.0.defect {
+            Some(Defect::RestartLosesData) => self.forget(namespace).await,
+            Some(Defect::Client(_)) | None => Fault::Done,
+        }
+    }
+
+    async fn prepare_cut(&self, namespace: &str) {
+        self.0.proxies.enable(namespace).await;
+    }
+
+    async fn cut(&self, namespace: &str, connection: usize) -> Fault {
+        self.0.proxies.cut(namespace, connection).await
+    }
+
+    async fn heal(&self, namespace: &str, connection: usize) -> Fault {
+        self.0.proxies.heal(namespace, connection).await
     }
 }

@@ -1,17 +1,22 @@
 //! Connections to temporary namespaces, for the conformance checks.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use coordinator_conformance::{Fault, Faults, Fixture, Skip, inherited_address, max_ttl_for};
+use coordinator_core::trust::MAX_TTL;
 use coordinator_core::{Backend, async_trait};
-use coordinator_harness::redis::{Space, fresh_space, shared};
+use coordinator_harness::redis::{Redis, Space, fresh_space, shared};
 use coordinator_redis::{ClientKind, RedisBackend, RedisConfig};
 use coordinator_servers::{Error, RedisConnection};
+use tokio::sync::OnceCell;
 
-/// The maximum TTL in conformance namespaces. Checks that wait out a quarantine wait this long.
-const MAX_TTL: Duration = Duration::from_secs(20);
+use crate::planted::{Defect, wrap};
+use crate::proxies::Proxies;
+
+/// The settings with which a server keeps every write through a crash.
+const PERSISTENT: &[(&str, &str)] = &[("appendonly", "yes"), ("appendfsync", "always")];
 
 /// The timeout of a call. It is long because, in a group of maximum size, each join returns all members.
 const MAX_WAIT: Duration = Duration::from_secs(30);
@@ -34,12 +39,26 @@ pub fn by_fred(config: RedisConfig) -> RedisConfig {
 
 /// Maps the namespaces of the checks to those in the store. Their keys are deleted with the last fixture.
 #[derive(Debug, Clone, Default)]
-struct Spaces(Arc<Mutex<BTreeMap<String, Space>>>);
+struct Spaces(Arc<State>);
+
+/// The namespaces come first, so that they are dropped while their server still runs.
+#[derive(Debug, Default)]
+struct State {
+    spaces: Mutex<BTreeMap<String, Space>>,
+    proxies: Proxies,
+    /// The server of the namespaces whose checks restart it.
+    private: OnceCell<Option<Redis>>,
+    defect: Option<Defect>,
+}
 
 impl Spaces {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Space>> {
+        self.0.spaces.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Runs `work` on a namespace. Returns `None` if there is no server.
     fn with<T>(&self, namespace: &str, work: impl FnOnce(&Space) -> T) -> Option<T> {
-        let mut spaces = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut spaces = self.lock();
         if !spaces.contains_key(namespace) {
             spaces.insert(namespace.to_owned(), fresh_space()?);
         }
@@ -74,14 +93,27 @@ impl Spaces {
 /// The fixture for the conformance checks, with a namespace for each that they name. An empty store is trusted to be
 /// new.
 pub fn store(change: Change) -> Fixture<Backend> {
+    store_with(change, None)
+}
+
+/// Like `store` with default settings, but with a planted defect.
+pub fn defective_store(defect: Defect) -> Fixture<Backend> {
+    store_with(by_redis, Some(defect))
+}
+
+fn store_with(change: Change, defect: Option<Defect>) -> Fixture<Backend> {
     // This takes a moment if this process has to start the server.
     let has_server = inherited_address().or_else(shared).is_some();
     let durable = change(RedisConfig::new("")).durable;
-    let spaces = Spaces::default();
+    let spaces = Spaces(Arc::new(State {
+        defect,
+        ..State::default()
+    }));
     let (faults, known) = (spaces.clone(), spaces.clone());
     let connect = async move |namespace: &str| {
         let address = inherited_address().or_else(|| spaces.address(namespace))?;
         let (name, url) = address.split_once(' ')?;
+        let url = spaces.0.proxies.route(namespace, url).await;
         let config = RedisConfig::new(url).namespace(name);
         let config = change(
             config
@@ -90,19 +122,19 @@ pub fn store(change: Change) -> Fixture<Backend> {
         );
         let backend = RedisBackend::connect(config).await;
         let backend = backend.expect("a server that runs takes connections");
-        Some(Arc::new(Backend::from(backend)))
+        Some(Arc::new(wrap(defect, backend.into())))
     };
     Fixture::shared(connect)
         .faults(faults)
         .address(move |namespace| known.address(namespace).expect("the check has connected"))
-        .expect_skips([Skip::NoRestart, Skip::NoCut])
+        .expect_skips(Redis::version().is_none().then_some(Skip::NoRestart))
         .expect_skips([if durable {
             Skip::Durable
         } else {
             Skip::NotDurable
         }])
         .expect_skips((!has_server).then_some(Skip::NoPart))
-        .max_ttl(MAX_TTL)
+        .adjustable_max_ttl()
         .patience(MAX_WAIT)
 }
 
@@ -206,6 +238,39 @@ impl Faults for Spaces {
             keys.restore()?;
             keys.move_to_another_server()
         })
+    }
+
+    async fn prepare_restart(&self, namespace: &str) {
+        let settings = match self.0.defect {
+            Some(Defect::RestartLosesData) => &[],
+            Some(Defect::Client(_)) | None => PERSISTENT,
+        };
+        let start = async || Redis::start(settings).await.expect("a private server");
+        if let Some(server) = self.0.private.get_or_init(start).await {
+            self.lock()
+                .insert(namespace.to_owned(), Space::at(server.url()));
+        }
+    }
+
+    /// Kills the server, which then recovers from its append-only file.
+    async fn restart(&self, _namespace: &str) -> Fault {
+        let Some(Some(server)) = self.0.private.get() else {
+            return Fault::NotOffered;
+        };
+        server.restart().await.expect("a restart");
+        Fault::Done
+    }
+
+    async fn prepare_cut(&self, namespace: &str) {
+        self.0.proxies.enable(namespace).await;
+    }
+
+    async fn cut(&self, namespace: &str, connection: usize) -> Fault {
+        self.0.proxies.cut(namespace, connection).await
+    }
+
+    async fn heal(&self, namespace: &str, connection: usize) -> Fault {
+        self.0.proxies.heal(namespace, connection).await
     }
 }
 

@@ -1,0 +1,20 @@
+//! Defects to plant in a real backend, to show that the conformance checks find them.
+
+use coordinator_core::Backend;
+
+/// A deliberate violation of the contract.
+#[derive(Debug, Clone, Copy)]
+pub enum Defect {
+    /// The server comes back from a restart without its data.
+    RestartLosesData,
+    /// Each connection is replaced by what this function makes of it.
+    Client(fn(Backend) -> Backend),
+}
+
+/// Applies the defect to a new connection, if it is one of the client.
+pub(crate) fn wrap(defect: Option<Defect>, backend: Backend) -> Backend {
+    match defect {
+        Some(Defect::Client(wrap)) => wrap(backend),
+        Some(Defect::RestartLosesData) | None => backend,
+    }
+}

@@ -1,0 +1,166 @@
+//! The restart and connection-cut checks of the conformance kit reject Postgres and Redis backends
+//! with a planted defect.
+
+#![allow(clippy::panic, reason = "a failed helper is a failed test")]
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_conformance::{Check, Fixture, Outcome};
+use coordinator_core::{
+    Acquisition, Backend, BusError, Claim, ClusterBus, Feed, FeedEvent, FencingToken, Frame,
+    Holder, Key, LockBackend, LockError, MemberId, Release, Renewal, Start, StoreId, Topic,
+    async_trait,
+};
+use coordinator_harness::Redis;
+use coordinator_servers::Binaries;
+use tokio::time::timeout;
+
+macro_rules! planted_faults {
+    ($store:ident) => {
+        mod $store {
+            use coordinator_conformance::{assignments, bus, checkpoints, lock, members};
+            use coordinator_integration::planted::Defect;
+            use coordinator_integration::$store::defective_store;
+
+            use super::{assert_rejects, with_closing_feeds, with_locks_that_fail_open};
+
+            #[tokio::test]
+            async fn a_restart_that_loses_leases_is_rejected() {
+                let fixture = defective_store(Defect::RestartLosesData).locks();
+                let check = "tokens_rise_over_a_restart";
+                assert_rejects(lock::CHECKS, check, fixture, "the holder after a restart").await;
+            }
+
+            #[tokio::test]
+            async fn a_restart_that_loses_members_is_rejected() {
+                let fixture = defective_store(Defect::RestartLosesData).members();
+                let check = "incarnations_rise_over_a_restart";
+                assert_rejects(members::CHECKS, check, fixture, "live after a restart").await;
+            }
+
+            #[tokio::test]
+            async fn a_restart_that_loses_assignments_is_rejected() {
+                let fixture = defective_store(Defect::RestartLosesData).planning();
+                let check = "epochs_rise_over_a_restart";
+                assert_rejects(assignments::CHECKS, check, fixture, "document after").await;
+            }
+
+            #[tokio::test]
+            async fn a_restart_that_loses_checkpoints_is_rejected() {
+                let fixture = defective_store(Defect::RestartLosesData).checkpoints();
+                let check = "positions_survive_a_restart";
+                assert_rejects(checkpoints::CHECKS, check, fixture, "`save` with token 4").await;
+            }
+
+            #[tokio::test]
+            async fn a_grant_while_disconnected_is_rejected() {
+                let fixture = defective_store(Defect::Client(with_locks_that_fail_open)).locks();
+                let check = "a_cut_client_is_not_answered";
+                assert_rejects(lock::CHECKS, check, fixture, "no answer through a cut").await;
+            }
+
+            #[tokio::test]
+            async fn a_feed_that_ends_when_disconnected_is_rejected() {
+                let fixture = defective_store(Defect::Client(with_closing_feeds)).bus();
+                let check = "a_cut_feed_says_so_and_comes_back";
+                assert_rejects(bus::CHECKS, check, fixture, "the end of the feed").await;
+            }
+        }
+    };
+}
+
+planted_faults!(postgres);
+planted_faults!(redis);
+
+/// Asserts that the check fails, with these words in its message.
+async fn assert_rejects<P: ?Sized + 'static>(
+    checks: &[Check<P>],
+    name: &str,
+    fixture: Fixture<P>,
+    words: &str,
+) {
+    let Some(check) = checks.iter().find(|check| check.name == name) else {
+        panic!("there is no check `{name}`");
+    };
+    match check.run(fixture).await {
+        Outcome::Failed(failure) => assert!(failure.to_string().contains(words), "{failure}"),
+        Outcome::Passed => panic!("`{name}` accepted the planted defect"),
+        // Only a missing server is an acceptable reason, and the harness has reported that.
+        Outcome::Skipped { reason } => assert!(!has_servers(), "{reason}"),
+    }
+}
+
+fn has_servers() -> bool {
+    Binaries::find().is_ok() && Redis::version().is_some()
+}
+
+fn with_locks_that_fail_open(mut backend: Backend) -> Backend {
+    backend.locks = backend.locks.map(|locks| Arc::new(FailsOpen(locks)) as _);
+    backend
+}
+
+/// Grants the lease itself if the store does not answer.
+struct FailsOpen(Arc<dyn LockBackend>);
+
+#[async_trait]
+impl LockBackend for FailsOpen {
+    async fn acquire(&self, claim: &Claim) -> Result<Acquisition, LockError> {
+        match timeout(Duration::from_secs(1), self.0.acquire(claim)).await {
+            Ok(Ok(answer)) => Ok(answer),
+            Ok(Err(_)) | Err(_) => Ok(Acquisition::Granted(FencingToken::new(1))),
+        }
+    }
+
+    async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, LockError> {
+        self.0.renew(claim, token).await
+    }
+
+    async fn release(
+        &self,
+        claim: &Claim,
+        token: FencingToken,
+        next: Option<&MemberId>,
+    ) -> Result<Release, LockError> {
+        self.0.release(claim, token, next).await
+    }
+
+    async fn holder(&self, key: &Key) -> Result<Option<Holder>, LockError> {
+        self.0.holder(key).await
+    }
+
+    fn store(&self) -> StoreId {
+        self.0.store()
+    }
+}
+
+fn with_closing_feeds(mut backend: Backend) -> Backend {
+    backend.bus = backend.bus.map(|bus| Arc::new(ClosesFeeds(bus)) as _);
+    backend
+}
+
+/// Ends a feed when its connection is lost, instead of reconnecting.
+struct ClosesFeeds(Arc<dyn ClusterBus>);
+
+#[async_trait]
+impl ClusterBus for ClosesFeeds {
+    async fn publish(&self, batch: &[Frame]) -> Result<(), BusError> {
+        self.0.publish(batch).await
+    }
+
+    async fn subscribe(&self, topics: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
+        Ok(Box::new(ClosingFeed(
+            self.0.subscribe(topics, start).await?,
+        )))
+    }
+}
+
+struct ClosingFeed(Box<dyn Feed>);
+
+#[async_trait]
+impl Feed for ClosingFeed {
+    async fn next(&mut self) -> Option<FeedEvent> {
+        let event = self.0.next().await;
+        event.filter(|event| *event != FeedEvent::Disconnected)
+    }
+}
