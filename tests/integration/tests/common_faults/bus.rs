@@ -65,8 +65,11 @@ async fn b8_a_durable_subscriber_that_is_cut_off_loses_nothing() -> Tested {
             numbers.len(),
             COUNT + 1
         );
-        assert_eq!(numbers.len() as u64, COUNT + 1);
         let lost = gaps(&mut subscriber, "t").await;
+        let missing: Vec<_> = (0..=COUNT)
+            .filter(|number| numbers.binary_search(number).is_err())
+            .collect();
+        assert!(missing.is_empty(), "missing {missing:?}, gaps {lost:?}");
         assert!(lost.values().all(|(_, sum)| *sum == 0), "{lost:?}");
     }
     Ok(())
@@ -78,9 +81,17 @@ async fn b8_a_best_effort_subscriber_that_is_cut_off_learns_how_many_it_lost() -
     for sandbox in Sandbox::each() {
         let proxy = Proxy::before(sandbox.server()).await?;
         let [mut publisher, mut subscriber] = pair(&sandbox, &proxy, &["subscribe t"]).await?;
-        publisher.send(&format!("publish t {COUNT} every=1 size=40"))?;
         // Wait for a first message: a loss in a stream that was never received is a gap of unknown size.
+        publisher.send("publish t 1")?;
+        publisher.until("published t all, 0 failed").await?;
         subscriber.until("got t p ").await?;
+        // The second message is certain to be lost, wherever the later cuts fall.
+        proxy.set(Direction::ToClient, Mode::Lose);
+        publisher.send("publish t 1 from=1")?;
+        publisher.until("published t all, 0 failed").await?;
+        proxy.reset_all().await;
+        proxy.set(Direction::ToClient, Mode::Pass);
+        publisher.send(&format!("publish t {} from=2 every=1 size=40", COUNT - 2))?;
         for round in 0..8 {
             sleep(ms(350)).await;
             break_off(&sandbox, &proxy, round).await?;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use coordinator_node::Node;
 
-use crate::kit::{Member, Sandbox, Store as _, Tested};
+use crate::kit::{Hold, LONG_TTL, Member, Sandbox, Store as _, Tested, one_at_a_time, until_holds};
 
 /// A ttl that is short enough for tests to wait out.
 pub(crate) const TTL: Duration = Duration::from_secs(1);
@@ -19,16 +19,8 @@ pub(crate) const TTL: Duration = Duration::from_secs(1);
 /// The command that makes a member campaign with that ttl.
 pub(crate) const LEAD: &str = "lead x ttl=1000";
 
-/// The ttl of a leader that must keep its lease. Its trust outlasts a one-second stall of the leader or the server.
-/// With [`TTL`], only 570 ms are left when a renewal is due.
+/// A longer TTL that tests still wait out. It is the maximum of the private servers of `each_alone`.
 pub(crate) const KEPT_TTL: Duration = Duration::from_secs(2);
-
-/// The bound for replacing a leader that is cut off, or whose death is not detected: its ttl, plus slack for a busy
-/// machine.
-pub(crate) const CUT_OFF: Duration = Duration::from_millis(1_000 + 1_500);
-
-/// The bound, on a busy machine, for operations that involve no waiting.
-pub(crate) const AT_ONCE: Duration = Duration::from_secs(1);
 
 /// Starts members that campaign for `x` with [`TTL`], the first of them first, so that it leads, and
 /// waits until the others wait for its lease.
@@ -66,5 +58,19 @@ pub(crate) fn candidate(name: &str, url: &str, ttl: Duration) -> Tested<Member> 
 /// Starts a node in this process, with a ttl that no test waits out.
 async fn node(sandbox: &Sandbox, name: &str) -> Tested<Node> {
     let node = Node::builder("g").url(sandbox.url()).member(name);
-    Ok(node.ttl(Duration::from_secs(20)).start().await?)
+    Ok(node.ttl(LONG_TTL).start().await?)
+}
+
+/// Asserts that `b` took over once and still leads.
+fn b_leads_on(holds: &[Hold]) {
+    one_at_a_time(holds, 2);
+    let first = holds.iter().position(|hold| hold.member == "b");
+    assert_eq!(first, Some(holds.len() - 1), "{holds:#?}");
+    assert_eq!(holds[holds.len() - 1].lost, None, "{holds:#?}");
+}
+
+/// Waits until this member has reported the loss of each of its terms, and returns the terms.
+async fn until_deposed(member: &mut Member) -> Tested<Vec<Hold>> {
+    let all_lost = |all: &[Hold]| all.iter().all(|hold| hold.lost.is_some());
+    until_holds(std::slice::from_mut(member), "x", all_lost).await
 }

@@ -1,30 +1,47 @@
 //! L: locks.
 
-use crate::kit::{Member, Sandbox, Store as _, Tested, holds, ms, one_at_a_time};
+use crate::kit::{
+    LONG_TTL, Member, Sandbox, Store as _, Tested, before_expiry, holds, ms, one_at_a_time,
+};
 
-/// L4, D2: the holder dies, and the waiter gets the lock: long before the ttl if the store detects deaths, otherwise
-/// when the lease expires.
+/// L4, D2: the holder dies, and the waiter gets the lock: before the lease can expire if the store detects deaths,
+/// otherwise when the lease expires.
 #[tokio::test]
 async fn l4_the_waiter_is_woken_when_the_holder_dies() -> Tested {
     for sandbox in Sandbox::each_kind_of_lease() {
-        let (ttl, limit) = if sandbox.sees_deaths() {
-            (10_000, ms(2_500))
+        let sandbox = sandbox.with_long_ttl();
+
+        let ttl = if sandbox.sees_deaths() {
+            LONG_TTL
         } else {
-            (1_000, ms(2_500))
+            ms(1_000)
         };
-        let order = format!("hold l ttl={ttl}");
-        let start = |name: &str| Member::start(name, &sandbox.url(), ms(ttl), &[order.as_str()]);
-        let mut members = vec![start("a")?];
+        // The waiter starts first, so that the holder's short lease need not outlast the start of a process.
+        let mut waiter = Member::start("b", &sandbox.url(), LONG_TTL, &[])?;
+        waiter.until("ready").await?;
+        let order = format!("hold l ttl={}", ttl.as_millis());
+        let holder = Member::start("a", &sandbox.url(), LONG_TTL, &[order.as_str()])?;
+        let mut members = vec![holder, waiter];
         members[0].until("elected l").await?;
-        members.push(start("b")?);
-        members[1].until("ready").await?;
-        sandbox.until_waiting(1).await?;
+        if sandbox.sees_deaths() {
+            sandbox.disable_polling().await?;
+            sandbox.until_death_is_detectable("a").await?;
+        }
+        members[1].send(&format!("hold l ttl={}", LONG_TTL.as_millis()))?;
+        tokio::select! {
+            queued = sandbox.until_waiting(1) => queued?,
+            // If a busy machine lets the short lease expire first, nobody is left in the queue.
+            Ok(_) = members[0].until("lost l"), if !sandbox.sees_deaths() => {}
+        }
         let killed = members[0].kill()?;
         let held = members[1].until("elected l").await?;
         let took = held.at.saturating_sub(killed);
         println!("L4 kill -9 to the waiter, {sandbox}: {took:?}");
-        assert!(took < limit, "{took:?}");
-        one_at_a_time(&holds(&mut members, "l").await, 2);
+        let all = holds(&mut members, "l").await;
+        one_at_a_time(&all, 2);
+        if sandbox.sees_deaths() {
+            before_expiry(&all);
+        }
     }
     Ok(())
 }

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use super::Member;
+use anyhow::ensure;
+use coordinator_harness::process::now;
+use tokio::time::sleep;
+
+use super::{LONG, Member, Tested, ms};
 
 /// The period in which a member trusted that it held a lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -12,6 +16,8 @@ pub(crate) struct Hold {
     pub(crate) from: Duration,
     /// The end of its trust or of the process, whichever came first. Suspension ends neither.
     pub(crate) to: Duration,
+    /// The latest end of its trust window that it reported. The lease cannot expire before then.
+    pub(crate) trusted_until: Duration,
     /// The cause of the loss, if it was lost.
     pub(crate) lost: Option<String>,
     /// The periods in which it was paused because the store might have declared it dead. The last may be open-ended.
@@ -70,6 +76,34 @@ pub(crate) async fn holds(members: impl IntoIterator<Item = &mut Member>, name: 
     all
 }
 
+/// Waits until the holding periods of one name satisfy `wanted`, and returns them.
+pub(crate) async fn until_holds(
+    members: &mut [Member],
+    name: &str,
+    wanted: impl Fn(&[Hold]) -> bool,
+) -> Tested<Vec<Hold>> {
+    let deadline = now() + LONG;
+    loop {
+        let all = holds(members.iter_mut(), name).await;
+        if wanted(&all) {
+            return Ok(all);
+        }
+        ensure!(now() < deadline, "timed out waiting on `{name}`: {all:#?}");
+        sleep(ms(20)).await;
+    }
+}
+
+/// Asserts that each holder started before its predecessor's lease could expire, so expiry caused no takeover.
+pub(crate) fn before_expiry(holds: &[Hold]) {
+    assert!(holds.len() >= 2, "no takeover: {holds:?}");
+    for pair in holds.windows(2) {
+        assert!(
+            pair[1].from < pair[0].trusted_until,
+            "the successor waited for the lease to expire: {pair:#?}"
+        );
+    }
+}
+
 fn note(holds: &mut Vec<Hold>, member: &str, name: &str, at: Duration, text: &str) {
     let mut words = text.split(' ');
     let (verb, what) = (words.next(), words.next());
@@ -85,6 +119,7 @@ fn note(holds: &mut Vec<Hold>, member: &str, name: &str, at: Duration, text: &st
             token,
             from: at,
             to: at + left(),
+            trusted_until: at + left(),
             lost: None,
             pauses: Vec::new(),
         });
@@ -96,6 +131,7 @@ fn note(holds: &mut Vec<Hold>, member: &str, name: &str, at: Duration, text: &st
     match verb {
         "acts" => {
             hold.to = at + left();
+            hold.trusted_until = hold.trusted_until.max(hold.to);
             if let Some(pause) = hold.unended_pause() {
                 pause.1 = at;
             }
@@ -153,6 +189,7 @@ fn holds_are_read_from_the_output() {
     ));
     assert_eq!((all[0].to, all[1].to), (second * 3, second * 4));
     assert_eq!(all[0].lost.as_deref(), Some("expired"));
+    assert_eq!(all[0].trusted_until, second * 4);
     one_at_a_time(&all, 2);
     all[0].to = second * 5;
     all[1].to = second * 9;
@@ -169,4 +206,13 @@ fn holds_are_read_from_the_output() {
     let all = [read("a", all[0]), read("b", all[1])].concat();
     assert_eq!(all[0].pauses.len(), 2);
     assert_eq!(longest_overlap(&all), second * 2, "from 6 to 8");
+}
+
+#[test]
+#[should_panic(expected = "waited for the lease to expire")]
+fn a_takeover_after_the_trust_window_is_not_before_expiry() {
+    let mut all = Vec::new();
+    note(&mut all, "a", "x", ms(1_000), "elected x 7 2000000000");
+    note(&mut all, "b", "x", ms(3_000), "elected x 8 2000000000");
+    before_expiry(&all);
 }

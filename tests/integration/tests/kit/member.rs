@@ -157,3 +157,16 @@ pub(crate) async fn first_of(members: &mut [Member], beginning: &str) -> Tested<
     };
     Ok((sandbox, event.with_context(words)?))
 }
+
+/// Waits until one of these members acts as the leader of `x` later than `after`. Returns its index and the time.
+pub(crate) async fn until_one_leads(
+    members: &mut [Member],
+    after: Duration,
+) -> Tested<(usize, Duration)> {
+    loop {
+        let (leader, acts) = first_of(members, "acts x").await?;
+        if acts.at > after {
+            return Ok((leader, acts.at));
+        }
+    }
+}

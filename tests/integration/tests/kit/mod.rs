@@ -18,18 +18,23 @@ use tokio::time::{sleep, timeout};
 
 pub(crate) use authority::Authority;
 pub(crate) use fake::Fake;
-pub(crate) use holds::{Hold, holds, longest_overlap, one_at_a_time};
-pub(crate) use member::{Member, first_of};
+pub(crate) use holds::{Hold, before_expiry, holds, longest_overlap, one_at_a_time, until_holds};
+pub(crate) use member::{Member, first_of, until_one_leads};
 pub(crate) use messages::{gaps, got, rise};
-pub(crate) use owners::{SHARDS, all_served, one_owner_each, owned};
+pub(crate) use owners::{SHARDS, all_served, one_owner_each, owned, until_owns};
 pub(crate) use refused::{SECRET, refused, start_refusal};
 pub(crate) use sandbox::Sandbox;
 pub(crate) use store::Store;
 
 pub(crate) type Tested<T = ()> = anyhow::Result<T>;
 
-/// A timeout that no operation in these tests should reach.
+/// The deadline after which a wait counts as a hang. Tests have no other upper bound on real time.
 pub(crate) const LONG: Duration = Duration::from_secs(30);
+
+/// The longest TTL that a node accepts, for leases and members that must not expire. It is no shorter than [`LONG`], so
+/// a wait that begins before a grant cannot be ended by that grant's expiry.
+pub(crate) const LONG_TTL: Duration = coordinator_core::trust::MAX_TTL;
+const _: () = assert!(LONG.as_millis() <= LONG_TTL.as_millis());
 
 pub(crate) fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)

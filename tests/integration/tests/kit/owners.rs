@@ -61,3 +61,15 @@ pub(crate) async fn owned(member: &mut Member) -> usize {
     }
     count
 }
+
+/// Waits until this member owns at least `count` shards.
+pub(crate) async fn until_owns(member: &mut Member, count: usize) -> Tested {
+    let deadline = now() + LONG;
+    while owned(member).await < count {
+        if now() > deadline {
+            bail!("{} owns fewer than {count} shards", member.name);
+        }
+        member.listen(ms(20)).await;
+    }
+    Ok(())
+}

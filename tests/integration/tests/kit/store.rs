@@ -14,7 +14,7 @@ pub(crate) trait Store: Sized {
     /// A private server.
     type Server;
 
-    /// Five members that return after an outage must send fewer requests than this in 2 s.
+    /// Five members that return after an outage must send fewer requests than this per 5 s.
     const STORM: u64;
 
     /// One place on the shared server for each client library. Empty if there is no server.
@@ -40,6 +40,22 @@ pub(crate) trait Store: Sized {
     /// Whether the store detects a holder's death from its closed connections. If not, the lease lasts until its ttl
     /// has passed.
     fn sees_deaths(&self) -> bool;
+
+    /// Configures death detection to cover [`LONG_TTL`](super::LONG_TTL), if the store has it.
+    fn with_long_ttl(self) -> Self {
+        self
+    }
+
+    /// Waits until the store would detect this member's death. Only called if [`Store::sees_deaths`].
+    async fn until_death_is_detectable(&self, _member: &str) -> Tested {
+        Ok(())
+    }
+
+    /// Makes notifications the only way to wake a queued waiter, if the store allows that. Call it after a node has
+    /// started.
+    async fn disable_polling(&self) -> Tested {
+        Ok(())
+    }
 
     /// Adapts a URL for the member with this name.
     fn url_of(_member: &str, url: &str) -> String {

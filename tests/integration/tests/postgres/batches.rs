@@ -1,11 +1,9 @@
 //! Lease requests that are batched.
 
-use std::time::Duration;
-
 use coordinator_harness::fresh_schema;
 use coordinator_postgres::PostgresConfig;
-use tokio::time::{sleep, timeout};
 
+use crate::waits::until_rows;
 use coordinator_integration::postgres::{client, connect};
 
 /// R1: rows are created and locked in the order of their ids, not of the requests, so that two statements never
@@ -33,19 +31,8 @@ async fn a_batch_makes_its_rows_in_the_order_of_their_ids() {
         schema.name()
     );
     let asked = tokio::spawn(async move { batch.query_one(&both, &[]).await });
-    let waits = format!("select cardinality(pg_blocking_pids({pid})) > 0");
-    let waiting = async {
-        while !other
-            .query_one(&waits, &[])
-            .await
-            .expect("known")
-            .get::<_, bool>(0)
-        {
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
-    let patience = Duration::from_secs(20);
-    timeout(patience, waiting).await.expect("it waits for us");
+    let waits = format!("select where cardinality(pg_blocking_pids({pid})) > 0");
+    until_rows(&other, &waits, 1).await;
     other.batch_execute(&row(2)).await.expect("no deadlock");
     other.batch_execute("commit").await.expect("committed");
     let answers = asked.await.expect("it ran").expect("it was answered");

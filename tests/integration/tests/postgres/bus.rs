@@ -5,6 +5,7 @@ mod commits;
 mod cuts;
 mod from_sql;
 mod kit;
+mod load;
 mod mixed;
 mod poolers;
 mod pools;

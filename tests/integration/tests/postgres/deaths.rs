@@ -16,14 +16,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{Instant, sleep};
 use tokio_postgres::Client;
 
+use crate::waits::{LONG, LONG_TTL};
 use coordinator_integration::postgres::{client, connect};
 
-/// Long enough that nothing expires in these tests.
-const TTL: Duration = Duration::from_secs(10);
-/// Longer than it takes to notice that a session is silent.
-const LONG: Duration = Duration::from_secs(29);
-/// Much sooner than any expiry.
-const SOON: Duration = Duration::from_secs(5);
 /// Long enough to distinguish an event that never comes from one that comes soon.
 const A_WHILE: Duration = Duration::from_millis(1_500);
 
@@ -45,7 +40,6 @@ struct Process {
     id: MemberId,
     incarnation: Incarnation,
     beat: u64,
-    ttl: Duration,
     title: String,
 }
 
@@ -56,7 +50,10 @@ impl Process {
 
     async fn with(schema: &Schema, name: &str, config: PostgresConfig) -> Self {
         let title = format!("{}/{name}", schema.name());
-        let config = config.application_name(title.clone());
+        // The proof of life covers only TTLs up to `connect_timeout` (P18).
+        let config = config
+            .application_name(title.clone())
+            .connect_timeout(LONG_TTL);
         let backend = Backend::from(connect(schema, config).await);
         let members = backend.members.expect("members");
         let id = MemberId::from(name);
@@ -69,7 +66,6 @@ impl Process {
             id,
             incarnation,
             beat: 0,
-            ttl: TTL,
             title,
         }
     }
@@ -81,7 +77,7 @@ impl Process {
             self.id.clone(),
             self.incarnation,
             self.beat,
-            self.ttl,
+            LONG_TTL,
         );
         self.members.heartbeat(&beat).await.expect("an answer")
     }
@@ -99,8 +95,8 @@ impl Process {
         seen.expect("a record").state
     }
 
-    async fn sees_dead_soon(&self, other: &Self) -> bool {
-        let deadline = Instant::now() + SOON;
+    async fn sees_dead(&self, other: &Self) -> bool {
+        let deadline = Instant::now() + LONG;
         while Instant::now() < deadline {
             if is_dead(self.sees(other).await) {
                 return true;
@@ -143,7 +139,7 @@ async fn begin(
     name: &str,
     instance: Instance,
 ) -> Option<Incarnation> {
-    let join = Join::new(group(), MemberId::from(name), instance, TTL);
+    let join = Join::new(group(), MemberId::from(name), instance, LONG_TTL);
     match members.join(&join).await.expect("an answer") {
         Joined::Member { incarnation, .. } => Some(incarnation),
         Joined::Taken(_) => None,
@@ -184,7 +180,7 @@ async fn until_watched(server: &Client, schema: &Schema, processes: i64) {
             and (l.classid::bigint << 32 | l.objid::bigint) = p.lock where not p.dead",
         schema.name()
     );
-    let deadline = Instant::now() + SOON * 2;
+    let deadline = Instant::now() + LONG;
     loop {
         let watched = server.query_one(&asked, &[]).await.expect("a count");
         if watched.get::<_, i64>(0) == processes {
@@ -197,7 +193,7 @@ async fn until_watched(server: &Client, schema: &Schema, processes: i64) {
 
 /// Sends heartbeats until the member's record has liveness evidence again.
 async fn recover(server: &Client, schema: &Schema, process: &mut Process) {
-    let deadline = Instant::now() + SOON * 2;
+    let deadline = Instant::now() + LONG;
     loop {
         let beat = process.heartbeat().await;
         assert!(matches!(beat, HeartbeatOutcome::Alive { .. }), "{beat:?}");
@@ -211,7 +207,7 @@ async fn recover(server: &Client, schema: &Schema, process: &mut Process) {
 
 /// Waits until both sessions of a process are back, and hold its lock.
 async fn until_back(server: &Client, process: &Process) {
-    let deadline = Instant::now() + SOON * 2;
+    let deadline = Instant::now() + LONG;
     while locks(server, process).await != 2 {
         assert!(Instant::now() < deadline, "it connects again");
         sleep(Duration::from_millis(20)).await;
@@ -241,14 +237,14 @@ async fn a_member_whose_sessions_have_all_ended_is_dead_before_it_expires() {
     until_watched(&server, &schema, 3).await;
     let known = b.members.snapshot(&group()).await.expect("an answer");
     a.die(&b);
-    let reported = tokio::time::timeout(SOON, b.members.changed(&group(), known.versions)).await;
+    let reported = tokio::time::timeout(LONG, b.members.changed(&group(), known.versions)).await;
     reported.expect("the group is notified").expect("no error");
-    assert!(b.sees_dead_soon(&a).await);
+    assert!(b.sees_dead(&a).await);
     assert_eq!(a.heartbeat().await, HeartbeatOutcome::Expired);
     // The watcher moves on to the next process in the ring.
     until_watched(&server, &schema, 2).await;
     c.die(&b);
-    assert!(b.sees_dead_soon(&c).await);
+    assert!(b.sees_dead(&c).await);
 }
 
 /// P19: the leases of a dead process are freed before the end of its members is committed, which may have to wait for
@@ -276,8 +272,16 @@ async fn a_death_whose_members_end_late(others: usize) {
     until_watched(&server, &schema, 1 + i64::try_from(others).expect("few")).await;
     let claim = |name: &str| {
         let owner = MemberId::from(name);
-        Claim::new("k".into(), owner, instance_of(name), ClaimId::new(1), TTL)
+        Claim::new(
+            "k".into(),
+            owner,
+            instance_of(name),
+            ClaimId::new(1),
+            LONG_TTL,
+        )
     };
+    // The lease outlasts this deadline.
+    let deadline = Instant::now() + LONG;
     let granted = a.locks.acquire(&claim("a")).await;
     assert!(matches!(granted, Ok(Acquisition::Granted(_))));
     // While this transaction is open, no member of the group can end.
@@ -293,8 +297,8 @@ async fn a_death_whose_members_end_late(others: usize) {
             b.locks.wait_turn(&wanted).await.expect("a turn");
         }
     };
-    let taken = tokio::time::timeout(SOON, taken).await;
-    taken.expect("its lease is free at once");
+    let taken = tokio::time::timeout_at(deadline, taken).await;
+    taken.expect("its lease is free before it expires");
     let watching = "select pg_cancel_backend(pid) from pg_stat_activity \
         where query like '%process_watch%' and pid <> pg_backend_pid() and application_name like $1 || '/%'";
     let cancelled = server.query(watching, &[&schema.name()]).await;
@@ -304,7 +308,7 @@ async fn a_death_whose_members_end_late(others: usize) {
         until_watched(&server, &schema, 2).await;
     }
     server.batch_execute("commit").await.expect("committed");
-    assert!(b.sees_dead_soon(&a).await);
+    assert!(b.sees_dead(&a).await);
 }
 
 /// P13: every process that enters the ring is watched, even if many enter at once.
@@ -331,7 +335,7 @@ async fn a_member_that_has_lost_one_of_its_sessions_lives() {
     let b = Process::join(&schema, "b").await;
     let server = client(schema.url()).await;
     // A join waits only briefly for the report.
-    let deadline = Instant::now() + SOON;
+    let deadline = Instant::now() + LONG;
     while !says_direct(&server, &schema, &a).await {
         assert!(Instant::now() < deadline, "without a heartbeat");
         sleep(Duration::from_millis(10)).await;
@@ -345,7 +349,7 @@ async fn a_member_that_has_lost_one_of_its_sessions_lives() {
     }
     sleep(A_WHILE).await;
     a.die(&b);
-    assert!(b.sees_dead_soon(&a).await, "evidence is evidence again");
+    assert!(b.sees_dead(&a).await, "evidence is evidence again");
 }
 
 /// P7, G5: behind a proxy, closed connections say nothing about the process.
@@ -375,7 +379,7 @@ async fn the_name_of_a_dead_process_is_free_at_once() {
     let instance = Instance::from_random(2);
     assert!(begin(&members, "a", instance).await.is_none(), "a lives");
     (a.members, a.locks) = (members.clone(), locks);
-    let deadline = Instant::now() + SOON;
+    let deadline = Instant::now() + LONG;
     let incarnation = loop {
         if let Some(incarnation) = begin(&members, "a", instance).await {
             break incarnation;
@@ -437,7 +441,7 @@ async fn a_server_that_begins_anew_has_seen_nobody_die() {
             server.restart(Stop::Fast).await.expect("restarted");
         }
         // The server still accepts connections until it notices that it must restart.
-        let deadline = Instant::now() + SOON * 4;
+        let deadline = Instant::now() + LONG;
         while !inspector.is_closed() {
             assert!(Instant::now() < deadline, "the old run ends");
             sleep(Duration::from_millis(10)).await;
@@ -455,13 +459,13 @@ async fn a_server_that_begins_anew_has_seen_nobody_die() {
             assert!(matches!(seen, MemberState::Live { .. }), "{seen:?}");
         }
         c.die(&b);
-        assert!(b.sees_dead_soon(&c).await, "evidence is evidence again");
+        assert!(b.sees_dead(&c).await, "evidence is evidence again");
     }
 }
 
 /// Waits until a restarting server accepts connections, and returns one.
 async fn until_up(server: &Postgres) -> Client {
-    let deadline = Instant::now() + SOON * 4;
+    let deadline = Instant::now() + LONG;
     loop {
         let connected = tokio_postgres::connect(&server.url(), tokio_postgres::NoTls).await;
         if let Ok((client, connection)) = connected {
@@ -482,15 +486,11 @@ async fn a_listener_that_is_given_up_is_kept_until_the_store_knows() {
     };
     let schema = Schema::at(server.url());
     // Below, any new session counts as the next listener: the janitor and the watcher must open none then.
-    let patient = || {
-        let config = PostgresConfig::new(schema.url()).connect_timeout(LONG);
-        config.clean_every(Duration::MAX)
-    };
+    let patient = || PostgresConfig::new(schema.url()).clean_every(Duration::MAX);
     let mut a = Process::with(&schema, "a", patient()).await;
     let mut b = Process::with(&schema, "b", patient()).await;
     let inspector = client(schema.url()).await;
     for process in [&mut a, &mut b] {
-        process.ttl = LONG;
         recover(&inspector, &schema, process).await;
     }
     until_watched(&inspector, &schema, 2).await;
@@ -501,7 +501,7 @@ async fn a_listener_that_is_given_up_is_kept_until_the_store_knows() {
     let before = a.sessions(&inspector, ALL).await;
     signal(listener, Signal::STOP);
     signal(control, Signal::STOP);
-    let deadline = Instant::now() + SOON * 10;
+    let deadline = Instant::now() + LONG;
     while a
         .sessions(&inspector, ALL)
         .await
@@ -523,7 +523,7 @@ async fn a_listener_that_is_given_up_is_kept_until_the_store_knows() {
     );
 
     signal(control, Signal::CONT);
-    let deadline = Instant::now() + SOON;
+    let deadline = Instant::now() + LONG;
     while !a
         .sessions(&inspector, &format!("pid = {listener}"))
         .await
@@ -534,7 +534,7 @@ async fn a_listener_that_is_given_up_is_kept_until_the_store_knows() {
     }
     recover(&inspector, &schema, &mut a).await;
     a.die(&b);
-    assert!(b.sees_dead_soon(&a).await, "evidence is evidence again");
+    assert!(b.sees_dead(&a).await, "evidence is evidence again");
 }
 
 /// R1: a request on an abandoned session is not executed when its server process resumes, because nobody would know of
@@ -554,7 +554,13 @@ async fn a_lease_that_a_lost_session_was_asked_for_is_not_granted_later() {
     let control = a.session(&inspector, CONTROL).await;
     let claim = |of: &Process| {
         let instance = instance_of(of.id.as_str());
-        Claim::new("k".into(), of.id.clone(), instance, ClaimId::new(7), TTL)
+        Claim::new(
+            "k".into(),
+            of.id.clone(),
+            instance,
+            ClaimId::new(7),
+            LONG_TTL,
+        )
     };
     signal(control, Signal::STOP);
     let given_up = a.locks.acquire(&claim(&a)).await;
@@ -569,7 +575,7 @@ async fn a_lease_that_a_lost_session_was_asked_for_is_not_granted_later() {
         assert_eq!(released.expect("an answer"), Release::Released);
     }
     signal(control, Signal::CONT);
-    let deadline = Instant::now() + SOON;
+    let deadline = Instant::now() + LONG;
     let itself = format!("pid = {control}");
     while !a.sessions(&inspector, &itself).await.is_empty() {
         assert!(Instant::now() < deadline, "that session ends");
@@ -588,7 +594,14 @@ fn node(schema: &Schema, name: &str) -> Program {
     let url = PostgresUrl(schema).to_string();
     let mut command = Command::new(env!("CARGO_BIN_EXE_test-node"));
     command
-        .args(["--url", &url, "--member", name, "--ttl", "10000"])
+        .args([
+            "--url",
+            &url,
+            "--member",
+            name,
+            "--ttl",
+            &LONG_TTL.as_millis().to_string(),
+        ])
         .arg("shards jobs 12");
     Program::start(&mut command).expect("a program of this package")
 }
@@ -599,40 +612,52 @@ impl std::fmt::Display for PostgresUrl<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let url = self.0.url();
         let joint = if url.contains('?') { '&' } else { '?' };
-        write!(f, "{url}{joint}schema={}", self.0.name())
+        let (schema, silence) = (self.0.name(), LONG_TTL.as_secs());
+        write!(f, "{url}{joint}schema={schema}&connect_timeout={silence}")
     }
 }
 
-/// E3, G5: the shards of a killed process are run by others long before its membership expires.
+/// E3, G5: the shards of a killed process are run by others before its membership expires.
 #[tokio::test]
 async fn the_shards_of_a_killed_process_pass_on_at_once() {
     let Some(schema) = fresh_schema() else { return };
     let mut nodes = Vec::new();
     for name in ["a", "b", "c"] {
         let mut node = node(&schema, name);
-        node.until("ready", TTL).await.expect("a node");
+        node.until("ready", LONG).await.expect("a node");
         nodes.push(node);
     }
     // A process that is killed before it has its share leaves nothing to pass on.
     for node in &mut nodes {
         for _ in 0..4 {
-            node.until("elected jobs/", TTL).await.expect("its share");
+            node.until("elected jobs/", LONG).await.expect("its share");
         }
     }
     until_watched(&client(schema.url()).await, &schema, 3).await;
     let mut killed = nodes.pop().expect("a node");
     let at = killed.kill().expect("killed");
+    // Each report ends with the rest of the trust window, in nanoseconds.
+    let mut trusted_until = Duration::ZERO;
+    while let Some(event) = killed.next().await {
+        if event.text.starts_with("acts ") || event.text.starts_with("elected ") {
+            let left = event
+                .text
+                .rsplit(' ')
+                .next()
+                .and_then(|left| left.parse().ok());
+            trusted_until =
+                trusted_until.max(event.at + Duration::from_nanos(left.expect("a number")));
+        }
+    }
     for node in &mut nodes {
-        let mut last = at;
         let mut taken = 0;
         while taken < 2 {
-            let event = node.until("elected jobs/", SOON).await.expect("a shard");
-            if event.at > at {
-                taken += 1;
-                last = event.at;
-            }
+            let event = node.until("elected jobs/", LONG).await.expect("a shard");
+            assert!(
+                event.at < trusted_until,
+                "it waited for the member to expire"
+            );
+            taken += usize::from(event.at > at);
         }
-        let within = last.saturating_sub(at);
-        assert!(within < SOON, "{taken} shards within {within:?}");
     }
 }

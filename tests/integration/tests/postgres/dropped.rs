@@ -14,16 +14,12 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
+use crate::waits::{LONG, LONG_TTL};
 use coordinator_integration::postgres::{client, connect};
-
-const TTL: Duration = Duration::from_secs(2);
-/// The maximum TTL of these schemas, and so the length of a quarantine.
-const MAX_TTL: Duration = Duration::from_secs(3);
 
 fn config(schema: &Schema, leases: Leases) -> PostgresConfig {
     PostgresConfig::new(schema.url())
         .leases(leases)
-        .max_ttl(MAX_TTL)
         .application_name(schema.name())
 }
 
@@ -34,7 +30,7 @@ fn locks(backend: PostgresBackend) -> Arc<dyn LockBackend> {
 fn claim(owner: &str, instance: u8) -> Claim {
     let instance = Instance::from_bytes([instance; 16]);
     let (key, owner) = (Key::from("k"), MemberId::from(owner));
-    Claim::new(key, owner, instance, ClaimId::new(1), TTL)
+    Claim::new(key, owner, instance, ClaimId::new(1), LONG_TTL)
 }
 
 async fn granted(locks: &Arc<dyn LockBackend>, claim: &Claim) -> FencingToken {
@@ -65,7 +61,7 @@ async fn drop_schema(server: &Client, schema: &Schema) {
 async fn until_nobody(server: &Client, schema: &Schema) {
     let asked = "select count(*) from pg_stat_activity where application_name = $1";
     let name = &schema.name();
-    let deadline = Instant::now() + TTL * 10;
+    let deadline = Instant::now() + LONG;
     while server
         .query_one(asked, &[name])
         .await
@@ -88,16 +84,19 @@ async fn a_schema_that_was_dropped_under_its_holders_is_quarantined() {
     let token = granted(&old, &claim("a", 1)).await;
 
     drop_schema(&server, &schema).await;
+    let since = Instant::now();
     let new = Backend::from(connect(&schema, config(&schema, Leases::Advisory)).await);
     let (locks_anew, members) = (new.locks.expect("locks"), new.members.expect("members"));
-    let since = Instant::now();
     let ends_within = quarantine(&locks_anew, &claim("b", 2)).await;
-    assert!(ends_within <= MAX_TTL, "{ends_within:?}");
+    assert!(
+        ends_within <= LONG_TTL && ends_within + since.elapsed() >= LONG_TTL,
+        "{ends_within:?}"
+    );
     let mut join = Join::new(
         Group::from("g"),
         MemberId::from("b"),
         Instance::from_random(2),
-        TTL,
+        LONG_TTL,
     );
     join.fixed = true;
     let refused = members.join(&join).await;
@@ -106,6 +105,13 @@ async fn a_schema_that_was_dropped_under_its_holders_is_quarantined() {
         matches!(error.kind(), ErrorKind::Quarantined { .. }),
         "{error}"
     );
+    // Skips all of the quarantine but its last 500 ms.
+    let skip = format!(
+        "update {}.identity set since = clock_timestamp() - (max_ttl - 500) * interval '1 ms'",
+        schema.name()
+    );
+    let skipped = Instant::now();
+    server.batch_execute(&skip).await.expect("skipped");
     let next = async {
         loop {
             match locks_anew.acquire(&claim("b", 2)).await {
@@ -115,8 +121,8 @@ async fn a_schema_that_was_dropped_under_its_holders_is_quarantined() {
             }
         }
     };
-    let next = timeout(MAX_TTL * 2, next).await.expect("it ends");
-    assert!(next > token && since.elapsed() + Duration::from_millis(50) >= ends_within);
+    let next = timeout(LONG, next).await.expect("it ends");
+    assert!(next > token && skipped.elapsed() >= Duration::from_millis(500));
 
     drop((
         old,
@@ -174,5 +180,5 @@ async fn a_schema_that_was_restored_from_a_dump_is_quarantined() {
     let mut other = claim("b", 2);
     other.key = Key::from("another");
     let ends_within = quarantine(&locks, &other).await;
-    assert!(ends_within <= MAX_TTL, "{ends_within:?}");
+    assert!(ends_within <= LONG_TTL, "{ends_within:?}");
 }

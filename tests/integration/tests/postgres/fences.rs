@@ -15,12 +15,11 @@ use sqlx::{AssertSqlSafe, PgPool, PgTransaction};
 use std::sync::Arc;
 use tokio::time::{sleep, timeout};
 
+use crate::waits::LONG;
 use coordinator_integration::postgres::{client, connect};
 
 const LEVELS: [&str; 3] = ["read committed", "repeatable read", "serializable"];
 const KEY: &str = "fleet/lock/ledger";
-/// The timeout for expected events. It allows for a busy machine.
-const SOON: Duration = Duration::from_secs(20);
 
 /// A stand-in for the guards that a node returns.
 #[derive(Debug, Clone)]
@@ -289,7 +288,7 @@ async fn short_writers_do_not_starve_a_take_over() {
     sleep(HOLDS * 2).await;
     sandbox.announce(8).await;
     let announced = Instant::now();
-    let raised = timeout(SOON, sandbox.raise(8)).await;
+    let raised = timeout(LONG, sandbox.raise(8)).await;
     raised.expect("the take-over is not starved");
     for writer in writers {
         let (refused, last_passed) = writer.await.expect("no panic");
@@ -435,7 +434,7 @@ async fn a_claim_waits_for_a_transaction_and_holds_up_nothing_else() {
         }
     };
     tokio::select! {
-        announced = timeout(SOON, announced) => announced.expect("the claim is announced"),
+        announced = timeout(LONG, announced) => announced.expect("the claim is announced"),
         early = &mut claim => panic!("it did not wait: {early:?}"),
     }
     assert!(
@@ -455,7 +454,7 @@ async fn a_claim_waits_for_a_transaction_and_holds_up_nothing_else() {
     let members = Backend::from(sandbox.backend.clone())
         .members
         .expect("members");
-    let answer = timeout(Duration::from_secs(2), members.snapshot(&group)).await;
+    let answer = timeout(LONG, members.snapshot(&group)).await;
     answer.expect("not behind the claim").expect("an answer");
     tx.commit().await.expect("a commit before the claim");
     assert_eq!(claim.await, Load::Loaded(Some(Position::new("twelve"))));

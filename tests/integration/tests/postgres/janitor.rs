@@ -14,9 +14,9 @@ use coordinator_postgres::PostgresConfig;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::Client;
 
+use crate::waits::{LONG, LONG_TTL};
 use coordinator_integration::postgres::{client, connect};
 
-const TTL: Duration = Duration::from_secs(10);
 const INSTANCE: Instance = Instance::from_bytes([7; 16]);
 /// More rows of one kind than one part of a round deletes.
 const MANY: i64 = 2_500;
@@ -137,7 +137,7 @@ impl Sandbox {
 
     async fn join(&self, group: &str, name: &str) -> Incarnation {
         let members = self.backend.members.as_ref().expect("members");
-        let join = Join::new(Group::from(group), MemberId::from(name), INSTANCE, TTL);
+        let join = Join::new(Group::from(group), MemberId::from(name), INSTANCE, LONG_TTL);
         match members.join(&join).await.expect("an answer") {
             Joined::Member { incarnation, .. } => incarnation,
             Joined::Taken(by) => panic!("taken by {by:?}"),
@@ -206,7 +206,7 @@ async fn sweep(client: &Client, schema: &Schema, every: i64) -> (i64, bool) {
 
 fn claim(key: &str, id: u64) -> Claim {
     let owner = MemberId::from("a");
-    Claim::new(Key::from(key), owner, INSTANCE, ClaimId::new(id), TTL)
+    Claim::new(Key::from(key), owner, INSTANCE, ClaimId::new(id), LONG_TTL)
 }
 
 async fn granted(locks: &Arc<dyn LockBackend>, claim: &Claim) -> FencingToken {
@@ -310,8 +310,8 @@ async fn live_and_needed_rows_stay() {
             // These are live: just renewed, with tokens that are nine days old.
             "update {schema}.beat set at = clock_timestamp()
                 where id in (select id from {schema}.fence where key = 's/long');
-             update {schema}.row_lease set expires_at = clock_timestamp() + interval '10 s' where key = 'r/long';
-             update {schema}.member set expires_at = clock_timestamp() + interval '10 s' where name = 'long';
+             update {schema}.row_lease set expires_at = clock_timestamp() + interval '1 hour' where key = 'r/long';
+             update {schema}.member set expires_at = clock_timestamp() + interval '1 hour' where name = 'long';
              -- A crash has emptied the table of beats a moment ago.
              delete from {schema}.beat where id in (select id from {schema}.fence where key = 's/unheard');
              update {schema}.session_marker set at = clock_timestamp();
@@ -407,7 +407,7 @@ async fn janitors_do_not_collide() {
     let row = open.query_one(&part, &[]).await.expect("a sweep");
     let gone: i64 = row.get(0);
     assert!(gone > 0);
-    let other = timeout(TTL, sweep(&sandbox.client, &sandbox.schema, 0)).await;
+    let other = timeout(LONG, sweep(&sandbox.client, &sandbox.schema, 0)).await;
     assert_eq!(other.expect("it does not wait"), (0, false));
     open.commit().await.expect("a commit");
 
@@ -465,7 +465,7 @@ async fn a_row_that_a_transaction_holds_is_skipped() {
     let fence =
         sandbox.sql("select {schema}.fence(key, token) from {schema}.fence where key = 'r/fenced'");
     open.query_one(&fence, &[]).await.expect("it is the newest");
-    let swept = timeout(Duration::from_secs(5), sandbox.sweep()).await;
+    let swept = timeout(LONG, sandbox.sweep()).await;
     swept.expect("it does not wait");
     let kept = sandbox.sql("select key from {schema}.fence");
     let kept = sandbox.client.query(&kept, &[]).await.expect("rows");
@@ -489,7 +489,7 @@ async fn each_process_cleans_up() {
     sandbox.age(9 * 24).await;
     let config = PostgresConfig::new(sandbox.schema.url()).clean_every(Duration::from_millis(100));
     let cleaner = connect(&sandbox.schema, config).await;
-    let limit = Instant::now() + Duration::from_secs(20);
+    let limit = Instant::now() + LONG;
     while sandbox.count("fence").await > 0 || dead(&sandbox).await == 0 {
         assert!(Instant::now() < limit, "{:?}", sandbox.counts().await);
         sleep(Duration::from_millis(50)).await;
@@ -507,11 +507,11 @@ async fn a_process_cleans_up_at_whichever_host_lets_it_in() {
     sandbox.age(9 * 24).await;
     let url = sandbox.schema.url();
     let at = url.rfind('@').map_or(0, |at| at + 1);
-    // Nobody listens there.
-    let url = format!("{}127.0.0.1:1,{}", &url[..at], &url[at..]);
+    let unused = coordinator_servers::Port::free().expect("a port");
+    let url = format!("{}127.0.0.1:{},{}", &url[..at], unused.number(), &url[at..]);
     let config = PostgresConfig::new(url).clean_every(Duration::from_millis(100));
     let cleaner = connect(&sandbox.schema, config).await;
-    let limit = Instant::now() + Duration::from_secs(20);
+    let limit = Instant::now() + LONG;
     while dead(&sandbox).await == 0 {
         assert!(Instant::now() < limit, "{:?}", sandbox.counts().await);
         sleep(Duration::from_millis(50)).await;
@@ -534,7 +534,7 @@ async fn a_process_cleans_up_through_a_pooler() {
     sandbox.age(9 * 24).await;
     let config = PostgresConfig::new(pooler.url()).clean_every(Duration::from_millis(100));
     let _cleaner = connect(&sandbox.schema, config).await;
-    let limit = Instant::now() + Duration::from_secs(20);
+    let limit = Instant::now() + LONG;
     while dead(&sandbox).await == 0 {
         assert!(Instant::now() < limit, "{:?}", sandbox.counts().await);
         sleep(Duration::from_millis(50)).await;

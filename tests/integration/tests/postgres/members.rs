@@ -13,9 +13,8 @@ use futures_util::FutureExt;
 use std::sync::Arc;
 use tokio_postgres::Client;
 
+use crate::waits::{LONG, LONG_TTL, until};
 use coordinator_integration::postgres::{client, connect};
-
-const TTL: Duration = Duration::from_secs(10);
 
 fn group() -> Group {
     Group::from("fleet")
@@ -23,7 +22,7 @@ fn group() -> Group {
 
 fn request(name: &str) -> Join {
     let instance = Instance::from_bytes([7; 16]);
-    Join::new(group(), MemberId::from(name), instance, TTL)
+    Join::new(group(), MemberId::from(name), instance, LONG_TTL)
 }
 
 async fn backend(schema: &Schema) -> (Backend, Arc<dyn MembershipStore>, Client) {
@@ -155,7 +154,7 @@ async fn a_join_costs_the_others_what_has_changed() {
         let known = far.snapshot(&group()).await.expect("an answer").versions;
         join(&members, &format!("one-more-{size}")).await;
         let before = proxy.passed(Direction::ToClient);
-        let mut beat = Heartbeat::new(group(), MemberId::from("far"), incarnation, size, TTL);
+        let mut beat = Heartbeat::new(group(), MemberId::from("far"), incarnation, size, LONG_TTL);
         beat.known = known;
         let HeartbeatOutcome::Alive {
             news: Some(news), ..
@@ -174,16 +173,15 @@ async fn a_join_costs_the_others_what_has_changed() {
 async fn updates(client: &Client, schema: &Schema, least: i64) -> (i64, i64) {
     let count = "select n_tup_upd, n_tup_hot_upd from pg_catalog.pg_stat_user_tables \
         where schemaname = $1 and relname = 'member'";
-    for _ in 0..200 {
+    let mut counted = (0, 0);
+    until("the statistics count all updates", async || {
         let row = client.query_one(count, &[&schema.name()]).await;
         let row = row.expect("statistics");
-        let counted = (row.get(0), row.get(1));
-        if counted.0 >= least {
-            return counted;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    panic!("no statistics of {least} updates");
+        counted = (row.get(0), row.get(1));
+        counted.0 >= least
+    })
+    .await;
+    counted
 }
 
 /// G1: a heartbeat changes one row on its page, and no index, however long a member lives.
@@ -199,8 +197,13 @@ async fn heartbeats_are_hot_updates() {
     for beat in 1..=BEATS {
         for (name, incarnation) in &incarnations {
             let number = u64::try_from(beat).expect("positive");
-            let heartbeat =
-                Heartbeat::new(group(), MemberId::from(*name), *incarnation, number, TTL);
+            let heartbeat = Heartbeat::new(
+                group(),
+                MemberId::from(*name),
+                *incarnation,
+                number,
+                LONG_TTL,
+            );
             let answer = members.heartbeat(&heartbeat).await.expect("an answer");
             assert!(
                 matches!(answer, HeartbeatOutcome::Alive { .. }),
@@ -281,7 +284,7 @@ async fn a_tombstone_stays_while_a_document_names_it() {
     assert_eq!(snapshot.get(&MemberId::from("named"), named), None);
 }
 
-/// Clause 12: another process is notified of a change promptly.
+/// Clause 12: another process is notified of a change. These waits do not poll.
 #[tokio::test]
 async fn a_join_and_a_swap_notify_other_processes() {
     let Some(schema) = fresh_schema() else { return };
@@ -303,16 +306,16 @@ async fn a_join_and_a_swap_notify_other_processes() {
         "nothing has changed"
     );
     join(&members, "b").await;
-    let limit = Duration::from_secs(5);
-    let received = tokio::time::timeout(limit, received)
+
+    let received = tokio::time::timeout(LONG, received)
         .await
-        .expect("heard in time");
+        .expect("notified");
     received.expect("no panic").expect("an answer");
     let swap = Swap::new(group(), "orders".into(), FencingToken::new(1), Bytes::new());
     let assignments = here.assignments.clone().expect("assignments");
     assignments.swap(&swap).await.expect("an answer");
-    let assigned = tokio::time::timeout(limit, assigned)
+    let assigned = tokio::time::timeout(LONG, assigned)
         .await
-        .expect("heard in time");
+        .expect("notified");
     assigned.expect("no panic").expect("an answer");
 }

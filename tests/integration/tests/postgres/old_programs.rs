@@ -10,15 +10,14 @@ use coordinator_core::{
 };
 use coordinator_harness::{Schema, fresh_schema};
 use coordinator_postgres::{Leases, PostgresConfig};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use tokio_postgres::Client;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
+use crate::waits::{LONG, LONG_TTL, disable_polling, until_queued};
 use coordinator_integration::postgres::{client, connect};
 
-const TTL: Duration = Duration::from_secs(5);
 const OLD_INSTANCE: &str = "'00000000-0000-0000-0000-000000000007'";
-const SOON: Duration = Duration::from_secs(2);
 
 /// An old program that campaigns for `k`: the lock of its session is the lease.
 struct OldProgram {
@@ -59,11 +58,11 @@ impl OldProgram {
             return false;
         }
         let announced = self
-            .ask(&format!("lease_announce($1, 'k', {token}, 5000)"))
+            .ask(&format!("lease_announce($1, 'k', {token}, 30000)"))
             .await;
         let begun = self
             .ask(&format!(
-                "lease_begin($1, 'k', {lock}, {token}, 'old', gen_random_uuid(), 1, 5000, true, true)"
+                "lease_begin($1, 'k', {lock}, {token}, 'old', gen_random_uuid(), 1, 30000, true, true)"
             ))
             .await;
         let begins = announced.is_some() && begun.as_deref() == Some("(0,t)");
@@ -95,7 +94,7 @@ fn session_lock(schema: &Schema) -> i64 {
 fn claim(number: u64) -> Claim {
     let owner = MemberId::from("new");
     let (instance, id) = (Instance::from_random(1), ClaimId::new(number));
-    Claim::new(Key::from("k"), owner, instance, id, TTL)
+    Claim::new(Key::from("k"), owner, instance, id, LONG_TTL)
 }
 
 /// P21: each kind of program is refused while the other holds the lease, tokens rise across both, and each learns of
@@ -127,22 +126,10 @@ async fn old_programs_and_new_ones_respect_each_others_leases() {
     let holder = locks.holder(&second.key).await.expect("an answer");
     assert_eq!(holder.map(|holder| holder.owner), Some("old".into()));
 
-    // An old program's release wakes a row-based waiter long before the ttl has passed.
-    let (waiting, waits) = (locks.clone(), second.clone());
-    let turn = tokio::spawn(async move { waiting.wait_turn(&waits).await });
-    let queued = format!("select count(*) from {}.lease_waiter", schema.name());
-    let inspector = client(schema.url()).await;
-    let began = Instant::now();
-    while inspector
-        .query_one(&queued, &[])
-        .await
-        .expect("a count")
-        .get::<_, i64>(0)
-        == 0
-    {
-        assert!(began.elapsed() < SOON, "it stands in the queue");
-        tokio::task::yield_now().await;
-    }
+    // An old program's release notifies a row-based waiter.
+    disable_polling(&schema).await;
+    let mut turn = locks.wait_turn(&second);
+    until_queued(&schema, "k", &mut turn).await;
     let given_back = format!(
         "lease_release($1, {}, (select instance from {}.fence where id = $1), null)",
         ahead + 1,
@@ -154,8 +141,8 @@ async fn old_programs_and_new_ones_respect_each_others_leases() {
         .query_one(&unlocked, &[])
         .await
         .expect("unlocked");
-    let turn = timeout(SOON, turn).await.expect("called");
-    turn.expect("no panic").expect("an answer");
+    let turn = timeout(LONG, turn).await.expect("called");
+    turn.expect("an answer");
     let Ok(Acquisition::Granted(later)) = locks.acquire(&second).await else {
         panic!("its turn has come");
     };

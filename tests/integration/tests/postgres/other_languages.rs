@@ -1,17 +1,15 @@
 //! Runs the statements of `docs/other-languages.md` verbatim.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, Result, ensure};
 use coordinator_harness::{Schema, fresh_schema};
 use coordinator_node::{Incoming, Json, Node, OwnedShard, ShardConfig, Topic};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use crate::waits::LONG;
 use coordinator_integration::postgres::client;
 
 const PAGE: &str = include_str!("../../../../docs/other-languages.md");
-const SOON: Duration = Duration::from_secs(20);
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct PriceChanged {
@@ -75,7 +73,7 @@ async fn subscribers_get_what_the_page_publishes() -> Result<()> {
         }
         ensure!(expected.len() == 4, "the page has other examples");
         for cents in expected {
-            let Some(Incoming::Message(message)) = timeout(SOON, prices.next()).await? else {
+            let Some(Incoming::Message(message)) = timeout(LONG, prices.next()).await? else {
                 anyhow::bail!("{cents} did not arrive");
             };
             let sku = "4711".to_owned();
@@ -110,7 +108,7 @@ async fn the_page_shows_leaders_members_and_shards() -> Result<()> {
         };
         owner.run_shards(ShardConfig::new("orders", 1), work).await
     });
-    timeout(SOON, is_saved.recv()).await?;
+    timeout(LONG, is_saved.recv()).await?;
 
     let server = client(schema.url()).await;
     let looks = blocks(&schema, "Look", "sql").concat();

@@ -9,8 +9,9 @@ use coordinator_core::{
 };
 use coordinator_harness::{PgBouncer, Pooling, Schema, fresh_schema};
 use coordinator_postgres::PostgresConfig;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
+use crate::waits::{LONG, LONG_TTL, disable_polling, until_queued, until_rows};
 use coordinator_harness::Warnings;
 use coordinator_integration::postgres::{client, connect};
 
@@ -18,9 +19,8 @@ fn new_schema(config: PostgresConfig) -> PostgresConfig {
     config.trust_empty_store(true)
 }
 
-const TTL: Duration = Duration::from_secs(2);
-/// A timeout that no operation in these tests should reach.
-const WITHIN: Duration = Duration::from_secs(60);
+/// The TTL of leases that a test waits out.
+const SHORT_TTL: Duration = Duration::from_secs(1);
 
 fn claim(owner: &str, instance: u8) -> Claim {
     let instance = Instance::from_bytes([instance; 16]);
@@ -29,7 +29,7 @@ fn claim(owner: &str, instance: u8) -> Claim {
         MemberId::from(owner),
         instance,
         ClaimId::new(1),
-        TTL,
+        LONG_TTL,
     )
 }
 
@@ -56,7 +56,8 @@ async fn granted(locks: &Arc<dyn LockBackend>, claim: &Claim) -> FencingToken {
 async fn a_take_over_waits_for_a_fenced_transaction_and_keeps_its_lease() {
     let Some(schema) = fresh_schema() else { return };
     let locks = locks(&schema, schema.url()).await;
-    let (old, new) = (claim("a", 1), claim("b", 2));
+    let (mut old, new) = (claim("a", 1), claim("b", 2));
+    old.ttl = SHORT_TTL;
     let token = granted(&locks, &old).await;
     let (mut writer, late) = (client(schema.url()).await, client(schema.url()).await);
     let fence = format!("select \"{}\".fence($1, $2)", schema.name());
@@ -66,21 +67,32 @@ async fn a_take_over_waits_for_a_fenced_transaction_and_keeps_its_lease() {
     tx.execute(&fence, &parameters)
         .await
         .expect("it is the newest");
-    sleep(TTL).await;
+    sleep(old.ttl).await;
     let taken = granted(&locks, &new);
     tokio::pin!(taken);
-    // Longer than its TTL.
-    assert!(
-        timeout(TTL * 3 / 2, &mut taken).await.is_err(),
-        "it did not wait"
-    );
+    let renewed = async {
+        let lease = format!(
+            "select expires_at::text from {}.row_lease where owner = 'b'",
+            schema.name()
+        );
+        until_rows(&late, &lease, 1).await;
+        // Two renewals, to show that they recur.
+        for _ in 0..2 {
+            let expiry: String = late.query_one(&lease, &[]).await.expect("a lease").get(0);
+            until_rows(&late, &format!("{lease} and expires_at > '{expiry}'"), 1).await;
+        }
+    };
+    tokio::select! {
+        () = renewed => {}
+        _ = &mut taken => panic!("it did not wait"),
+    }
     late.execute(&fence, &parameters)
         .await
         .expect_err("another has taken over");
     let holder = locks.holder(&old.key).await.expect("an answer");
     assert_eq!(holder.map(|holder| holder.owner), Some(MemberId::from("b")));
     tx.commit().await.expect("a commit before the take-over");
-    let taken = timeout(TTL, taken).await.expect("granted soon");
+    let taken = timeout(LONG, taken).await.expect("granted");
     assert!(taken > token);
     let renewal = locks.renew(&new, taken).await.expect("an answer");
     assert_eq!(renewal, Renewal::Renewed);
@@ -103,7 +115,7 @@ async fn a_writer_that_holds_a_start_up_is_named_and_evicted_where_that_is_asked
         let old = locks(&schema, &url).await;
         let mut held = claim("a", 2 * instance);
         held.key = Key::from(format!("g/lock/{instance}"));
-        held.ttl = TTL / 2;
+        held.ttl = SHORT_TTL;
         let mut wanted = held.clone();
         (wanted.owner, wanted.instance) =
             ("b".into(), Instance::from_bytes([2 * instance + 1; 16]));
@@ -122,7 +134,7 @@ async fn a_writer_that_holds_a_start_up_is_named_and_evicted_where_that_is_asked
         let taken = granted(&old, &wanted);
         tokio::pin!(taken);
         let named = [&*format!("writers=[{pid}]"), &*format!("key={} ", held.key)];
-        let said = warnings.until(&named, WITHIN);
+        let said = warnings.until(&named, LONG);
         let said = tokio::select! {
             said = said => said,
             _ = &mut taken => panic!("it did not wait"),
@@ -132,8 +144,8 @@ async fn a_writer_that_holds_a_start_up_is_named_and_evicted_where_that_is_asked
         let evicts = new_schema(PostgresConfig::new(&url)).evict_writers(true);
         let evicting = locks_by(&schema, evicts).await;
         let (mine, its) = tokio::join!(
-            timeout(WITHIN, taken),
-            timeout(WITHIN, granted(&evicting, &wanted))
+            timeout(LONG, taken),
+            timeout(LONG, granted(&evicting, &wanted))
         );
         let (mine, its) = (mine.expect("granted"), its.expect("granted"));
         assert!(mine == its && mine > token, "one claim, one grant");
@@ -152,22 +164,16 @@ async fn a_release_wakes_a_waiter() {
         locks(&schema, schema.url()).await,
         locks(&schema, schema.url()).await,
     );
-    let (old, mut new) = (claim("a", 1), claim("b", 2));
-    (new.ttl, new.id) = (TTL, ClaimId::new(9));
-    let mut long = old.clone();
-    long.ttl = Duration::from_secs(20);
-    let token = granted(&here, &long).await;
-    let waiter = tokio::spawn({
-        let (there, new) = (there.clone(), new.clone());
-        async move { there.wait_turn(&new).await }
-    });
-    sleep(Duration::from_millis(200)).await;
-    assert!(!waiter.is_finished(), "it is held");
-    here.release(&long, token, None).await.expect("an answer");
-    let woken = timeout(Duration::from_secs(2), waiter)
+    disable_polling(&schema).await;
+    let (old, new) = (claim("a", 1), claim("b", 2));
+    let token = granted(&here, &old).await;
+    let mut waiter = there.wait_turn(&new);
+    until_queued(&schema, new.key.as_str(), &mut waiter).await;
+    here.release(&old, token, None).await.expect("an answer");
+    let woken = timeout(LONG, waiter)
         .await
-        .expect("woken, not polled");
-    woken.expect("no panic").expect("an answer");
+        .expect("woken by a notification");
+    woken.expect("an answer");
     granted(&there, &new).await;
 }
 
@@ -183,8 +189,8 @@ async fn leases_members_and_cleaning_work_behind_poolers() {
         };
         let mut warnings = Warnings::listen();
         let config = new_schema(PostgresConfig::new(pooler.url()));
-        let first = connect(&schema, config.clone().clean_every(TTL / 20)).await;
-        let said = warnings.until(&["a pooler stands between"], TTL).await;
+        let first = connect(&schema, config.clone().clean_every(SHORT_TTL / 10)).await;
+        let said = warnings.until(&["a pooler stands between"], LONG).await;
         assert!(said.contains("look once a second"), "{said}");
         let first = Backend::from(first);
         let here = first.locks.expect("locks");
@@ -202,10 +208,10 @@ async fn leases_members_and_cleaning_work_behind_poolers() {
         }
         here.release(&long, token, None).await.expect("an answer");
         let mut old = claim("a", 1);
-        old.id = ClaimId::new(2);
+        (old.id, old.ttl) = (ClaimId::new(2), SHORT_TTL);
         let token = granted(&here, &old).await;
         // The holder stops renewing. Its lease expires, and the waiter is woken by its own timer.
-        let waited = timeout(TTL * 4, there.wait_turn(&new)).await;
+        let waited = timeout(LONG, there.wait_turn(&new)).await;
         waited.expect("woken").expect("an answer");
         assert!(granted(&there, &new).await > token);
         let renewal = here.renew(&old, token).await.expect("an answer");
@@ -213,12 +219,18 @@ async fn leases_members_and_cleaning_work_behind_poolers() {
 
         let members = first.members.expect("members");
         let instance = Instance::from_bytes([3; 16]);
-        let join = Join::new(Group::from("g"), MemberId::from("a"), instance, TTL);
+        let join = Join::new(Group::from("g"), MemberId::from("a"), instance, LONG_TTL);
         let Joined::Member { incarnation, .. } = members.join(&join).await.expect("an answer")
         else {
             panic!("the name is free");
         };
-        let beat = Heartbeat::new(join.group.clone(), join.id.clone(), incarnation, 1, TTL);
+        let beat = Heartbeat::new(
+            join.group.clone(),
+            join.id.clone(),
+            incarnation,
+            1,
+            LONG_TTL,
+        );
         let beat = members.heartbeat(&beat).await.expect("an answer");
         assert!(matches!(beat, HeartbeatOutcome::Alive { .. }), "{beat:?}");
 
@@ -233,19 +245,9 @@ async fn leases_members_and_cleaning_work_behind_poolers() {
             .await
             .expect("a waiter that died long ago");
         let waiters = format!(
-            "select count(*) from {}.lease_waiter where until = '-infinity'",
+            "select from {}.lease_waiter where until = '-infinity'",
             schema.name()
         );
-        let began = Instant::now();
-        while server
-            .query_one(&waiters, &[])
-            .await
-            .expect("a count")
-            .get::<_, i64>(0)
-            > 0
-        {
-            assert!(began.elapsed() < TTL * 5, "nobody cleans up");
-            sleep(Duration::from_millis(20)).await;
-        }
+        until_rows(&server, &waiters, 0).await;
     }
 }

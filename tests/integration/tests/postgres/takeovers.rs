@@ -11,18 +11,12 @@ use coordinator_core::{
 use coordinator_harness::{Proxy, Schema, fresh_schema};
 use coordinator_postgres::{Leases, PostgresConfig, Takeover};
 use tokio::runtime::Builder;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_postgres::Client;
 
+use crate::waits::{LONG, LONG_TTL, disable_polling, until_queued, until_rows};
 use coordinator_harness::Warnings;
 use coordinator_integration::postgres::{client, connect};
-
-const TTL: Duration = Duration::from_secs(5);
-const SOON: Duration = Duration::from_secs(2);
-/// The timeout for events that must happen eventually, however busy the machine is.
-const AT_LAST: Duration = Duration::from_secs(20);
-/// Long enough to distinguish an event that never comes from one that comes soon.
-const A_WHILE: Duration = Duration::from_millis(300);
 
 /// Stands for a process: a separate backend, whose sessions the server lists under its name.
 pub(crate) struct Process {
@@ -43,6 +37,8 @@ impl Process {
     ) -> Self {
         let name = format!("{}/{name}", schema.name());
         let config = PostgresConfig::new(schema.url()).application_name(name.clone());
+        // The proof of life covers only TTLs up to `connect_timeout` (P18).
+        let config = config.connect_timeout(LONG_TTL);
         let backend = Backend::from(connect(schema, change(config)).await);
         Self {
             locks: backend.locks.expect("leases"),
@@ -95,10 +91,6 @@ async fn end_sessions(server: &Client, process: &Process, which: &str) -> usize 
     server.query(&ended, &[&name]).await.expect("ended").len()
 }
 
-async fn waits(wait: &mut (impl Future<Output = FencingToken> + Unpin), why: &str) {
-    assert!(timeout(A_WHILE, wait).await.is_err(), "{why}");
-}
-
 /// P13: the sessions of a process are no evidence about a lease that it acquired through another connection object,
 /// which provides no proof of life.
 #[tokio::test]
@@ -121,20 +113,22 @@ async fn a_lease_is_judged_by_the_connection_object_that_it_was_granted_over() {
     unproven.instance = proven.instance;
     let next = Process::start(&schema, "next", Takeover::Evidence).await;
     let server = client(schema.url()).await;
-    proven.granted(&proven.claim("proven", 1, TTL)).await;
+    // Both leases outlast this deadline.
+    let deadline = Instant::now() + LONG;
+    proven.granted(&proven.claim("proven", 1, LONG_TTL)).await;
     until_reported(&server, &schema, &proven).await;
-    unproven.granted(&unproven.claim("unproven", 2, TTL)).await;
+    unproven
+        .granted(&unproven.claim("unproven", 2, LONG_TTL))
+        .await;
 
     near.refuse().await.expect("refused");
     near.close_all().await;
-    let began = Instant::now();
-    next.next(&next.claim("proven", 1, TTL)).await;
-    assert!(
-        began.elapsed() < TTL / 2,
-        "no evidence: {:?}",
-        began.elapsed()
-    );
-    let other = next.locks.acquire(&next.claim("unproven", 2, TTL)).await;
+    let taken = timeout_at(deadline, next.next(&next.claim("proven", 1, LONG_TTL))).await;
+    taken.expect("the death frees the lease");
+    let other = next
+        .locks
+        .acquire(&next.claim("unproven", 2, LONG_TTL))
+        .await;
     assert!(matches!(other, Ok(Acquisition::HeldBy(_))), "{other:?}");
 }
 
@@ -147,33 +141,44 @@ async fn a_dropped_wait_leaves_the_queue() {
         Process::start(&schema, "b", Takeover::Evidence).await,
     );
     let server = client(schema.url()).await;
-    let claim = a.claim("k", 1, TTL);
+    let claim = a.claim("k", 1, LONG_TTL);
     let token = a.granted(&claim).await;
+    disable_polling(&schema).await;
     for micros in [0, 300, 1_000, 3_000, 10_000, 50_000] {
-        let waiting = b.claim("k", micros + 1, TTL);
+        let waiting = b.claim("k", micros + 1, LONG_TTL);
         let wait = b.locks.wait_turn(&waiting);
         assert!(timeout(Duration::from_micros(micros), wait).await.is_err());
     }
     // This is answered after the waits that were sent, so an empty queue means that they have left it.
     b.locks.holder(&claim.key).await.expect("an answer");
-    let waiters = format!("select count(*) from {}.lease_waiter", schema.name());
-    let began = Instant::now();
-    while server
-        .query_one(&waiters, &[])
-        .await
-        .expect("counted")
-        .get::<_, i64>(0)
-        > 0
-    {
-        assert!(
-            began.elapsed() < SOON,
-            "waits that were dropped are called still"
-        );
-        sleep(Duration::from_millis(10)).await;
-    }
+    let waiters = format!("select from {}.lease_waiter", schema.name());
+    until_rows(&server, &waiters, 0).await;
     let released = a.locks.release(&claim, token, None).await;
     assert!(matches!(released, Ok(Release::Released)), "{released:?}");
-    b.granted(&b.claim("k", 99, TTL)).await;
+    b.granted(&b.claim("k", 99, LONG_TTL)).await;
+}
+
+/// Tests of notifications rely on this: with polling disabled, a poll does not find a lease that has become free.
+#[tokio::test]
+async fn a_disabled_poll_does_not_find_a_free_lease() {
+    let Some(schema) = fresh_schema() else { return };
+    let a = Process::start(&schema, "a", Takeover::Evidence).await;
+    disable_polling(&schema).await;
+    a.granted(&a.claim("k", 1, LONG_TTL)).await;
+    let wanted = a.claim("k", 2, LONG_TTL);
+    let mut wait = a.locks.wait_turn(&wanted);
+    until_queued(&schema, "k", &mut wait).await;
+    let (server, name) = (client(schema.url()).await, schema.name());
+    let expire = format!("update {name}.row_lease set expires_at = clock_timestamp()");
+    server.batch_execute(&expire).await.expect("expired");
+    for (poll, verdict) in [("wait_for_lease", "held"), ("enter_queue", "free")] {
+        let poll = format!(
+            "select l.verdict from {name}.lease_waiter as w, \
+             {name}.{poll}(w.id, 'k', w.owner, w.instance, w.attempt, w.bell, 1, 1, false) as l"
+        );
+        let row = server.query_one(&poll, &[]).await.expect("a verdict");
+        assert_eq!(row.get::<_, &str>(0), verdict);
+    }
 }
 
 /// P20: a claim for a lease that another process holds takes no locks, so many such claims cannot delay the holder's
@@ -182,7 +187,7 @@ async fn a_dropped_wait_leaves_the_queue() {
 async fn a_claim_for_a_held_lease_does_not_delay_its_release() {
     let Some(schema) = fresh_schema() else { return };
     let a = Process::start(&schema, "a", Takeover::Evidence).await;
-    let claim = a.claim("k", 1, TTL);
+    let claim = a.claim("k", 1, LONG_TTL);
     let token = a.granted(&claim).await;
     let other = client(schema.url()).await;
     other.batch_execute("begin").await.expect("begun");
@@ -193,13 +198,13 @@ async fn a_claim_for_a_held_lease_does_not_delay_its_release() {
     );
     let answer = other.query_one(&asked, &[]).await.expect("an answer");
     assert_eq!(answer.get::<_, &str>(0), "held");
-    let released = timeout(SOON, a.locks.release(&claim, token, None)).await;
+    let released = timeout(LONG, a.locks.release(&claim, token, None)).await;
     let released = released.expect("the other's transaction has not ended");
     assert_eq!(released.expect("an answer"), Release::Released);
 }
 
-/// P12, P14, E6: a holder that loses either of its sessions keeps its lease. If it dies later, that is detected at
-/// once.
+/// P12, P14, E6: a holder that loses either of its sessions keeps its lease. If it dies later, its waiter is
+/// notified.
 #[tokio::test]
 async fn a_holder_that_loses_one_session_stays_and_its_death_is_seen() {
     let Some(schema) = fresh_schema() else { return };
@@ -208,7 +213,7 @@ async fn a_holder_that_loses_one_session_stays_and_its_death_is_seen() {
         Process::start(&schema, "b", Takeover::Evidence).await,
     );
     let server = client(schema.url()).await;
-    let (held, wanted) = (a.claim("k", 1, TTL * 2), b.claim("k", 1, TTL));
+    let (held, wanted) = (a.claim("k", 1, LONG_TTL), b.claim("k", 1, LONG_TTL));
     let token = a.granted(&held).await;
     let proof = format!(
         "select lock from {}.process where not dead and lock is not null and lock <> $1 and instance::text = $2",
@@ -216,6 +221,8 @@ async fn a_holder_that_loses_one_session_stays_and_its_death_is_seen() {
     );
     let instance = a.instance.to_string();
     let mut known = 0_i64;
+    disable_polling(&schema).await;
+    let mut deadline = Instant::now();
     // Terminates the control session and the listener alternately.
     for lost in [None, Some(0), Some(1), Some(0)] {
         if let Some(lost) = lost {
@@ -234,16 +241,18 @@ async fn a_holder_that_loses_one_session_stays_and_its_death_is_seen() {
             {
                 break row.get(0);
             }
-            assert!(began.elapsed() < SOON, "another lock proves that it lives");
+            assert!(began.elapsed() < LONG, "another lock proves that it lives");
             sleep(Duration::from_millis(5)).await;
         };
+        // The renewed lease outlasts this deadline.
+        deadline = Instant::now() + LONG;
         let renewed = a.locks.renew(&held, token).await;
         assert!(matches!(renewed, Ok(Renewal::Renewed)), "{renewed:?}");
     }
     let mut next = Box::pin(b.next(&wanted));
-    waits(&mut next, "it is held").await;
+    until_queued(&schema, "k", &mut next).await;
     drop(a);
-    let later = timeout(SOON, next).await.expect("its death is seen");
+    let later = timeout_at(deadline, next).await.expect("its death is seen");
     assert!(later > token);
 }
 
@@ -262,13 +271,13 @@ async fn a_holder_that_may_be_taken_for_dead_is_alarmed() {
     let Some(schema) = fresh_schema() else { return };
     let a = Process::start(&schema, "a", Takeover::Evidence).await;
     let server = client(schema.url()).await;
-    let held = a.claim("k", 1, TTL);
+    let held = a.claim("k", 1, LONG_TTL);
     let token = a.granted(&held).await;
     let began = Instant::now();
     while sessions_with_locks(&server, &a).await.len() < 2
         || !is_reported(&server, &schema, &a).await
     {
-        assert!(began.elapsed() < SOON, "it is reported");
+        assert!(began.elapsed() < LONG, "it is reported");
         sleep(Duration::from_millis(5)).await;
     }
     // The server ends sessions one after the other, and a holder that runs in between withdraws its
@@ -284,7 +293,7 @@ async fn a_holder_that_may_be_taken_for_dead_is_alarmed() {
         });
     };
     let ended = async { thread::scope(|scope| drop(scope.spawn(end_all))) };
-    let alarm = timeout(SOON * 2, a.locks.alarm(&held, token));
+    let alarm = timeout(LONG, a.locks.alarm(&held, token));
     let (alarm, ()) = tokio::join!(alarm, ended);
     alarm.expect("the holder is alarmed").expect("alarmed");
     let renewed = a.locks.renew(&held, token).await;
@@ -296,7 +305,7 @@ async fn a_holder_that_may_be_taken_for_dead_is_alarmed() {
 
 /// A grant does not wait until the store knows the proof of its process.
 async fn until_reported(server: &Client, schema: &Schema, process: &Process) {
-    let deadline = Instant::now() + SOON;
+    let deadline = Instant::now() + LONG;
     while !is_reported(server, schema, process).await {
         assert!(Instant::now() < deadline, "the store knows its proof");
         sleep(Duration::from_millis(10)).await;
@@ -327,11 +336,15 @@ async fn without_evidence_the_rest_of_the_window_is_waited_out() {
     let (held, wanted) = (a.claim("k", 1, ttl), b.claim("k", 1, ttl));
     let asked = Instant::now();
     a.granted(&held).await;
-    let mut next = Box::pin(b.next(&wanted));
-    waits(&mut next, "it is held").await;
-    assert!(end_sessions(&server, &a, "true").await >= 2);
-    timeout(ttl + SOON, next).await.expect("it starts");
-    assert!(asked.elapsed() >= ttl, "after {:?}", asked.elapsed());
+    let next = async {
+        timeout(LONG, b.next(&wanted)).await.expect("it starts");
+        assert!(asked.elapsed() >= ttl, "after {:?}", asked.elapsed());
+    };
+    let end = async {
+        until_reported(&server, &schema, &a).await;
+        assert!(end_sessions(&server, &a, "true").await >= 2);
+    };
+    tokio::join!(next, end);
 }
 
 /// P18: if sessions time out on silence sooner than a lease expires, their end is no evidence about that lease, and its
@@ -339,60 +352,63 @@ async fn without_evidence_the_rest_of_the_window_is_waited_out() {
 #[tokio::test]
 async fn a_lease_that_outlasts_the_silence_that_is_borne_ends_by_its_ttl() {
     let Some(schema) = fresh_schema() else { return };
-    let silence = Duration::from_secs(4);
+    let silence = LONG_TTL.saturating_sub(Duration::from_secs(1));
     let a = Process::with(&schema, "a", |config| config.connect_timeout(silence)).await;
     let b = Process::start(&schema, "b", Takeover::Evidence).await;
     let server = client(schema.url()).await;
+    let expiry = Instant::now() + silence;
     a.granted(&a.claim("short", 1, silence)).await;
-    let asked = Instant::now();
-    a.granted(&a.claim("long", 2, TTL)).await;
+    a.granted(&a.claim("long", 2, LONG_TTL)).await;
     until_reported(&server, &schema, &a).await;
-    let (short, long) = (b.claim("short", 1, silence), b.claim("long", 2, TTL));
-    let (mut short, mut long) = (Box::pin(b.next(&short)), Box::pin(b.next(&long)));
-    waits(&mut short, "it is held").await;
-    waits(&mut long, "it is held").await;
-    let gone = Instant::now();
+    let (short, long) = (b.claim("short", 1, silence), b.claim("long", 2, LONG_TTL));
+    let mut next = Box::pin(b.next(&short));
+    until_queued(&schema, "short", &mut next).await;
     drop(a);
-    timeout(silence / 2, short).await.expect("at once");
-    assert!(gone.elapsed() < silence / 2);
-    timeout(TTL + SOON, long).await.expect("it starts");
-    assert!(asked.elapsed() >= TTL, "after {:?}", asked.elapsed());
+    timeout_at(expiry, next)
+        .await
+        .expect("the death frees the shorter lease");
+    // The store knows of the death by now.
+    let held = b.locks.acquire(&long).await;
+    assert!(matches!(held, Ok(Acquisition::HeldBy(_))), "{held:?}");
+    let expire = format!(
+        "update {}.row_lease set expires_at = clock_timestamp() where key = 'long'",
+        schema.name()
+    );
+    server.batch_execute(&expire).await.expect("expired");
+    b.granted(&long).await;
 }
 
-/// E1, E3: a lease passes on in milliseconds when its process exits or resigns.
+/// E1, E3: when a holder's process exits or resigns, a notification passes its lease on.
 #[tokio::test]
-async fn a_lease_passes_on_in_milliseconds() {
+async fn a_lease_passes_on_by_notification() {
     let Some(schema) = fresh_schema() else { return };
     let mut holder = Process::start(&schema, "p0", Takeover::Evidence).await;
-    holder.granted(&holder.claim("k", 1, TTL)).await;
-    let (mut killed, mut resigned) = (Vec::new(), Vec::new());
+    let server = client(schema.url()).await;
+    disable_polling(&schema).await;
+    // Every lease of this test outlasts this deadline.
+    let deadline = Instant::now() + LONG;
+    holder.granted(&holder.claim("k", 1, LONG_TTL)).await;
     for round in 1..=10 {
         let next = Process::start(&schema, &format!("p{round}"), Takeover::Evidence).await;
-        let claim = next.claim("k", 1, TTL);
+        let (claim, again) = (next.claim("k", 1, LONG_TTL), next.claim("k", 2, LONG_TTL));
         let mut turn = Box::pin(next.next(&claim));
-        waits(&mut turn, "it is held").await;
-        let gone = Instant::now();
+        until_queued(&schema, "k", &mut turn).await;
+        until_reported(&server, &schema, &holder).await;
         drop(holder);
-        let token = timeout(TTL / 2, turn)
+        let token = timeout_at(deadline, turn)
             .await
-            .expect("at once, not after a window");
-        killed.push(gone.elapsed());
-        let again = next.claim("k", 2, TTL);
+            .expect("notified of the death");
+
         let mut turn = Box::pin(next.next(&again));
-        waits(&mut turn, "it is held").await;
-        let gone = Instant::now();
-        let released = next.locks.release(&claim, token, None);
-        let (released, turn) = tokio::join!(released, timeout(SOON, turn));
-        released.expect("released");
-        turn.expect("at once");
-        resigned.push(gone.elapsed());
+        until_queued(&schema, "k", &mut turn).await;
+        next.locks
+            .release(&claim, token, None)
+            .await
+            .expect("released");
+        timeout_at(deadline, turn)
+            .await
+            .expect("notified of the release");
         holder = next;
-    }
-    killed.sort();
-    resigned.sort();
-    // The limit allows for a busy machine. Waiting out a trust window would take seconds.
-    for spans in [killed, resigned] {
-        assert!(spans[5] < TTL / 10, "{spans:?}");
     }
 }
 
@@ -432,12 +448,12 @@ async fn a_writer_that_holds_a_start_up_is_evicted_where_that_is_asked_for() {
             }
         }
     };
-    let later = timeout(AT_LAST, asks).await;
+    let later = timeout(LONG, asks).await;
     assert!(later.expect("the writer is ended") > token);
     let queued = queued.await.expect("its task");
     queued.expect("a session that only waits is not terminated");
     let named = format!("writers=[{pid}]");
-    let said = warnings.until(&[&named, "key=k "], SOON).await;
+    let said = warnings.until(&[&named, "key=k "], LONG).await;
     assert!(said.contains("evicted=true"), "{said}");
     assert!(
         writer.batch_execute("commit").await.is_err(),
@@ -449,23 +465,24 @@ async fn a_writer_that_holds_a_start_up_is_evicted_where_that_is_asked_for() {
 #[tokio::test]
 async fn a_short_lease_beside_a_long_one_is_renewed_in_time() {
     let Some(schema) = fresh_schema() else { return };
-    let a = Process::start(&schema, "a", Takeover::Evidence).await;
-    let (long, short) = (
-        // A tenth of the long ttl is more than half of the short one.
-        a.claim("long", 1, Duration::from_secs(30)),
-        a.claim("short", 2, Duration::from_secs(4)),
-    );
+    // A tenth of this TTL is far beyond the deadline.
+    let hour = Duration::from_hours(1);
+    let a = Process::with(&schema, "a", |config| config.max_ttl(hour)).await;
+    let (long, short) = (a.claim("long", 1, hour), a.claim("short", 2, LONG_TTL));
     let (long_token, short_token) = (a.granted(&long).await, a.granted(&short).await);
-    for _ in 0..4 {
-        let later = async {
-            // By then the long lease's renewal is waiting in a batch.
-            sleep(Duration::from_millis(10)).await;
-            timeout(short.ttl / 2, a.locks.renew(&short, short_token)).await
-        };
-        let (first, second) = tokio::join!(a.locks.renew(&long, long_token), later);
-        for renewed in [first, second.expect("in time")] {
-            assert_eq!(renewed.expect("an answer"), Renewal::Renewed);
-        }
+    // The first renewal of a session is never delayed.
+    a.locks.renew(&short, short_token).await.expect("an answer");
+    let later = async {
+        // Lets the batch begin with the long lease's renewal alone.
+        tokio::task::yield_now().await;
+        a.locks.renew(&short, short_token).await
+    };
+    let both = async { tokio::join!(a.locks.renew(&long, long_token), later) };
+    let (first, second) = timeout(LONG, both)
+        .await
+        .expect("the shorter TTL sets the delay");
+    for renewed in [first, second] {
+        assert_eq!(renewed.expect("an answer"), Renewal::Renewed);
     }
 }
 
@@ -478,14 +495,14 @@ fn why(error: &LockError) -> String {
 async fn a_zero_byte_is_refused_before_the_store_is_asked() {
     let Some(schema) = fresh_schema() else { return };
     let a = Process::start(&schema, "a", Takeover::Evidence).await;
-    let claim = a.claim("k", 1, TTL);
+    let claim = a.claim("k", 1, LONG_TTL);
     let token = a.granted(&claim).await;
     let nameless = Claim::new(
         Key::from("other"),
         "a\0b".into(),
         a.instance,
         ClaimId::new(2),
-        TTL,
+        LONG_TTL,
     );
     let refused = a.locks.acquire(&nameless).await;
     assert!(why(&refused.expect_err("no name")).contains("zero byte"));
@@ -507,7 +524,7 @@ fn a_backend_is_taken_apart_outside_of_a_runtime() {
         "a".into(),
         Instance::from_random(1),
         ClaimId::new(1),
-        TTL,
+        LONG_TTL,
     );
     let granted = runtime.block_on(locks.acquire(&claim));
     assert!(
@@ -521,7 +538,7 @@ fn a_backend_is_taken_apart_outside_of_a_runtime() {
 async fn a_collision_of_hashes_is_rejected_with_both_names() {
     let Some(schema) = fresh_schema() else { return };
     let a = Process::start(&schema, "a", Takeover::Evidence).await;
-    let claim = a.claim("k", 1, TTL);
+    let claim = a.claim("k", 1, LONG_TTL);
     let token = a.granted(&claim).await;
     a.locks
         .release(&claim, token, None)
@@ -537,7 +554,7 @@ async fn a_collision_of_hashes_is_rejected_with_both_names() {
         .await
         .expect("a row of another key");
     // It is requested together with others, which are granted.
-    let (another, refused) = (a.claim("x", 2, TTL), a.claim("k", 3, TTL));
+    let (another, refused) = (a.claim("x", 2, LONG_TTL), a.claim("k", 3, LONG_TTL));
     let (granted, answer) = tokio::join!(a.granted(&another), a.locks.acquire(&refused));
     assert!(granted.get() > 0);
     let Err(error @ LockError::Rejected { .. }) = answer else {
@@ -557,10 +574,10 @@ async fn processes_that_name_different_leases_share_them() {
     let Some(schema) = fresh_schema() else { return };
     let a = Process::start(&schema, "a", Takeover::Evidence).await;
     let b = Process::with(&schema, "b", |config| config.leases(Leases::Row)).await;
-    let held = a.claim("k", 1, TTL);
+    let held = a.claim("k", 1, LONG_TTL);
     let token = a.granted(&held).await;
-    let answer = b.locks.acquire(&b.claim("k", 1, TTL)).await;
+    let answer = b.locks.acquire(&b.claim("k", 1, LONG_TTL)).await;
     assert!(matches!(answer, Ok(Acquisition::HeldBy(_))), "{answer:?}");
     a.locks.release(&held, token, None).await.expect("released");
-    b.granted(&b.claim("k", 2, TTL)).await;
+    b.granted(&b.claim("k", 2, LONG_TTL)).await;
 }

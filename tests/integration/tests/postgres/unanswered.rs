@@ -8,10 +8,8 @@ use coordinator_postgres::PostgresConfig;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::takeovers::Process;
+use crate::waits::{LONG, LONG_TTL, disable_polling, until_queued};
 use coordinator_integration::postgres::client;
-
-const TTL: Duration = Duration::from_secs(10);
-const SOON: Duration = Duration::from_secs(20);
 
 async fn at(schema: &Schema, name: &str, url: String) -> Process {
     let change = |mut config: PostgresConfig| {
@@ -45,7 +43,7 @@ async fn a_grant_that_waits_for_its_fence_is_not_denied_when_the_server_is_lost(
         .await
         .expect("it is the newest");
 
-    let claim = far.claim("k", 1, TTL);
+    let claim = far.claim("k", 1, LONG_TTL);
     let asks = async {
         loop {
             match far.locks.acquire(&claim).await {
@@ -65,7 +63,7 @@ async fn a_grant_that_waits_for_its_fence_is_not_denied_when_the_server_is_lost(
         proxy.refuse().await.expect("refused");
         proxy.reset_all().await;
     };
-    let (answer, ()) = tokio::join!(timeout(SOON, asks), cuts);
+    let (answer, ()) = tokio::join!(timeout(LONG, asks), cuts);
     let answer = answer.expect("an answer in time");
     assert!(
         matches!(answer, Err(LockError::Indeterminate { .. })),
@@ -82,31 +80,21 @@ async fn a_waiter_that_was_cut_off_is_called_all_the_same() {
         Process::with(&schema, "near", |config| config).await,
         behind(&proxy, &schema).await,
     );
-    let (held, wanted) = (near.claim("k", 1, TTL * 2), far.claim("k", 1, TTL));
+    let (held, wanted) = (near.claim("k", 1, LONG_TTL), far.claim("k", 1, LONG_TTL));
     let token = near.granted(&held).await;
+    disable_polling(&schema).await;
     proxy.refuse().await.expect("refused");
     proxy.reset_all().await;
     let next = far.next(&wanted);
     tokio::pin!(next);
-    let cut = timeout(TTL / 2, &mut next).await;
+    // Long enough for two of its requests to fail.
+    let cut = timeout(Duration::from_secs(5), &mut next).await;
     assert!(cut.is_err(), "it waits on: {cut:?}");
     proxy.accept().await.expect("open again");
-    let queue = format!("select from {}.lease_waiter", schema.name());
-    let server = client(schema.url()).await;
-    let stands = async {
-        while server.query(&queue, &[]).await.expect("rows").is_empty() {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    let stands = async { timeout(SOON, stands).await.expect("in the queue") };
-    tokio::select! {
-        biased;
-        () = stands => {}
-        early = &mut next => panic!("the lease is held: {early:?}"),
-    }
+    until_queued(&schema, "k", &mut next).await;
     let released = near.locks.release(&held, token, None).await;
     released.expect("released");
-    timeout(TTL / 4, next).await.expect("called at once");
+    timeout(LONG, next).await.expect("woken by a notification");
 }
 
 /// A proxy may keep a connection to a dead server open for minutes after that server was replaced.
@@ -115,17 +103,17 @@ async fn a_session_that_answers_no_more_is_replaced() {
     let Some(schema) = fresh_schema() else { return };
     let proxy = Proxy::before(schema.url()).await.expect("a proxy");
     let far = behind(&proxy, &schema).await;
-    far.granted(&far.claim("before", 1, TTL)).await;
+    far.granted(&far.claim("before", 1, LONG_TTL)).await;
     proxy.close_server_side().await;
-    let (began, claim) = (Instant::now(), far.claim("after", 2, TTL));
+    let (began, claim) = (Instant::now(), far.claim("after", 2, LONG_TTL));
     loop {
-        let answer = timeout(SOON, far.locks.acquire(&claim)).await;
+        let answer = timeout(LONG, far.locks.acquire(&claim)).await;
         match answer.expect("an answer, or that there is none") {
             Ok(Acquisition::Granted(_)) => break,
             Err(LockError::Unavailable { .. } | LockError::Indeterminate { .. }) => {}
             other => panic!("it is free: {other:?}"),
         }
-        assert!(began.elapsed() < SOON, "nobody connects anew");
+        assert!(began.elapsed() < LONG, "nobody connects anew");
     }
 }
 
@@ -154,7 +142,7 @@ async fn a_name_that_the_database_cannot_hold_is_refused_alone() {
         } else {
             format!("clé {number}")
         };
-        let claim = process.claim(&name, number, TTL);
+        let claim = process.claim(&name, number, LONG_TTL);
         let locks = process.locks.clone();
         async move { locks.acquire(&claim).await }
     });

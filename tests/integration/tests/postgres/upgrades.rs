@@ -1,7 +1,6 @@
 //! A rolling upgrade: processes of this build run alongside a newer build that has migrated the schema.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use coordinator_core::{
     Acquisition, Backend, Bytes, Checkpoint, Claim, ClaimId, ClusterBus, FeedEvent, FencingToken,
@@ -12,10 +11,9 @@ use coordinator_harness::{Schema, fresh_schema};
 use coordinator_postgres::{Cursors, Leases, PostgresBackend, PostgresConfig, Spill};
 use tokio::time::timeout;
 
+use crate::waits::{LONG, LONG_TTL};
 use coordinator_integration::postgres::client;
 
-const TTL: Duration = Duration::from_secs(10);
-const SOON: Duration = Duration::from_secs(20);
 const GROUP: &str = "fleet";
 
 /// Simulates a newer build's migration: every table gets a column, and there are objects that this build does not know.
@@ -71,7 +69,7 @@ async fn lease(backend: &Backend, name: &str) {
         owner.clone(),
         instance,
         ClaimId::new(1),
-        TTL,
+        LONG_TTL,
     );
     let Ok(Acquisition::Granted(token)) = locks.acquire(&claim).await else {
         panic!("{name} is free");
@@ -88,11 +86,11 @@ async fn member(backend: &Backend, name: &str) -> FencingToken {
     let members = backend.members.as_ref().expect("members");
     let (group, id) = (Group::from(GROUP), MemberId::from(name));
     let instance = Instance::from_random(rand::random());
-    let join = Join::new(group.clone(), id.clone(), instance, TTL);
+    let join = Join::new(group.clone(), id.clone(), instance, LONG_TTL);
     let Ok(Joined::Member { incarnation, .. }) = members.join(&join).await else {
         panic!("{name} joins");
     };
-    let mut beat = Heartbeat::new(group.clone(), id.clone(), incarnation, 1, TTL);
+    let mut beat = Heartbeat::new(group.clone(), id.clone(), incarnation, 1, LONG_TTL);
     let mut profile = join.profile.clone();
     profile.keyspaces.insert(Keyspace::from(name));
     beat.profile = Some(profile);
@@ -166,7 +164,7 @@ async fn message(bus: &Arc<dyn ClusterBus>, name: &str) {
         let frame = frame.sequence(sequence);
         let sent = bus.publish(std::slice::from_ref(&frame)).await;
         sent.expect("sent");
-        let event = timeout(SOON, feed.next()).await.expect("an event in time");
+        let event = timeout(LONG, feed.next()).await.expect("an event in time");
         let Some(FeedEvent::Frame {
             frame: received, ..
         }) = event

@@ -8,4 +8,4 @@ mod restored;
 mod stalled;
 mod terminated;
 
-use crate::common::elections::{AT_ONCE, CUT_OFF, KEPT_TTL, LEAD, TTL, campaigning, candidate};
+use crate::common::elections::{KEPT_TTL, LEAD, TTL, campaigning, campaigning_with, candidate};

@@ -8,15 +8,11 @@ mod replicas;
 mod rights;
 mod unusual;
 
-use std::time::Duration;
-
 use coordinator_postgres::{ConnectError, PostgresBackend, PostgresConfig};
 
-use crate::kit::{SECRET, refused, start_refusal};
+use crate::kit::{LONG, SECRET, refused, start_refusal};
 
-/// Expects the connection to fail promptly. Returns the error and its text.
+/// Expects the connection to fail. Returns the error and its text.
 pub(crate) async fn refusal(config: impl Into<PostgresConfig>) -> (ConnectError, String) {
-    let config = config.into();
-    let limit = config.connect_timeout + Duration::from_secs(5);
-    refused(limit, PostgresBackend::connect(config)).await
+    refused(LONG, PostgresBackend::connect(config.into())).await
 }

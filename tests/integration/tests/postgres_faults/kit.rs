@@ -1,5 +1,7 @@
 //! Postgres-specific test helpers: the server's statements and sessions.
 
+#[path = "../postgres/polling.rs"]
+mod polling;
 mod projection;
 mod sandbox;
 mod sessions;

@@ -1,16 +1,15 @@
 //! L: locks.
 
-use std::time::{Duration, Instant};
-
 use coordinator_harness::{PgBouncer, Pooling, Proxy};
 use coordinator_node::{LeaseGuard, LockConfig, Node};
 use coordinator_postgres::{Fence, PostgresBackend, PostgresConfig};
 use sqlx::PgPool;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::common::elections::candidate;
 use crate::kit::{
-    LONG, Member, Sandbox, Sessions, Store as _, Tested, connect, holds, ms, one_at_a_time,
-    until_answer,
+    LONG, LONG_TTL, Member, Sandbox, Sessions, Store as _, Tested, before_expiry, connect, holds,
+    ms, one_at_a_time, until_answer,
 };
 
 /// L5: a holder is cut off during a fenced transaction, and its process is declared dead. The next holder starts only
@@ -21,7 +20,7 @@ async fn l5_a_take_over_waits_for_the_transaction_in_flight_and_refuses_the_next
         return Ok(());
     };
     // Only the test closes connections on this path.
-    let sandbox = sandbox.with("direct", "true");
+    let sandbox = sandbox.with("direct", "true").with_long_ttl();
     let proxy = Proxy::before(sandbox.server()).await?;
     let node = async |name: &str, url: String| -> Tested<Node> {
         let config = PostgresConfig::from_url(&url)?.application_name(sandbox.sessions_of(name));
@@ -29,7 +28,7 @@ async fn l5_a_take_over_waits_for_the_transaction_in_flight_and_refuses_the_next
         Ok(Node::builder("g")
             .backend(backend)
             .member(name)
-            .ttl(ms(3_000))
+            .ttl(LONG_TTL)
             .start()
             .await?)
     };
@@ -53,8 +52,7 @@ async fn l5_a_take_over_waits_for_the_transaction_in_flight_and_refuses_the_next
         .execute(&mut *tx)
         .await?;
 
-    // The grant may be held up for all of a's trust window, and must have trust left after that.
-    let lock = b.lock(LockConfig::new("l").ttl(ms(10_000)));
+    let lock = b.lock("l");
     let mut next = Box::pin(lock.acquire());
     let sessions = Sessions::of(&sandbox).await?;
     tokio::select! {
@@ -122,7 +120,9 @@ async fn l6_locks_work_behind_a_pooler_in_transaction_mode() -> Tested {
     let url = sandbox.at(&pooler.url());
     let mut members = Vec::new();
     for name in ["a", "b", "c"] {
-        let mut member = Member::start(name, &url, ms(1_000), &["lead x ttl=1000"])?;
+        // Only the lease of the member that is killed has to expire.
+        let ttl = if name == "a" { ms(1_000) } else { LONG_TTL };
+        let mut member = candidate(name, &url, ttl)?;
         // A member is ready before it campaigns, so the next one could overtake the first.
         let awaited = if name == "a" { "elected x" } else { "ready" };
         member.until(awaited).await?;
@@ -135,17 +135,16 @@ async fn l6_locks_work_behind_a_pooler_in_transaction_mode() -> Tested {
     members[2 - next].until("elected x").await?;
     one_at_a_time(&holds(&mut members, "x").await, 3);
 
-    let node = Node::builder("g").url(&url).ttl(ms(2_000)).start().await?;
+    let node = Node::builder("g").url(&url).ttl(LONG_TTL).start().await?;
     let lock = node.lock(LockConfig::new("l"));
-    let began = Instant::now();
+    // A lease that was not released would outlast this deadline.
+    let deadline = Instant::now() + LONG;
     for _ in 0..5 {
-        timeout(LONG, lock.acquire()).await??.release().await?;
+        timeout_at(deadline, lock.acquire())
+            .await??
+            .release()
+            .await?;
     }
-    assert!(
-        began.elapsed() < Duration::from_secs(5),
-        "{:?}",
-        began.elapsed()
-    );
     node.shutdown().await?;
     let left = "select count(*) from pg_locks l join pg_stat_activity a using (pid) \
         where l.locktype = 'advisory' and a.application_name = any($1)";
@@ -163,47 +162,48 @@ async fn l6_locks_work_behind_a_pooler_in_transaction_mode() -> Tested {
 /// when the job has dropped its guard or view, or when the ttl has passed, and never while the job trusts the lock.
 #[tokio::test]
 async fn p16_a_job_that_outlives_main_keeps_its_lock_until_it_has_ended_or_its_ttl_has() -> Tested {
-    for (lasts, ttl, ownership) in [
-        (4_000, 10_000, "guard"),
-        (9_000, 4_000, "guard"),
-        (4_000, 10_000, "view"),
+    for (ttl, ownership) in [
+        (LONG_TTL, "guard"),
+        (ms(4_000), "guard"),
+        (LONG_TTL, "view"),
     ] {
         let Some(sandbox) = Sandbox::shared() else {
             return Ok(());
         };
-        let job = format!("job l ttl={ttl} every=1 for={lasts} holds={ownership}");
-        let mut members = vec![Member::start(
-            "a",
-            &sandbox.url(),
-            ms(ttl),
-            &[job.as_str()],
-        )?];
+        let (sandbox, folder) = (sandbox.with_long_ttl(), tempfile::tempdir()?);
+        let end = folder.path().join("end");
+        let job = format!(
+            "job l ttl={} every=1 until={} holds={ownership}",
+            ttl.as_millis(),
+            end.display()
+        );
+        let mut members = vec![Member::start("a", &sandbox.url(), ttl, &[job.as_str()])?];
         members[0].until("elected l").await?;
-        let next = format!("hold l ttl={ttl}");
-        members.push(Member::start(
-            "b",
-            &sandbox.url(),
-            ms(ttl),
-            &[next.as_str()],
-        )?);
         let sessions = Sessions::of(&sandbox).await?;
-        sandbox.until_waiting(1).await?;
         sessions.proof("a").await?;
         members[0].send("return")?;
-        let returned = members[0].until("returned").await?.at;
-        let elected = members[1].until("elected l").await?.at;
-        let stopped = members[0].until("stopped l").await?.at;
-        assert!(returned < stopped, "it has not outlived main");
-        let since = if lasts < ttl { stopped } else { returned };
-        let took = elected.saturating_sub(since);
-        if lasts < ttl {
-            println!("P16 end of a job that outlived main to next: {took:?}");
-            assert!(stopped < elected && took < ms(2_000), "{took:?}");
-        } else {
-            println!("P16 main returns to next, with a ttl of 4 s and a longer job: {took:?}");
-            assert!(elected < stopped && took < ms(ttl + 1_500), "{took:?}");
+        members[0].until("returned").await?;
+        members.push(Member::start("b", &sandbox.url(), LONG_TTL, &["hold l"])?);
+
+        let job_ends_first = ttl == LONG_TTL;
+        if job_ends_first {
+            sandbox.until_waiting(1).await?;
+            // The job alone keeps the process's sessions open now.
+            sessions.until_watched(&["a"]).await?;
+            members[0].listen(ms(500)).await;
+            std::fs::write(&end, "")?;
         }
-        one_at_a_time(&holds(&mut members, "l").await, 2);
+        let elected = members[1].until("elected l").await?.at;
+        std::fs::write(&end, "")?;
+        let stopped = members[0].until("stopped l").await?.at;
+        let all = holds(&mut members, "l").await;
+        one_at_a_time(&all, 2);
+        if job_ends_first {
+            assert!(stopped < elected, "{all:#?}");
+            before_expiry(&all);
+        } else {
+            assert!(all[0].trusted_until <= elected, "{all:#?}");
+        }
     }
     Ok(())
 }

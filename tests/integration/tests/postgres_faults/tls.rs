@@ -57,6 +57,11 @@ async fn works(url: &str) -> Tested {
     Ok(())
 }
 
+/// The SCRAM verifier of the password `secret`, with 2 iterations. The default of 4,096 takes so long in an unoptimized
+/// build that logins time out on a busy machine.
+const VERIFIER: &str = "SCRAM-SHA-256$2:Y29vcmRpbmF0b3ItdGVzdA==$\
+    JHa75LqbNLNBp1e15b1KGhYRu5egTQx1e5mXhxD9UhM=:a1FSKkXhy3wolo62e39Ei4s1sqzx6O0yBxGX0GoWyC8=";
+
 /// The other tests log in with MD5, which is faster. Most servers demand SCRAM.
 #[tokio::test]
 async fn scram_works_without_tls_and_with_channel_binding() -> Tested {
@@ -66,8 +71,8 @@ async fn scram_works_without_tls_and_with_channel_binding() -> Tested {
     };
     let (client, connection) = tokio_postgres::connect(&server.url(), NoTls).await?;
     tokio::spawn(connection);
-    let role = "set password_encryption = 'scram-sha-256'; create role app login superuser password 'secret'";
-    client.batch_execute(role).await?;
+    let role = format!("create role app login superuser password '{VERIFIER}'");
+    client.batch_execute(&role).await?;
     for parameters in ["sslmode=disable", "sslmode=require&channel_binding=require"] {
         let port = server.port();
         works(&format!(

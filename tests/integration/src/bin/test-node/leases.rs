@@ -1,5 +1,6 @@
 //! Elections and locks.
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use coordinator_node::{
@@ -90,23 +91,23 @@ async fn hold_once(
     Ok(!matches!(ending, Some(Ending::Asked | Ending::Down)))
 }
 
-/// Takes a lock, and gives it to a job that blocks a thread for as long as `for` says, also while its runtime ends: `elected`, `acts`,
+/// Takes a lock, and gives it to a job that blocks a thread until the file `until` exists, also while its runtime ends: `elected`, `acts`,
 /// `stopped`, and `done` once the job has dropped its guard. Settings: `ttl`, `every`. With `holds=view` the job has only a view, and
 /// the guard ends with the runtime.
 pub(crate) async fn job(node: Node, order: Order) -> Result<(), BoxError> {
     let name = order.subject()?.to_owned();
     let mut config = LockConfig::new(&name);
     config.ttl = order.span("ttl")?;
-    let (every, lasts) = (order.span("every")?.unwrap_or(EVERY), order.span("for")?);
+    let every = order.span("every")?.unwrap_or(EVERY);
+    let end = order.text("until").map(PathBuf::from);
     let guard = node.lock(config).acquire().await?;
     let (view, mut guard) = (guard.view(), Some(guard));
     if let Some(guard) = guard.take_if(|_| order.text("holds") == Some("view")) {
         tokio::spawn(async move { guard.lost().await });
     }
     tokio::task::spawn_blocking(move || {
-        let began = std::time::Instant::now();
         if let Some(reporter) = HoldReporter::begin(&name, view.clone()) {
-            while lasts.is_none_or(|lasts| began.elapsed() < lasts) {
+            while !end.as_deref().is_some_and(Path::exists) {
                 reporter.act();
                 std::thread::sleep(every);
             }

@@ -5,11 +5,12 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use coordinator_node::LockConfig;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{AT_ONCE, node};
-use crate::kit::{LONG, Sandbox, Store as _, Tested};
+use super::node;
+use crate::kit::{LONG, LONG_TTL, Sandbox, Store as _, Tested};
 
 /// Polls a future `times` times, and drops it.
 async fn polled<F: Future>(future: F, times: usize) -> Option<F::Output> {
@@ -25,13 +26,16 @@ async fn polled<F: Future>(future: F, times: usize) -> Option<F::Output> {
     .await
 }
 
-/// E19: an acquire of a free lock is dropped at any point. Each time, another member gets the lock at once.
+/// E19: an acquire of a free lock is dropped at any point. Each time, another member gets the lock without waiting
+/// for a lease to expire.
 #[tokio::test]
 async fn e19_an_acquire_that_is_dropped_leaves_no_lock_that_nobody_holds() -> Tested {
     for sandbox in Sandbox::each_kind_of_lease() {
         let (a, b) = (node(&sandbox, "a").await?, node(&sandbox, "b").await?);
-        let lock = LockConfig::new("l").ttl(Duration::from_secs(20));
+        let lock = LockConfig::new("l").ttl(LONG_TTL);
         for round in 0..24_u64 {
+            // A lease that the dropped acquire left behind would outlast this deadline.
+            let deadline = Instant::now() + LONG;
             let wanted = a.lock(lock.clone());
             if round % 2 == 0 {
                 drop(polled(wanted.acquire(), usize::try_from(round / 2)?).await);
@@ -40,14 +44,9 @@ async fn e19_an_acquire_that_is_dropped_leaves_no_lock_that_nobody_holds() -> Te
                 drop(timeout(Duration::from_micros(400 * round), wanted.acquire()).await);
             }
             let free = b.lock(lock.clone());
-            let held = timeout(LONG, free.acquire());
-            let began = std::time::Instant::now();
-            held.await??.release().await?;
-            assert!(
-                began.elapsed() < AT_ONCE * 2,
-                "{sandbox}, round {round}: {:?}",
-                began.elapsed()
-            );
+            let held = timeout_at(deadline, free.acquire()).await;
+            let held = held.with_context(|| format!("{sandbox}, round {round}"))?;
+            held?.release().await?;
         }
         a.shutdown().await?;
         b.shutdown().await?;
@@ -60,7 +59,10 @@ async fn e19_an_acquire_that_is_dropped_leaves_no_lock_that_nobody_holds() -> Te
 async fn e19_a_wait_that_is_dropped_leaves_the_queue() -> Tested {
     for sandbox in Sandbox::each() {
         let (a, b) = (node(&sandbox, "a").await?, node(&sandbox, "b").await?);
-        let lock = LockConfig::new("l").ttl(Duration::from_secs(20));
+        let lock = LockConfig::new("l").ttl(LONG_TTL);
+        sandbox.disable_polling().await?;
+        // The lease would outlast this deadline, and so would five queue entries that expire one after the other.
+        let deadline = Instant::now() + LONG;
         let held = a.lock(lock.clone()).acquire().await?;
         for round in 0..5 {
             let wanted = b.lock(lock.clone());
@@ -72,15 +74,11 @@ async fn e19_a_wait_that_is_dropped_leaves_the_queue() -> Tested {
                 waits = waits => waits?,
             }
             drop(wait);
-            let began = std::time::Instant::now();
-            sandbox.until_waiting(0).await?;
-            assert!(
-                began.elapsed() < AT_ONCE * 2,
-                "round {round}: it waited still"
-            );
+            let left = timeout_at(deadline, sandbox.until_waiting(0)).await;
+            left.with_context(|| format!("round {round}: it is still queued"))??;
         }
         held.release().await?;
-        timeout(AT_ONCE * 2, b.lock(lock).acquire())
+        timeout_at(deadline, b.lock(lock).acquire())
             .await??
             .release()
             .await?;

@@ -1,7 +1,6 @@
 //! Repeated temporary network failures.
 
-use std::env;
-use std::time::Duration;
+use std::{env, slice};
 
 use anyhow::Context;
 use coordinator_harness::process::now;
@@ -12,7 +11,10 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use super::{LEAD, TTL};
-use crate::kit::{Hold, Member, Sandbox, Store as _, Tested, first_of, holds, ms, one_at_a_time};
+use crate::common::until_one_is_ready;
+use crate::kit::{
+    Hold, Member, Sandbox, Store as _, Tested, first_of, holds, ms, one_at_a_time, until_one_leads,
+};
 
 /// The number of network cuts for each kind of election, unless `COORDINATOR_CUTS` sets it.
 const CUTS: usize = 12;
@@ -58,6 +60,10 @@ async fn cut_off(sandbox: &Sandbox, order: &str, fleet: usize, cuts: usize) -> T
         )?);
         ways.push(proxy);
     }
+    // A process whose first connection breaks exits with that error.
+    for member in &mut members {
+        until_one_is_ready(slice::from_mut(member)).await?;
+    }
     let (leader, _) = first_of(&mut members, "elected x").await?;
     for cut in 0..cuts {
         // The first cut silences the leader for longer than any trust window, which forces a take-over.
@@ -87,23 +93,9 @@ async fn cut_off(sandbox: &Sandbox, order: &str, fleet: usize, cuts: usize) -> T
         way.accept().await?;
         sleep(ms(draw.random_range(0..400))).await;
     }
-    let within = if sandbox.sees_deaths() {
-        TTL * 4
-    } else {
-        TTL * 6
-    };
-    let all = settled(&mut members, now() + within).await?;
+    // A leader that acts a TTL from now has renewed its lease over the healed network.
+    until_one_leads(&mut members, now() + TTL).await?;
+    let all = holds(&mut members, "x").await;
     one_at_a_time(&all, 2);
-    Ok(all)
-}
-
-/// Waits until that moment, and asserts that one of them leads then.
-async fn settled(members: &mut [Member], at: Duration) -> Tested<Vec<Hold>> {
-    for member in members.iter_mut() {
-        member.listen((at + ms(100)).saturating_sub(now())).await;
-    }
-    let all = holds(members, "x").await;
-    let leading = all.iter().filter(|hold| hold.from <= at && hold.to > at);
-    assert_eq!(leading.count(), 1, "at {at:?}: {all:#?}");
     Ok(all)
 }

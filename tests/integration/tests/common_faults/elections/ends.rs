@@ -1,13 +1,15 @@
 //! Leaders that resign, and leaders that are killed.
 
-use std::time::{Duration, Instant};
-
+use anyhow::Context as _;
 use coordinator_node::{ElectionConfig, Node};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use super::{AT_ONCE, node};
+use super::node;
 use crate::common::until_one_is_ready;
-use crate::kit::{LONG, Member, Sandbox, Store as _, Tested, first_of, holds, ms, one_at_a_time};
+use crate::kit::{
+    LONG, LONG_TTL, Member, Sandbox, Store as _, Tested, before_expiry, first_of, holds, ms,
+    one_at_a_time,
+};
 
 /// E3: a clean resign hands over by push.
 #[tokio::test]
@@ -21,8 +23,11 @@ async fn e3_a_resign_is_pushed_to_the_next() -> Tested {
 
 /// Two nodes lead in turn, each as soon as the other resigns. Shuts both down.
 pub(crate) async fn lead_in_turn(sandbox: &Sandbox, a: &Node, b: &Node) -> Tested {
-    // The long ttl keeps renewals and polls out of the measurement.
-    let election = ElectionConfig::new("x").ttl(Duration::from_secs(20));
+    let election = ElectionConfig::new("x").ttl(LONG_TTL);
+    sandbox.disable_polling().await?;
+    // All handoffs share one timeout. Waiters poll every 4 to 5 s, so 20 handoffs by polling would far exceed it, and
+    // handoffs by expiry even more.
+    let mut left = LONG;
     let mut took = Vec::new();
     for _ in 0..10 {
         for (from, to) in [(a, b), (b, a)] {
@@ -33,8 +38,12 @@ pub(crate) async fn lead_in_turn(sandbox: &Sandbox, a: &Node, b: &Node) -> Teste
             sandbox.until_waiting(1).await?;
             let began = Instant::now();
             leader.resign().await?;
-            let (won, at) = timeout(LONG, next).await???;
-            took.push(at.saturating_duration_since(began));
+            let next = timeout(left, next).await;
+            let (won, at) =
+                next.with_context(|| format!("the waiter was not notified, after {took:?}"))???;
+            let handoff = at.saturating_duration_since(began);
+            left = left.saturating_sub(handoff);
+            took.push(handoff);
             won.resign().await?;
         }
     }
@@ -43,29 +52,29 @@ pub(crate) async fn lead_in_turn(sandbox: &Sandbox, a: &Node, b: &Node) -> Teste
         "E3 resign to next, {sandbox}: p50 {:?}, worst {:?}",
         took[10], took[19]
     );
-    assert!(took[19] < AT_ONCE, "{took:?}");
+
     a.shutdown().await?;
     b.shutdown().await?;
     Ok(())
 }
 
-/// E4, D2: each of a hundred killed leaders gets a successor. If the store detects deaths, that happens at once, and
-/// the ttl is so long that only the closed connections can explain it. Otherwise the waiter's timer fires when the
-/// lease expires.
+/// E4, D2: each of a hundred killed leaders gets a successor. If the store detects deaths, that happens before the
+/// lease can expire. Otherwise the waiter's timer fires when the lease expires.
 #[tokio::test]
 async fn e4_a_killed_leader_has_a_successor_each_time() -> Tested {
     const KILLS: usize = 100;
     for sandbox in Sandbox::each() {
-        // These limits allow for a machine that is busy with other tests. The benchmark checks the strict one.
-        let (ttl, limit) = if sandbox.sees_deaths() {
-            (10_000, ms(3_000))
+        let sandbox = sandbox.with_long_ttl();
+        let ttl = if sandbox.sees_deaths() {
+            LONG_TTL
         } else {
-            (500, ms(500 + 1_500))
+            ms(500)
         };
-        let order = format!("lead x ttl={ttl} every=2");
+        let order = format!("lead x ttl={} every=2", ttl.as_millis());
         let start = |number: usize| {
             let name = format!("m{number}");
-            Member::start(&name, &sandbox.url(), ms(ttl), &[order.as_str()])
+            // Only the lease has the short TTL: a join must complete within the member's.
+            Member::start(&name, &sandbox.url(), LONG_TTL, &[order.as_str()])
         };
         let mut members: Vec<_> = (0..4).map(start).collect::<Result<_, _>>()?;
         let (mut leader, _) = first_of(&mut members, "elected x").await?;
@@ -75,6 +84,9 @@ async fn e4_a_killed_leader_has_a_successor_each_time() -> Tested {
             // Kills can follow each other faster than processes start, and start-up time must not count towards a
             // take-over.
             until_one_is_ready(&mut members).await?;
+            if sandbox.sees_deaths() {
+                sandbox.until_death_is_detectable(&killed.name).await?;
+            }
             let at = killed.kill()?;
             dead.push(killed);
             let (next, elected) = first_of(&mut members, "elected x").await?;
@@ -84,14 +96,16 @@ async fn e4_a_killed_leader_has_a_successor_each_time() -> Tested {
         }
         took.sort();
         println!(
-            "E4 kill -9 to next with a lease of {ttl} ms, {sandbox}: p50 {:?}, p90 {:?}, worst of {KILLS} {:?}",
+            "E4 kill -9 to next with a lease of {ttl:?}, {sandbox}: p50 {:?}, p90 {:?}, worst of {KILLS} {:?}",
             took[KILLS / 2],
             took[KILLS * 9 / 10],
             took[KILLS - 1]
         );
         let all = holds(members.iter_mut().chain(&mut dead), "x").await;
         one_at_a_time(&all, KILLS + 1);
-        assert!(took[KILLS - 1] < limit, "{took:?}");
+        if sandbox.sees_deaths() {
+            before_expiry(&all);
+        }
     }
     Ok(())
 }

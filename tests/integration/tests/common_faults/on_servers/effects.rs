@@ -44,8 +44,13 @@ async fn h15_each_event_has_its_effect_once_and_in_order_whatever_happens() -> T
         let faults = disturb(&mut workers, start).await?;
         let at_last_fault = effects.count().await?;
         assert!(at_last_fault < all, "the last fault came too late");
-        let deadline = now() + LONG * 2;
-        while effects.count().await? < all {
+        let (mut done, mut deadline) = (at_last_fault, now() + LONG);
+        while done < all {
+            // The deadline is for a hang, so progress moves it.
+            let count = effects.count().await?;
+            if count > done {
+                (done, deadline) = (count, now() + LONG);
+            }
             if now() > deadline {
                 anyhow::bail!("not all of {all} events: {}", effects.progress().await?);
             }

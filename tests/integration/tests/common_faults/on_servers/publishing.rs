@@ -1,14 +1,13 @@
 //! B: rejected publishes.
 
-use std::time::Instant;
-
+use coordinator_core::ErrorKind;
 use coordinator_node::{Bytes, Incoming, Node, Topic};
 use tokio::time::timeout;
 
 use super::ServerStore as _;
-use crate::kit::{LONG, Sandbox, Tested, chain, ms};
+use crate::kit::{LONG, Sandbox, Tested, chain};
 
-/// B13: a refused publish fails at once, and the messages before and after it arrive.
+/// B13: a refused publish is not retried, and the messages before and after it arrive.
 #[tokio::test]
 async fn b13_a_publish_that_is_refused_fails_fast_and_poisons_nothing() -> Tested {
     const T: Topic<Bytes> = Topic::new("t");
@@ -19,10 +18,10 @@ async fn b13_a_publish_that_is_refused_fails_fast_and_poisons_nothing() -> Teste
         let too_big = Bytes::from(vec![0; Sandbox::OVERSIZED_PAYLOAD]);
         for round in 0..5_u8 {
             let before = bus.publish(&T, &Bytes::from(vec![round; 100]));
-            let began = Instant::now();
-            let refused = bus.publish(&T, &too_big).await;
-            let text = chain(&refused.expect_err("it does not fit"));
-            assert!(began.elapsed() < ms(2_000), "{:?}", began.elapsed());
+            let refused = timeout(LONG, bus.publish(&T, &too_big)).await?;
+            let error = refused.expect_err("it does not fit");
+            let text = chain(&error);
+            assert_eq!(error.kind(), ErrorKind::Rejected, "{text}");
             assert!(text.contains(&too_big.len().to_string()), "{text}");
             before.await?;
             let mut missing = 0;

@@ -1,10 +1,11 @@
 //! Failed connections: the error comes promptly, and says what to do.
 
 use std::net::Ipv4Addr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coordinator_servers::Port;
 use tokio::net::TcpListener;
+use tokio::time::Instant;
 
 use super::ServerStore as _;
 use crate::errors::refusal;
@@ -12,7 +13,8 @@ use crate::kit::{
     Authority, Config, ConnectError, Fake, SECRET, Sandbox, Tested, ms, start_refusal,
 };
 
-#[tokio::test]
+/// Runs in virtual time, so the bounds do not depend on scheduling.
+#[tokio::test(start_paused = true)]
 async fn a_server_that_never_answers_times_out() -> Tested {
     let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let address = silent.local_addr()?;
@@ -22,7 +24,8 @@ async fn a_server_that_never_answers_times_out() -> Tested {
         assert!(Sandbox::is_timeout(&error), "{error:?}");
         assert!(error.is_transient(), "{error:?}");
         assert!(text.contains(&address.port().to_string()), "{text}");
-        assert!(began.elapsed() < within * 4, "{:?}", began.elapsed());
+        let took = began.elapsed();
+        assert!((within..within * 4).contains(&took), "{took:?}");
     }
     Ok(())
 }

@@ -1,16 +1,12 @@
 //! Shard handoffs.
 
-use std::time::Duration;
-
 use coordinator_harness::{Direction, Mode, Proxy};
 
 use super::SERVE;
 use crate::kit::{
-    Member, SHARDS, Sandbox, Store as _, Tested, all_served, holds, ms, one_owner_each, owned,
+    LONG_TTL, Member, SHARDS, Sandbox, Store as _, Tested, all_served, holds, ms, one_owner_each,
+    owned, until_owns,
 };
-
-/// No member may expire in these tests, and none of them waits for a ttl.
-const TTL: Duration = Duration::from_secs(5);
 
 /// H8: the old owner finishes before the new one starts, however much of its drain timeout it uses. If it overruns the
 /// timeout, it is cancelled first.
@@ -19,11 +15,16 @@ async fn h8_the_drain_ends_before_the_next_owner_starts_also_when_it_overruns() 
     for (linger, drain, took) in [(500, 5_000, ms(500)), (60_000, 700, ms(700))] {
         for sandbox in Sandbox::each() {
             let serve = format!("{SERVE} linger={linger} drain={drain}");
-            let mut members = vec![Member::start("a", &sandbox.url(), TTL, &[serve.as_str()])?];
+            let mut members = vec![Member::start(
+                "a",
+                &sandbox.url(),
+                LONG_TTL,
+                &[serve.as_str()],
+            )?];
             all_served(&mut members).await?;
-            members.push(Member::start("b", &sandbox.url(), TTL, &[SERVE])?);
+            members.push(Member::start("b", &sandbox.url(), LONG_TTL, &[SERVE])?);
             let joined = members[1].until("ready").await?;
-            while owned(&mut members[1]).await < SHARDS / 2 {
+            for _ in 0..SHARDS / 2 {
                 let first = members[1].until("elected k/").await?;
                 assert!(
                     first.at.saturating_sub(joined.at) >= took,
@@ -46,20 +47,18 @@ async fn h12_a_release_that_is_lost_on_the_way_is_sent_again() -> Tested {
         let mut members = vec![Member::start(
             "a",
             &sandbox.through(&proxy),
-            TTL,
+            LONG_TTL,
             &[serve.as_str()],
         )?];
         all_served(&mut members).await?;
-        members.push(Member::start("b", &sandbox.url(), TTL, &[SERVE])?);
+        members.push(Member::start("b", &sandbox.url(), LONG_TTL, &[SERVE])?);
         // The owner has received the revocation and finishes. Its report is lost, along with the connection.
         members[0].until("stopped k/").await?;
         proxy.set(Direction::ToServer, Mode::Lose);
         members[0].listen(ms(600)).await;
         proxy.reset_all().await;
         proxy.set(Direction::ToServer, Mode::Pass);
-        while owned(&mut members[1]).await < SHARDS / 2 {
-            members[1].until("elected k/").await?;
-        }
+        until_owns(&mut members[1], SHARDS / 2).await?;
         all_served(&mut members).await?;
         one_owner_each(&mut members).await;
         for shard in 0..SHARDS {

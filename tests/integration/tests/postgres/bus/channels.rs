@@ -7,10 +7,11 @@ use coordinator_postgres::Spill;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use super::kit::{Kit, SOON};
+use super::kit::Kit;
+use crate::waits::LONG;
 
 async fn next(events: &mut Subscription<String>) -> String {
-    let next = timeout(SOON, events.next())
+    let next = timeout(LONG, events.next())
         .await
         .expect("something in time");
     match next.expect("the node runs") {

@@ -9,7 +9,8 @@ use sqlx::PgPool;
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
-use super::kit::{Kit, MODES, Publisher, SOON, bus_of, subscribe, text};
+use super::kit::{Kit, MODES, Publisher, bus_of, subscribe, text};
+use crate::waits::LONG;
 use coordinator_harness::Warnings;
 use coordinator_integration::postgres as fixture;
 
@@ -251,7 +252,7 @@ async fn a_stall_is_reported_with_the_blocking_transaction() {
         let sent = ann.publish("news", "held up").await;
         let named = [&*named];
         tokio::select! {
-            _ = warnings.until(&named, SOON) => {}
+            _ = warnings.until(&named, LONG) => {}
             event = feed.0.next() => panic!("nothing, not {event:?}"),
         }
         let end = match &*end {
@@ -289,6 +290,14 @@ async fn a_subscription_begins_at_its_snapshot() {
     pool.close().await;
 }
 
+/// Dates new rows in the future, so that their retention starts only when the test resets their date.
+const NEVER_AGE: &str = "
+create function {schema}.postdate() returns trigger language plpgsql as $$ begin
+    new.at := clock_timestamp() + interval '1 hour';
+    return new;
+end $$;
+create trigger postdate before insert on {schema}.log for each row execute function {schema}.postdate()";
+
 /// B12, U14: a reader that stays within the retention misses nothing that the janitor deletes. One that falls behind
 /// gets a gap with the range.
 #[tokio::test]
@@ -300,9 +309,10 @@ async fn a_subscriber_behind_the_retention_gets_a_gap_with_the_range() {
     for cursors in MODES {
         let kit = Kit::at(Schema::at(server.url()), |config| {
             let durable = config.spill(Spill::Always).cursors(cursors);
-            durable.retention(Duration::from_secs(2))
+            durable.retention(Duration::from_secs(1))
         });
-        let bus = kit.bus().await;
+        let (bus, client) = (kit.bus().await, kit.client().await);
+        client.batch_execute(&kit.sql(NEVER_AGE)).await.unwrap();
         let mut ann = Publisher::new(bus.clone());
         let mut live = subscribe(&bus, "news", Start::Now).await;
         let mut first = None;
@@ -312,11 +322,9 @@ async fn a_subscriber_behind_the_retention_gets_a_gap_with_the_range() {
             assert_eq!(frame, sent);
             first.get_or_insert(cursor);
         }
-        let client = kit.client().await;
-        let rows = kit.sql("select count(*) from {schema}.log");
-        while client.query_one(&rows, &[]).await.unwrap().get::<_, i64>(0) > 0 {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        let age = kit.sql("update {schema}.log set at = clock_timestamp()");
+        client.batch_execute(&age).await.unwrap();
+        until(&client, &kit.sql("select count(*) from {schema}.log"), 0).await;
         let after = ann.publish("news", "after").await;
         assert_eq!(live.frame().await, after);
         let mut late = subscribe(&bus, "news", Start::After(first.unwrap())).await;
@@ -371,7 +379,7 @@ async fn another_retention_is_reported_at_the_start() {
     kit.config = kit.config.retention(Duration::from_millis(62_007));
     let _second = kit.bus().await;
     let said = ["ours=62.007s", "theirs=61.007s", "the shorter `retention`"];
-    warnings.until(&said, SOON).await;
+    warnings.until(&said, LONG).await;
 }
 
 async fn count(client: &Client, rows: &str) -> i64 {
@@ -380,7 +388,7 @@ async fn count(client: &Client, rows: &str) -> i64 {
 }
 
 async fn until(client: &Client, rows: &str, wanted: i64) {
-    let deadline = Instant::now() + SOON;
+    let deadline = Instant::now() + LONG;
     while count(client, rows).await != wanted {
         assert!(Instant::now() < deadline, "{rows}: never {wanted}");
         tokio::time::sleep(Duration::from_millis(20)).await;

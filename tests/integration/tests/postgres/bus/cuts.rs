@@ -10,7 +10,8 @@ use futures_util::FutureExt as _;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-use super::kit::{Kit, MODES, Publisher, SOON, subscribe, text};
+use super::kit::{Kit, MODES, Publisher, subscribe, text};
+use crate::waits::{LONG, until};
 
 const MESSAGES: u64 = 600;
 
@@ -29,7 +30,7 @@ async fn a_durable_subscriber_misses_nothing_when_its_listener_is_ended_in_mid_s
                 ann.publish("news", number.to_string()).await;
                 if number % 100 == 50 {
                     // A hundred messages may take less time than a reconnect.
-                    let deadline = Instant::now() + SOON;
+                    let deadline = Instant::now() + LONG;
                     while kit.end_listeners(&client).await == 0 {
                         assert!(Instant::now() < deadline, "no listener is back");
                         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -126,7 +127,10 @@ async fn a_hundred_reconnects_leak_nothing() {
     let sent = ann.publish("news", "after").await;
     assert_eq!(feed.frame().await, sent);
     feed.silent(Duration::from_millis(300)).await;
-    assert_eq!(sessions().await, before);
+    until("no session is left behind", async || {
+        sessions().await == before
+    })
+    .await;
 }
 
 /// U5: the probe detects a half-open listener, which is then replaced.
@@ -158,12 +162,12 @@ async fn a_publish_that_was_given_up_is_not_sent_later() {
     let mut feed = subscribe(&kit.bus().await, "news", Start::Now).await;
     let warm = ann.publish("news", "warm").await;
     assert_eq!(feed.frame().await, warm);
-    proxy.set(Direction::Both, Mode::Lose);
+    proxy.set(Direction::ToClient, Mode::Lose);
     let (first, waits) = (ann.frame("news", "in flight"), ann.frame("news", "waits"));
     let bus = ann.bus.clone();
     let flying = tokio::spawn(async move { bus.publish(&[first]).await });
-    // The first publish occupies the publisher, so that the second is queued behind it.
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    // The first publish arrives but gets no response, so the second is queued behind it.
+    assert_eq!(text(&feed.frame().await), "in flight");
     let batch = [waits];
     let given_up = timeout(Duration::from_millis(100), ann.bus.publish(&batch)).await;
     assert!(given_up.is_err());

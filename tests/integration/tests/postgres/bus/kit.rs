@@ -12,10 +12,8 @@ use coordinator_postgres::{Cursors, PostgresBackend, PostgresConfig, Spill};
 use tokio::time::{sleep, timeout};
 use tokio_postgres::Client;
 
+use crate::waits::LONG;
 use coordinator_integration::postgres as fixture;
-
-/// The timeout for expected events. It allows for a busy machine.
-pub(super) const SOON: Duration = Duration::from_secs(20);
 
 pub(super) const MODES: [Cursors; 2] = [Cursors::Watermark, Cursors::Counter];
 
@@ -92,7 +90,7 @@ impl Kit {
                 sleep(Duration::from_millis(1)).await;
             }
         };
-        timeout(SOON, gone).await.expect("the sessions end");
+        timeout(LONG, gone).await.expect("the sessions end");
         pids.len()
     }
 }
@@ -146,7 +144,7 @@ pub(super) async fn subscribe(bus: &Arc<dyn ClusterBus>, topic: &str, start: Sta
 
 impl Reader {
     pub(super) async fn event(&mut self) -> FeedEvent {
-        let event = timeout(SOON, self.0.next()).await;
+        let event = timeout(LONG, self.0.next()).await;
         event.expect("an event in time").expect("an open feed")
     }
 

@@ -9,7 +9,8 @@ use sqlx::PgPool;
 use tokio::time::{self, Instant, sleep};
 use tokio_postgres::Client;
 
-use super::kit::{Kit, Publisher, SOON, subscribe};
+use super::kit::{Kit, Publisher, subscribe};
+use crate::waits::{LONG, until_rows};
 
 /// The server's processes for the backend's own pool.
 async fn readers(kit: &Kit, client: &Client) -> Vec<i32> {
@@ -67,7 +68,7 @@ async fn our_own_pool_opens_two_connections_and_closes_idle_ones() {
     time::advance(Duration::from_secs(60)).await;
     time::resume();
     // A janitor may be using one of them.
-    let limit = Instant::now() + SOON;
+    let limit = Instant::now() + LONG;
     while readers(&kit, &client).await == opened {
         assert!(Instant::now() < limit, "both are still open");
         sleep(Duration::from_millis(20)).await;
@@ -81,19 +82,14 @@ async fn a_read_that_hangs_fails_in_time_and_its_connection_is_closed() {
         return;
     };
     let (bus, client) = (kit.bus().await, kit.client().await);
-    delay_subscriptions(&kit, &client, Duration::from_secs(60)).await;
-    let limit = Instant::now() + 2 * SOON;
-    let failed = bus
-        .subscribe(&[Topic::named("t")], Start::Now)
-        .await
-        .map(drop);
+    delay_subscriptions(&kit, &client, Duration::from_hours(1)).await;
+    let topics = [Topic::named("t")];
+    let failed = time::timeout(LONG, bus.subscribe(&topics, Start::Now)).await;
+    let failed = failed.expect("the read times out").map(drop);
     assert!(
         matches!(failed, Err(BusError::Unavailable { .. })),
         "{failed:?}"
     );
     let hanging = kit.sql("select from pg_stat_activity where application_name = '{schema}' and wait_event = 'PgSleep'");
-    while client.execute(&hanging, &[]).await.unwrap() > 0 {
-        assert!(Instant::now() < limit, "the statement still runs");
-        sleep(Duration::from_millis(50)).await;
-    }
+    until_rows(&client, &hanging, 0).await;
 }

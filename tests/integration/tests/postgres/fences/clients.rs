@@ -1,7 +1,5 @@
 //! Transactions of tokio-postgres and of sqlx have the same effects and errors, also behind a pooler.
 
-use std::time::Duration;
-
 use coordinator_core::{
     Backend, BusError, FeedEvent, FencingToken, Start, StoreId, Topic, with_causes,
 };
@@ -12,6 +10,7 @@ use sqlx::{Connection as _, PgConnection};
 use tokio::time::timeout;
 
 use super::{KEY, Sandbox};
+use crate::waits::LONG;
 use coordinator_integration::postgres::{client, connect};
 
 const NEWS: Topic<String> = Topic::new("news");
@@ -147,7 +146,7 @@ macro_rules! checks {
                 let mut tx = client.$begin().await.unwrap();
                 outbox.publish(&mut tx, &NEWS, &kept).await.unwrap();
                 tx.commit().await.unwrap();
-                match timeout(Duration::from_secs(20), feed.next()).await.unwrap().unwrap() {
+                match timeout(LONG, feed.next()).await.unwrap().unwrap() {
                     FeedEvent::Frame { frame, .. } => assert_eq!(frame.payload, kept),
                     other => panic!("a frame, not {other:?}"),
                 }

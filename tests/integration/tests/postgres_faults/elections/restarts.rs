@@ -9,33 +9,27 @@ use tokio::time::{interval, timeout};
 
 use super::TTL;
 use crate::kit::{
-    Hold, LONG, Member, Sandbox, Sessions, Store as _, Tested, first_of, holds, ms, one_at_a_time,
+    Hold, LONG, LONG_TTL, Member, Sandbox, Sessions, Store as _, Tested, first_of, holds, ms,
+    one_at_a_time, until_one_leads,
 };
-
-/// Longer than any server outage in these tests.
-const LONG_TTL: Duration = Duration::from_secs(10);
 
 /// Starts three members that campaign on a private server.
 async fn three(sandbox: &Sandbox, ttl: Duration) -> Tested<Vec<Member>> {
     let order = format!("lead x ttl={}", ttl.as_millis());
     let mut members = Vec::new();
     for name in ["a", "b", "c"] {
-        members.push(Member::start(name, &sandbox.url(), ttl, &[order.as_str()])?);
+        members.push(Member::start(
+            name,
+            &sandbox.url(),
+            LONG_TTL,
+            &[order.as_str()],
+        )?);
         if name == "a" {
             members[0].until("elected x").await?;
         }
     }
     sandbox.until_waiting(2).await?;
     Ok(members)
-}
-
-/// Waits until a member acts as the leader, ignoring earlier events. Returns its index and the time.
-pub(super) async fn until_one_leads(members: &mut [Member]) -> Tested<(usize, Duration)> {
-    for member in members.iter_mut() {
-        member.skip().await;
-    }
-    let (leader, acts) = first_of(members, "acts x").await?;
-    Ok((leader, acts.at))
 }
 
 /// E7: the server restarts after an orderly stop, an immediate stop and a crash, and is down for longer than a ttl. No
@@ -63,7 +57,7 @@ async fn e7_after_each_restart_of_the_server_one_leads_and_nobody_has_ended() ->
                 server.start_again().await?;
             }
         }
-        let (_, leads) = until_one_leads(&mut members).await?;
+        let (_, leads) = until_one_leads(&mut members, now()).await?;
         println!("E7 {how} to a leader: {:?}", leads.saturating_sub(down));
         for member in &mut members {
             member.listen(ms(700)).await;
@@ -83,25 +77,39 @@ async fn e7_a_restart_within_the_ttl_costs_a_pause_and_not_the_term() -> Tested 
     let Some(server) = Postgres::start(&[]).await? else {
         return Ok(());
     };
-    let sandbox = Sandbox::on(&server);
+    let sandbox = Sandbox::on(&server).with_long_ttl();
     let mut members = three(&sandbox, LONG_TTL).await?;
     for how in ["fast", "immediate", "crash"] {
         // From here on its death would be detected, so its survival must be recognized too.
-        Sessions::of(&sandbox).await?.proof("a").await?;
+        let proof = Sessions::of(&sandbox).await?.proof("a").await?;
         // The server ends sessions one after the other. A leader that is awake may withdraw its proof
         // over the second, and then need not pause (P14).
         members[0].suspend()?;
-        match how {
-            "fast" => server.stop(Stop::Fast).await?,
-            "immediate" => server.stop(Stop::Immediate).await?,
-            _ => server.crash().await?,
+        if how == "crash" {
+            server.crash().await?;
+            members[0].resume()?;
+        } else {
+            // A stopping server waits a minute for a client that has connected but sent nothing yet. So the leader
+            // resumes as soon as its sessions have ended.
+            let resume = async {
+                timeout(LONG, until_ended(&proof)).await?;
+                Tested::Ok(members[0].resume()?)
+            };
+            let stop = if how == "fast" {
+                Stop::Fast
+            } else {
+                Stop::Immediate
+            };
+            let (stopped, resumed) = tokio::join!(server.stop(stop), resume);
+            stopped?;
+            resumed?;
         }
-        members[0].resume()?;
+        members[0].until("paused x").await?;
         // This duration is part of the scenario.
         members[0].listen(ms(3_000)).await;
         server.start_again().await?;
         let up = now();
-        let (_, leads) = until_one_leads(&mut members).await?;
+        let (_, leads) = until_one_leads(&mut members, now()).await?;
         println!(
             "E7 {how}, away for 3 s: leads on {:?} after the server is back",
             leads.saturating_sub(up)
@@ -117,7 +125,7 @@ async fn i1_a_server_that_begins_anew_under_its_old_start_time_has_one_leader() 
     let Some(server) = Postgres::start(&[]).await? else {
         return Ok(());
     };
-    let sandbox = Sandbox::on(&server);
+    let sandbox = Sandbox::on(&server).with_long_ttl();
     let mut members = three(&sandbox, LONG_TTL).await?;
     for _ in 0..3 {
         let sessions = Sessions::of(&sandbox).await?;
@@ -139,7 +147,8 @@ async fn i1_a_server_that_begins_anew_under_its_old_start_time_has_one_leader() 
             "I1 re-initialisation to its leader again: {:?}",
             leads.saturating_sub(down)
         );
-        members[0].listen(TTL).await;
+        // The waiters reconnect and claim the lease before the next crash.
+        sandbox.until_waiting(2).await?;
     }
     leads_on_after_pauses(&mut members, 3).await
 }

@@ -4,8 +4,11 @@ use coordinator_harness::process::now;
 use coordinator_harness::{Postgres, Stop};
 
 use super::TTL;
-use super::restarts::until_one_leads;
-use crate::kit::{Member, Sandbox, Sessions, Tested, connect, holds, ms, one_at_a_time};
+
+use crate::kit::{
+    Member, Sandbox, Sessions, Tested, connect, holds, ms, one_at_a_time, until_answer,
+    until_one_leads,
+};
 
 /// I2: the copy does not know of the last leader. Members that have seen the newer data recognize it as a copy, so no
 /// term overlaps with that leader's.
@@ -35,7 +38,7 @@ async fn i2_an_older_copy_of_the_data_grants_nothing_until_all_trust_has_ended()
         Sessions::of(&sandbox).await?.proof("b").await?;
         members[0].kill()?;
         // A restart that outlasts the leader's trust ends its term, so the first that was elected may lead no more.
-        let (leader, _) = until_one_leads(&mut members[1..]).await?;
+        let (leader, _) = until_one_leads(&mut members[1..], now()).await?;
         let other = 2 - leader;
 
         server.crash().await?;
@@ -43,15 +46,10 @@ async fn i2_an_older_copy_of_the_data_grants_nothing_until_all_trust_has_ended()
         members[other].skip().await;
         let back = now();
         server.start_again().await?;
-        let known = sandbox.sql("select {schema}.quarantine()");
+        let known = sandbox.sql("select since > '-infinity' from {schema}.identity");
         let client = connect(&server.url()).await?;
-        while client.query_one(&known, &[]).await?.get::<_, i64>(0) == 0 {
-            assert!(
-                now().saturating_sub(back) < ms(10_000),
-                "nobody says that it is a copy"
-            );
-            tokio::time::sleep(ms(5)).await;
-        }
+        let began = async || Ok(client.query_one(&known, &[]).await?.get(0));
+        until_answer(true, "a member starts the quarantine", began).await?;
         members[1 + leader].kill()?;
         let elected = members[other].until("elected x").await?;
         assert!(

@@ -1,37 +1,37 @@
 //! Suspended processes and stalled work.
 
-use super::{TTL, campaigning};
-use crate::kit::{Member, Sandbox, Store as _, Tested, holds, ms, one_at_a_time};
+use super::campaigning_with;
+use crate::kit::{
+    LONG_TTL, Sandbox, Sessions, Store as _, Tested, before_expiry, holds, one_at_a_time,
+};
 
-/// E12, P2: suspended waiters are woken in turn, and each delays the take-over briefly, not by a ttl.
+/// E12, P2: suspended waiters are woken in turn, and their turns pass on. The takeover waits neither for a lease nor
+/// for their queue entries to expire.
 #[tokio::test]
 async fn p2_waiters_that_stand_still_cost_a_moment_each() -> Tested {
     let Some(sandbox) = Sandbox::shared() else {
         return Ok(());
     };
-    let mut members = campaigning(&sandbox, &["a", "b", "c"]).await?;
-    sandbox.until_waiting(2).await?;
-    for waiter in &mut members[1..] {
+    let (sandbox, names) = (sandbox.with_long_ttl(), ["a", "b", "c", "d"]);
+    let mut members = campaigning_with(&sandbox, &names.map(|name| (name, LONG_TTL))).await?;
+    let sessions = Sessions::of(&sandbox).await?;
+    sessions.until_watched(&names).await?;
+    for waiter in &mut members[1..3] {
         waiter.suspend()?;
     }
-    members.push(Member::start(
-        "d",
-        &sandbox.url(),
-        TTL,
-        &["lead x ttl=1000"],
-    )?);
-    members[3].until("ready").await?;
-    sandbox.until_waiting(3).await?;
+    let keep = sandbox
+        .sql("update {schema}.lease_waiter set until = 'infinity' where owner in ('b', 'c')");
+    assert_eq!(sessions.client.execute(&keep, &[]).await?, 2);
     let killed = members[0].kill()?;
     let elected = members[3].until("elected x").await?;
     let took = elected.at.saturating_sub(killed);
     println!("P2 kill -9 to next behind two waiters that stand still: {took:?}");
-    // Two times max(250 ms, ttl / 4) in the queue, and at worst the leader's window beside it.
-    assert!(took < ms(1_000 + 2 * 250 + 500), "{took:?}");
     for waiter in &mut members[1..3] {
         waiter.resume()?;
-        waiter.listen(TTL).await;
     }
-    one_at_a_time(&holds(&mut members, "x").await, 2);
+    sandbox.until_waiting(2).await?;
+    let all = holds(&mut members, "x").await;
+    one_at_a_time(&all, 2);
+    before_expiry(&all);
     Ok(())
 }

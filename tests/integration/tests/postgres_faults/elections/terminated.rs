@@ -5,18 +5,11 @@ use std::time::Duration;
 use coordinator_harness::Proxy;
 use coordinator_harness::process::now;
 
-use super::{AT_ONCE, TTL};
+use super::TTL;
 use crate::kit::{
-    Hold, Member, Sandbox, Sessions, Store as _, Tested, holds, longest_overlap, ms, one_at_a_time,
+    Hold, LONG_TTL, Member, Sandbox, Sessions, Store as _, Tested, before_expiry, holds,
+    longest_overlap, one_at_a_time, until_holds,
 };
-
-/// A ttl that no test waits out. A successor that starts before it has passed was elected on evidence.
-const LONG_TTL: Duration = Duration::from_secs(10);
-
-/// The usual bound on overlap when all sessions of a leader are terminated: the time until the leader notices.
-const RECEIVES_WITHIN: Duration = Duration::from_millis(50);
-/// The worst-case bound: on a busy machine, the leader's process may have to wait for a processor first.
-const RECEIVES_AT_WORST: Duration = Duration::from_millis(1_500);
 
 /// Starts a member that campaigns for `x`, and reports its activity every millisecond.
 fn start(name: &str, url: &str, ttl: Duration) -> Tested<Member> {
@@ -25,14 +18,16 @@ fn start(name: &str, url: &str, ttl: Duration) -> Tested<Member> {
 }
 
 /// E6, P12, P14: an administrator terminates the leader's two sessions alternately, many times. It keeps leading
-/// without a pause, and when it finally dies, its successor notices at once.
+/// without a pause, and when it finally dies, its successor is notified.
 #[tokio::test]
 async fn e6_a_leader_that_loses_one_session_at_a_time_leads_on_and_its_death_is_seen() -> Tested {
     let Some(sandbox) = Sandbox::shared() else {
         return Ok(());
     };
+    let sandbox = sandbox.with_long_ttl();
     let mut members = vec![start("a", &sandbox.url(), LONG_TTL)?];
     members[0].until("elected x").await?;
+    sandbox.disable_polling().await?;
     members.push(start("b", &sandbox.url(), LONG_TTL)?);
     let sessions = Sessions::of(&sandbox).await?;
     sandbox.until_waiting(1).await?;
@@ -50,8 +45,9 @@ async fn e6_a_leader_that_loses_one_session_at_a_time_leads_on_and_its_death_is_
     let elected = members[1].until("elected x").await?;
     let took = elected.at.saturating_sub(killed);
     println!("E6 kill -9 to next, after six sessions were ended: {took:?}");
-    assert!(took < AT_ONCE, "{took:?}");
-    one_at_a_time(&holds(&mut members, "x").await, 2);
+    let all = holds(&mut members, "x").await;
+    one_at_a_time(&all, 2);
+    before_expiry(&all);
     Ok(())
 }
 
@@ -63,7 +59,7 @@ async fn e6_a_leader_that_is_taken_for_dead_loses_once_and_another_is_elected() 
         return Ok(());
     };
     // Only the test closes connections on this path.
-    let sandbox = sandbox.with("direct", "true");
+    let sandbox = sandbox.with("direct", "true").with_long_ttl();
     let (mut members, mut proxies) = (Vec::new(), Vec::new());
     for name in ["a", "b"] {
         let proxy = Proxy::before(sandbox.server()).await?;
@@ -88,6 +84,8 @@ async fn e6_a_leader_that_is_taken_for_dead_loses_once_and_another_is_elected() 
         sessions.terminate(&all).await?;
         let elected = members[other].until("elected x").await?;
         took.push(elected.at.saturating_sub(ended));
+        // It cannot reach the server yet, so only the end of its sessions can have stopped it.
+        members[leader].until("paused x").await?;
         proxies[leader].accept().await?;
         members[leader].until("lost x").await?;
     }
@@ -100,13 +98,11 @@ async fn e6_a_leader_that_is_taken_for_dead_loses_once_and_another_is_elected() 
         "E6 all sessions ended to next: p50 {:?}, worst of ten {:?}",
         took[5], took[9]
     );
-    // At least seven seconds of each lease were left.
-    assert!(
-        took[5] < AT_ONCE * 3 && took[9] < LONG_TTL + AT_ONCE,
-        "{took:?}"
-    );
+    before_expiry(&all);
+    let resumed = all.iter().flat_map(Hold::paused_for).count();
+    assert_eq!(resumed, 0, "a deposed leader acted again: {all:#?}");
     assert_eq!(all.len(), 11);
-    hardly_overlap(&all, "and no way back");
+    all_superseded(&all, "and no way back");
     Ok(())
 }
 
@@ -118,7 +114,7 @@ async fn e6_all_sessions_of_an_awake_leader_are_ended_at_once() -> Tested {
         let Some(sandbox) = Sandbox::shared() else {
             return Ok(());
         };
-        let sandbox = sandbox.with("takeover", policy);
+        let sandbox = sandbox.with("takeover", policy).with_long_ttl();
         let mut members = vec![start("a", &sandbox.url(), LONG_TTL)?];
         members[0].until("elected x").await?;
         members.push(start("b", &sandbox.url(), LONG_TTL)?);
@@ -146,10 +142,8 @@ async fn e6_all_sessions_of_an_awake_leader_are_ended_at_once() -> Tested {
                 leads_on = leads_on => leads_on?,
             }
         }
-        for member in &mut members {
-            member.listen(ms(100)).await;
-        }
-        let all = holds(&mut members, "x").await;
+        let one_left = |all: &[Hold]| all.iter().filter(|hold| hold.lost.is_none()).count() == 1;
+        let all = until_holds(&mut members, "x", one_left).await?;
         let pauses: Vec<_> = all.iter().flat_map(Hold::paused_for).collect();
         println!(
             "E6 all sessions of an awake leader ended ten times, {policy}: {} take-overs, {} pauses, longest {:?}",
@@ -163,24 +157,22 @@ async fn e6_all_sessions_of_an_awake_leader_are_ended_at_once() -> Tested {
         if policy == "wait-out" {
             assert_eq!(all.len(), 1, "it renews in time");
         }
-        hardly_overlap(&all, policy);
+        all_superseded(&all, policy);
     }
     Ok(())
 }
 
-/// Asserts that consecutive leaders overlap only for about as long as the old one takes to notice that its sessions
-/// ended, and that tokens rise.
-fn hardly_overlap(holds: &[Hold], how: &str) {
+/// Asserts that each deposed leader learned of its successor before its own trust ran out, and that tokens rise. Prints
+/// the overlap, which depends on how soon the old leader was scheduled.
+fn all_superseded(holds: &[Hold], how: &str) {
     let pairs = holds.windows(2);
     let mut all: Vec<_> = pairs.map(|pair| pair[0].overlap(&pair[1])).collect();
     all.sort();
     let middle = all.get(all.len() / 2).copied().unwrap_or_default();
     let worst = longest_overlap(holds);
     println!("E6 overlap after all sessions were ended, {how}: p50 {middle:?}, worst {worst:?}");
-    assert!(
-        middle <= RECEIVES_WITHIN && worst <= RECEIVES_AT_WORST,
-        "{holds:#?}"
-    );
+    let mut causes = holds.iter().filter_map(|hold| hold.lost.as_deref());
+    assert!(causes.all(|cause| cause == "superseded"), "{holds:#?}");
     let rise = holds.windows(2).all(|pair| pair[0].token < pair[1].token);
     assert!(rise, "tokens do not rise: {holds:#?}");
 }

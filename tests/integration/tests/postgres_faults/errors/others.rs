@@ -6,7 +6,7 @@ use coordinator_node::{Node, SaveError};
 use coordinator_postgres::PostgresBackend;
 use tokio::time::timeout;
 
-use crate::kit::{LONG, Sandbox, Tested, chain, connect};
+use crate::kit::{LONG, Sandbox, Tested, chain, connect, until_answer};
 
 /// A full disk changes no data, the error says what to do, and work resumes when there is space again.
 #[tokio::test]
@@ -23,7 +23,9 @@ async fn a_full_disk_is_reported_and_the_work_goes_on_when_there_is_space() -> T
     let owner = connect(sandbox.server()).await?;
     owner
         .batch_execute(&sandbox.sql(
-            "create function {schema}.full() returns trigger language plpgsql as $$ begin \
+            "create sequence {schema}.attempts; \
+             create function {schema}.full() returns trigger language plpgsql as $$ begin \
+             perform nextval('{schema}.attempts'); \
                  raise exception 'could not extend file: No space left on device' using errcode = 'disk_full'; \
              end $$; \
              create trigger full_disk before insert or update on {schema}.checkpoint \
@@ -32,7 +34,9 @@ async fn a_full_disk_is_reported_and_the_work_goes_on_when_there_is_space() -> T
         .await?;
     // The save is retried while the shard is trusted, which is not for long without renewals.
     let saved = tokio::spawn(shard.save(2_u64));
-    tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+    let attempts = sandbox.sql("select last_value > 1 from {schema}.attempts");
+    let retried = async || Ok(owner.query_one(&attempts, &[]).await?.get(0));
+    until_answer(true, "the save is retried", retried).await?;
     assert!(!saved.is_finished(), "nothing says that it was saved");
     owner
         .batch_execute(&sandbox.sql("drop trigger full_disk on {schema}.checkpoint"))

@@ -1,16 +1,13 @@
 //! Failed connections and unsuitable servers.
 
-use std::net::Ipv4Addr;
-
 use coordinator_harness::{PgBouncer, Pooling, Postgres, Stop, shared};
 use coordinator_node::{Bytes, Node, StartError, Topic};
 use coordinator_postgres::{ConnectError, PostgresConfig};
 use coordinator_servers::Port;
-use tokio::net::TcpListener;
 
 use super::fake::Fake;
 use super::{SECRET, refusal, start_refusal};
-use crate::kit::{LONG, Sandbox, Tested, Warnings, chain, connect};
+use crate::kit::{LONG, Sandbox, Tested, Warnings, chain, connect, ms};
 
 /// The host and port of the shared server.
 pub(super) fn address(url: &str) -> &str {
@@ -38,9 +35,8 @@ async fn a_wrong_password_and_an_unknown_database_say_where_to_look() -> Tested 
     );
 
     // This also holds if another host in the list is silent, because waiting for that host would not help.
-    let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-    let port = silent.local_addr()?.port();
-    drop(silent);
+    let unused = Port::free()?;
+    let port = unused.number();
     let one = address(&url);
     let several = format!("postgres://nobody:{SECRET}@{one},127.0.0.1:{port}/postgres");
     let (error, text) = refusal(several.as_str()).await;
@@ -55,7 +51,7 @@ async fn a_wrong_password_and_an_unknown_database_say_where_to_look() -> Tested 
 #[tokio::test]
 async fn a_server_that_falls_silent_after_the_login_is_given_up() -> Tested {
     let server = Fake::that_only_welcomes().await?;
-    let (error, _) = refusal(PostgresConfig::new(server.url()).connect_timeout(LONG)).await;
+    let (error, _) = refusal(PostgresConfig::new(server.url()).connect_timeout(ms(1_000))).await;
     assert!(matches!(error, ConnectError::TimedOut { .. }), "{error:?}");
     Ok(())
 }
@@ -82,10 +78,13 @@ async fn a_server_that_is_full_or_starting_up_says_so_once() -> Tested {
         return Ok(());
     };
     let mut all = Vec::new();
-    while let Ok(client) = connect(&server.url()).await {
-        all.push(client);
-        anyhow::ensure!(all.len() <= 10, "it has no limit");
-    }
+    // The session that checked the server's start may still occupy a slot.
+    let fill = async {
+        while all.len() < 4 {
+            all.extend(connect(&server.url()).await.ok());
+        }
+    };
+    tokio::time::timeout(LONG, fill).await?;
     let (error, text) = refusal(server.url()).await;
     assert!(matches!(error, ConnectError::NotNow { .. }), "{error:?}");
     assert!(
@@ -181,8 +180,11 @@ async fn a_node_waits_for_a_store_that_is_not_up_yet() -> Tested {
     up?;
     node?.shutdown().await?;
     let unknown = format!("{}_none", server.url());
-    let unknown = Node::builder("g").url(unknown).wait_for_store(LONG).start();
-    assert!(tokio::time::timeout(LONG / 2, unknown).await?.is_err());
+    let unknown = Node::builder("g")
+        .url(unknown)
+        .wait_for_store(LONG * 2)
+        .start();
+    assert!(tokio::time::timeout(LONG, unknown).await?.is_err());
     Ok(())
 }
 

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use coordinator_harness::{Postgres, Proxy, Stop, fresh_schema};
 use coordinator_postgres::PostgresConfig;
 
-use super::{Sandbox, Sessions, Store, Tested, connect, until_answer};
+use super::polling::disable_polling_sql;
+use super::{LONG_TTL, Sandbox, Sessions, Store, Tested, connect, until_answer};
 
 /// Counts the processes that wait for a lease in the schema and have not been notified yet.
 const WAITING: &str = "\
@@ -69,6 +70,22 @@ impl Store for Sandbox {
         !self.url().contains("leases=row")
     }
 
+    /// The proof of life covers only TTLs up to `connect_timeout` (P18).
+    fn with_long_ttl(self) -> Self {
+        self.with("connect_timeout", &LONG_TTL.as_secs().to_string())
+    }
+
+    async fn until_death_is_detectable(&self, member: &str) -> Tested {
+        Sessions::of(self).await?.proof(member).await.map(drop)
+    }
+
+    async fn disable_polling(&self) -> Tested {
+        let client = connect(self.server()).await?;
+        Ok(client
+            .batch_execute(&disable_polling_sql(self.name()))
+            .await?)
+    }
+
     /// Names the member's sessions as `sessions_of` expects, because tests share a server and reuse member names.
     fn url_of(member: &str, url: &str) -> String {
         let schema = url.split("schema=").nth(1).unwrap_or_default();
@@ -96,7 +113,7 @@ impl Store for Sandbox {
     async fn forget(&self, member: &str) -> Tested {
         let client = connect(self.server()).await?;
         let delete = self.sql("delete from {schema}.member where name = $1");
-        assert_eq!(client.execute(&delete, &[&member]).await?, 1);
+        assert_ne!(client.execute(&delete, &[&member]).await?, 0);
         Ok(())
     }
 

@@ -6,7 +6,7 @@ use anyhow::Context;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::Client;
 
-use super::{LONG, Sandbox, Tested, connect};
+use super::{LONG, Sandbox, Tested, connect, until_answer};
 
 /// Selects all sessions with this application name.
 const ALL: &str = "select pid from pg_stat_activity where application_name = $1";
@@ -19,6 +19,12 @@ const PROOF: &str = "\
     group by l.pid \
     having bool_or((l.classid::bigint << 32) | l.objid::bigint in (select lock from {schema}.process where not dead)) \
     order by count(*)";
+
+/// Counts the processes with these application names whose liveness lock another session waits for.
+const WATCHED: &str = "\
+    select count(distinct a.application_name) from pg_locks held join pg_stat_activity a using (pid) \
+    join pg_locks wanted using (locktype, classid, objid) \
+    where a.application_name = any($1) and locktype = 'advisory' and held.granted and not wanted.granted";
 
 /// Inspects and terminates sessions on the server.
 pub(crate) struct Sessions<'a> {
@@ -62,6 +68,16 @@ impl<'a> Sessions<'a> {
         timeout(LONG, search)
             .await
             .context("nothing proves that it lives")?
+    }
+
+    /// Waits until all these members are watched, so that the server acts on the end of their sessions.
+    pub(crate) async fn until_watched(&self, members: &[&str]) -> Tested {
+        let names: Vec<_> = members
+            .iter()
+            .map(|member| self.sandbox.sessions_of(member))
+            .collect();
+        let count = async || Ok(self.client.query_one(WATCHED, &[&names]).await?.get(0));
+        until_answer(i64::try_from(names.len())?, "all are watched", count).await
     }
 
     /// The member that holds the schema's only lease, whether it still trusts it or not.
