@@ -30,11 +30,8 @@ pub async fn lenient_timeout<T>(
 
 #[cfg(test)]
 mod tests {
-    use std::thread;
-
-    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
-    use tokio::net::{TcpListener, TcpStream};
-    use tokio::time::Instant;
+    use tokio::io::{AsyncReadExt, duplex};
+    use tokio::time::{Instant, advance, sleep};
 
     use super::*;
 
@@ -52,18 +49,16 @@ mod tests {
     }
 
     /// B9: work that blocks the thread does not cost the connection.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn an_answer_that_nobody_could_read_is_not_late() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut here = TcpStream::connect(listener.local_addr().unwrap())
-            .await
-            .unwrap();
-        let (mut there, _) = listener.accept().await.unwrap();
-        let blocks = async {
-            there.write_u8(7).await.unwrap();
-            thread::sleep(SPAN * 2);
+        let answer = async || {
+            // To a task, a blocked runtime looks like a jump of the clock.
+            advance(SPAN * 2).await;
+            // The task that reads the connection has yet to run.
+            sleep(Duration::from_millis(1)).await;
+            7
         };
-        let (answer, ()) = tokio::join!(lenient_timeout(SPAN, here.read_u8()), blocks);
-        assert_eq!(answer.unwrap().unwrap(), 7);
+        assert!(timeout(SPAN, answer()).await.is_err());
+        assert_eq!(lenient_timeout(SPAN, answer()).await, Ok(7));
     }
 }

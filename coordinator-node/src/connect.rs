@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[cfg(feature = "memory")]
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn nodes_that_name_one_memory_store_share_it() {
         let start = async || {
             crate::Node::builder("g")

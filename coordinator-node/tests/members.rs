@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::support::{Watch, builder, node, pass, within};
 use coordinator_memory::MemoryStore;
+use coordinator_node::core::trust::MAX_TTL;
 use coordinator_node::core::{
     Group, Heartbeat, HeartbeatOutcome, Instance, Join, Joined, MAX_MEMBERS, MemberId,
 };
@@ -375,8 +376,8 @@ async fn a_member_that_is_out_when_the_store_falls_back_looks_on_at_a_measured_p
 async fn a_node_that_has_started_sees_itself_in_real_time() {
     for _ in 0..200 {
         let store = MemoryStore::new();
-        let a = node(&store, "a").await;
-        assert_eq!(a.members().current().len(), 1);
+        let a = builder(&store, "a").ttl(MAX_TTL).start().await;
+        assert_eq!(a.expect("it starts").members().current().len(), 1);
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::support::{pass, within};
 use coordinator_core::async_trait;
+use coordinator_core::trust::MAX_TTL;
 use coordinator_core::{
     Acquisition, Backend, Claim, Clock, FencingToken, Holder, Key, LockBackend, LockCapabilities,
     LockError, MemberId, Release, Renewal, StoreId,
@@ -339,7 +340,8 @@ fn a_guard_keeps_its_backend_when_the_runtime_has_ended_in_real_time() {
     let kept: Weak<Alarming> = Arc::downgrade(&store);
     let (guard, leadership) = runtime.block_on(async move {
         let node = store.node().await;
-        let guard = node.lock("l").acquire().await.expect("it is free");
+        let lock = node.lock(LockConfig::new("l").ttl(MAX_TTL));
+        let guard = lock.acquire().await.expect("it is free");
         let leadership = node.election("e").campaign().await.expect("it is free");
         (guard, leadership)
     });

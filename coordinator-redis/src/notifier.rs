@@ -256,7 +256,7 @@ mod tests {
     }
 
     /// The holder of a lock listens, and may release it before the server has answered.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_waiter_that_gives_up_has_subscribed_for_the_next_unless_that_failed() {
         let (client, mut connections) = FakeClient::new();
         let listener = client.listen(PubSubMode::Plain.fixed()).await.unwrap();

@@ -91,7 +91,7 @@ mod tests {
     use crate::client::tests::fake::FakeClient;
     use crate::client::{Client as _, PubSubMode};
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_channel_stays_until_its_last_user_leaves_or_gives_up() {
         let (client, mut connections) = FakeClient::new();
         let listener = client.listen(PubSubMode::Plain.fixed()).await.unwrap();

@@ -235,7 +235,7 @@ mod tests {
 
     /// U8: the loss is reported without another message, behind the earlier ones and before the
     /// later ones.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn what_has_no_room_is_told_where_it_is_missing_and_at_once() {
         let (sender, mut receiver) = event_queue(1_000);
         for bytes in [1, 2, 900, 900] {
@@ -248,7 +248,7 @@ mod tests {
         assert_eq!(taken(&mut receiver).await, "3 -+5 ");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn messages_are_bounded_in_number_too_and_a_large_one_passes_alone() {
         let (sender, mut receiver) = event_queue(usize::MAX);
         for _ in 0..MAX_MESSAGES + 10 {
@@ -266,7 +266,7 @@ mod tests {
         assert_eq!(receiver.0.buffer.lock().bytes, 0);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn one_who_sleeps_through_many_cuts_hears_of_one_and_of_its_newest_reason() {
         let (sender, mut receiver) = event_queue(1_000);
         for number in 0..100 {
@@ -282,7 +282,7 @@ mod tests {
         assert_eq!(receiver.next().await, None);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn nothing_is_kept_for_one_who_has_gone() {
         let (sender, receiver) = event_queue(1_000);
         drop(receiver);

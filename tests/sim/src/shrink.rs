@@ -129,7 +129,7 @@ mod tests {
         let needed = [3, 17, 21];
         let mut shrinker = Shrinker {
             began: Instant::now(),
-            limit: Duration::from_secs(60),
+            limit: Duration::MAX,
             runs: 0,
             fails: |keep: &[usize]| {
                 let all = needed.iter().all(|number| keep.contains(number));

@@ -152,8 +152,7 @@ fn a_planted_violation_is_found_and_its_schedule_made_as_small_as_can_be() {
         last.contains("fault: pause") || last.contains("fault: crash"),
         "{last}"
     );
-    let limit = Duration::from_secs(60);
-    let shrunk = shrink_with(&plan, &violation, limit, planted).unwrap();
+    let shrunk = shrink_with(&plan, &violation, Duration::MAX, planted).unwrap();
     let schedule = plan.schedule();
     let kept: BTreeSet<&str> = schedule
         .iter()

@@ -56,7 +56,7 @@ fn refused(channel: Bytes) -> ListenEvent {
 
 /// U17: a channel that is already subscribed is not requested again, but it may be denied before
 /// the new subscription begins.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_who_comes_while_a_channel_is_refused_is_told() {
     let (pubsub, mut connection, router) = open().await;
     let first = subscribe(&pubsub, &router, &[SUBSCRIBED]);
