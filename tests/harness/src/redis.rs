@@ -19,7 +19,7 @@ use super::blocking::{blocking, unpanicked};
 use super::settings::Settings;
 use super::skip;
 
-pub use clients::wanted_clients;
+pub use clients::wanted_client;
 pub use cluster::Cluster;
 pub use sentinels::{SENTINEL_NAME, Sentinels};
 pub use space::{Space, fresh_space};

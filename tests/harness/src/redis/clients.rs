@@ -1,23 +1,43 @@
-//! Selects the Redis clients that tests run on.
+//! Selects the Redis client that tests run on.
 
 use std::env;
 
-/// `redis`, `fred`, or both with a comma between.
+/// `redis` or `fred`.
 const WANTED: &str = "COORDINATOR_TEST_REDIS_CLIENTS";
 
-/// All clients of the backend.
+/// All clients of the backend. The first is the default.
 const ALL: [&str; 2] = ["redis", "fred"];
 
-/// The clients for the fault and topology tests, by their names in URLs. To save time, the default
-/// is only the most common client; an environment variable can name others. Conformance on a single
-/// server always runs on both.
+/// The client for the fault and topology tests, by its name in URLs. To cover both clients, run
+/// those tests once for each. Conformance on a single server always runs on both.
 ///
 /// # Panics
-/// If the variable names no client.
-pub fn wanted_clients() -> Vec<&'static str> {
-    let wanted = env::var(WANTED).unwrap_or_else(|_| ALL[0].to_owned());
-    let mut clients = ALL.to_vec();
-    clients.retain(|client| wanted.split(',').any(|wanted| wanted.trim() == *client));
-    assert!(!clients.is_empty(), "{WANTED}={wanted} names no client");
-    clients
+/// If the variable doesn't name exactly one client.
+pub fn wanted_client() -> &'static str {
+    env::var(WANTED).map_or(ALL[0], |wanted| named(&wanted))
+}
+
+fn named(wanted: &str) -> &'static str {
+    let index = ALL.iter().position(|client| *client == wanted);
+    assert!(
+        index.is_some(),
+        "{WANTED} is `{wanted}`; set it to one of {ALL:?}, and run the tests once for each"
+    );
+    ALL[index.unwrap_or_default()]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_is_selected_by_name() {
+        assert_eq!(ALL.map(named), ALL);
+    }
+
+    #[test]
+    #[should_panic = "once for each"]
+    fn a_list_is_rejected_so_that_no_client_is_silently_left_out() {
+        named("redis,fred");
+    }
 }

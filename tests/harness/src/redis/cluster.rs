@@ -32,6 +32,21 @@ impl Cluster {
         Ok(Some(Self { nodes }))
     }
 
+    /// Like [`Cluster::start`], but the nodes never declare each other failed, so a busy machine
+    /// can't take the cluster down.
+    pub async fn without_failover(
+        count: usize,
+        settings: &[(&str, &str)],
+    ) -> Result<Option<Self>, Error> {
+        let cluster = Self::start(count, settings).await?;
+        // Set this after the start, which a long timeout would delay.
+        for node in cluster.iter().flat_map(Self::nodes) {
+            node.ask(&["CONFIG", "SET", "cluster-node-timeout", "3600000"])
+                .await?;
+        }
+        Ok(cluster)
+    }
+
     /// Its nodes, in the order of their slots.
     pub fn nodes(&self) -> &[Redis] {
         &self.nodes

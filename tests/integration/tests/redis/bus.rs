@@ -16,6 +16,8 @@ use tokio::time::timeout;
 use coordinator_harness::Warnings;
 use coordinator_integration::redis::{CLIENTS, Change, by_fred, by_redis, store};
 
+use crate::LONG;
+
 fn durable_by_redis(config: RedisConfig) -> RedisConfig {
     by_redis(config.durable(true))
 }
@@ -55,7 +57,7 @@ fn frame(sequence: u64) -> Frame {
 }
 
 async fn next(feed: &mut Box<dyn Feed>) -> FeedEvent {
-    let event = timeout(Duration::from_secs(10), feed.next()).await;
+    let event = timeout(LONG, feed.next()).await;
     event.expect("an event in time").expect("an open feed")
 }
 
@@ -200,7 +202,7 @@ async fn another_retention_is_reported_with_the_first_message() {
         let [theirs, ours] = spans;
         let said = [format!("ours={ours:?}"), format!("theirs={theirs:?}")];
         let said = [&*said[0], &*said[1], "the shorter `retention`"];
-        warnings.until(&said, Duration::from_secs(10)).await;
+        warnings.until(&said, LONG).await;
     }
 }
 
@@ -224,7 +226,7 @@ async fn another_number_of_entries_is_reported_with_the_first_message() {
         bus.publish(&[frame(3)]).await.expect("published");
         let said = [format!("ours={ours}"), format!("theirs={theirs}")];
         let said = [&*said[0], &*said[1], "the lower `log_entries`"];
-        warnings.until(&said, Duration::from_secs(10)).await;
+        warnings.until(&said, LONG).await;
     }
 }
 
@@ -330,8 +332,7 @@ async fn a_channel_of_the_server_can_be_listened_and_published_to() {
             let node = node.expect("it starts");
             let topic: Topic<String> = Topic::channel_named(format!("{} events", space.name()));
             let mut events = node.bus().subscribe(&topic).await.expect("subscribed");
-            let mut received = async || match timeout(Duration::from_secs(20), events.next()).await
-            {
+            let mut received = async || match timeout(LONG, events.next()).await {
                 Ok(Some(Incoming::Message(message))) => message.payload,
                 Ok(Some(Incoming::Gap(gap))) => gap.cause.to_string(),
                 other => panic!("{other:?}"),

@@ -8,9 +8,10 @@ use coordinator_core::{
 use coordinator_harness::redis::{Space, fresh_space};
 use coordinator_redis::{FenceError, RedisBackend};
 use coordinator_servers::RedisConnection;
-use std::time::Duration;
 
 use coordinator_integration::redis::{CLIENTS, Change, connect};
+
+use crate::LONG;
 
 /// A stand-in for the guards that a node returns.
 #[derive(Debug, Clone)]
@@ -85,8 +86,7 @@ impl Sandbox {
     /// Grants the lease to another, and takes it back again.
     async fn grant(&self, number: u64) -> FencingToken {
         let instance = Instance::from_bytes([7; 16]);
-        let ttl = Duration::from_secs(5);
-        let claim = Claim::new(ledger(), "m".into(), instance, ClaimId::new(number), ttl);
+        let claim = Claim::new(ledger(), "m".into(), instance, ClaimId::new(number), LONG);
         let locks = self.parts.locks.as_ref().expect("locks");
         let Acquisition::Granted(token) = locks.acquire(&claim).await.expect("an answer") else {
             panic!("it is free");

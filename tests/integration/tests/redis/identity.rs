@@ -10,24 +10,20 @@ use coordinator_harness::Redis;
 use coordinator_harness::redis::{Space, fresh_space};
 use coordinator_redis::{RedisBackend, RedisConfig};
 use coordinator_servers::RedisConnection;
-use tokio::time::{sleep, timeout};
 
-const TTL: Duration = Duration::from_millis(500);
-/// The longest TTL, and so the quarantine.
-const LONGEST: Duration = Duration::from_secs(1);
-const LONG: Duration = Duration::from_secs(20);
+use crate::FAR;
 
 /// Connects without trusting an empty store.
 async fn locks(space: &Space) -> Arc<dyn LockBackend> {
     let config = RedisConfig::new(space.url()).namespace(space.name());
-    let backend = RedisBackend::connect(config.max_ttl(LONGEST)).await;
+    let backend = RedisBackend::connect(config.max_ttl(FAR)).await;
     let backend = Backend::from(backend.expect("a server that runs takes connections"));
     backend.locks.expect("locks")
 }
 
 async fn acquire(locks: &Arc<dyn LockBackend>, key: &str) -> Result<Acquisition, LockError> {
     let instance = Instance::from_bytes([7; 16]);
-    let claim = Claim::new(Key::from(key), "m".into(), instance, ClaimId::new(1), TTL);
+    let claim = Claim::new(Key::from(key), "m".into(), instance, ClaimId::new(1), FAR);
     locks.acquire(&claim).await
 }
 
@@ -39,16 +35,14 @@ async fn quarantine(locks: &Arc<dyn LockBackend>, key: &str) -> Duration {
     }
 }
 
-async fn wait_out(locks: &Arc<dyn LockBackend>, key: &str) {
-    let waited = timeout(LONG, async {
-        loop {
-            match acquire(locks, key).await {
-                Err(LockError::Quarantined { ends_within, .. }) => sleep(ends_within).await,
-                other => break other,
-            }
-        }
-    });
-    let granted = waited.await.expect("it ends").expect("an answer");
+/// Skips the quarantine, by backdating its start by the remaining time that the store reports. Then acquires the lease.
+async fn wait_out(space: &Space, locks: &Arc<dyn LockBackend>, key: &str) {
+    let left = format!("-{}", quarantine(locks, key).await.as_micros());
+    let identity = format!("{{{}:}}:identity:", space.name());
+    let mut connection = RedisConnection::to(space.url()).expect("a connection");
+    let backdated = connection.ask(&["HINCRBY", &identity, "since", &left]);
+    backdated.expect("an answer");
+    let granted = acquire(locks, key).await.expect("the quarantine has ended");
     assert!(matches!(granted, Acquisition::Granted(_)), "{granted:?}");
 }
 
@@ -58,7 +52,7 @@ async fn wait_out(locks: &Arc<dyn LockBackend>, key: &str) {
 async fn a_group_that_is_new_in_a_known_namespace_starts_at_once_and_a_flush_makes_all_wait() {
     let Some(space) = fresh_space() else { return };
     let here = locks(&space).await;
-    wait_out(&here, "a/lock/x").await;
+    wait_out(&space, &here, "a/lock/x").await;
     for (locks, key) in [
         (&here, "b/lock/x"),
         (&locks(&space).await, "c/lock/x"),
@@ -74,7 +68,7 @@ async fn a_group_that_is_new_in_a_known_namespace_starts_at_once_and_a_flush_mak
     for key in ["a/lock/x", "new/lock/x"] {
         assert!(quarantine(&here, key).await > Duration::ZERO);
     }
-    wait_out(&here, "a/lock/x").await;
+    wait_out(&space, &here, "a/lock/x").await;
 }
 
 /// I1, I7: a server that is a replica for a while and is then promoted again has the other server's data, without a
@@ -88,7 +82,7 @@ async fn a_server_that_got_an_older_copy_of_its_data_grants_nothing_at_first() -
     let copy = Redis::replica_of(&server, server.port(), &[]).await?;
     let space = Space::at(server.url());
     let here = locks(&space).await;
-    wait_out(&here, "a/lock/x").await;
+    wait_out(&space, &here, "a/lock/x").await;
     copy.until_caught_up(&server).await?;
     copy.promote().await?;
     let granted = acquire(&here, "a/lock/y").await?;
@@ -99,6 +93,6 @@ async fn a_server_that_got_an_older_copy_of_its_data_grants_nothing_at_first() -
     following.await?;
     server.promote().await?;
     assert!(quarantine(&here, "a/lock/y").await > Duration::ZERO);
-    wait_out(&here, "a/lock/y").await;
+    wait_out(&space, &here, "a/lock/y").await;
     Ok(())
 }

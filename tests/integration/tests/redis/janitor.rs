@@ -13,6 +13,8 @@ use tokio::time::sleep;
 
 use coordinator_integration::redis::CLIENTS;
 
+use crate::{FAR, LONG};
+
 const TTL: Duration = Duration::from_secs(2);
 const DAY: Duration = Duration::from_hours(24);
 
@@ -62,7 +64,7 @@ async fn only_leases_are_forgotten_whose_tokens_the_clock_alone_exceeds() {
             keys.iter().any(|key| key.ends_with(name))
         };
         while has(":lock:g/lock/old") {
-            assert!(began.elapsed() < Duration::from_secs(10), "it is kept");
+            assert!(began.elapsed() < LONG, "it is kept");
             sleep(Duration::from_millis(20)).await;
         }
         assert!(has(":lock:g/lock/young"), "its token is needed");
@@ -81,7 +83,7 @@ impl<'a> Leftovers<'a> {
     /// Creates a group whose member has planned a keyspace.
     async fn new(space: &'a Space, parts: &'a Backend, name: &str) -> Self {
         let (group, id) = (Group::from(name), MemberId::from("m"));
-        let join = Join::new(group.clone(), id, Instance::from_bytes([1; 16]), TTL * 12);
+        let join = Join::new(group.clone(), id, Instance::from_bytes([1; 16]), FAR);
         let members = parts.members.as_ref().expect("members");
         let joined = members.join(&join).await.expect("an answer");
         assert!(matches!(joined, Joined::Member { .. }), "{joined:?}");
@@ -173,7 +175,7 @@ fn before(by: Duration) -> String {
 async fn until(otherwise: &str, mut holds: impl FnMut() -> bool) {
     let began = Instant::now();
     while !holds() {
-        assert!(began.elapsed() < Duration::from_secs(20), "{otherwise}");
+        assert!(began.elapsed() < LONG, "{otherwise}");
         sleep(Duration::from_millis(20)).await;
     }
 }
@@ -184,7 +186,7 @@ async fn until(otherwise: &str, mut holds: impl FnMut() -> bool) {
 async fn only_groups_are_forgotten_that_are_empty_old_and_without_positions() {
     let Some(space) = fresh_space() else { return };
     let config = RedisConfig::new(space.url()).namespace(space.name());
-    let config = config.clean_every(Duration::from_millis(100));
+    let config = config.clean_every(Duration::from_millis(100)).max_ttl(FAR);
     let backend = RedisBackend::connect(config.trust_empty_store(true)).await;
     let parts = Backend::from(backend.expect("a server that runs takes connections"));
     let mut connection = RedisConnection::to(space.url()).expect("a connection");

@@ -1,27 +1,26 @@
 //! Leases: D1 to D3, and the conformance checks.
+//!
+//! With a TTL of [`FAR`], a waiter neither polls nor sees the lease expire during a test. If it gets the lease, it was
+//! woken by a notification.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use coordinator_core::{
     Acquisition, Backend, Claim, ClaimId, FencingToken, Instance, Key, LockBackend, MemberId,
     Release, Renewal,
 };
+use coordinator_harness::Proxy;
 use coordinator_harness::redis::{Space, fresh_space};
+use coordinator_integration::redis::{CLIENTS, Change, by_fred, store};
+use coordinator_redis::{RedisBackend, RedisConfig};
 use coordinator_servers::{RedisConnection, Reply};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use coordinator_integration::redis::{CLIENTS, Change, by_fred, connect, store};
+use crate::{FAR, LONG};
 
 coordinator_conformance::lock_backend! { lock_backend_by_fred, store(by_fred).locks() }
-
-/// Long enough that a waiter's poll, which comes after half the TTL, is not mistaken for a wake-up.
-const TTL: Duration = Duration::from_secs(20);
-/// Long enough for a call to have begun, short against any poll.
-const BEGUN: Duration = Duration::from_millis(150);
-/// Long enough for a wake-up on a busy machine, and over before any poll.
-const SOON: Duration = Duration::from_secs(3);
 
 fn claim(owner: &str, id: u64, ttl: Duration) -> Claim {
     let first = owner.bytes().next().unwrap_or_default();
@@ -31,9 +30,14 @@ fn claim(owner: &str, id: u64, ttl: Duration) -> Claim {
 }
 
 async fn locks(client: Change, space: &Space) -> Arc<dyn LockBackend> {
-    Backend::from(connect(client, space).await)
-        .locks
-        .expect("locks")
+    locks_at(client, space, space.url()).await
+}
+
+async fn locks_at(client: Change, space: &Space, url: &str) -> Arc<dyn LockBackend> {
+    let config = RedisConfig::new(url).namespace(space.name()).max_ttl(FAR);
+    let backend = RedisBackend::connect(client(config.trust_empty_store(true))).await;
+    let backend = Backend::from(backend.expect("a server that runs takes connections"));
+    backend.locks.expect("locks")
 }
 
 async fn granted(locks: &Arc<dyn LockBackend>, claim: &Claim) -> FencingToken {
@@ -43,15 +47,12 @@ async fn granted(locks: &Arc<dyn LockBackend>, claim: &Claim) -> FencingToken {
     }
 }
 
-/// Starts waiting for its turn, and acquires the lease. The task reports when it did.
-fn take_in_turn(
-    locks: &Arc<dyn LockBackend>,
-    claim: &Claim,
-) -> JoinHandle<(FencingToken, Instant)> {
+/// Starts waiting for its turn, and then acquires the lease.
+fn take_in_turn(locks: &Arc<dyn LockBackend>, claim: &Claim) -> JoinHandle<FencingToken> {
     let (locks, claim) = (locks.clone(), claim.clone());
     tokio::spawn(async move {
         locks.wait_turn(&claim).await.expect("an answer");
-        (granted(&locks, &claim).await, Instant::now())
+        granted(&locks, &claim).await
     })
 }
 
@@ -60,75 +61,143 @@ async fn enqueue(
     space: &Space,
     locks: &Arc<dyn LockBackend>,
     claim: &Claim,
-) -> JoinHandle<(FencingToken, Instant)> {
+) -> JoinHandle<FencingToken> {
     let waiter = take_in_turn(locks, claim);
-    until_in_line(space, claim.owner.as_str(), true).await;
+    until("it is queued", || {
+        entry(space, claim.owner.as_str()).is_some()
+    })
+    .await;
     assert!(!waiter.is_finished(), "it is held");
     waiter
 }
 
-/// Waits until a member is in the queue, or is not, as `wanted` says.
-async fn until_in_line(space: &Space, owner: &str, wanted: bool) {
-    let mut connection = RedisConnection::to(space.url()).expect("a connection");
-    let key = format!("{{{}:g}}:waiters:g/lock/x", space.name());
+async fn ended<T>(task: JoinHandle<T>) -> T {
+    timeout(LONG, task).await.expect("woken").expect("no panic")
+}
+
+async fn until(what: &str, holds: impl Fn() -> bool) {
     let began = Instant::now();
-    loop {
-        let places = connection.ask(&["HVALS", &key]).expect("an answer");
-        // The owner is the last word of a queue entry.
-        let is_its = |place: &Reply| place.text().rsplit(' ').next() == Some(owner);
-        if places.list().iter().any(is_its) == wanted {
-            return;
-        }
-        assert!(began.elapsed() < TTL / 2, "{owner} in line: {}", !wanted);
+    while !holds() {
+        assert!(began.elapsed() < LONG, "timed out waiting until {what}");
         sleep(Duration::from_millis(5)).await;
     }
 }
 
-/// D2: a release wakes only the first waiter, which is in another process. A dead waiter is skipped.
+fn ask(space: &Space, command: &[&str]) -> Reply {
+    let mut connection = RedisConnection::to(space.url()).expect("a connection");
+    connection.ask(command).expect("an answer")
+}
+
+/// One of the keys of the lease.
+fn key(space: &Space, kind: &str) -> String {
+    format!("{{{}:g}}:{kind}:g/lock/x", space.name())
+}
+
+/// A waiter's entry in the queue, which each of its polls rewrites. Times are in microseconds.
+#[derive(Debug, PartialEq, Eq)]
+struct Entry {
+    ticket: String,
+    deadline: u128,
+    /// How long a free lease is reserved for this waiter.
+    turn: u128,
+    channel: String,
+}
+
+fn entry(space: &Space, owner: &str) -> Option<Entry> {
+    let entries = ask(space, &["HGETALL", &key(space, "waiters")]);
+    entries.list().chunks_exact(2).find_map(|pair| {
+        let text = pair[1].text();
+        let words: Vec<_> = text.split(' ').collect();
+        (words[3] == owner).then(|| Entry {
+            ticket: pair[0].text(),
+            deadline: words[0].parse().expect("a time"),
+            turn: words[1].parse().expect("a duration"),
+            channel: words[2].to_owned(),
+        })
+    })
+}
+
+fn change_entry(space: &Space, owner: &str, change: impl FnOnce(&mut Entry)) {
+    let mut entry = entry(space, owner).expect("it waits");
+    change(&mut entry);
+    let text = format!(
+        "{} {} {} {owner}",
+        entry.deadline, entry.turn, entry.channel
+    );
+    ask(
+        space,
+        &["HSET", &key(space, "waiters"), &entry.ticket, &text],
+    );
+}
+
+/// D2: a release wakes only the first waiter, which is in another process. A waiter that has stopped polling is skipped.
 #[tokio::test]
 async fn a_release_wakes_the_first_remaining_waiter() {
     for client in CLIENTS {
         let Some(space) = fresh_space() else { return };
         let (here, there) = (locks(client, &space).await, locks(client, &space).await);
-        let held = claim("a", 1, TTL);
+        let held = claim("a", 1, FAR);
         let token = granted(&here, &held).await;
-        // Its process ends abruptly: the runtime drops the wait, and the store is not told.
-        let url = space.url().to_owned();
-        let name = space.name().to_owned();
-        std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build();
-            let runtime = runtime.expect("a runtime");
-            runtime.block_on(async {
-                let config = coordinator_redis::RedisConfig::new(url).namespace(name);
-                let backend = coordinator_redis::RedisBackend::connect(client(config)).await;
-                let dead = Backend::from(backend.expect("connected"))
-                    .locks
-                    .expect("locks");
-                // With a short TTL, its queue entry expires soon.
-                let gone = claim("d", 1, Duration::from_millis(200));
-                drop(timeout(BEGUN, dead.wait_turn(&gone)).await);
-            });
-        })
-        .join()
-        .expect("a thread");
-        let (first, second) = (claim("b", 1, TTL), claim("c", 1, TTL));
+        let silent = enqueue(&space, &here, &claim("d", 1, FAR)).await;
+        let (first, second) = (claim("b", 1, FAR), claim("c", 1, FAR));
         let first_waits = enqueue(&space, &there, &first).await;
         let second_waits = enqueue(&space, &there, &second).await;
-        sleep(Duration::from_secs(3)).await;
-        let at = Instant::now();
+        // Simulates that `d` has missed two polls: its entry must have expired by then.
+        let missed = (FAR + Duration::from_secs(1)).as_micros();
+        change_entry(&space, "d", |entry| {
+            entry.deadline -= missed;
+            entry.turn = FAR.as_micros();
+        });
+        // However slow `b` is, its turn must not pass to `c`.
+        change_entry(&space, "b", |entry| entry.turn = FAR.as_micros());
         let released = here.release(&held, token, None).await.expect("an answer");
         assert_eq!(released, Release::Released);
-        let (token, taken) = timeout(SOON, first_waits)
-            .await
-            .expect("woken")
-            .expect("no panic");
-        assert!(taken.duration_since(at) < SOON, "woken, not polled");
+        let token = ended(first_waits).await;
         assert!(!second_waits.is_finished(), "one wake-up a release");
         there.release(&first, token, None).await.expect("an answer");
-        let taken = timeout(SOON, second_waits).await.expect("woken");
-        taken.expect("no panic");
+        ended(second_waits).await;
+        assert!(!silent.is_finished());
+    }
+}
+
+/// D2, E6: a waiter whose connections were cut is still woken by a release.
+#[tokio::test]
+async fn a_release_wakes_a_waiter_that_has_reconnected() {
+    for client in CLIENTS {
+        let Some(space) = fresh_space() else { return };
+        let proxy = Proxy::before(space.url()).await.expect("a proxy");
+        let here = locks(client, &space).await;
+        let there = locks_at(client, &space, &proxy.url(space.url())).await;
+        let held = claim("a", 1, FAR);
+        let token = granted(&here, &held).await;
+        let waiter = enqueue(&space, &there, &claim("b", 1, FAR)).await;
+        for reset in [true, false] {
+            let before = entry(&space, "b");
+            if reset {
+                proxy.reset_all().await;
+            } else {
+                proxy.close_all().await;
+            }
+            until("it polls after the reconnect", || {
+                entry(&space, "b") != before
+            })
+            .await;
+        }
+        here.release(&held, token, None).await.expect("an answer");
+        assert!(ended(waiter).await > token);
+    }
+}
+
+/// D2, L4: a waiter finds a release for which no notification was sent by polling.
+#[tokio::test]
+async fn a_waiter_polls_for_a_release_that_it_was_not_told_of() {
+    for client in CLIENTS {
+        let Some(space) = fresh_space() else { return };
+        let locks = locks(client, &space).await;
+        let token = granted(&locks, &claim("a", 1, FAR)).await;
+        let waiter = enqueue(&space, &locks, &claim("b", 1, Duration::from_secs(1))).await;
+        ask(&space, &["HSET", &key(&space, "lock"), "released", "1"]);
+        assert!(ended(waiter).await > token);
     }
 }
 
@@ -142,13 +211,8 @@ async fn a_waiter_takes_over_at_the_end_of_a_lease_that_nobody_releases() {
         let held = claim("a", 1, ttl);
         let at = Instant::now();
         let token = granted(&here, &held).await;
-        let waiter = take_in_turn(&there, &claim("b", 1, TTL));
-        // Without the timer, its next poll would come after half of its own ttl.
-        let (next, taken) = timeout(TTL / 4, waiter)
-            .await
-            .expect("taken over")
-            .expect("no panic");
-        assert!(taken.duration_since(at) >= ttl);
+        let next = ended(take_in_turn(&there, &claim("b", 1, FAR))).await;
+        assert!(at.elapsed() >= ttl);
         assert!(next > token);
         let renewal = here.renew(&held, token).await.expect("an answer");
         assert_eq!(renewal, Renewal::Lost);
@@ -161,17 +225,14 @@ async fn a_dropped_wait_is_in_nobody_s_way() {
     for client in CLIENTS {
         let Some(space) = fresh_space() else { return };
         let (here, there) = (locks(client, &space).await, locks(client, &space).await);
-        let held = claim("a", 1, TTL);
+        let held = claim("a", 1, FAR);
         let token = granted(&here, &held).await;
-        let dropped = enqueue(&space, &there, &claim("b", 1, TTL)).await;
-        let waiter = enqueue(&space, &there, &claim("c", 1, TTL)).await;
+        let dropped = enqueue(&space, &there, &claim("b", 1, FAR)).await;
+        let waiter = enqueue(&space, &there, &claim("c", 1, FAR)).await;
         dropped.abort();
-        until_in_line(&space, "b", false).await;
+        until("it has left the queue", || entry(&space, "b").is_none()).await;
         here.release(&held, token, None).await.expect("an answer");
-        timeout(SOON, waiter)
-            .await
-            .expect("woken")
-            .expect("no panic");
+        ended(waiter).await;
     }
 }
 
@@ -181,62 +242,69 @@ async fn a_hand_over_goes_to_the_named_member() {
     for client in CLIENTS {
         let Some(space) = fresh_space() else { return };
         let (here, there) = (locks(client, &space).await, locks(client, &space).await);
-        let held = claim("a", 1, TTL);
+        let (held, first, named) = (claim("a", 1, FAR), claim("b", 1, FAR), claim("c", 1, FAR));
         let token = granted(&here, &held).await;
-        let first = enqueue(&space, &there, &claim("b", 1, TTL)).await;
-        let named = claim("c", 1, TTL);
-        let second = enqueue(&space, &there, &named).await;
-        let next = MemberId::from("c");
-        here.release(&held, token, Some(&next))
-            .await
-            .expect("an answer");
-        let (token, _) = timeout(SOON, second)
-            .await
-            .expect("woken")
-            .expect("no panic");
-        assert!(!first.is_finished());
+        // The waits advance only while the test polls them, so `b` can't take the turn of a slow `c`.
+        let (mut first_waits, mut named_waits) = (there.wait_turn(&first), there.wait_turn(&named));
+        for (wait, owner) in [(&mut first_waits, "b"), (&mut named_waits, "c")] {
+            tokio::select! {
+                ended = wait => panic!("the lease is held: {ended:?}"),
+                () = until("it is queued", || entry(&space, owner).is_some()) => {}
+            }
+        }
+        let released = here.release(&held, token, Some(&named.owner)).await;
+        released.expect("an answer");
+        let lease = key(&space, "lock");
+        assert_eq!(ask(&space, &["HGET", &lease, "kept_owner"]).text(), "c");
+        let far = (SystemTime::UNIX_EPOCH.elapsed().expect("a clock") + FAR).as_micros();
+        ask(&space, &["HSET", &lease, "kept_until", &far.to_string()]);
+        let woken = timeout(LONG, named_waits).await.expect("woken");
+        woken.expect("an answer");
+        let refused = there.acquire(&first).await.expect("an answer");
+        assert!(matches!(refused, Acquisition::HeldBy(_)), "{refused:?}");
+        let token = granted(&there, &named).await;
+
         // After a hand-over to an absent member, the first waiter gets the lease one second later.
-        let nobody = MemberId::from("z");
-        there
-            .release(&named, token, Some(&nobody))
-            .await
-            .expect("an answer");
-        timeout(SOON * 2, first)
-            .await
-            .expect("woken")
-            .expect("no panic");
+        let (absent, at) = (MemberId::from("z"), Instant::now());
+        let hand_over = async {
+            // Let `b` act on the first hand-over, so that only the second can wake it.
+            let before = entry(&space, "b");
+            until("it polls", || entry(&space, "b") != before).await;
+            there.release(&named, token, Some(&absent)).await
+        };
+        let (released, woken) = tokio::join!(biased; hand_over, timeout(LONG, first_waits));
+        released.expect("an answer");
+        woken.expect("woken").expect("an answer");
+        assert!(at.elapsed() >= Duration::from_secs(1));
+        granted(&there, &first).await;
     }
 }
 
-/// The holder is told at once when another has its lease, as after a fail-over that has lost it.
+/// The holder is notified when another has its lease, as after a fail-over that has lost it.
 #[tokio::test]
 async fn a_holder_is_alarmed_by_another_grant_and_not_by_its_own() {
     for client in CLIENTS {
         let Some(space) = fresh_space() else { return };
         let locks = locks(client, &space).await;
-        let held = claim("a", 1, TTL);
+        let held = claim("a", 1, FAR);
         let token = granted(&locks, &held).await;
         let alarm = tokio::spawn({
             let (locks, held) = (locks.clone(), held.clone());
             async move { locks.alarm(&held, token).await }
         });
-        sleep(BEGUN).await;
+        // Repeats the notification of its own grant until the holder has subscribed and received it.
+        let channel = format!("{{{}:g}}:bell", space.name());
+        let own = ["PUBLISH", &channel, &format!("l{token} {}", held.key)];
+        until("it listens", || ask(&space, &own).text() != "0").await;
         locks.renew(&held, token).await.expect("an answer");
-        sleep(BEGUN).await;
+        // A false alarm gets this long to show. A slow machine can only hide one.
+        sleep(Duration::from_millis(150)).await;
         assert!(!alarm.is_finished(), "nothing has happened");
         // Emulates a fail-over that has lost the grant.
-        let mut connection = RedisConnection::to(space.url()).expect("a connection");
-        for key in space.keys().expect("keys") {
-            if key.contains(":lock:") {
-                connection
-                    .ask(&["HSET", &key, "released", "1"])
-                    .expect("an answer");
-            }
-        }
-        let next = granted(&locks, &claim("b", 1, TTL)).await;
+        ask(&space, &["HSET", &key(&space, "lock"), "released", "1"]);
+        let next = granted(&locks, &claim("b", 1, FAR)).await;
         assert!(next > token);
-        let alarmed = timeout(SOON, alarm).await.expect("alarmed");
-        alarmed.expect("no panic").expect("an answer");
+        ended(alarm).await.expect("an answer");
         let renewal = locks.renew(&held, token).await.expect("an answer");
         assert_eq!(renewal, Renewal::Lost);
     }

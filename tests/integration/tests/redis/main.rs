@@ -13,3 +13,11 @@ mod janitor;
 mod locks;
 mod members;
 mod other_languages;
+
+use std::time::Duration;
+
+/// The hang deadline: no operation in these tests should reach it.
+const LONG: Duration = Duration::from_secs(30);
+
+/// A TTL or quarantine so long that neither its end nor a poll at half of it comes before the hang deadline.
+const FAR: Duration = Duration::from_hours(1);

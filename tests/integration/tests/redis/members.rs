@@ -1,7 +1,7 @@
 //! Members, assignments and checkpoints: the conformance checks, and behaviour specific to Redis.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use coordinator_core::{
     Backend, EndReason, Group, Heartbeat, HeartbeatOutcome, Incarnation, Instance, Join, Joined,
@@ -12,19 +12,18 @@ use coordinator_harness::{Direction, Proxy};
 use coordinator_redis::{RedisBackend, RedisConfig};
 use coordinator_servers::RedisConnection;
 
-use coordinator_integration::redis::{CLIENTS, Change, by_fred, store};
+use coordinator_integration::redis::{CLIENTS, Change, by_fred, by_redis, store};
+
+use crate::FAR;
 
 coordinator_conformance::membership_store! { membership_store_by_fred, store(by_fred).members() }
 coordinator_conformance::assignment_store! { assignment_store_by_fred, store(by_fred).planning() }
 coordinator_conformance::checkpoint_store! { checkpoint_store_by_fred, store(by_fred).checkpoints() }
 
-/// Longer than 500 joins take on a busy server: nobody here sends heartbeats to stay.
-const TTL: Duration = Duration::from_mins(2);
-
 type Members = Arc<dyn MembershipStore>;
 
 async fn members(space: &Space, url: &str, client: Change) -> Members {
-    let config = RedisConfig::new(url).namespace(space.name()).max_ttl(TTL);
+    let config = RedisConfig::new(url).namespace(space.name()).max_ttl(FAR);
     let backend = RedisBackend::connect(client(config.trust_empty_store(true))).await;
     let backend = Backend::from(backend.expect("a server that runs takes connections"));
     backend.members.expect("members")
@@ -32,7 +31,7 @@ async fn members(space: &Space, url: &str, client: Change) -> Members {
 
 async fn join(members: &Members, name: &str) -> Result<Incarnation, String> {
     let instance = Instance::from_bytes([7; 16]);
-    let join = Join::new(Group::from("g"), MemberId::from(name), instance, TTL);
+    let join = Join::new(Group::from("g"), MemberId::from(name), instance, FAR);
     match members.join(&join).await {
         Ok(Joined::Member { incarnation, .. }) => Ok(incarnation),
         other => Err(format!("{other:?}")),
@@ -142,7 +141,7 @@ async fn a_join_costs_the_others_what_has_changed() {
                 MemberId::from("far"),
                 incarnation,
                 size,
-                TTL,
+                FAR,
             );
             beat.known = known.versions;
             let Ok(HeartbeatOutcome::Alive {

@@ -1,7 +1,7 @@
 //! The parts of the common scenarios on servers that are particular to Redis.
 
 use crate::kit::{
-    Authority, ConnectError, SECRET, Sandbox, Store as _, Tested, wanted_clients, with_client,
+    Authority, ConnectError, SECRET, Sandbox, Store as _, Tested, wanted_client, with_client,
 };
 use crate::on_servers::ServerStore;
 use crate::tls;
@@ -16,11 +16,12 @@ impl ServerStore for Sandbox {
     }
 
     fn urls(address: &str) -> Vec<String> {
-        for_each_client(&format!("redis://:{SECRET}@{address}"))
+        let url = format!("redis://:{SECRET}@{address}");
+        vec![with_client(&url, wanted_client())]
     }
 
     fn plain_urls(address: &str) -> Vec<String> {
-        for_each_client(&format!("redis://{address}"))
+        vec![with_client(&format!("redis://{address}"), wanted_client())]
     }
 
     fn is_timeout(error: &ConnectError) -> bool {
@@ -34,14 +35,8 @@ impl ServerStore for Sandbox {
         let own = (authority.ca().to_owned(), authority.key()?);
         let server = tls::Server::with(authority, own, false).await?;
         Ok(server.map(|server| {
-            let url = |client| tls::trusting(&server, authority, client);
-            let urls = wanted_clients().into_iter().map(url).collect();
+            let urls = vec![tls::trusting(&server, authority, wanted_client())];
             (server, urls)
         }))
     }
-}
-
-fn for_each_client(url: &str) -> Vec<String> {
-    let clients = wanted_clients().into_iter();
-    clients.map(|client| with_client(url, client)).collect()
 }

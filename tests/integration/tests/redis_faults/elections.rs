@@ -8,4 +8,9 @@ mod sentinels;
 mod stalled;
 mod votes;
 
-use crate::common::elections::{AT_ONCE, CUT_OFF, LEAD, TTL, campaigning};
+use std::time::Duration;
+
+use crate::common::elections::{LEAD, TTL, campaigning};
+
+/// The maximum TTL, and so the quarantine, in tests that wait it out.
+const QUARANTINE: Duration = Duration::from_secs(2);

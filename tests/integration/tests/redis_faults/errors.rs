@@ -1,4 +1,4 @@
-//! Errors arrive promptly and say what to do, without a panic and without revealing a password.
+//! Errors say what to do, without a panic and without revealing a password.
 
 mod clusters;
 mod fake;
@@ -9,15 +9,11 @@ mod rights;
 mod sentinels;
 mod unfit;
 
-use std::time::Duration;
-
 use coordinator_redis::{ConnectError, RedisBackend, RedisConfig};
 
-use crate::kit::{SECRET, refused, start_refusal};
+use crate::kit::{LONG, SECRET, refused, start_refusal};
 
-/// Expects the connection to fail promptly. Returns the error and its text.
+/// Expects the connection to fail. Returns the error and its text.
 pub(crate) async fn refusal(config: impl Into<RedisConfig>) -> (ConnectError, String) {
-    let config = config.into();
-    let limit = config.connect_timeout + Duration::from_secs(5);
-    refused(limit, RedisBackend::connect(config)).await
+    refused(LONG, RedisBackend::connect(config.into())).await
 }

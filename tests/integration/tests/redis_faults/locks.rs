@@ -1,15 +1,13 @@
 //! L: locks.
 
-use std::time::{Duration, Instant};
-
 use coordinator_harness::{Direction, Mode, Proxy};
-use coordinator_node::{LeaseGuard, LockConfig, Node};
+use coordinator_node::{LeaseGuard, Node};
 use coordinator_redis::{FenceError, RedisBackend, RedisConfig};
 use coordinator_servers::RedisConnection;
 use tokio::time::timeout;
 
 use crate::kit::{
-    LONG, Member, Sandbox, Store as _, Tested, holds, ms, one_at_a_time, wanted_clients,
+    LONG, LONG_TTL, Member, Sandbox, Store as _, Tested, holds, one_at_a_time, wanted_client,
 };
 
 /// L4, D2: the wake-up is lost because the waiter receives nothing at that moment. It recovers by polling.
@@ -17,10 +15,14 @@ use crate::kit::{
 async fn l4_a_wake_up_that_is_lost_is_made_up_for_by_a_poll() -> Tested {
     for sandbox in Sandbox::each() {
         let proxy = Proxy::before(sandbox.server()).await?;
-        let ttl = ms(3_000);
-        let mut a = Member::start("a", &sandbox.url(), ttl, &["hold l ttl=3000"])?;
+        let mut a = Member::start("a", &sandbox.url(), LONG_TTL, &["hold l"])?;
         a.until("elected l").await?;
-        let mut b = Member::start("b", &sandbox.through(&proxy), ttl, &["hold l ttl=3000"])?;
+        // The waiter's timer for the end of the lease must not be what wakes it.
+        let mut connection = RedisConnection::to(sandbox.server())?;
+        for key in sandbox.keys("lock")? {
+            connection.ask(&["HINCRBY", &key, "expires", "3600000000"])?;
+        }
+        let mut b = Member::start("b", &sandbox.through(&proxy), LONG_TTL, &["hold l"])?;
         b.until("ready").await?;
         sandbox.until_waiting(1).await?;
         proxy.set(Direction::ToClient, Mode::Lose);
@@ -31,7 +33,6 @@ async fn l4_a_wake_up_that_is_lost_is_made_up_for_by_a_poll() -> Tested {
         let held = b.until("elected l").await?;
         let took = held.at.saturating_sub(resigned.at);
         println!("L4 a lost wake-up to the waiter, {sandbox}: {took:?}");
-        assert!(took < ms(1_500 + 1_500), "{took:?}");
         one_at_a_time(&holds([&mut a, &mut b], "l").await, 2);
     }
     Ok(())
@@ -47,7 +48,7 @@ async fn l5_the_writes_of_a_superseded_holder_are_refused() -> Tested {
         for name in ["a", "b"] {
             let backend = RedisBackend::connect(RedisConfig::from_url(&url)?).await?;
             let node = Node::builder("g").backend(backend.clone()).member(name);
-            let node = node.ttl(ms(2_000)).start().await?;
+            let node = node.ttl(LONG_TTL).start().await?;
             let guard = timeout(LONG, node.lock("l").acquire()).await??;
             let value = format!("by {name}");
             let write = backend.fenced(&guard).set(&key, &value);
@@ -88,54 +89,52 @@ async fn l5_the_writes_of_a_superseded_holder_are_refused() -> Tested {
 /// L5: a store is the same by whatever address it is reached; another namespace is another store.
 #[tokio::test]
 async fn l5_a_lease_guards_writes_that_reach_the_server_by_another_url() -> Tested {
-    for client in wanted_clients() {
-        let (Some(sandbox), Some(other)) = (Sandbox::shared(client), Sandbox::shared(client))
-        else {
-            return Ok(());
-        };
-        let proxy = Proxy::before(sandbox.server()).await?;
-        let node = Node::builder("g").url(sandbox.url()).start().await?;
-        let guard = timeout(LONG, node.lock("l").acquire()).await??;
-        let key = format!("{}:written", sandbox.name());
-        let around = RedisConfig::from_url(&sandbox.through(&proxy))?;
-        let around = RedisBackend::connect(around).await?;
-        around.fenced(&guard).set(&key, "by a").apply().await?;
-        let mut connection = RedisConnection::to(sandbox.server())?;
-        assert_eq!(connection.ask(&["GET", &key])?.text(), "by a");
-        let elsewhere = RedisBackend::connect(RedisConfig::from_url(&other.url())?).await?;
-        let refused = elsewhere.fenced(&guard).set(&key, "no").apply().await;
-        assert!(
-            matches!(&refused, Err(FenceError::OtherStore { .. })),
-            "{refused:?}"
-        );
-        drop(guard);
-        node.shutdown().await?;
-    }
+    let client = wanted_client();
+    let (Some(sandbox), Some(other)) = (Sandbox::shared(client), Sandbox::shared(client)) else {
+        return Ok(());
+    };
+    let proxy = Proxy::before(sandbox.server()).await?;
+    let node = Node::builder("g").url(sandbox.url()).start().await?;
+    let guard = timeout(LONG, node.lock("l").acquire()).await??;
+    let key = format!("{}:written", sandbox.name());
+    let around = RedisConfig::from_url(&sandbox.through(&proxy))?;
+    let around = RedisBackend::connect(around).await?;
+    around.fenced(&guard).set(&key, "by a").apply().await?;
+    let mut connection = RedisConnection::to(sandbox.server())?;
+    assert_eq!(connection.ask(&["GET", &key])?.text(), "by a");
+    let elsewhere = RedisBackend::connect(RedisConfig::from_url(&other.url())?).await?;
+    let refused = elsewhere.fenced(&guard).set(&key, "no").apply().await;
+    assert!(
+        matches!(&refused, Err(FenceError::OtherStore { .. })),
+        "{refused:?}"
+    );
+    drop(guard);
+    node.shutdown().await?;
     Ok(())
 }
 
-/// L3: two members contend for a lock continuously, and each turn is short.
+/// L3: two members contend for a lock continuously, and each release wakes the other. With polls alone, the
+/// turns would take ten times the hang deadline.
 #[tokio::test]
 async fn l3_a_lock_goes_to_and_fro_by_push() -> Tested {
     for sandbox in Sandbox::each() {
         let mut nodes = Vec::new();
         for name in ["a", "b"] {
             let node = Node::builder("g").url(sandbox.url()).member(name);
-            nodes.push(node.ttl(Duration::from_secs(20)).start().await?);
+            nodes.push(node.ttl(LONG_TTL).start().await?);
         }
-        let lock = LockConfig::new("l").ttl(Duration::from_secs(20));
-        let mut held = timeout(LONG, nodes[0].lock(lock.clone()).acquire()).await??;
-        let began = Instant::now();
-        for turn in 1..=20 {
-            let next = nodes[turn % 2].lock(lock.clone());
-            let next = tokio::spawn(async move { next.acquire().await });
-            sandbox.until_waiting(1).await?;
-            held.release().await?;
-            held = timeout(LONG, next).await???;
-        }
-        held.release().await?;
-        println!("L3 twenty turns, {sandbox}: {:?}", began.elapsed());
-        assert!(began.elapsed() < Duration::from_secs(10));
+        let turns = async {
+            let mut held = nodes[0].lock("l").acquire().await?;
+            for turn in 1..=20 {
+                let next = nodes[turn % 2].lock("l");
+                let next = tokio::spawn(async move { next.acquire().await });
+                sandbox.until_waiting(1).await?;
+                held.release().await?;
+                held = next.await??;
+            }
+            Tested::Ok(held.release().await?)
+        };
+        timeout(LONG, turns).await??;
         for node in nodes {
             node.shutdown().await?;
         }

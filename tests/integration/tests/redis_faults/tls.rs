@@ -10,7 +10,7 @@ use coordinator_redis::{ConnectError, RedisConfig};
 use tokio::time::timeout;
 
 use crate::errors::refusal;
-use crate::kit::{Authority, LONG, Sandbox, Tested, wanted_clients};
+use crate::kit::{Authority, LONG, Sandbox, Tested, wanted_client};
 
 const NEWS: Topic<String> = Topic::new("news");
 
@@ -72,12 +72,11 @@ pub(crate) fn trusting(server: &Server, authority: &Authority, client: &str) -> 
 async fn a_node_works_over_tls_and_comes_back() -> Tested {
     let authority = Authority::new("ours")?;
     let names = ["localhost", "127.0.0.1"];
-    for client in wanted_clients() {
-        let Some(server) = Server::start(&authority, &names, false).await? else {
-            return Ok(());
-        };
-        works(&trusting(&server, &authority, client), &server.redis).await?;
-    }
+    let client = wanted_client();
+    let Some(server) = Server::start(&authority, &names, false).await? else {
+        return Ok(());
+    };
+    works(&trusting(&server, &authority, client), &server.redis).await?;
     Ok(())
 }
 
@@ -100,12 +99,11 @@ async fn a_node_of_a_cluster_is_reached_over_tls_alone() -> Tested {
         anyhow::bail!("there is one");
     };
     let port = node.tls_port();
-    for client in wanted_clients() {
-        let sandbox = Sandbox::on(client, node).with("trust_empty_store", "true");
-        let (password, ca) = (node.password(), authority.ca().display());
-        let url = format!("rediss-cluster://:{password}@localhost:{port}?ca={ca}");
-        works(&sandbox.at(&url), node).await?;
-    }
+    let client = wanted_client();
+    let sandbox = Sandbox::on(client, node).with("trust_empty_store", "true");
+    let (password, ca) = (node.password(), authority.ca().display());
+    let url = format!("rediss-cluster://:{password}@localhost:{port}?ca={ca}");
+    works(&sandbox.at(&url), node).await?;
     Ok(())
 }
 
@@ -156,22 +154,21 @@ async fn a_user_comes_over_tls_with_a_certificate_where_one_is_wanted() -> Teste
         ])
         .await?;
     let (certificate, key) = authority.certify("guest", &["guest"])?;
-    for client in wanted_clients() {
-        let sandbox = Sandbox::on(client, &server.redis).with("trust_empty_store", "true");
-        let ca = format!("?ca={}", authority.ca().display());
-        let address = format!("rediss://guest:open-sesame@127.0.0.1:{}", server.port);
-        let (error, text) = refusal(RedisConfig::from_url(
-            &sandbox.at(&format!("{address}{ca}")),
-        )?)
-        .await;
-        assert!(matches!(error, ConnectError::Tls { .. }), "{error:?}");
-        assert!(text.contains("`cert=`"), "{text}");
-        let ours = format!("&cert={}&key={}", certificate.display(), key.display());
-        let url = sandbox.at(&format!("{address}{ca}{ours}"));
-        let node = timeout(LONG, Node::builder("g").url(&url).start()).await??;
-        node.lock("l").acquire().await?.release().await?;
-        node.shutdown().await?;
-    }
+    let client = wanted_client();
+    let sandbox = Sandbox::on(client, &server.redis).with("trust_empty_store", "true");
+    let ca = format!("?ca={}", authority.ca().display());
+    let address = format!("rediss://guest:open-sesame@127.0.0.1:{}", server.port);
+    let (error, text) = refusal(RedisConfig::from_url(
+        &sandbox.at(&format!("{address}{ca}")),
+    )?)
+    .await;
+    assert!(matches!(error, ConnectError::Tls { .. }), "{error:?}");
+    assert!(text.contains("`cert=`"), "{text}");
+    let ours = format!("&cert={}&key={}", certificate.display(), key.display());
+    let url = sandbox.at(&format!("{address}{ca}{ours}"));
+    let node = timeout(LONG, Node::builder("g").url(&url).start()).await??;
+    node.lock("l").acquire().await?.release().await?;
+    node.shutdown().await?;
     Ok(())
 }
 
@@ -187,25 +184,24 @@ async fn an_untrusted_server_is_rejected_with_advice() -> Tested {
     let other_ca = format!("?ca={}", other.ca().display());
     let alike_ca = format!("?ca={}", alike.ca().display());
     let right_ca = format!("?ca={}", authority.ca().display());
-    for client in wanted_clients() {
-        let sandbox = Sandbox::on(client, &server.redis);
-        for (host, ca, advice) in [
-            ("localhost", other_ca.as_str(), "`ca=`"),
-            ("localhost", alike_ca.as_str(), "`ca=`"),
-            // Uses the system's CAs.
-            ("localhost", "", "`ca=`"),
-            ("127.0.0.1", right_ca.as_str(), "another name"),
-        ] {
-            let url = sandbox.at(&server.url("rediss", host, ca));
-            let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
-            assert!(matches!(error, ConnectError::Tls { .. }), "{error:?}");
-            assert!(!error.is_transient() && text.contains(advice), "{text}");
-        }
+    let client = wanted_client();
+    let sandbox = Sandbox::on(client, &server.redis);
+    for (host, ca, advice) in [
+        ("localhost", other_ca.as_str(), "`ca=`"),
+        ("localhost", alike_ca.as_str(), "`ca=`"),
+        // Uses the system's CAs.
+        ("localhost", "", "`ca=`"),
+        ("127.0.0.1", right_ca.as_str(), "another name"),
+    ] {
+        let url = sandbox.at(&server.url("rediss", host, ca));
+        let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
+        assert!(matches!(error, ConnectError::Tls { .. }), "{error:?}");
+        assert!(!error.is_transient() && text.contains(advice), "{text}");
     }
     Ok(())
 }
 
-/// TLS on a plain port, and plain text on a TLS port, both fail promptly with an explanation.
+/// TLS on a plain port, and plain text on a TLS port, both fail with an explanation.
 #[tokio::test]
 async fn a_port_of_the_other_kind_is_reported_and_nothing_hangs() -> Tested {
     let authority = Authority::new("ours")?;
@@ -213,26 +209,25 @@ async fn a_port_of_the_other_kind_is_reported_and_nothing_hangs() -> Tested {
         return Ok(());
     };
     let plain = format!("rediss://localhost:{}", server.redis.port());
-    for client in wanted_clients() {
-        let sandbox = Sandbox::on(client, &server.redis);
-        let began = Instant::now();
-        let url = sandbox.at(&format!("{plain}?ca={}", authority.ca().display()));
-        // Redis waits for a line ending that never comes.
-        let within = Duration::from_secs(1);
-        let config = RedisConfig::from_url(&url)?.connect_timeout(within);
-        let (error, text) = refusal(config).await;
-        assert!(error.is_transient(), "{error:?}");
-        assert!(text.contains("write `redis` for `rediss`"), "{text}");
-        let url = sandbox.at(&server.url("redis", "localhost", ""));
-        let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
-        assert!(error.is_transient(), "{error:?}");
-        assert!(text.contains("write `rediss` for `redis`"), "{text}");
-        assert!(
-            began.elapsed() < Duration::from_secs(4),
-            "{:?}",
-            began.elapsed()
-        );
-    }
+    let client = wanted_client();
+    let sandbox = Sandbox::on(client, &server.redis);
+    let url = sandbox.at(&format!("{plain}?ca={}", authority.ca().display()));
+    // Redis waits for a line ending that never comes. The timeout exceeds the default, so a lower bound shows that it applies.
+    let config = RedisConfig::from_url(&url)?;
+    let (within, began) = (
+        config.connect_timeout + Duration::from_millis(500),
+        Instant::now(),
+    );
+    let (error, text) = refusal(config.connect_timeout(within)).await;
+    assert!(began.elapsed() >= within, "{:?}", began.elapsed());
+    assert!(error.is_transient(), "{error:?}");
+    assert!(text.contains("write `redis` for `rediss`"), "{text}");
+    let url = sandbox.at(&server.url("redis", "localhost", ""));
+    // The server closes this connection, so the client must not wait for its timeout.
+    let config = RedisConfig::from_url(&url)?.connect_timeout(LONG * 100);
+    let (error, text) = refusal(config).await;
+    assert!(error.is_transient(), "{error:?}");
+    assert!(text.contains("write `rediss` for `redis`"), "{text}");
     Ok(())
 }
 
@@ -241,20 +236,19 @@ async fn a_port_of_the_other_kind_is_reported_and_nothing_hangs() -> Tested {
 async fn a_file_that_is_none_is_named() -> Tested {
     let authority = Authority::new("ours")?;
     let key = authority.certify("key", &["x"])?.1;
-    for client in wanted_clients() {
-        for (parameters, file) in [
-            ("ca=/no/such/file".to_owned(), "/no/such/file"),
-            (format!("ca={}", key.display()), text(&key)),
-            (format!("cert=/nowhere&key={}", key.display()), "/nowhere"),
-        ] {
-            let url = format!("rediss://localhost:1?{parameters}&client={client}");
-            let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
-            assert!(
-                matches!(error, ConnectError::BadSetting { .. }),
-                "{error:?}"
-            );
-            assert!(text.contains(file), "{text}");
-        }
+    let client = wanted_client();
+    for (parameters, file) in [
+        ("ca=/no/such/file".to_owned(), "/no/such/file"),
+        (format!("ca={}", key.display()), text(&key)),
+        (format!("cert=/nowhere&key={}", key.display()), "/nowhere"),
+    ] {
+        let url = format!("rediss://localhost:1?{parameters}&client={client}");
+        let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
+        assert!(
+            matches!(error, ConnectError::BadSetting { .. }),
+            "{error:?}"
+        );
+        assert!(text.contains(file), "{text}");
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coordinator_conformance::{Fixture, Skip, inherited_address, max_ttl_for};
 use coordinator_core::Backend;
-use coordinator_harness::redis::wanted_clients;
+use coordinator_harness::redis::wanted_client;
 use coordinator_redis::{ClientKind, RedisBackend, RedisConfig};
 
 /// The maximum TTL in conformance namespaces.
@@ -17,19 +17,15 @@ const MAX_WAIT: Duration = Duration::from_secs(30);
 /// Adjusts the store's configuration.
 pub(crate) type Change = fn(RedisConfig) -> RedisConfig;
 
-/// The fixture, with a namespace for each that the checks name. It has none if this run excludes the client.
-pub(crate) fn store(
-    client: ClientKind,
-    url: fn() -> Option<String>,
-    change: Change,
-) -> Fixture<Backend> {
+/// The fixture, with a namespace for each that the checks name.
+pub(crate) fn store(url: fn() -> Option<String>, change: Change) -> Fixture<Backend> {
     // This takes a moment if this process has to start the servers.
-    let url = inherited_address().or_else(|| clients().contains(&client).then(url).flatten());
+    let url = inherited_address().or_else(url);
     let address = url.clone();
     let durable = change(RedisConfig::new("")).durable;
     let connect = async move |namespace: &str| {
         let config = RedisConfig::new(url.clone()?)
-            .client(client)
+            .client(client())
             .namespace(namespace);
         let config = change(
             config
@@ -53,12 +49,9 @@ pub(crate) fn store(
         .address(move |_| address.clone().expect("the check has connected"))
 }
 
-/// The clients of this run.
-pub(crate) fn clients() -> Vec<ClientKind> {
-    let clients = wanted_clients().into_iter();
-    clients
-        .map(|name| name.parse().expect("the name of a client"))
-        .collect()
+/// The client of this run.
+pub(crate) fn client() -> ClientKind {
+    wanted_client().parse().expect("the name of a client")
 }
 
 /// A namespace that nobody else uses.

@@ -1,5 +1,5 @@
-//! Stores of several servers: a cluster, and a primary behind Sentinels. Runs the conformance checks with both clients,
-//! and tests specific to these topologies.
+//! Stores of several servers: a cluster, and a primary behind Sentinels. Runs the conformance checks and tests
+//! specific to these topologies, on the client that `COORDINATOR_TEST_REDIS_CLIENTS` selects.
 //!
 //! Store faults are covered by the single-server and fail-over tests. Checks that need such a fault are skipped here.
 
@@ -10,66 +10,51 @@
     reason = "a test fails by panicking, and its figures are for people"
 )]
 
-mod echoes;
 mod fixture;
+mod load;
 mod messages;
 mod moves;
 mod sharded;
 
-macro_rules! suites {
-    ($name:ident, $client:ident) => {
-        mod $name {
-            use coordinator_redis::{ClientKind, RedisConfig};
+use coordinator_redis::RedisConfig;
 
-            use crate::fixture::{Change, store as any_store};
+use crate::fixture::store;
 
-            type Url = fn() -> Option<String>;
-
-            fn store(url: Url, change: Change) -> coordinator_conformance::Fixture<coordinator_core::Backend> {
-                any_store(ClientKind::$client, url, change)
-            }
-
-            fn live(config: RedisConfig) -> RedisConfig {
-                config
-            }
-
-            fn durable(config: RedisConfig) -> RedisConfig {
-                config.durable(true)
-            }
-
-            fn live_and_plain(config: RedisConfig) -> RedisConfig {
-                config.sharded(false)
-            }
-
-            fn durable_and_plain(config: RedisConfig) -> RedisConfig {
-                config.durable(true).sharded(false)
-            }
-
-            mod cluster {
-                use super::{durable, durable_and_plain, live, live_and_plain, store};
-                use coordinator_harness::redis::shared_cluster as url;
-
-                coordinator_conformance::lock_backend! { lock_backend, store(url, live).locks() }
-                coordinator_conformance::membership_store! { membership_store, store(url, live).members() }
-                coordinator_conformance::assignment_store! { assignment_store, store(url, live).planning() }
-                coordinator_conformance::checkpoint_store! { checkpoint_store, store(url, live).checkpoints() }
-                coordinator_conformance::cluster_bus! { live_bus, store(url, live).bus() }
-                coordinator_conformance::cluster_bus! { durable_bus, store(url, durable).bus() }
-                coordinator_conformance::cluster_bus! { plain_live_bus, store(url, live_and_plain).bus() }
-                coordinator_conformance::cluster_bus! { plain_durable_bus, store(url, durable_and_plain).bus() }
-            }
-
-            mod sentinel {
-                use super::{live, store};
-                use coordinator_harness::redis::shared_sentinels as url;
-
-                coordinator_conformance::lock_backend! { lock_backend, store(url, live).locks() }
-                coordinator_conformance::membership_store! { membership_store, store(url, live).members() }
-                coordinator_conformance::cluster_bus! { live_bus, store(url, live).bus() }
-            }
-        }
-    };
+fn live(config: RedisConfig) -> RedisConfig {
+    config
 }
 
-suites! { by_redis, Redis }
-suites! { by_fred, Fred }
+fn durable(config: RedisConfig) -> RedisConfig {
+    config.durable(true)
+}
+
+fn live_and_plain(config: RedisConfig) -> RedisConfig {
+    config.sharded(false)
+}
+
+fn durable_and_plain(config: RedisConfig) -> RedisConfig {
+    config.durable(true).sharded(false)
+}
+
+mod cluster {
+    use super::{durable, durable_and_plain, live, live_and_plain, store};
+    use coordinator_harness::redis::shared_cluster as url;
+
+    coordinator_conformance::lock_backend! { lock_backend, store(url, live).locks() }
+    coordinator_conformance::membership_store! { membership_store, store(url, live).members() }
+    coordinator_conformance::assignment_store! { assignment_store, store(url, live).planning() }
+    coordinator_conformance::checkpoint_store! { checkpoint_store, store(url, live).checkpoints() }
+    coordinator_conformance::cluster_bus! { live_bus, store(url, live).bus() }
+    coordinator_conformance::cluster_bus! { durable_bus, store(url, durable).bus() }
+    coordinator_conformance::cluster_bus! { plain_live_bus, store(url, live_and_plain).bus() }
+    coordinator_conformance::cluster_bus! { plain_durable_bus, store(url, durable_and_plain).bus() }
+}
+
+mod sentinel {
+    use super::{live, store};
+    use coordinator_harness::redis::shared_sentinels as url;
+
+    coordinator_conformance::lock_backend! { lock_backend, store(url, live).locks() }
+    coordinator_conformance::membership_store! { membership_store, store(url, live).members() }
+    coordinator_conformance::cluster_bus! { live_bus, store(url, live).bus() }
+}

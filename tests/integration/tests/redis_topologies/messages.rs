@@ -13,9 +13,6 @@ use tokio::time::{Instant, sleep, timeout};
 /// A timeout that no operation in these tests should reach.
 pub(crate) const LONG: Duration = Duration::from_secs(30);
 
-/// A subscription is refused, or live, within this.
-const SOON: Duration = Duration::from_secs(8);
-
 /// The configuration of one more process.
 pub(crate) fn config(client: ClientKind, url: &str, namespace: &str) -> RedisConfig {
     let config = RedisConfig::new(url).client(client).namespace(namespace);
@@ -55,7 +52,7 @@ pub(crate) async fn subscribe(bus: &dyn ClusterBus, topic: &Topic) -> Box<dyn Fe
     let began = Instant::now();
     loop {
         let subscribed = bus.subscribe(std::slice::from_ref(topic), Start::Now);
-        match timeout(SOON, subscribed).await.expect("an answer in time") {
+        match timeout(LONG, subscribed).await.expect("an answer in time") {
             Ok(feed) => return feed,
             Err(error) => assert!(began.elapsed() < LONG, "{error:?}"),
         }

@@ -1,19 +1,23 @@
 //! Connections that break while messages are in flight.
 
+use std::pin::pin;
+
+use coordinator_core::{Start, Topic};
 use coordinator_harness::{Direction, Mode, Proxy};
 use tokio::time::sleep;
 
-use crate::common::bus::{COUNT, TTL, break_off, pair};
-use crate::kit::{Member, Sandbox, Store as _, Tested, gaps, got, ms, rise};
+use super::rights::{bus, frame, next};
+use crate::common::bus::{COUNT, break_off, pair};
+use crate::kit::{LONG_TTL, Member, Sandbox, Store as _, Tested, gaps, got, ms, rise};
 
 /// B8: if the publisher is cut off, each of its messages is still published exactly once.
 #[tokio::test]
 async fn b8_a_durable_publisher_that_is_cut_off_loses_and_doubles_nothing() -> Tested {
     for sandbox in Sandbox::each_durable() {
         let proxy = Proxy::before(sandbox.server()).await?;
-        let mut publisher = Member::start("p", &sandbox.through(&proxy), TTL, &[])?;
+        let mut publisher = Member::start("p", &sandbox.through(&proxy), LONG_TTL, &[])?;
         publisher.until("ready").await?;
-        let mut subscriber = Member::start("s", &sandbox.url(), TTL, &["subscribe t"])?;
+        let mut subscriber = Member::start("s", &sandbox.url(), LONG_TTL, &["subscribe t"])?;
         subscriber.until("subscribed").await?;
         publisher.send(&format!("publish t {COUNT} every=1 size=40"))?;
         for round in 0..8 {
@@ -60,22 +64,31 @@ async fn b8_a_listener_that_only_seems_to_be_connected_is_found_out() -> Tested 
     Ok(())
 }
 
-/// A server that does not confirm a subscription for a while holds up no message of others.
+/// Messages are delivered while the server has yet to confirm another subscription.
 #[tokio::test]
 async fn b9_a_subscription_that_is_not_confirmed_holds_up_no_message() -> Tested {
     for sandbox in Sandbox::each() {
         let proxy = Proxy::before(sandbox.server()).await?;
-        let [mut publisher, mut subscriber] = pair(&sandbox, &proxy, &["subscribe t"]).await?;
+        let publisher = bus(&sandbox.url()).await?;
+        let subscriber = bus(&sandbox.through(&proxy)).await?;
+        let (live, other) = ([Topic::new("t")], [Topic::new("u")]);
+        let mut feed = subscriber.subscribe(&live, Start::Now).await?;
         proxy.set(Direction::ToServer, Mode::Hold);
-        subscriber.send("subscribe u")?;
-        // The subscribe command is in flight by the time the first of these messages arrive, or soon after.
-        publisher.send("publish t 10 every=50")?;
-        // This timeout is shorter than that of the subscribe command.
-        subscriber.until_within("got t p 9 ", ms(2_000)).await?;
-        assert_eq!(subscriber.count("subscribed u").await, 0);
+        let mut unconfirmed = pin!(subscriber.subscribe(&other, Start::Now));
+        let delivered = async {
+            for number in 1..=10 {
+                publisher.publish(&[frame(&live[0], number)]).await?;
+                assert_eq!(next(&mut feed).await?, (number, vec![]));
+            }
+            Tested::Ok(())
+        };
+        tokio::select! {
+            biased;
+            ended = &mut unconfirmed => panic!("the subscribe call ended first: {:?}", ended.err()),
+            delivered = delivered => delivered?,
+        }
         proxy.set(Direction::ToServer, Mode::Pass);
-        subscriber.until("subscribed u").await?;
-        assert_eq!(got(&mut subscriber, "t").await, (0..10).collect::<Vec<_>>());
+        unconfirmed.await?;
     }
     Ok(())
 }

@@ -1,39 +1,49 @@
 //! Messages that take long to send.
 
+use coordinator_core::{Acquisition, Backend, Claim, ClaimId, Frame, Instance, Renewal, Topic};
 use coordinator_harness::{Direction, Mode, Proxy};
-use coordinator_node::{Bytes, Node, Topic};
+use coordinator_redis::{RedisBackend, RedisConfig};
+use tokio::time::timeout;
 
-use crate::kit::{RESTART_TTL, Sandbox, Tested, wanted_clients};
+use crate::kit::{LONG, Sandbox, Store as _, Tested, until_answer};
 
-/// Large messages use a separate connection, so that no renewal waits behind them.
+/// Large messages use a separate connection, so a renewal overtakes one that takes minutes to send.
 #[tokio::test]
 async fn b7_a_large_message_on_a_slow_network_costs_no_lease() -> Tested {
-    for client in wanted_clients() {
-        for durable in ["false", "true"] {
-            let Some(sandbox) = Sandbox::shared(client) else {
-                return Ok(());
-            };
-            let sandbox = sandbox.with("durable", durable);
-            let proxy = Proxy::before(sandbox.server()).await?;
-            let url = sandbox.at(&proxy.url(sandbox.server()));
-            let node = Node::builder("g").url(url).ttl(RESTART_TTL).start().await?;
-            let held = node.lock("l").acquire().await?;
-            proxy.set(Direction::ToServer, Mode::Throttle(1_000_000));
-            let topic = Topic::<Bytes>::named("t".to_owned());
-            let large = Bytes::from(vec![7; 4_000_000]);
-            // The publish takes four seconds or is abandoned. Either is fine here.
-            let (bus, mut slow) = (node.bus(), false);
-            tokio::select! {
-                sent = bus.publish(&topic, &large) => {
-                    println!("{client}, durable={durable}: {sent:?}");
-                    slow = true;
-                }
-                lost = held.lost() => println!("{lost:?}"),
-            }
-            assert!(slow && held.token().is_ok(), "{client}, durable={durable}");
-            proxy.set(Direction::Both, Mode::Pass);
-            held.release().await?;
-            node.shutdown().await?;
+    let far = LONG * 100;
+    for sandbox in Sandbox::each().chain(Sandbox::each_durable()) {
+        let proxy = Proxy::before(sandbox.server()).await?;
+        let config = RedisConfig::from_url(&sandbox.through(&proxy))?;
+        let backend = RedisBackend::connect(config.max_ttl(far).response_timeout(far)).await?;
+        let Backend { locks, bus, .. } = Backend::from(backend);
+        let (locks, bus) = (locks.expect("it has locks"), bus.expect("it has a bus"));
+        let instance = Instance::from_bytes([1; 16]);
+        let claim = Claim::new(
+            "g/lock/l".into(),
+            "a".into(),
+            instance,
+            ClaimId::new(1),
+            far,
+        );
+        let Acquisition::Granted(token) = locks.acquire(&claim).await? else {
+            panic!("the lock is free");
+        };
+        proxy.set(Direction::ToServer, Mode::Throttle(20_000));
+        let before = proxy.passed(Direction::ToServer);
+        let large = [Frame::new(
+            Topic::new("t"),
+            "a".into(),
+            instance,
+            vec![7; 4_000_000].into(),
+        )];
+        let renewal = async {
+            let in_flight = async || Ok(proxy.passed(Direction::ToServer) > before + 10_000);
+            until_answer(true, "the message is in flight", in_flight).await?;
+            Tested::Ok(timeout(LONG, locks.renew(&claim, token)).await??)
+        };
+        tokio::select! {
+            sent = bus.publish(&large) => panic!("{sandbox}: the publish call ended first: {sent:?}"),
+            renewal = renewal => assert_eq!(renewal?, Renewal::Renewed),
         }
     }
     Ok(())

@@ -7,7 +7,7 @@ use coordinator_node::connect;
 use futures_util::future::try_join_all;
 use tokio::time::timeout;
 
-use crate::kit::{LONG, Member, Sandbox, Store as _, Tested, got, ms, rise};
+use crate::kit::{LONG, Member, Sandbox, Store as _, Tested, got, ms, rise, until_live};
 
 /// B14, I4: 24 begin at once in a namespace that is new: all agree on its identity.
 #[tokio::test]
@@ -46,18 +46,7 @@ async fn b13_a_hundred_reconnects_leave_no_connection_and_double_nothing() -> Te
             publisher.until("published t all").await?;
         }
         // Checks that the subscription is live again, and that all old connections are gone.
-        let mut last = 100;
-        loop {
-            publisher.send(&format!("publish t 1 from={last}"))?;
-            // Two commands that are read together run in any order.
-            publisher.until("published t all").await?;
-            let got = format!("got t p {last} ");
-            if subscriber.until_within(&got, ms(500)).await.is_ok() {
-                break;
-            }
-            last += 1;
-            anyhow::ensure!(last < 160, "it is not live again");
-        }
+        until_live(&mut publisher, &mut subscriber, 100).await?;
         let numbers = got(&mut subscriber, "t").await;
         rise(&numbers);
         let deadline = Instant::now() + LONG;

@@ -9,13 +9,13 @@ use coordinator_harness::{Proxy, Redis};
 use coordinator_redis::{RedisBackend, RedisConfig};
 use tokio::time::timeout;
 
-use crate::kit::{LONG, Sandbox, Store as _, Tested, chain, wanted_clients};
+use crate::kit::{LONG, Sandbox, Store as _, Tested, chain, wanted_client};
 
 const RECEIVED: Topic = Topic::new("heard");
 const TAKEN: Topic = Topic::new("taken");
 const NEVER: Topic = Topic::new("never");
 
-async fn bus(url: &str) -> Tested<Arc<dyn ClusterBus>> {
+pub(super) async fn bus(url: &str) -> Tested<Arc<dyn ClusterBus>> {
     let config = RedisConfig::from_url(url)?;
     let backend = Backend::from(RedisBackend::connect(config).await?);
     Ok(backend.bus.expect("it has a bus"))
@@ -34,13 +34,13 @@ async fn admit(server: &Redis, sandbox: &Sandbox, topics: &[&Topic]) -> Tested {
     Ok(())
 }
 
-fn frame(topic: &Topic, sequence: u64) -> Frame {
+pub(super) fn frame(topic: &Topic, sequence: u64) -> Frame {
     let (origin, instance) = (MemberId::from("p"), Instance::from_bytes([1; 16]));
     Frame::new(topic.clone(), origin, instance, sequence.to_string().into()).sequence(sequence)
 }
 
 /// The number of the next message, and what came before it.
-async fn next(feed: &mut Box<dyn Feed>) -> Tested<(u64, Vec<FeedEvent>)> {
+pub(super) async fn next(feed: &mut Box<dyn Feed>) -> Tested<(u64, Vec<FeedEvent>)> {
     let mut before = Vec::new();
     let number = timeout(LONG, until_message(feed, &mut before)).await??;
     Ok((number, before))
@@ -72,10 +72,8 @@ async fn until_connected(feed: &mut Box<dyn Feed>) -> Tested<Vec<FeedEvent>> {
 /// If a right is revoked, the other channels recover, and the revoked one recovers when the right is restored.
 #[tokio::test]
 async fn a_channel_that_is_refused_is_refused_alone() -> Tested {
-    for (client, hosts) in wanted_clients()
-        .into_iter()
-        .flat_map(|client| [(client, 1), (client, 2)])
-    {
+    let client = wanted_client();
+    for hosts in [1, 2] {
         let Some(server) = Redis::start(&[]).await? else {
             return Ok(());
         };

@@ -8,7 +8,7 @@ use futures_util::future::try_join_all;
 use tokio::time::timeout;
 
 use crate::kit::{
-    DURABLE, LONG, MEMORY, Member, Sandbox, Store as _, Tested, gaps, got, ms, rise, wanted_clients,
+    DURABLE, LONG, MEMORY, Member, Sandbox, Store as _, Tested, gaps, got, ms, rise, wanted_client,
 };
 
 const NEWS: Topic<String> = Topic::new("news");
@@ -154,46 +154,45 @@ async fn b8_a_cursor_is_good_after_a_restart_of_a_server_that_remembers() -> Tes
 /// published afterwards is delivered.
 #[tokio::test]
 async fn b8_messages_that_a_promoted_replica_lacks_are_reported_as_a_gap() -> Tested {
-    for client in wanted_clients() {
-        let Some(primary) = Redis::start(&[]).await? else {
-            return Ok(());
-        };
-        let stream = Proxy::to(primary.address())?;
-        let replica = Redis::replica_of(&primary, stream.port(), &[]).await?;
-        let front = Proxy::to(primary.address())?;
-        let sandbox = Sandbox::on(client, &primary)
-            .with("trust_empty_store", "true")
-            .with(DURABLE.0, DURABLE.1);
-        let url = sandbox.through(&front);
-        let mut members = [
-            Member::start("p", &url, LONG, &[])?,
-            Member::start("s", &url, LONG, &["subscribe t"])?,
-        ];
-        members[0].until("ready").await?;
-        members[1].until("subscribed").await?;
-        members[0].send("publish t 20")?;
-        members[0].until("published t all, 0 failed").await?;
-        members[1].until("got t p 19 ").await?;
-        replica.until_caught_up(&primary).await?;
-        stream.set(Direction::Both, Mode::Hold);
-        members[0].send("publish t 20 from=20")?;
-        members[0].until("published t all, 0 failed").await?;
-        members[1].until("got t p 39 ").await?;
+    let client = wanted_client();
+    let Some(primary) = Redis::start(&[]).await? else {
+        return Ok(());
+    };
+    let stream = Proxy::to(primary.address())?;
+    let replica = Redis::replica_of(&primary, stream.port(), &[]).await?;
+    let front = Proxy::to(primary.address())?;
+    let sandbox = Sandbox::on(client, &primary)
+        .with("trust_empty_store", "true")
+        .with(DURABLE.0, DURABLE.1);
+    let url = sandbox.through(&front);
+    let mut members = [
+        Member::start("p", &url, LONG, &[])?,
+        Member::start("s", &url, LONG, &["subscribe t"])?,
+    ];
+    members[0].until("ready").await?;
+    members[1].until("subscribed").await?;
+    members[0].send("publish t 20")?;
+    members[0].until("published t all, 0 failed").await?;
+    members[1].until("got t p 19 ").await?;
+    replica.until_caught_up(&primary).await?;
+    stream.set(Direction::Both, Mode::Hold);
+    members[0].send("publish t 20 from=20")?;
+    members[0].until("published t all, 0 failed").await?;
+    members[1].until("got t p 39 ").await?;
 
-        primary.crash().await?;
-        replica.promote().await?;
-        front.lead_to(replica.address());
-        members[1].until("gap t ").await?;
-        members[0].send("publish t 20 from=40")?;
-        members[0].until("published t all, 0 failed").await?;
-        members[0].send("publish t 1 from=60")?;
-        members[1].until("got t p 60 ").await?;
-        let reported = gaps(&mut members[1], "t").await;
-        println!("B8 promoted without the last messages, {client}: gaps {reported:?}");
-        let numbers = got(&mut members[1], "t").await;
-        let new: Vec<_> = numbers.into_iter().filter(|number| *number >= 40).collect();
-        rise(&new);
-        assert_eq!(new.len(), 21, "{new:?}");
-    }
+    primary.crash().await?;
+    replica.promote().await?;
+    front.lead_to(replica.address());
+    members[1].until("gap t ").await?;
+    members[0].send("publish t 20 from=40")?;
+    members[0].until("published t all, 0 failed").await?;
+    members[0].send("publish t 1 from=60")?;
+    members[1].until("got t p 60 ").await?;
+    let reported = gaps(&mut members[1], "t").await;
+    println!("B8 promoted without the last messages, {client}: gaps {reported:?}");
+    let numbers = got(&mut members[1], "t").await;
+    let new: Vec<_> = numbers.into_iter().filter(|number| *number >= 40).collect();
+    rise(&new);
+    assert_eq!(new.len(), 21, "{new:?}");
     Ok(())
 }

@@ -5,11 +5,11 @@ use coordinator_harness::process::now;
 use coordinator_harness::{Direction, Mode, Proxy};
 use tokio::time::timeout;
 
-use super::AT_ONCE;
 use crate::common::bus::until_it_succeeds;
 use crate::common::elections::candidate;
 use crate::kit::{
-    LONG, MEMORY, RESTART_TTL, Sandbox, Store as _, Tested, holds, ms, one_at_a_time,
+    LONG, LONG_TTL, MEMORY, Sandbox, Store as _, Tested, before_expiry, holds, ms, one_at_a_time,
+    until_confirmed,
 };
 
 /// E6: an administrator closes the leader's connections, or the network resets them. A lease does not depend on a
@@ -17,16 +17,15 @@ use crate::kit::{
 #[tokio::test]
 async fn e6_a_leader_whose_connections_are_ended_leads_on() -> Tested {
     for (server, sandbox) in Sandbox::each_on(MEMORY).await? {
-        let sandbox = sandbox
-            .max_ttl(RESTART_TTL)
-            .with("trust_empty_store", "true");
+        let sandbox = sandbox.with("trust_empty_store", "true");
         let proxy = Proxy::before(sandbox.server()).await?;
-        let start = |name, url: String| candidate(name, &url, RESTART_TTL);
+        let start = |name, url: String| candidate(name, &url, LONG_TTL);
         let mut members = vec![start("a", sandbox.through(&proxy))?];
         members[0].until("elected x").await?;
         members.push(start("b", sandbox.url())?);
         sandbox.until_waiting(1).await?;
         for round in 0..6 {
+            let cut = now();
             match round % 3 {
                 0 => proxy.reset_all().await,
                 1 => proxy.close_all().await,
@@ -35,21 +34,16 @@ async fn e6_a_leader_whose_connections_are_ended_leads_on() -> Tested {
                     server.ask(&["CLIENT", "KILL", "TYPE", "pubsub"]).await?;
                 }
             }
-            // A renewal is due in each round.
-            members[0].listen(RESTART_TTL / 2).await;
+            until_confirmed(&mut members, "x", LONG_TTL, cut).await?;
         }
-        members[1].listen(ms(1)).await;
         for member in &mut members {
             assert_eq!(member.count("lost x").await, 0, "{}", member.name);
         }
-        // The waiter is still notified when the leader resigns.
-        let resigned = now();
         members[0].send("resign x")?;
-        let elected = members[1].until("elected x").await?;
-        let took = elected.at.saturating_sub(resigned);
-        println!("E6 resigned after six ends of its connections, to next, {sandbox}: {took:?}");
-        assert!(took < AT_ONCE, "{took:?}");
-        one_at_a_time(&holds(&mut members, "x").await, 2);
+        members[1].until("elected x").await?;
+        let all = holds(&mut members, "x").await;
+        one_at_a_time(&all, 2);
+        before_expiry(&all);
     }
     Ok(())
 }

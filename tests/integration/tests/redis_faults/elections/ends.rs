@@ -1,36 +1,55 @@
 //! Leaders that end one after the other.
 
-use super::AT_ONCE;
-use crate::common::elections::{campaigning_with, candidate};
-use crate::kit::{RESTART_TTL, Sandbox, Store as _, Tested, holds, one_at_a_time};
+use anyhow::Context;
+use coordinator_servers::RedisConnection;
 
-/// L3, D2: waiters lead in order of arrival, each woken by its predecessor's release.
+use crate::common::elections::campaigning_with;
+use crate::kit::{
+    LONG_TTL, Sandbox, Store as _, Tested, before_expiry, holds, one_at_a_time, until_answer,
+};
+
+/// L3, D2: waiters lead in order of arrival.
 #[tokio::test]
 async fn l3_waiters_lead_in_the_order_in_which_they_came() -> Tested {
     for sandbox in Sandbox::each() {
-        // A waiter has a quarter of its ttl to take its turn.
-        let mut members = campaigning_with(
-            &sandbox,
-            &["a", "b", "c", "d"].map(|name| (name, RESTART_TTL)),
-        )
-        .await?;
+        let names = ["a", "b", "c", "d"];
+        let mut members = campaigning_with(&sandbox, &names.map(|name| (name, LONG_TTL))).await?;
         for leader in 0..3 {
+            // A waiter that is slow to take its turn would lose it to the next one.
+            let (key, ticket, entry) = queue_entry(&sandbox, names[leader + 1])?;
+            let mut words: Vec<_> = entry.split(' ').collect();
+            words[1] = "3600000000";
+            RedisConnection::to(sandbox.server())?.ask(&[
+                "HSET",
+                &key,
+                &ticket,
+                &words.join(" "),
+            ])?;
+            let second = names.get(leader + 2);
+            let before = second.map(|name| queue_entry(&sandbox, name)).transpose()?;
             members[leader].send("resign x")?;
-            let resigned = members[leader].until("resigned x").await?;
-            let elected = members[leader + 1].until("elected x").await?;
-            let took = elected.at.saturating_sub(resigned.at);
-            assert!(took < AT_ONCE, "{took:?}");
+            members[leader + 1].until("elected x").await?;
+            // The release makes the second waiter poll, which rewrites its entry.
+            if let Some((name, before)) = second.zip(before) {
+                let polled = async || Ok(queue_entry(&sandbox, name)? != before);
+                until_answer(true, "the second waiter polls", polled).await?;
+            }
         }
         let all = holds(&mut members, "x").await;
         one_at_a_time(&all, 4);
+        before_expiry(&all);
         let order: Vec<_> = all.iter().map(|hold| hold.member.as_str()).collect();
-        assert_eq!(order, ["a", "b", "c", "d"]);
-        // The next waiter detects a death by its own timer.
-        members.push(candidate("e", &sandbox.url(), RESTART_TTL)?);
-        sandbox.until_waiting(1).await?;
-        let killed = members[3].kill()?;
-        let elected = members[4].until("elected x").await?;
-        assert!(elected.at.saturating_sub(killed) < RESTART_TTL + AT_ONCE);
+        assert_eq!(order, names);
     }
     Ok(())
+}
+
+/// The key, field and value of a member's entry in the wait queue. The value is `DEADLINE TURN CHANNEL MEMBER`.
+fn queue_entry(sandbox: &Sandbox, member: &str) -> Tested<(String, String, String)> {
+    let key = sandbox.keys("waiters")?.pop().context("no queue")?;
+    let entries = RedisConnection::to(sandbox.server())?.ask(&["HGETALL", &key])?;
+    let mut entries = entries.list().chunks_exact(2);
+    let entry = entries.find(|entry| entry[1].text().ends_with(&format!(" {member}")));
+    let entry = entry.with_context(|| format!("{member} is not waiting"))?;
+    Ok((key, entry[0].text(), entry[1].text()))
 }

@@ -4,62 +4,50 @@ use coordinator_harness::process::now;
 use coordinator_harness::redis::{SENTINEL_NAME, Sentinels};
 use coordinator_harness::{Direction, Mode, Proxy, Redis};
 
-use super::{LEAD, TTL};
+use super::{LEAD, QUARANTINE, TTL};
 use crate::kit::{
-    Member, Sandbox, Store as _, Tested, first_of, holds, ms, one_at_a_time, until_promoted,
-    wanted_clients,
+    LONG, Member, Sandbox, Store as _, Tested, TokenMark, one_at_a_time, until_confirmed,
+    until_promoted, wanted_client,
 };
 
 /// E20, E7: Sentinels promote the replica of a failed primary, and members that know only the Sentinels follow. The old
 /// primary returns as a replica, and nobody mistakes it for the primary.
 #[tokio::test]
 async fn e20_members_follow_sentinels_to_the_promoted_replica() -> Tested {
-    for client in wanted_clients() {
-        let Some(primary) = Redis::start(&[]).await? else {
-            return Ok(());
-        };
-        let replica = Redis::replica_of(&primary, primary.port(), &[]).await?;
-        let sentinels = Sentinels::of(&primary, 3, Sentinels::SHORTEST_SILENCE).await?;
-        let sandbox = Sandbox::on(client, &primary)
-            .with("max_ttl_seconds", "2")
-            .with("trust_empty_store", "true");
-        let url = sandbox.at(&sentinels.url(&primary));
-        let start = |name: &str| Member::start(name, &url, TTL, &[LEAD]);
-        let mut members = vec![start("a")?];
-        members[0].until("elected x").await?;
-        members.push(start("b")?);
-        members[1].until("ready").await?;
-        sandbox.until_waiting(1).await?;
-        // Otherwise an empty replica would be trusted to be new.
-        replica.until_caught_up(&primary).await?;
+    let client = wanted_client();
+    let Some(primary) = Redis::start(&[]).await? else {
+        return Ok(());
+    };
+    let replica = Redis::replica_of(&primary, primary.port(), &[]).await?;
+    let sentinels = Sentinels::of(&primary, 3, Sentinels::SHORTEST_SILENCE).await?;
+    let sandbox = Sandbox::on(client, &primary)
+        .max_ttl(QUARANTINE)
+        .with("trust_empty_store", "true");
+    let url = sandbox.at(&sentinels.url(&primary));
+    let start = |name: &str| Member::start(name, &url, TTL, &[LEAD]);
+    let mut members = vec![start("a")?];
+    members[0].until("elected x").await?;
+    members.push(start("b")?);
+    members[1].until("ready").await?;
+    sandbox.until_waiting(1).await?;
+    // Otherwise an empty replica would be trusted to be new.
+    replica.until_caught_up(&primary).await?;
 
-        let down = now();
-        primary.crash().await?;
-        let was_replica = until_promoted(&replica, down).await?;
-        sentinels.until_primary(replica.port()).await?;
-        let promoted = now();
-        // Sentinels take longer than a lease lasts: the term has ended.
-        members[0].until("lost x").await?;
-        let (_, elected) = first_of(&mut members, "elected x").await?;
-        println!(
-            "E20 by Sentinel, {client}: promoted after {:?}, next leader after {:?}",
-            promoted.saturating_sub(down),
-            elected.at.saturating_sub(down)
-        );
-        // Nothing is granted for the maximum ttl after the first request to the new primary.
-        let took = elected.at.saturating_sub(promoted);
-        assert!(took < ms(2_000 + 2_500), "{took:?}");
-        let waited = elected.at.saturating_sub(was_replica);
-        assert!(waited >= ms(2_000), "no quarantine: {waited:?}");
-        primary.start_again().await?;
-        primary.until_info("replication", "role", "slave").await?;
-        for member in &mut members {
-            member.listen(ms(700)).await;
-        }
-        one_at_a_time(&holds(&mut members, "x").await, 2);
-        for member in &mut members {
-            member.quit().await?;
-        }
+    let down = now();
+    primary.crash().await?;
+    let mark = TokenMark::now()?;
+    let was_replica = until_promoted(&replica, down).await?;
+    sentinels.until_primary(replica.port()).await?;
+    // Sentinels take longer than a lease lasts: the term has ended.
+    members[0].until("lost x").await?;
+    until_confirmed(&mut members, "x", TTL, now()).await?;
+    primary.start_again().await?;
+    primary.until_info("replication", "role", "slave").await?;
+    let all = until_confirmed(&mut members, "x", TTL, now()).await?;
+    mark.assert_quarantined_until(was_replica + QUARANTINE, &all);
+    one_at_a_time(&all, 2);
+    for member in &mut members {
+        member.quit().await?;
     }
     Ok(())
 }
@@ -68,55 +56,42 @@ async fn e20_members_follow_sentinels_to_the_promoted_replica() -> Tested {
 /// trust of that term's leader has ended, and the tokens rise.
 #[tokio::test]
 async fn e20_sentinels_promote_a_replica_that_lacks_the_last_writes() -> Tested {
-    for client in wanted_clients() {
-        for survivor in [true, false] {
-            let Some(primary) = Redis::start(&[]).await? else {
-                return Ok(());
-            };
-            let stream = Proxy::to(primary.address())?;
-            let replica = Redis::replica_of(&primary, stream.port(), &[]).await?;
-            let sandbox = Sandbox::on(client, &primary)
-                .with("max_ttl_seconds", "2")
-                .with("trust_empty_store", "true");
-            let sentinels = Sentinels::of(&primary, 3, Sentinels::SHORTEST_SILENCE).await?;
-            let url = sandbox.at(&sentinels.url(&primary));
-            let start = |name: &str| Member::start(name, &url, TTL, &[LEAD]);
-            let mut members = vec![start("a")?];
-            members[0].until("elected x").await?;
-            members.push(start("b")?);
-            members[1].until("ready").await?;
-            sandbox.until_waiting(1).await?;
-            replica.until_caught_up(&primary).await?;
-            // From here on the replica receives nothing, so it will not know of the next term.
-            stream.set(Direction::Both, Mode::Hold);
-            members[0].kill()?;
-            members[1].until("elected x").await?;
-            members.push(start("c")?);
-            members[2].until("ready").await?;
-            if !survivor {
-                members[1].kill()?;
-            }
-            let down = now();
-            primary.crash().await?;
-            let was_replica = until_promoted(&replica, down).await?;
-            sentinels.until_primary(replica.port()).await?;
-            let promoted = now();
-            let left = if survivor { 1 } else { 2 };
-            let (_, elected) = first_of(&mut members[left..], "elected x").await?;
-            let took = elected.at.saturating_sub(promoted);
-            println!(
-                "E20 by Sentinel, last writes lost, {client}, holder survives {survivor}: promoted after {:?}, next \
-                 leader {took:?} later",
-                promoted.saturating_sub(down)
-            );
-            assert!(took < ms(2_000 + 2_500), "{took:?}");
-            let waited = elected.at.saturating_sub(was_replica);
-            assert!(waited >= ms(2_000), "no quarantine: {waited:?}");
-            for member in &mut members[left..] {
-                member.listen(ms(300)).await;
-            }
-            one_at_a_time(&holds(&mut members, "x").await, 3);
+    let client = wanted_client();
+    for survivor in [true, false] {
+        let Some(primary) = Redis::start(&[]).await? else {
+            return Ok(());
+        };
+        let stream = Proxy::to(primary.address())?;
+        let replica = Redis::replica_of(&primary, stream.port(), &[]).await?;
+        let sandbox = Sandbox::on(client, &primary)
+            .max_ttl(QUARANTINE)
+            .with("trust_empty_store", "true");
+        let sentinels = Sentinels::of(&primary, 3, Sentinels::SHORTEST_SILENCE).await?;
+        let url = sandbox.at(&sentinels.url(&primary));
+        let start = |name: &str| Member::start(name, &url, TTL, &[LEAD]);
+        let mut members = vec![start("a")?];
+        members[0].until("elected x").await?;
+        members.push(start("b")?);
+        members[1].until("ready").await?;
+        sandbox.until_waiting(1).await?;
+        replica.until_caught_up(&primary).await?;
+        // From here on the replica receives nothing, so it will not know of the next term.
+        stream.set(Direction::Both, Mode::Hold);
+        members[0].kill()?;
+        members[1].until("elected x").await?;
+        members.push(start("c")?);
+        members[2].until("ready").await?;
+        if !survivor {
+            members[1].kill()?;
         }
+        let down = now();
+        primary.crash().await?;
+        let mark = TokenMark::now()?;
+        let was_replica = until_promoted(&replica, down).await?;
+        sentinels.until_primary(replica.port()).await?;
+        let all = until_confirmed(&mut members, "x", TTL, now()).await?;
+        mark.assert_quarantined_until(was_replica + QUARANTINE, &all);
+        one_at_a_time(&all, 3);
     }
     Ok(())
 }
@@ -125,39 +100,39 @@ async fn e20_sentinels_promote_a_replica_that_lacks_the_last_writes() -> Tested 
 /// hear of the promotion, and nobody leads on two servers.
 #[tokio::test]
 async fn i8_members_leave_a_primary_that_sentinels_have_replaced_while_it_runs() -> Tested {
-    for client in wanted_clients() {
-        let Some(primary) = Redis::start(&[]).await? else {
-            return Ok(());
-        };
-        let replica = Redis::replica_of(&primary, primary.port(), &[]).await?;
-        let sandbox = Sandbox::on(client, &primary)
-            .with("max_ttl_seconds", "2")
-            .with("trust_empty_store", "true");
-        let sentinels = Sentinels::of(&primary, 3, Sentinels::SHORTEST_SILENCE).await?;
-        let url = sandbox.at(&sentinels.url(&primary));
-        let mut members = vec![Member::start("a", &url, TTL, &[LEAD])?];
-        members[0].until("elected x").await?;
-        members.push(Member::start("b", &url, TTL, &[LEAD])?);
-        members[1].until("ready").await?;
-        sandbox.until_waiting(1).await?;
-        replica.until_caught_up(&primary).await?;
-        // An operator asks the Sentinels to replace the primary, which is still running.
-        let command = ["SENTINEL", "FAILOVER", SENTINEL_NAME];
-        sentinels.all()[0].ask(&command).await?;
-        sentinels.until_primary(replica.port()).await?;
-        // Either the leader renews on the new primary and continues (I6), or its term ends. In both cases one member
-        // leads.
-        for member in &mut members {
-            member.listen(ms(4_000)).await;
-            assert_eq!(member.count("error").await, 0);
-        }
-        replica.until_info("replication", "role", "master").await?;
-        one_at_a_time(&holds(&mut members, "x").await, 1);
-        let terms = members[0].count("elected x").await + members[1].count("elected x").await;
-        println!("I8 by Sentinel, {client}: {terms} terms around a fail-over on demand");
-        for member in &mut members {
-            member.quit().await?;
-        }
+    let client = wanted_client();
+    let Some(primary) = Redis::start(&[]).await? else {
+        return Ok(());
+    };
+    let replica = Redis::replica_of(&primary, primary.port(), &[]).await?;
+    let sandbox = Sandbox::on(client, &primary)
+        .max_ttl(QUARANTINE)
+        .with("trust_empty_store", "true");
+    let sentinels = Sentinels::of(&primary, 3, LONG).await?;
+    let url = sandbox.at(&sentinels.url(&primary));
+    let mut members = vec![Member::start("a", &url, TTL, &[LEAD])?];
+    members[0].until("elected x").await?;
+    members.push(Member::start("b", &url, TTL, &[LEAD])?);
+    members[1].until("ready").await?;
+    sandbox.until_waiting(1).await?;
+    replica.until_caught_up(&primary).await?;
+    // An operator asks the Sentinels to replace the primary, which is still running.
+    let command = ["SENTINEL", "FAILOVER", SENTINEL_NAME];
+    sentinels.all()[0].ask(&command).await?;
+    sentinels.until_primary(replica.port()).await?;
+    // Either the leader renews on the new primary and continues (I6), or its term ends. In both cases one member
+    // leads.
+    replica.until_info("replication", "role", "master").await?;
+    // Watch until well after the quarantine, when the new primary could elect a second leader.
+    let all = until_confirmed(&mut members, "x", TTL, now() + QUARANTINE * 2).await?;
+    one_at_a_time(&all, 1);
+    for member in &mut members {
+        assert_eq!(member.count("error").await, 0);
+    }
+    let terms = members[0].count("elected x").await + members[1].count("elected x").await;
+    println!("I8 by Sentinel, {client}: {terms} terms around a fail-over on demand");
+    for member in &mut members {
+        member.quit().await?;
     }
     Ok(())
 }

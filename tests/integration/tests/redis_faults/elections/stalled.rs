@@ -2,23 +2,30 @@
 
 use coordinator_harness::process::now;
 
-use super::{CUT_OFF, TTL, campaigning};
-use crate::kit::{Sandbox, Store as _, Tested, holds, ms, one_at_a_time};
+use super::{TTL, campaigning};
+use crate::common::elections::campaigning_with;
+use crate::kit::{
+    LONG_TTL, Sandbox, Store as _, Tested, holds, ms, one_at_a_time, until_confirmed,
+};
 
-/// E12, D2: the first waiter is suspended when the leader dies. The next waiter leads within one poll, and the first
-/// does not seize leadership when it resumes.
+/// E12, D2: the first waiter is suspended when the leader dies. It loses its turn to the next waiter, although its place
+/// in the queue would outlast the hang deadline. It does not seize leadership when it resumes.
 #[tokio::test]
 async fn d2_a_waiter_that_stands_still_holds_nobody_up_for_long() -> Tested {
-    for sandbox in Sandbox::each() {
-        let mut members = campaigning(&sandbox, &["a", "b", "c"]).await?;
+    for (server, sandbox) in Sandbox::each_on(&[]).await? {
+        let sandbox = sandbox.with("trust_empty_store", "true");
+        let candidates = ["a", "b", "c"].map(|name| (name, LONG_TTL));
+        let mut members = campaigning_with(&sandbox, &candidates).await?;
         members[1].suspend()?;
-        let killed = members[0].kill()?;
-        let elected = members[2].until("elected x").await?;
-        let took = elected.at.saturating_sub(killed);
-        println!("D2 kill -9 to next behind a waiter that stands still, {sandbox}: {took:?}");
-        assert!(took < CUT_OFF + TTL * 2, "{took:?}");
+        members[0].kill()?;
+        // Skip to the end of the lease. A reconnect makes the waiters poll, as their timers would.
+        for key in sandbox.keys("lock")? {
+            server.ask(&["HSET", &key, "expires", "0"]).await?;
+        }
+        server.ask(&["CLIENT", "KILL", "TYPE", "pubsub"]).await?;
+        members[2].until("elected x").await?;
         members[1].resume()?;
-        members[1].listen(TTL * 2).await;
+        sandbox.until_waiting(1).await?;
         assert_eq!(members[1].count("elected x").await, 0);
         one_at_a_time(&holds(&mut members, "x").await, 2);
     }
@@ -38,18 +45,9 @@ async fn e8_a_server_that_stands_still_never_makes_two_leaders() -> Tested {
             }
             server.thaw().await?;
             let back = now();
-            let deadline = back + TTL * 5;
-            loop {
-                let all = holds(&mut members, "x").await;
-                if all.iter().any(|hold| hold.to > now()) {
-                    break;
-                }
-                assert!(now() < deadline, "nobody leads after {span} ms: {all:#?}");
-                members[0].listen(ms(20)).await;
-            }
+            until_confirmed(&mut members, "x", TTL, back).await?;
             let took = now().saturating_sub(back);
             println!("E8 server still for {span} ms, then a leader after {took:?}, {sandbox}");
-            members[0].listen(ms(500)).await;
         }
         one_at_a_time(&holds(&mut members, "x").await, 2);
         for member in &mut members {

@@ -9,7 +9,7 @@ use coordinator_redis::{ConnectError, RedisBackend, RedisConfig};
 use tokio::time::timeout;
 
 use super::{SECRET, refusal};
-use crate::kit::{LONG, Sandbox, Tested, wanted_clients};
+use crate::kit::{LONG, Sandbox, Tested, wanted_client};
 
 /// A cluster with slots that have no node reports an error, and works again once they have one.
 #[tokio::test]
@@ -20,31 +20,30 @@ async fn a_cluster_that_is_down_says_so_and_what_to_do() -> Tested {
     let [first, others @ ..] = cluster.nodes() else {
         anyhow::bail!("there are three");
     };
-    for client in wanted_clients() {
-        let sandbox = Sandbox::on(client, first).with("trust_empty_store", "true");
-        let url = sandbox.at(&cluster.url());
-        let node = timeout(LONG, Node::builder("g").url(&url).start()).await??;
-        timeout(LONG, node.shutdown()).await??;
-        // The first knows that two thirds of the slots are gone, and serves nothing.
-        for server in others {
-            server.stop().await?;
-        }
-        first.until_cluster("cluster_state:fail").await?;
-        let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
-        assert!(
-            matches!(error, ConnectError::ClusterDown { .. }),
-            "{error:?}"
-        );
-        assert!(
-            error.is_transient() && text.contains("start the primaries"),
-            "{text}"
-        );
-        for server in others {
-            server.start_again().await?;
-        }
-        cluster.until_well().await?;
-        timeout(LONG, connect(&url)).await??;
+    let client = wanted_client();
+    let sandbox = Sandbox::on(client, first).with("trust_empty_store", "true");
+    let url = sandbox.at(&cluster.url());
+    let node = timeout(LONG, Node::builder("g").url(&url).start()).await??;
+    timeout(LONG, node.shutdown()).await??;
+    // The first knows that two thirds of the slots are gone, and serves nothing.
+    for server in others {
+        server.stop().await?;
     }
+    first.until_cluster("cluster_state:fail").await?;
+    let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
+    assert!(
+        matches!(error, ConnectError::ClusterDown { .. }),
+        "{error:?}"
+    );
+    assert!(
+        error.is_transient() && text.contains("start the primaries"),
+        "{text}"
+    );
+    for server in others {
+        server.start_again().await?;
+    }
+    cluster.until_well().await?;
+    timeout(LONG, connect(&url)).await??;
     Ok(())
 }
 
@@ -52,28 +51,29 @@ async fn a_cluster_that_is_down_says_so_and_what_to_do() -> Tested {
 /// that is not a Sentinel.
 #[tokio::test]
 async fn a_server_of_another_kind_than_the_url_says_is_reported() -> Tested {
-    let (Some(server), Some(cluster)) = (Redis::start(&[]).await?, Cluster::start(3, &[]).await?)
-    else {
+    let (Some(server), Some(cluster)) = (
+        Redis::start(&[]).await?,
+        Cluster::without_failover(3, &[]).await?,
+    ) else {
         return Ok(());
     };
-    for client in wanted_clients() {
-        let sandbox = Sandbox::on(client, &server);
-        let alone = server.url();
-        let password = server.password();
-        for (url, advice) in [
-            (alone.replace("redis://", "redis-cluster://"), "redis://"),
-            (cluster.nodes()[0].url(), "redis-cluster://"),
-            (
-                format!(
-                    "{}/name?sentinel_password={password}",
-                    alone.replace("redis://", "redis-sentinel://")
-                ),
-                "Sentinel",
+    let client = wanted_client();
+    let sandbox = Sandbox::on(client, &server);
+    let alone = server.url();
+    let password = server.password();
+    for (url, advice) in [
+        (alone.replace("redis://", "redis-cluster://"), "redis://"),
+        (cluster.nodes()[0].url(), "redis-cluster://"),
+        (
+            format!(
+                "{}/name?sentinel_password={password}",
+                alone.replace("redis://", "redis-sentinel://")
             ),
-        ] {
-            let (error, text) = refusal(RedisConfig::from_url(&sandbox.at(&url))?).await;
-            assert!(text.contains(advice), "{error:?}: {text}");
-        }
+            "Sentinel",
+        ),
+    ] {
+        let (error, text) = refusal(RedisConfig::from_url(&sandbox.at(&url))?).await;
+        assert!(text.contains(advice), "{error:?}: {text}");
     }
     Ok(())
 }
@@ -107,7 +107,7 @@ async fn an_application_hands_in_its_own_client_of_fred() -> Tested {
     let Some(server) = Redis::start(&[]).await? else {
         return Ok(());
     };
-    let Some(cluster) = Cluster::start(3, &[]).await? else {
+    let Some(cluster) = Cluster::without_failover(3, &[]).await? else {
         return Ok(());
     };
     let in_a_cluster = cluster.nodes()[0].url();

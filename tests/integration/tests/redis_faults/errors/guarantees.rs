@@ -12,7 +12,7 @@ use coordinator_redis::{ConnectError, RedisBackend, RedisConfig};
 use tokio::time::{sleep, timeout};
 
 use super::refusal;
-use crate::kit::{LONG, Sandbox, Store as _, Tested, chain, ms, wanted_clients};
+use crate::kit::{LONG, Sandbox, Store as _, Tested, chain, ms, wanted_client};
 
 /// Closes the connections, so that the backend reads the server's settings again.
 async fn cut(server: &Redis) -> Tested {
@@ -30,48 +30,47 @@ async fn acquire(locks: &Arc<dyn LockBackend>, key: &str) -> Result<Acquisition,
 /// stop and the loss is reported.
 #[tokio::test]
 async fn a_demanded_guarantee_is_refused_where_it_is_missing_and_missed_when_it_goes() -> Tested {
-    for client in wanted_clients() {
-        let memory = [("appendonly", "yes"), ("appendfsync", "everysec")];
-        let Some(server) = Redis::start(&memory).await? else {
-            return Ok(());
-        };
-        let sandbox = Sandbox::on(client, &server).with("trust_empty_store", "true");
-        let demanding = || {
-            let node = Node::builder("g").url(sandbox.url());
-            node.require([Guarantee::SurvivesCrash]).start()
-        };
-        let refused = timeout(LONG, demanding()).await?;
-        let error = refused.map(drop).expect_err("a second may be lost");
-        assert!(
-            matches!(error, StartError::MissingGuarantee { .. }),
-            "{error:?}"
-        );
-        let text = chain(&error);
-        println!("{text}");
-        assert!(text.contains("appendfsync = everysec"), "{text}");
-        assert!(
-            text.contains("set `appendonly yes` and `appendfsync always`"),
-            "{text}"
-        );
+    let client = wanted_client();
+    let memory = [("appendonly", "yes"), ("appendfsync", "everysec")];
+    let Some(server) = Redis::start(&memory).await? else {
+        return Ok(());
+    };
+    let sandbox = Sandbox::on(client, &server).with("trust_empty_store", "true");
+    let demanding = || {
+        let node = Node::builder("g").url(sandbox.url());
+        node.require([Guarantee::SurvivesCrash]).start()
+    };
+    let refused = timeout(LONG, demanding()).await?;
+    let error = refused.map(drop).expect_err("a second may be lost");
+    assert!(
+        matches!(error, StartError::MissingGuarantee { .. }),
+        "{error:?}"
+    );
+    let text = chain(&error);
+    println!("{text}");
+    assert!(text.contains("appendfsync = everysec"), "{text}");
+    assert!(
+        text.contains("set `appendonly yes` and `appendfsync always`"),
+        "{text}"
+    );
 
-        server
-            .ask(&["CONFIG", "SET", "appendfsync", "always"])
-            .await?;
-        let node = timeout(LONG, demanding()).await??;
-        assert_eq!(node.health().missing, None);
-        server
-            .ask(&["CONFIG", "SET", "appendfsync", "everysec"])
-            .await?;
-        cut(&server).await?;
-        let missed = timeout(LONG, async {
-            while node.health().missing.is_none() {
-                sleep(ms(10)).await;
-            }
-        });
-        missed.await?;
-        assert_eq!(node.health().missing, Some(Guarantee::SurvivesCrash));
-        node.shutdown().await?;
-    }
+    server
+        .ask(&["CONFIG", "SET", "appendfsync", "always"])
+        .await?;
+    let node = timeout(LONG, demanding()).await??;
+    assert_eq!(node.health().missing, None);
+    server
+        .ask(&["CONFIG", "SET", "appendfsync", "everysec"])
+        .await?;
+    cut(&server).await?;
+    let missed = timeout(LONG, async {
+        while node.health().missing.is_none() {
+            sleep(ms(10)).await;
+        }
+    });
+    missed.await?;
+    assert_eq!(node.health().missing, Some(Guarantee::SurvivesCrash));
+    node.shutdown().await?;
     Ok(())
 }
 

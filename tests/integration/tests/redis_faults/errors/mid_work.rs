@@ -1,26 +1,41 @@
 //! Server errors during operation: out of memory, a missing script, a value of the wrong type.
 
-use coordinator_node::{LockConfig, Node};
+use coordinator_core::{Acquisition, Claim, ClaimId, Instance, Join, Joined, Release, Renewal};
+use coordinator_node::{LockConfig, Node, connect};
 use coordinator_servers::RedisConnection;
 use tokio::time::timeout;
 
-use crate::common::elections::candidate;
-use crate::kit::{LONG, RESTART_TTL, Sandbox, Store as _, Tested, chain, ms};
+use crate::kit::{LONG, LONG_TTL, Sandbox, Store as _, Tested, chain, until_answer};
 
-/// Scripts that the server has flushed are loaded again.
+/// Scripts that the server has flushed are loaded again, so each request succeeds at its first attempt.
 #[tokio::test]
 async fn scripts_that_are_flushed_are_loaded_again_and_nobody_notices() -> Tested {
     for (server, sandbox) in Sandbox::each_on(&[]).await? {
-        let sandbox = sandbox.with("trust_empty_store", "true");
-        let mut member = candidate("a", &sandbox.url(), RESTART_TTL)?;
-        member.until("elected x").await?;
-        for _ in 0..10 {
-            server.ask(&["SCRIPT", "FLUSH"]).await?;
-            member.listen(RESTART_TTL / 8).await;
+        let backend = connect(&sandbox.with("trust_empty_store", "true").url()).await?;
+        let (locks, members) = backend.locks.zip(backend.members).expect("both parts");
+        let flush = async || server.ask(&["SCRIPT", "FLUSH"]).await;
+        let instance = Instance::from_bytes([1; 16]);
+        for round in 1..=2 {
+            let id = ClaimId::new(round);
+            let claim = Claim::new("g/lock/l".into(), "a".into(), instance, id, LONG_TTL);
+            flush().await?;
+            let Acquisition::Granted(token) = locks.acquire(&claim).await? else {
+                panic!("the lock is free");
+            };
+            flush().await?;
+            assert_eq!(locks.renew(&claim, token).await?, Renewal::Renewed);
+            flush().await?;
+            assert_eq!(locks.release(&claim, token, None).await?, Release::Released);
+            flush().await?;
+            let join = Join::new(
+                "g".into(),
+                format!("m{round}").as_str().into(),
+                instance,
+                LONG_TTL,
+            );
+            let joined = members.join(&join).await?;
+            assert!(matches!(joined, Joined::Member { .. }), "{joined:?}");
         }
-        assert_eq!(member.count("lost x").await, 0);
-        assert_eq!(member.count("error").await, 0);
-        member.quit().await?;
     }
     Ok(())
 }
@@ -31,16 +46,25 @@ async fn scripts_that_are_flushed_are_loaded_again_and_nobody_notices() -> Teste
 async fn a_server_without_memory_is_reported_and_the_work_goes_on_when_it_has_some() -> Tested {
     for (server, sandbox) in Sandbox::each_on(&[]).await? {
         let sandbox = sandbox.with("trust_empty_store", "true");
-        let node = Node::builder("g").url(sandbox.url()).start().await?;
+        let node = Node::builder("g")
+            .url(sandbox.url())
+            .ttl(LONG_TTL)
+            .start()
+            .await?;
         let mut shards = node.shards("k").await?;
         let shard = timeout(LONG, shards.next())
             .await?
             .expect("it is alone, and owns all");
         shard.save(1_u64).await?;
         server.ask(&["CONFIG", "SET", "maxmemory", "1mb"]).await?;
-        // The save is retried while the shard is trusted, which is not for long without renewals.
+        let errors = async || Tested::Ok(server.info("stats", "total_error_replies").await?);
+        let before = errors().await?;
+        // The save is retried while the shard is trusted.
         let saved = tokio::spawn(shard.save(2_u64));
-        tokio::time::sleep(ms(300)).await;
+        until_answer(true, "the save is rejected", async || {
+            Ok(errors().await? != before)
+        })
+        .await?;
         assert!(!saved.is_finished(), "nothing says that it was saved");
         server.ask(&["CONFIG", "SET", "maxmemory", "0"]).await?;
         timeout(LONG, saved).await???;

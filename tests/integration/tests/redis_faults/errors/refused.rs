@@ -7,57 +7,54 @@ use coordinator_servers::Port;
 
 use super::fake::Fake;
 use super::{SECRET, refusal, start_refusal};
-use crate::kit::{Sandbox, Tested, wanted_clients, with_client};
+use crate::kit::{Sandbox, Tested, wanted_client, with_client};
 
 #[tokio::test]
 async fn a_wrong_password_or_none_says_where_to_look() -> Tested {
     let Some(server) = Redis::start(&[]).await? else {
         return Ok(());
     };
-    for client in wanted_clients() {
-        let sandbox = Sandbox::on(client, &server);
-        for who in [
-            format!(":{SECRET}@"),
-            format!("nobody:{SECRET}@"),
-            String::new(),
-        ] {
-            let wrong = sandbox.at(&format!("redis://{who}127.0.0.1:{}", server.port()));
-            let (error, text) = refusal(RedisConfig::from_url(&wrong)?).await;
-            assert!(matches!(error, ConnectError::Refused { .. }), "{error:?}");
-            assert!(text.contains("password"), "{text}");
-            assert!(!error.is_transient(), "{error:?}");
-            let (error, text) = start_refusal(&wrong).await;
-            assert!(matches!(error, StartError::Connect(_)), "{error:?}");
-            assert!(text.contains("password"), "{text}");
-        }
+    let client = wanted_client();
+    let sandbox = Sandbox::on(client, &server);
+    for who in [
+        format!(":{SECRET}@"),
+        format!("nobody:{SECRET}@"),
+        String::new(),
+    ] {
+        let wrong = sandbox.at(&format!("redis://{who}127.0.0.1:{}", server.port()));
+        let (error, text) = refusal(RedisConfig::from_url(&wrong)?).await;
+        assert!(matches!(error, ConnectError::Refused { .. }), "{error:?}");
+        assert!(text.contains("password"), "{text}");
+        assert!(!error.is_transient(), "{error:?}");
+        let (error, text) = start_refusal(&wrong).await;
+        assert!(matches!(error, StartError::Connect(_)), "{error:?}");
+        assert!(text.contains("password"), "{text}");
     }
     Ok(())
 }
 
 #[tokio::test]
 async fn a_server_of_version_6_0_is_too_old() -> Tested {
-    for client in wanted_clients() {
-        let fake = Fake::of_version("6.0.16").await?;
-        let url = with_client(&fake.url(), client);
-        let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
-        assert!(matches!(error, ConnectError::TooOld { .. }), "{error:?}");
-        assert!(text.contains("6.0.16") && text.contains("6.2"), "{text}");
-    }
+    let client = wanted_client();
+    let fake = Fake::of_version("6.0.16").await?;
+    let url = with_client(&fake.url(), client);
+    let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
+    assert!(matches!(error, ConnectError::TooOld { .. }), "{error:?}");
+    assert!(text.contains("6.0.16") && text.contains("6.2"), "{text}");
     Ok(())
 }
 
 /// A server that is loading its data tells every client so, and the error says to try again.
 #[tokio::test]
 async fn a_server_that_is_loading_is_transient_and_says_so() -> Tested {
-    for client in wanted_clients() {
-        let words = "-LOADING Redis is loading the dataset in memory\r\n";
-        let fake = Fake::that_answers(words).await?;
-        let url = with_client(&fake.url(), client);
-        let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
-        assert!(error.is_transient(), "{error:?}");
-        assert!(text.contains("still loads its data: try again"), "{text}");
-        assert!(matches!(error, ConnectError::Unusable { .. }), "{error:?}");
-    }
+    let client = wanted_client();
+    let words = "-LOADING Redis is loading the dataset in memory\r\n";
+    let fake = Fake::that_answers(words).await?;
+    let url = with_client(&fake.url(), client);
+    let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
+    assert!(error.is_transient(), "{error:?}");
+    assert!(text.contains("still loads its data: try again"), "{text}");
+    assert!(matches!(error, ConnectError::Unusable { .. }), "{error:?}");
     Ok(())
 }
 
@@ -67,16 +64,15 @@ async fn a_database_that_the_server_lacks_is_reported_and_not_waited_for() -> Te
     let Some(server) = Redis::start(&[]).await? else {
         return Ok(());
     };
-    for client in wanted_clients() {
-        let url = Sandbox::on(client, &server).at(&format!("{}/99", server.url()));
-        let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
-        assert!(matches!(error, ConnectError::Declined { .. }), "{error:?}");
-        assert!(!error.is_transient(), "{error:?}");
-        assert!(
-            text.contains("DB index is out of range") && text.contains("`databases`"),
-            "{text}"
-        );
-    }
+    let client = wanted_client();
+    let url = Sandbox::on(client, &server).at(&format!("{}/99", server.url()));
+    let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
+    assert!(matches!(error, ConnectError::Declined { .. }), "{error:?}");
+    assert!(!error.is_transient(), "{error:?}");
+    assert!(
+        text.contains("DB index is out of range") && text.contains("`databases`"),
+        "{text}"
+    );
     Ok(())
 }
 
@@ -86,20 +82,19 @@ async fn a_server_that_admits_nobody_says_why() -> Tested {
     let denied = "-DENIED Redis is running in protected mode because protected mode is enabled and no password is \
                   set for the default user. In this mode connections are only accepted from the loopback interface.\r\n";
     let full = "-ERR max number of clients reached\r\n";
-    for client in wanted_clients() {
-        for (words, is_transient, parts) in [
-            (denied, false, ["protected mode", "`requirepass`"]),
-            (full, true, ["max number of clients", "`maxclients`"]),
-        ] {
-            let fake = Fake::that_turns_away(words).await?;
-            // With the number of a database, clients send one request more.
-            for database in ["", "/1"] {
-                let url = with_client(&format!("{}{database}", fake.url()), client);
-                let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
-                assert_eq!(error.is_transient(), is_transient, "{error:?}");
-                assert!(parts.iter().all(|part| text.contains(part)), "{text}");
-                assert!(!text.contains("rediss"), "{text}");
-            }
+    let client = wanted_client();
+    for (words, is_transient, parts) in [
+        (denied, false, ["protected mode", "`requirepass`"]),
+        (full, true, ["max number of clients", "`maxclients`"]),
+    ] {
+        let fake = Fake::that_turns_away(words).await?;
+        // With the number of a database, clients send one request more.
+        for database in ["", "/1"] {
+            let url = with_client(&format!("{}{database}", fake.url()), client);
+            let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
+            assert_eq!(error.is_transient(), is_transient, "{error:?}");
+            assert!(parts.iter().all(|part| text.contains(part)), "{text}");
+            assert!(!text.contains("rediss"), "{text}");
         }
     }
     Ok(())
@@ -108,20 +103,19 @@ async fn a_server_that_admits_nobody_says_why() -> Tested {
 /// Redis 5 echoes an unknown command, including the password. Later versions and proxies quote it differently.
 #[tokio::test]
 async fn a_server_without_hello_is_too_old_and_shows_no_password() -> Tested {
-    for client in wanted_clients() {
-        for words in [
-            "-ERR unknown command `HELLO`, with args beginning with: `3`, `AUTH`, `default`, `open-sesame`, \r\n",
-            "-ERR unknown command 'HELLO', with args beginning with: '3' 'AUTH' 'default' 'open-sesame' \r\n",
-            "-ERR unknown command 'HELLO'\r\n",
-        ] {
-            let fake = Fake::that_answers(words).await?;
-            let url = fake
-                .url()
-                .replace("redis://", &format!("redis://:{SECRET}@"));
-            let (error, text) = refusal(RedisConfig::from_url(&with_client(&url, client))?).await;
-            assert!(matches!(error, ConnectError::TooOld { .. }), "{error:?}");
-            assert!(text.contains("`HELLO`") && text.contains("6.2"), "{text}");
-        }
+    let client = wanted_client();
+    for words in [
+        "-ERR unknown command `HELLO`, with args beginning with: `3`, `AUTH`, `default`, `open-sesame`, \r\n",
+        "-ERR unknown command 'HELLO', with args beginning with: '3' 'AUTH' 'default' 'open-sesame' \r\n",
+        "-ERR unknown command 'HELLO'\r\n",
+    ] {
+        let fake = Fake::that_answers(words).await?;
+        let url = fake
+            .url()
+            .replace("redis://", &format!("redis://:{SECRET}@"));
+        let (error, text) = refusal(RedisConfig::from_url(&with_client(&url, client))?).await;
+        assert!(matches!(error, ConnectError::TooOld { .. }), "{error:?}");
+        assert!(text.contains("`HELLO`") && text.contains("6.2"), "{text}");
     }
     Ok(())
 }
@@ -152,12 +146,11 @@ async fn a_server_that_lacks_a_command_is_no_refusal_of_the_user() -> Tested {
     let Some(server) = Redis::start(&[("rename-command", "EVALSHA \"\"")]).await? else {
         return Ok(());
     };
-    for client in wanted_clients() {
-        let url = Sandbox::on(client, &server).url();
-        let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
-        assert!(matches!(error, ConnectError::Rejected { .. }), "{error:?}");
-        assert!(text.contains("EVALSHA") && text.contains("proxy"), "{text}");
-        assert!(!error.is_transient(), "{error:?}");
-    }
+    let client = wanted_client();
+    let url = Sandbox::on(client, &server).url();
+    let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
+    assert!(matches!(error, ConnectError::Rejected { .. }), "{error:?}");
+    assert!(text.contains("EVALSHA") && text.contains("proxy"), "{text}");
+    assert!(!error.is_transient(), "{error:?}");
     Ok(())
 }

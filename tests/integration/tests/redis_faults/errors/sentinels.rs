@@ -9,7 +9,7 @@ use coordinator_redis::{ConnectError, RedisBackend, RedisConfig};
 use tokio::time::timeout;
 
 use super::{SECRET, refusal};
-use crate::kit::{LONG, Sandbox, Tested, ms, wanted_clients};
+use crate::kit::{LONG, Sandbox, Tested, ms, wanted_client};
 
 /// Longer than this test: nobody is promoted.
 const SILENT: u64 = 60_000;
@@ -60,24 +60,23 @@ async fn a_password_of_sentinels_is_used_and_a_wrong_one_reported() -> Tested {
     let Some(all) = guarded().await? else {
         return Ok(());
     };
-    for client in wanted_clients() {
-        let sandbox = Sandbox::on(client, &all.primary).with("trust_empty_store", "true");
-        let bare = sandbox.at(&all.sentinels.url(&all.primary));
-        let with = |password| format!("{bare}&sentinel_user=guard&sentinel_password={password}");
-        for url in [&bare, &with("wrong")] {
-            let (error, text) = refusal(RedisConfig::from_url(url)?).await;
-            assert!(
-                matches!(error, ConnectError::SentinelRefused { .. }),
-                "{error:?}"
-            );
-            assert!(
-                text.contains("sentinel_password") && !error.is_transient(),
-                "{text}"
-            );
-        }
-        let backend = timeout(LONG, connect(&with(SECRET))).await??;
-        works(Node::builder("g").backend(backend).start().await?).await?;
+    let client = wanted_client();
+    let sandbox = Sandbox::on(client, &all.primary).with("trust_empty_store", "true");
+    let bare = sandbox.at(&all.sentinels.url(&all.primary));
+    let with = |password| format!("{bare}&sentinel_user=guard&sentinel_password={password}");
+    for url in [&bare, &with("wrong")] {
+        let (error, text) = refusal(RedisConfig::from_url(url)?).await;
+        assert!(
+            matches!(error, ConnectError::SentinelRefused { .. }),
+            "{error:?}"
+        );
+        assert!(
+            text.contains("sentinel_password") && !error.is_transient(),
+            "{text}"
+        );
     }
+    let backend = timeout(LONG, connect(&with(SECRET))).await??;
+    works(Node::builder("g").backend(backend).start().await?).await?;
     Ok(())
 }
 
@@ -92,19 +91,18 @@ async fn a_sentinel_behind_the_url_of_a_server_or_cluster_is_reported() -> Teste
         anyhow::bail!("there is one");
     };
     let url = sentinel.url();
-    for client in wanted_clients() {
-        let sandbox = Sandbox::on(client, &primary);
-        for url in [
-            url.clone(),
-            format!("{url},127.0.0.1:{}", sentinel.port()),
-            url.replace("redis://", "redis-cluster://"),
-            format!("{url}/1"),
-        ] {
-            let (error, text) = refusal(RedisConfig::from_url(&sandbox.at(&url))?).await;
-            assert!(text.contains("Sentinel"), "{error:?}: {text}");
-            assert!(text.contains("`redis-sentinel://`"), "{text}");
-            assert!(!error.is_transient(), "{error:?}");
-        }
+    let client = wanted_client();
+    let sandbox = Sandbox::on(client, &primary);
+    for url in [
+        url.clone(),
+        format!("{url},127.0.0.1:{}", sentinel.port()),
+        url.replace("redis://", "redis-cluster://"),
+        format!("{url}/1"),
+    ] {
+        let (error, text) = refusal(RedisConfig::from_url(&sandbox.at(&url))?).await;
+        assert!(text.contains("Sentinel"), "{error:?}: {text}");
+        assert!(text.contains("`redis-sentinel://`"), "{text}");
+        assert!(!error.is_transient(), "{error:?}");
     }
     Ok(())
 }

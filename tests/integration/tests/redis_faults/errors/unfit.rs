@@ -6,7 +6,7 @@ use coordinator_redis::{ConnectError, RedisBackend, RedisConfig};
 use tokio::time::timeout;
 
 use super::refusal;
-use crate::kit::{LONG, Sandbox, Tested, wanted_clients};
+use crate::kit::{LONG, Sandbox, Tested, wanted_client};
 
 #[tokio::test]
 async fn a_read_only_replica_is_refused_and_says_so() -> Tested {
@@ -14,15 +14,14 @@ async fn a_read_only_replica_is_refused_and_says_so() -> Tested {
         return Ok(());
     };
     let replica = Redis::replica_of(&primary, primary.port(), &[]).await?;
-    for client in wanted_clients() {
-        let url = Sandbox::on(client, &replica).url();
-        let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
-        assert!(matches!(error, ConnectError::Replica { .. }), "{error:?}");
-        assert!(
-            error.is_transient() && text.contains("connect to the primary"),
-            "{text}"
-        );
-    }
+    let client = wanted_client();
+    let url = Sandbox::on(client, &replica).url();
+    let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
+    assert!(matches!(error, ConnectError::Replica { .. }), "{error:?}");
+    assert!(
+        error.is_transient() && text.contains("connect to the primary"),
+        "{text}"
+    );
     Ok(())
 }
 
@@ -34,20 +33,19 @@ async fn d3_a_server_that_evicts_what_expires_is_used() -> Tested {
     let Some(server) = Redis::start(&settings).await? else {
         return Ok(());
     };
-    for client in wanted_clients() {
-        let sandbox = Sandbox::on(client, &server).with("trust_empty_store", "true");
-        let node = Node::builder("g").url(sandbox.url());
-        let node = node.require([Guarantee::NeverEvicts]).start().await?;
-        let held = timeout(LONG, node.lock("l").acquire()).await??;
-        for key in server.ask(&["KEYS", "*"]).await?.list() {
-            let key = key.text();
-            let is_log = key.contains("}:log");
-            let expires = server.ask(&["PTTL", &key]).await?.text() != "-1";
-            assert!(is_log || !expires, "{key}");
-        }
-        held.release().await?;
-        node.shutdown().await?;
+    let client = wanted_client();
+    let sandbox = Sandbox::on(client, &server).with("trust_empty_store", "true");
+    let node = Node::builder("g").url(sandbox.url());
+    let node = node.require([Guarantee::NeverEvicts]).start().await?;
+    let held = timeout(LONG, node.lock("l").acquire()).await??;
+    for key in server.ask(&["KEYS", "*"]).await?.list() {
+        let key = key.text();
+        let is_log = key.contains("}:log");
+        let expires = server.ask(&["PTTL", &key]).await?.text() != "-1";
+        assert!(is_log || !expires, "{key}");
     }
+    held.release().await?;
+    node.shutdown().await?;
     Ok(())
 }
 
@@ -59,24 +57,23 @@ async fn d3_a_server_that_evicts_is_refused_unless_accepted() -> Tested {
         let Some(server) = Redis::start(&settings).await? else {
             return Ok(());
         };
-        for client in wanted_clients() {
-            let sandbox = Sandbox::on(client, &server).with("trust_empty_store", "true");
-            let config = RedisConfig::from_url(&sandbox.url())?;
-            let (error, text) = refusal(config.clone()).await;
-            assert!(matches!(error, ConnectError::Evicts { .. }), "{error:?}");
-            assert!(
-                text.contains(policy) && text.contains("noeviction"),
-                "{text}"
-            );
-            // Accepting another policy does not accept this one.
-            refusal(config.clone().accept_eviction("allkeys-lfu")).await;
-            let accepted = format!("{}&accept_eviction={policy}", sandbox.url());
-            for accepted in [
-                config.accept_eviction(policy),
-                RedisConfig::from_url(&accepted)?,
-            ] {
-                timeout(LONG, RedisBackend::connect(accepted)).await??;
-            }
+        let client = wanted_client();
+        let sandbox = Sandbox::on(client, &server).with("trust_empty_store", "true");
+        let config = RedisConfig::from_url(&sandbox.url())?;
+        let (error, text) = refusal(config.clone()).await;
+        assert!(matches!(error, ConnectError::Evicts { .. }), "{error:?}");
+        assert!(
+            text.contains(policy) && text.contains("noeviction"),
+            "{text}"
+        );
+        // Accepting another policy does not accept this one.
+        refusal(config.clone().accept_eviction("allkeys-lfu")).await;
+        let accepted = format!("{}&accept_eviction={policy}", sandbox.url());
+        for accepted in [
+            config.accept_eviction(policy),
+            RedisConfig::from_url(&accepted)?,
+        ] {
+            timeout(LONG, RedisBackend::connect(accepted)).await??;
         }
     }
     Ok(())

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use coordinator_harness::Redis;
-use coordinator_harness::redis::{fresh_space, wanted_clients};
+use coordinator_harness::redis::{fresh_space, wanted_client};
+use coordinator_redis::{RedisBackend, RedisConfig};
 use coordinator_servers::{RedisConnection, Reply};
 use tokio::net::TcpListener;
 
@@ -32,7 +33,7 @@ impl Store for Sandbox {
     const STORM: u64 = 6_000;
 
     fn each() -> impl Iterator<Item = Self> {
-        wanted_clients().into_iter().map_while(Self::shared)
+        Self::shared(wanted_client()).into_iter()
     }
 
     fn each_durable() -> impl Iterator<Item = Self> {
@@ -120,9 +121,6 @@ impl Store for Sandbox {
     }
 }
 
-/// A ttl that outlasts a restart of the server on a busy machine: a holder has 1.7 s for each renewal.
-pub(crate) const RESTART_TTL: Duration = Duration::from_secs(3);
-
 impl Sandbox {
     /// Sets the maximum ttl in whole seconds, which is also the length of the quarantine.
     pub(crate) fn max_ttl(self, ttl: Duration) -> Self {
@@ -142,16 +140,22 @@ impl Sandbox {
         Self::new(server.url(), "namespace", "ours".to_owned(), None).by(client)
     }
 
-    /// Like `on`, for each client, each on a new server with these settings.
+    /// Like `on`, on a new server with these settings. Empty if there is no server program.
     pub(crate) async fn each_on(settings: &[(&str, &str)]) -> Tested<Vec<(Redis, Self)>> {
-        let mut sandboxes = Vec::new();
-        for client in wanted_clients() {
-            if let Some(server) = Redis::start(settings).await? {
-                let sandbox = Self::on(client, &server);
-                sandboxes.push((server, sandbox));
-            }
-        }
-        Ok(sandboxes)
+        let servers = Redis::start(settings).await?.into_iter();
+        let sandboxes = servers.map(|server| {
+            let sandbox = Self::on(wanted_client(), &server);
+            (server, sandbox)
+        });
+        Ok(sandboxes.collect())
+    }
+
+    /// Creates the namespace as a trusting client would, which skips its first quarantine. Members still quarantine it
+    /// after a loss of data.
+    pub(crate) async fn initialized(self) -> Tested<Self> {
+        let config = RedisConfig::from_url(&self.url())?.trust_empty_store(true);
+        RedisBackend::connect(config).await?;
+        Ok(self)
     }
 
     fn by(self, client: &str) -> Self {

@@ -1,60 +1,70 @@
 //! Plans that are lost in a fail-over.
 
+use coordinator_harness::process::now;
 use coordinator_harness::{Direction, Mode, Proxy, Redis};
 
 use crate::common::shards::{SERVE, TTL};
 use crate::kit::{
-    Member, SHARDS, Sandbox, Tested, all_served, holds, ms, one_owner_each, owned, wanted_clients,
+    Hold, Member, SHARDS, Sandbox, Tested, all_served, holds, ms, one_owner_each, owned,
+    until_confirmed, wanted_client,
 };
 
 /// S12, I2: a replica without the last plans is promoted. A member that owns a shard under a lost plan stops it before
 /// it renews, and rejoins. No shard ever has two owners.
 #[tokio::test]
 async fn s12_owners_by_plans_that_a_promoted_replica_lacks_stop_and_join_anew() -> Tested {
-    for client in wanted_clients() {
-        let Some(primary) = Redis::start(&[]).await? else {
-            return Ok(());
-        };
-        let stream = Proxy::to(primary.address())?;
-        let replica = Redis::replica_of(&primary, stream.port(), &[]).await?;
-        let front = Proxy::to(primary.address())?;
-        let sandbox = Sandbox::on(client, &primary).with("max_ttl_seconds", "2");
-        let url = sandbox.through(&front);
-        let start = |name: &str| Member::start(name, &url, TTL, &[SERVE]);
-        let mut members = vec![start("a")?];
-        all_served(&mut members).await?;
-        replica.until_caught_up(&primary).await?;
-        // The replica receives no plan from here on.
-        stream.set(Direction::Both, Mode::Hold);
-        members.push(start("b")?);
-        while owned(&mut members[1]).await < SHARDS / 2 {
-            members[1].until("elected k/").await?;
-        }
-        primary.crash().await?;
-        replica.promote().await?;
-        front.lead_to(replica.address());
-        // The new primary does not know of the shards that `b` owned.
-        members[1].until("stopped k/").await?;
-        while owned(&mut members[1]).await > 0 {
+    let client = wanted_client();
+    let Some(primary) = Redis::start(&[]).await? else {
+        return Ok(());
+    };
+    let stream = Proxy::to(primary.address())?;
+    let replica = Redis::replica_of(&primary, stream.port(), &[]).await?;
+    let front = Proxy::to(primary.address())?;
+    let sandbox = Sandbox::on(client, &primary).with("max_ttl_seconds", "2");
+    let sandbox = sandbox.initialized().await?;
+    let url = sandbox.through(&front);
+    let start = |name: &str| Member::start(name, &url, TTL, &[SERVE]);
+    let mut members = vec![start("a")?];
+    all_served(&mut members).await?;
+    replica.until_caught_up(&primary).await?;
+    // The replica receives no plan from here on.
+    stream.set(Direction::Both, Mode::Hold);
+    members.push(start("b")?);
+    while owned(&mut members[1]).await < SHARDS / 2 {
+        members[1].until("elected k/").await?;
+    }
+    primary.crash().await?;
+    replica.promote().await?;
+    let down = now();
+    front.lead_to(replica.address());
+    // The new primary does not know of the shards that `b` owned.
+    members[1].until("stopped k/").await?;
+    for shard in 0..SHARDS {
+        let is_kept = |hold: &Hold| hold.from < down && hold.to > now();
+        while holds(&mut members[1..], &format!("k/{shard}"))
+            .await
+            .iter()
+            .any(is_kept)
+        {
             members[1].until("stopped k/").await?;
         }
-        for member in &mut members {
-            member.skip().await;
-        }
-        let served = all_served(&mut members).await?;
-        while owned(&mut members[1]).await < SHARDS / 2 {
-            members[1].until("elected k/").await?;
-        }
-        members[0].listen(ms(300)).await;
-        one_owner_each(&mut members).await;
-        let first = holds(&mut members, "k/0").await[0].from;
-        println!(
-            "S12 promoted without the last plans, {client}: all served again {:?} after the first grant",
-            served.saturating_sub(first)
-        );
-        for member in &mut members {
-            member.quit().await?;
-        }
+    }
+    for member in &mut members {
+        member.skip().await;
+    }
+    let served = all_served(&mut members).await?;
+    while owned(&mut members[1]).await < SHARDS / 2 {
+        members[1].until("elected k/").await?;
+    }
+    members[0].listen(ms(300)).await;
+    one_owner_each(&mut members).await;
+    let first = holds(&mut members, "k/0").await[0].from;
+    println!(
+        "S12 promoted without the last plans, {client}: all served again {:?} after the first grant",
+        served.saturating_sub(first)
+    );
+    for member in &mut members {
+        member.quit().await?;
     }
     Ok(())
 }
@@ -63,7 +73,7 @@ async fn s12_owners_by_plans_that_a_promoted_replica_lacks_stop_and_join_anew() 
 #[tokio::test]
 async fn s12_after_a_flush_every_shard_has_one_owner_again() -> Tested {
     for (server, sandbox) in Sandbox::each_on(&[]).await? {
-        let sandbox = sandbox.with("max_ttl_seconds", "2");
+        let sandbox = sandbox.with("max_ttl_seconds", "2").initialized().await?;
         let start = |name: &str| Member::start(name, &sandbox.url(), TTL, &[SERVE]);
         let mut members = vec![start("a")?, start("b")?, start("c")?];
         all_served(&mut members).await?;
@@ -73,12 +83,10 @@ async fn s12_after_a_flush_every_shard_has_one_owner_again() -> Tested {
             } else {
                 server.ask(&["FLUSHALL"]).await?;
             }
-            for member in &mut members {
-                member.listen(TTL).await;
+            let after_quarantine = now() + ms(2_000);
+            for shard in 0..SHARDS {
+                until_confirmed(&mut members, &format!("k/{shard}"), TTL, after_quarantine).await?;
             }
-            all_served(&mut members).await?;
-            members[0].listen(TTL * 2).await;
-            all_served(&mut members).await?;
             one_owner_each(&mut members).await;
         }
         for member in &mut members {
