@@ -152,7 +152,10 @@ async fn a_scheduler_needs_a_url_and_no_more() {
     let Some(schema) = fresh_schema() else { return };
     let joint = if schema.url().contains('?') { '&' } else { '?' };
     let url = format!("{}{joint}schema={}", schema.url(), schema.name());
-    let ended = tokio::spawn(scheduler(url, sleep(Duration::from_millis(500))));
+    let watcher = Node::builder("billing").url(&url).start().await.unwrap();
+    let mut observer = watcher.election("scheduler").observe();
+    let leads = async move { drop(observer.leader().await) };
+    let ended = tokio::spawn(scheduler(url, leads));
     timeout(LIMIT, ended).await.unwrap().unwrap().unwrap();
 }
 

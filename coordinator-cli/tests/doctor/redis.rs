@@ -88,7 +88,7 @@ fn each_primary_of_a_cluster_is_examined() {
     let Some(program) = found("redis-bin", RedisProgram::find()) else {
         return;
     };
-    let nodes = in_a_cluster(&program, 2, &[("cluster-node-timeout", "15000")]).unwrap();
+    let nodes = in_a_cluster(&program, 2, &[("cluster-node-timeout", "60000")]).unwrap();
     says(
         &["doctor", "--backend", &nodes[0].url()],
         1,

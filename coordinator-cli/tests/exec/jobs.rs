@@ -75,11 +75,6 @@ fn programs_are_restarted_with_their_new_shards() {
 }
 
 #[test]
-fn the_first_start_has_all_shards_of_a_large_grant() {
-    Lab::new().expect("exec --shards a --count 2048 true", 0, "2048 of 2048");
-}
-
-#[test]
 fn operators_move_the_lead_and_read_of_it() {
     let lab = Lab::new();
     let mut first = lab.exec("--elect job --member first", LEAD);

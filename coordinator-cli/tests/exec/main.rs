@@ -11,5 +11,6 @@
 mod forced_changes;
 mod jobs;
 mod lab;
+mod load;
 mod shell;
 mod signals;

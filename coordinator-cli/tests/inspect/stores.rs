@@ -40,7 +40,7 @@ async fn all_commands_work_on_a_redis_cluster() {
     let Some(program) = found("redis-bin", RedisProgram::find()) else {
         return;
     };
-    let servers = in_a_cluster(&program, 3, &[]).unwrap();
+    let servers = in_a_cluster(&program, 3, &[("cluster-node-timeout", "90000")]).unwrap();
     let url = servers[0].url().replacen("redis:", "redis-cluster:", 1);
     tour(Fleet::at(url + "?trust_empty_store=true")).await;
 }

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use crate::support::{LONG, Tested, connect, value};
 
-/// Long enough for any data to pass, and short enough to wait out when none is expected.
+/// How long to watch for data that must not arrive. A slow machine can only hide such data.
 const A_WHILE: Duration = Duration::from_millis(150);
 
 /// Both ends of one connection through a proxy.
@@ -108,11 +108,26 @@ async fn a_held_client_does_not_learn_that_its_peer_is_gone() -> Tested {
 async fn lost_bytes_never_arrive() -> Tested {
     let mut line = line().await?;
     line.proxy.set(Direction::ToServer, Mode::Lose);
-    line.client.write_all(b"lost").await?;
+    // This exceeds all buffers on the way, so the write ends only if the proxy reads and discards.
+    timeout(LONG, line.client.write_all(&vec![0; 64 << 20])).await??;
+    assert_eq!(line.proxy.passed(Direction::ToServer), 0);
+    assert!(is_silent(&mut line.server).await);
+    Ok(())
+}
+
+#[tokio::test]
+async fn bytes_pass_again_after_a_loss() -> Tested {
+    let mut line = line().await?;
+    line.proxy.set(Direction::ToServer, Mode::Lose);
+    line.client.write_all(b"-").await?;
     assert!(is_silent(&mut line.server).await);
     line.proxy.set(Direction::ToServer, Mode::Pass);
     line.client.write_all(b"kept").await?;
-    assert_eq!(read(&mut line.server, 4).await?, "kept");
+    line.client.shutdown().await?;
+    // The proxy may not have read the first byte before the mode changed.
+    let mut received = String::new();
+    timeout(LONG, line.server.read_to_string(&mut received)).await??;
+    assert_eq!(received.trim_start_matches('-'), "kept");
     Ok(())
 }
 
@@ -122,13 +137,15 @@ async fn delays_do_not_add_up() -> Tested {
     let mut line = line().await?;
     line.proxy.set(Direction::ToServer, Mode::Delay(DELAY));
     let began = Instant::now();
-    for _ in 0..10 {
-        line.client.write_all(b"x").await?;
-        tokio::task::yield_now().await;
-    }
-    assert_eq!(read(&mut line.server, 10).await?, "x".repeat(10));
-    let took = began.elapsed();
-    assert!(took >= DELAY && took < DELAY * 10, "{took:?}");
+    // The proxy needs 200 reads for this. If their delays added up, they would exceed the hang deadline.
+    let sent = "x".repeat(200 * 16 * 1024);
+    let (written, received) = tokio::join!(
+        timeout(LONG, line.client.write_all(sent.as_bytes())),
+        read(&mut line.server, sent.len())
+    );
+    written??;
+    assert!(received? == sent);
+    assert!(began.elapsed() >= DELAY, "{:?}", began.elapsed());
     Ok(())
 }
 

@@ -35,10 +35,7 @@ async fn sentinels_promote_the_replica_of_a_primary_that_is_gone() -> Tested {
     let sentinels = Sentinels::of(&primary, 3, Sentinels::SHORTEST_SILENCE).await?;
     sentinels.until_primary(primary.port()).await?;
     primary.ask(&["SET", "a", "1"]).await?;
-    replica
-        .until_info("replication", "master_link_status", "up")
-        .await?;
-    assert_eq!(primary.ask(&["WAIT", "1", "0"]).await?.text(), "1");
+    replica.until_caught_up(&primary).await?;
 
     primary.crash().await?;
     sentinels.until_primary(replica.port()).await?;
@@ -52,7 +49,7 @@ async fn sentinels_promote_the_replica_of_a_primary_that_is_gone() -> Tested {
 
 #[tokio::test]
 async fn a_cluster_sends_each_key_to_one_of_its_nodes() -> Tested {
-    let Some(cluster) = Cluster::start(3, &[]).await? else {
+    let Some(cluster) = Cluster::without_failover(3, &[]).await? else {
         return Ok(());
     };
     let right = cluster.node_of("{a}:b").await?.port();
