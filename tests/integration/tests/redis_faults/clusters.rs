@@ -9,7 +9,7 @@ use coordinator_harness::redis::Cluster;
 
 use crate::common::elections::candidate;
 use crate::kit::{
-    LONG_TTL, Member, Sandbox, Tested, TokenMark, all_served, gaps, got, keeps_leading, ms,
+    LONG_TTL, Member, SHARDS, Sandbox, Tested, TokenMark, all_served, gaps, got, keeps_leading, ms,
     one_at_a_time, one_owner_each, rise, until_confirmed, until_live, until_promoted,
     wanted_client,
 };
@@ -62,7 +62,9 @@ async fn e20_a_primary_of_a_cluster_fails_over_without_two_leaders_or_owners() -
     let all = until_confirmed(&mut members, "x", ms(TTL), now()).await?;
     mark.assert_quarantined_until(was_replica + ms(MAX_TTL + NODE_TIMEOUT), &all);
     one_at_a_time(&all, 2);
-    all_served(&mut members).await?;
+    for shard in 0..SHARDS {
+        until_confirmed(&mut members, &format!("k/{shard}"), ms(TTL), was_replica).await?;
+    }
     one_owner_each(&mut members).await;
     primary.start_again().await?;
     primary.until_info("replication", "role", "slave").await?;
