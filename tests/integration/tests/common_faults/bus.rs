@@ -49,7 +49,9 @@ pub(crate) async fn break_off(sandbox: &Sandbox, proxy: &Proxy, round: u32) -> T
 async fn b8_a_durable_subscriber_that_is_cut_off_loses_nothing() -> Tested {
     for sandbox in Sandbox::each_durable() {
         let proxy = Proxy::before(sandbox.server()).await?;
-        let [mut publisher, mut subscriber] = pair(&sandbox, &proxy, &["subscribe t"]).await?;
+        // The queue holds all messages. Otherwise catching up after a long cut could overflow it.
+        let subscribe = format!("subscribe t capacity={}", COUNT * 2);
+        let [mut publisher, mut subscriber] = pair(&sandbox, &proxy, &[&subscribe]).await?;
         publisher.send(&format!("publish t {COUNT} every=1 size=40"))?;
         for round in 0..8 {
             sleep(ms(350)).await;
