@@ -11,13 +11,13 @@ use crate::error::Error;
 use crate::process::{self, cargo};
 use crate::provision::{Servers, Store};
 use crate::report::Steps;
-use crate::{docs, examples, models, packages, test};
+use crate::{docs, examples, models, packages, sim, test};
 
 /// The faults and hand-offs of the demo differ with its seed.
 const SEEDS: [&str; 2] = ["1", "2"];
 
-/// How long fresh seeds are simulated.
-const SIMULATION: [&str; 3] = ["sim", "--minutes", "5"];
+/// A fixed number of fresh seeds, so that a slow machine proves as much as a fast one.
+const SIMULATED_SEEDS: &str = "12000";
 
 /// One seed of the soak, which has most kinds of faults; `release-check` has all. The store follows.
 const ONE_MINUTE: [&str; 5] = ["--minutes", "1", "--seed", "1", "--backend"];
@@ -40,6 +40,10 @@ fn everything() -> Result<(), Error> {
     steps.step("format", || {
         process::run(&mut cargo(["fmt", "--all", "--check"]))
     });
+    // As in the README. No other step builds the demo without the `servers` feature.
+    steps.step("first demo", || {
+        process::run(&mut cargo(["run", "-p", "coordinator-demo"]))
+    });
     steps.step("quick tests", || test::run_as_command(&[]));
     // Cargo locks a profile's directory while it builds, so build everything before the lints start.
     steps.step("build of the slow tests", || test::build_all().map(drop));
@@ -49,8 +53,6 @@ fn everything() -> Result<(), Error> {
     });
     let beside = start_idle("beside-tests", &["ci", BESIDE_TESTS]);
     steps.step("slow tests", || test::run_as_command(&["--slow"]));
-    // Not beside the tests: it runs by the clock, and they would leave it little of the processor.
-    let simulation = start_idle("simulation", &SIMULATION);
     steps.step("examples", || examples::run_each(&built));
     let soak = |store| {
         let mut soak = process::built("debug", "soak");
@@ -66,7 +68,6 @@ fn everything() -> Result<(), Error> {
     steps.step("demo on Postgres", || demo_on("Postgres", Store::Postgres));
     steps.step("demo on Redis", || demo_on("Redis", Store::Redis));
     steps.step("packages", packages::run);
-    steps.step("simulation", || simulation?.finish());
     steps.step("beside the tests", || beside?.finish());
     steps.step("every test in one tier", test::check_coverage);
     steps.finish()
@@ -88,6 +89,7 @@ fn beside_tests() -> Result<(), Error> {
     steps.step("public API", || docs::api(&[]));
     steps.step("docs", docs::build);
     steps.step("models", || models::run(&[]));
+    steps.step("simulation", || sim::run(&["--seeds", SIMULATED_SEEDS]));
     steps.finish()
 }
 

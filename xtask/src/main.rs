@@ -83,13 +83,13 @@ usage: cargo xtask <command> [arguments]
                          target is installed; says which targets it had to skip, and why. With
                          --install, rustup is asked to install what is missing
   docs                   the documentation with all features, in target/doc; a warning is an error
-  api [--added | --release]
+  api [--added | --release NAME]
                          compare the public items with the released ones: none may be gone or changed.
-                         --added lists the new ones; --release records all as released
+                         --added lists the new ones; --release records them as release NAME
   packages               use the crates from outside the checkout: the README's programs by the git
                          form, and the released programs against the packed crates
   ci                     all that must pass before a change lands: format, lints, docs, tests, models,
-                         five minutes of the simulation, a minute of the soak, examples, the demo (also on
+                         12,000 simulation seeds, a minute of the soak, examples, the demo (also on
                          each store), the public API, packages
   release-check          what takes hours, before a release: the tests with both clients of Redis, the
                          optimised demo, other platforms, an hour of the simulation, all mutants, half an

@@ -12,7 +12,8 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
         )));
     }
     let mut steps = Steps::default();
-    steps.step("tests, with both clients of Redis", tests);
+    steps.step("tests", tests);
+    steps.step("Redis faults and topologies with fred", tests_with_fred);
     steps.step("the demo, optimised", || {
         process::run(&mut cargo(["run", "--release", "--example", "demo"]))
     });
@@ -26,9 +27,15 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
 }
 
 fn tests() -> Result<(), Error> {
-    let mut command = cargo(["xtask", "test"]);
-    command.env("COORDINATOR_TEST_REDIS_CLIENTS", "redis,fred");
+    let mut command = cargo(["xtask", "test", "--all"]);
     command.env("COORDINATOR_TEST_FULL_QUEUE", "1");
     command.env("COORDINATOR_TEST_CHANGES", "50");
     process::run(&mut command)
+}
+
+fn tests_with_fred() -> Result<(), Error> {
+    let programs = ["--test=redis_faults", "--test=redis_topologies"];
+    let mut command = cargo(["xtask", "test"]);
+    command.env("COORDINATOR_TEST_REDIS_CLIENTS", "fred");
+    process::run(command.args(programs))
 }

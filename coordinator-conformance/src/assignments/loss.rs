@@ -31,7 +31,7 @@ pub(super) async fn stored_after(
                 }
                 // There is no other planner, so this conflicts with its own earlier attempt.
                 Ok(Swapped::Conflict { found: Some(epoch) }) if may_be_stored => {
-                    stored = Some(epoch)
+                    stored = Some(epoch);
                 }
                 other => return Err(broken(what, other)),
             }

@@ -97,7 +97,7 @@ async fn is_refused_after_expiry(client: &Client<'_>, late: Late) -> Verdict {
             Late::Release => {
                 client
                     .release_is(&claim, token, Release::NotHeld, why)
-                    .await?
+                    .await?;
             }
             Late::Acquire => is_not_granted_again(client, &claim, token).await?,
         }

@@ -232,7 +232,7 @@ async fn is_refused_after_expiry<P: ?Sized + 'static>(
             Late::Heartbeat => {
                 fleet
                     .beat_is(&membership, HeartbeatOutcome::Expired, why)
-                    .await?
+                    .await?;
             }
             Late::Leave => fleet.leave_is(&membership, Leave::NotLive, why).await?,
             Late::Join => {

@@ -79,7 +79,7 @@ fn fixture() -> Fixture<Backend> {
     Fixture::from(connect)
         .address(move |_| url.clone())
         .faults(faults)
-        .max_ttl(MAX_TTL)
+        .adjustable_max_ttl()
         .patience(Duration::from_secs(30))
         .expect_skips([
             Skip::NoRestart,

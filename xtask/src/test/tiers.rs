@@ -74,7 +74,10 @@ const EXCLUSIVE: &[(&str, &str)] = &[("tests/integration", "sqlite_faults")];
 const LOAD_MODULE: &str = "load";
 
 /// The load tests of the conformance kit, whose names are public API.
-const LOAD_CHECKS: &[&str] = &["thousands_of_leases_are_kept"];
+const LOAD_CHECKS: &[&str] = &[
+    "a_full_group_takes_nobody_more",
+    "thousands_of_leases_are_kept",
+];
 
 /// A test program, as far as it determines the tier and lane of its tests.
 #[derive(Debug, Clone, Copy)]

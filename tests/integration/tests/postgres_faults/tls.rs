@@ -123,26 +123,34 @@ async fn only_trusted_servers_are_reached() -> Tested {
         assert!(matches!(error, ConnectError::Tls { .. }), "{error:?}");
         assert!(!error.is_transient(), "{text}");
     }
-    // A CA that the system trusts has signed a certificate for another name. Anybody can get such a certificate.
-    let child = std::process::Command::new(std::env::current_exe()?)
-        .env("SSL_CERT_FILE", authority.ca())
-        .env("TLS_URL", url(&server, "127.0.0.1", "sslrootcert=system"))
-        .args(["tls::child", "--exact", "--ignored", "--nocapture"])
-        .output()?;
-    let said = String::from_utf8_lossy(&child.stdout).into_owned();
-    println!("{said}");
-    assert!(said.contains("refused: "), "{said}");
     Ok(())
 }
 
+/// Anybody can get a certificate for some other name from a CA that the system trusts.
 #[tokio::test]
-#[ignore = "run by the test above, in an environment of its own"]
-async fn child() -> Tested {
-    let config = PostgresConfig::from_url(&std::env::var("TLS_URL")?)?;
-    match PostgresBackend::connect(config).await {
-        Ok(_) => println!("taken"),
-        Err(error) => println!("refused: {error}"),
+async fn a_system_ca_is_trusted_only_for_the_name_in_the_certificate() -> Tested {
+    // The system's CAs come from the environment, so the test runs itself again in a child process.
+    const URLS: &str = "COORDINATOR_TEST_TLS_URLS";
+    if let Ok(urls) = std::env::var(URLS) {
+        let (right_name, wrong_name) = urls.split_once(' ').context("two URLs")?;
+        works(right_name).await?;
+        let (error, _) = refusal(PostgresConfig::from_url(wrong_name)?).await;
+        assert!(matches!(error, ConnectError::Tls { .. }), "{error:?}");
+        return Ok(());
     }
+    let authority = Authority::new("ours")?;
+    let Some(server) = server(authority.certify("server", &["localhost"])?).await? else {
+        return Ok(());
+    };
+    let urls = ["localhost", "127.0.0.1"].map(|host| url(&server, host, "sslrootcert=system"));
+    let name = std::thread::current().name().map(str::to_owned);
+    let child = std::process::Command::new(std::env::current_exe()?)
+        .env("SSL_CERT_FILE", authority.ca())
+        .env(URLS, urls.join(" "))
+        .args([&name.context("the name of this test")?, "--exact"])
+        .output()?;
+    let output = String::from_utf8_lossy(&child.stdout);
+    assert!(output.contains("test result: ok. 1 passed"), "{output}");
     Ok(())
 }
 

@@ -37,7 +37,7 @@ pub(crate) fn store(url: fn() -> Option<String>, change: Change) -> Fixture<Back
         Some(Arc::new(Backend::from(backend)))
     };
     Fixture::shared(connect)
-        .max_ttl(MAX_TTL)
+        .adjustable_max_ttl()
         .patience(MAX_WAIT)
         .expect_skips(Skip::NO_FAULTS)
         .expect_skips([if durable {
