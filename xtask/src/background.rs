@@ -51,10 +51,15 @@ impl Background {
 
 /// A command with the lowest priority, so that it uses only idle processor time.
 pub(crate) fn idle(program: impl AsRef<OsStr>) -> Command {
+    with_niceness(19, program)
+}
+
+/// A command with a lower priority, where the platform has `nice`.
+pub(crate) fn with_niceness(niceness: u8, program: impl AsRef<OsStr>) -> Command {
     if !cfg!(unix) {
         return Command::new(program);
     }
     let mut nice = Command::new("nice");
-    nice.args(["-n", "19"]).arg(program);
+    nice.args(["-n", &niceness.to_string()]).arg(program);
     nice
 }

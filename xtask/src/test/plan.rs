@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::tiers::{self, Lane, Program, Tier};
 use super::{CARGO_TEST, SHOW_OUTPUT};
 use crate::artifacts::Artifact;
+use crate::background;
 use crate::error::Error;
 use crate::process;
 
@@ -41,7 +42,7 @@ pub(super) fn jobs(tier: Tier, programs: &[Artifact]) -> Result<Vec<Job>, Error>
         for (lane, tests) in lanes {
             let per_job = if lane == Lane::Load { 1 } else { tests.len() };
             for tests in tests.chunks(per_job) {
-                jobs.push(job(artifact, lane, tests, build_time.take()));
+                jobs.push(job(artifact, (tier, lane), tests, build_time.take()));
             }
         }
     }
@@ -63,7 +64,7 @@ pub(super) fn name_of(artifact: &Artifact) -> String {
 
 /// Asks a program for the names of its tests.
 pub(super) fn list(artifact: &Artifact) -> Result<Vec<String>, Error> {
-    let mut command = command(artifact);
+    let mut command = in_package(Command::new(&artifact.executable), artifact);
     command.args(["--list", "--format=terse"]);
     let mut tests = Vec::new();
     let status = process::read_lines(&mut command, |line| {
@@ -72,8 +73,19 @@ pub(super) fn list(artifact: &Artifact) -> Result<Vec<String>, Error> {
     process::succeeded(&command, status).map(|()| tests)
 }
 
-fn job(artifact: &Artifact, lane: Lane, tests: &[String], build_time: Option<Duration>) -> Job {
-    let mut command = command(artifact);
+fn job(
+    artifact: &Artifact,
+    (tier, lane): (Tier, Lane),
+    tests: &[String],
+    build_time: Option<Duration>,
+) -> Job {
+    // Fault tests wait out short TTLs, so they get the CPU first. The quick tier keeps its normal
+    // priority, or it would starve on a busy machine.
+    let command = match (tier, lane) {
+        (Tier::Slow, Lane::Compute) => background::with_niceness(10, &artifact.executable),
+        _ => Command::new(&artifact.executable),
+    };
+    let mut command = in_package(command, artifact);
     command.args([SHOW_OUTPUT, "--exact"]).args(tests);
     Job {
         program: name_of(artifact),
@@ -97,8 +109,7 @@ fn doctests() -> Job {
 }
 
 /// Starts the program as cargo would, in the directory of its package.
-fn command(artifact: &Artifact) -> Command {
-    let mut command = Command::new(&artifact.executable);
+fn in_package(mut command: Command, artifact: &Artifact) -> Command {
     command.current_dir(&artifact.package).stdin(Stdio::null());
     command.env("CARGO_MANIFEST_DIR", &artifact.package);
     command

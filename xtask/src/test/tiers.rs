@@ -55,6 +55,7 @@ const QUICK_BINARIES: &[(&str, &str)] = &[("coordinator-cli", "coordinator"), ("
 
 /// The packages whose tests run in virtual time or use no clock.
 const COMPUTE: &[&str] = &[
+    "coordinator-backend-kit",
     "coordinator-core",
     "coordinator-memory",
     "coordinator-node",
@@ -77,6 +78,26 @@ const LOAD_MODULE: &str = "load";
 const LOAD_CHECKS: &[&str] = &[
     "a_full_group_takes_nobody_more",
     "thousands_of_leases_are_kept",
+    // On Redis these send payloads of 32 MiB, which stall the shared server.
+    "sizes_around_every_limit_arrive",
+    "too_large_a_payload_is_rejected",
+];
+
+/// Virtual-time tests that simulate large fleets or many seeds. Each takes several seconds of CPU
+/// time, so they are in the slow tier.
+const LONG_RUNNING: &[&str] = &[
+    "broken_calls::one_call_that_hangs_or_panics_costs_only_time",
+    "changes::a_list_of_voters_that_changes_by_one_name_at_a_time_has_one_leader",
+    "changes::a_window_may_grow_by_a_rolling_restart_and_shrink_by_a_slow_one",
+    "changes::two_versions_of_the_messages_elect_together_through_a_rolling_upgrade",
+    "handoff::random_faults_never_give_a_shard_two_owners_and_leave_none_without",
+    "members::a_full_group_lives",
+    "members_by_bus::fifty_members_know_each_other_at_a_bounded_price",
+    "shards_under_faults::fixed_and_dense_keyspaces_keep_their_promises_under_random_faults_and_recover",
+    "vote_at_the_edge::campaigns_of_one_node_never_share_a_term",
+    "a_planted_violation_is_found_and_its_schedule_made_as_small_as_can_be",
+    "many_seeds_are_counted_together_whatever_the_number_of_threads",
+    "the_same_seed_gives_the_same_run",
 ];
 
 /// A test program, as far as it determines the tier and lane of its tests.
@@ -110,7 +131,7 @@ pub(super) fn classify(program: Program<'_>, test: &str) -> (Tier, Lane) {
         Lane::RealTime
     };
     let is_quick = program.is_library || QUICK.contains(&id) || QUICK_BINARIES.contains(&id);
-    if is_quick && lane != Lane::Load {
+    if is_quick && lane != Lane::Load && !LONG_RUNNING.contains(&test) {
         (Tier::Quick, lane)
     } else {
         (Tier::Slow, lane)

@@ -1,9 +1,6 @@
 //! E: elections.
 
 mod cancelled;
-pub(crate) mod cut_off;
-pub(crate) mod cuts;
-mod demoted;
 pub(crate) mod ends;
 mod stalled;
 
@@ -56,13 +53,13 @@ pub(crate) fn candidate(name: &str, url: &str, ttl: Duration) -> Tested<Member> 
 }
 
 /// Starts a node in this process, with a ttl that no test waits out.
-async fn node(sandbox: &Sandbox, name: &str) -> Tested<Node> {
+pub(crate) async fn node(sandbox: &Sandbox, name: &str) -> Tested<Node> {
     let node = Node::builder("g").url(sandbox.url()).member(name);
     Ok(node.ttl(LONG_TTL).start().await?)
 }
 
 /// Asserts that `b` took over once and still leads.
-fn b_leads_on(holds: &[Hold]) {
+pub(crate) fn b_leads_on(holds: &[Hold]) {
     one_at_a_time(holds, 2);
     let first = holds.iter().position(|hold| hold.member == "b");
     assert_eq!(first, Some(holds.len() - 1), "{holds:#?}");
@@ -70,7 +67,7 @@ fn b_leads_on(holds: &[Hold]) {
 }
 
 /// Waits until this member has reported the loss of each of its terms, and returns the terms.
-async fn until_deposed(member: &mut Member) -> Tested<Vec<Hold>> {
+pub(crate) async fn until_deposed(member: &mut Member) -> Tested<Vec<Hold>> {
     let all_lost = |all: &[Hold]| all.iter().all(|hold| hold.lost.is_some());
     until_holds(std::slice::from_mut(member), "x", all_lost).await
 }

@@ -1,7 +1,7 @@
 //! Scenarios that are the same on all stores. Each store's test binary includes this module, and supplies the
 //! differences by implementing [`Store`](crate::kit::Store) for its `Sandbox`.
 
-pub(crate) mod bus;
+mod bus;
 pub(crate) mod elections;
 mod locks;
 mod members;
@@ -10,7 +10,7 @@ pub(crate) mod shards;
 use crate::kit::{Member, Tested, first_of};
 
 /// Waits until one of these members has started, unless one has already.
-async fn until_one_is_ready(members: &mut [Member]) -> Tested {
+pub(crate) async fn until_one_is_ready(members: &mut [Member]) -> Tested {
     for member in members.iter_mut() {
         if member.count("ready").await > 0 {
             return Ok(());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::future::{Ready, ready};
 use std::time::Duration;
-use std::{io, iter, thread};
+use std::{io, iter};
 
 use anyhow::bail;
 use coordinator_core::Moment;
@@ -15,23 +15,6 @@ use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 use tempfile::TempDir;
 
 use crate::kit::{Sandbox, Store, Tested};
-
-/// The scenarios that need a network, a replica or a queue of waiters, by a part of their names.
-const NOT_FOR_FILES: &[&str] = &[
-    "::cut_off::",
-    "::cuts::",
-    "::demoted::",
-    "::b8_",
-    "::b9_",
-    "::h5_",
-    "::h12_",
-    "a_new_connection",
-    "leaves_the_queue",
-];
-
-thread_local! {
-    static HAS_SKIPPED: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
-}
 
 /// The equivalent of a server outage for a file: while its lock is held, no request gets an answer.
 pub(crate) struct Outage {
@@ -62,10 +45,6 @@ impl Outage {
     pub(crate) fn start_again(&self) -> Ready<io::Result<()>> {
         ready(self.lock.unlock())
     }
-
-    pub(crate) fn promote(&self) -> Ready<io::Result<()>> {
-        self.start_again()
-    }
 }
 
 impl Sandbox {
@@ -95,17 +74,10 @@ impl Store for Sandbox {
     const STORM: u64 = 1_000;
 
     fn each() -> impl Iterator<Item = Self> {
-        let test = thread::current().name().unwrap_or_default().to_owned();
-        let applies = !NOT_FOR_FILES.iter().any(|part| test.contains(part));
-        if !applies && !HAS_SKIPPED.replace(true) {
-            println!("skipped {test}: a file has no network, replica or queue of waiters");
-        }
-        applies.then(Self::in_new_folder).into_iter()
+        iter::once(Self::in_new_folder())
     }
 
     fn each_durable() -> impl Iterator<Item = Self> {
-        // Prints a notice if the whole scenario is skipped.
-        drop(Self::each());
         iter::empty()
     }
 

@@ -2,9 +2,15 @@
 //! include this module. Their `kit` exports the backend's `Config` and `ConnectError`, and their `differences` implements
 //! [`ServerStore`].
 
+pub(crate) mod bus_cuts;
+pub(crate) mod cut_off;
+pub(crate) mod cuts;
+mod demoted;
 pub(crate) mod effects;
 mod publishing;
 mod refused;
+mod shard_cuts;
+mod waiters;
 
 use crate::kit::{Authority, ConnectError, Tested};
 

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use coordinator_harness::process::now;
 
-use crate::common::elections::cut_off::Pair;
 use crate::kit::{
     LONG_TTL, Sandbox, Sessions, Store as _, Tested, before_expiry, holds, longest_overlap,
     one_at_a_time,
 };
+use crate::on_servers::cut_off::Pair;
 
 /// The leader's TTL where the successor waits for it.
 const TTL: Duration = Duration::from_secs(3);

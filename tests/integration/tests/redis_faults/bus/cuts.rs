@@ -7,8 +7,8 @@ use coordinator_harness::{Direction, Mode, Proxy};
 use tokio::time::sleep;
 
 use super::rights::{bus, frame, next};
-use crate::common::bus::{COUNT, break_off, pair};
 use crate::kit::{LONG_TTL, Member, Sandbox, Store as _, Tested, gaps, got, ms, rise};
+use crate::on_servers::bus_cuts::{COUNT, break_off, pair};
 
 /// B8: if the publisher is cut off, each of its messages is still published exactly once.
 #[tokio::test]
@@ -17,7 +17,9 @@ async fn b8_a_durable_publisher_that_is_cut_off_loses_and_doubles_nothing() -> T
         let proxy = Proxy::before(sandbox.server()).await?;
         let mut publisher = Member::start("p", &sandbox.through(&proxy), LONG_TTL, &[])?;
         publisher.until("ready").await?;
-        let mut subscriber = Member::start("s", &sandbox.url(), LONG_TTL, &["subscribe t"])?;
+        // The queue holds all messages, so that a burst after a cut can't overflow it.
+        let subscribe = format!("subscribe t capacity={}", COUNT * 2);
+        let mut subscriber = Member::start("s", &sandbox.url(), LONG_TTL, &[&subscribe])?;
         subscriber.until("subscribed").await?;
         publisher.send(&format!("publish t {COUNT} every=1 size=40"))?;
         for round in 0..8 {

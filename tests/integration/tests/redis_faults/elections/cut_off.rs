@@ -5,12 +5,12 @@ use coordinator_harness::process::now;
 use coordinator_harness::{Direction, Mode, Proxy};
 use tokio::time::timeout;
 
-use crate::common::bus::until_it_succeeds;
 use crate::common::elections::candidate;
 use crate::kit::{
     LONG, LONG_TTL, MEMORY, Sandbox, Store as _, Tested, before_expiry, holds, ms, one_at_a_time,
     until_confirmed,
 };
+use crate::on_servers::bus_cuts::until_it_succeeds;
 
 /// E6: an administrator closes the leader's connections, or the network resets them. A lease does not depend on a
 /// connection: the leader reconnects before its trust ends, and keeps leading.

@@ -1,8 +1,8 @@
 //! Elections by vote.
 
 use super::TTL;
-use crate::common::elections::cuts::of_each;
 use crate::kit::{Member, Sandbox, Store as _, Tested, first_of, holds, one_at_a_time};
+use crate::on_servers::cuts::of_each;
 
 /// E4, by vote among the visible members, with a lease: each killed leader is replaced.
 #[tokio::test]

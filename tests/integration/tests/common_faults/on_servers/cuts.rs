@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
-use super::{LEAD, TTL};
+use crate::common::elections::{LEAD, TTL};
 use crate::common::until_one_is_ready;
 use crate::kit::{
     Hold, Member, Sandbox, Store as _, Tested, first_of, holds, ms, one_at_a_time, until_one_leads,

@@ -2,7 +2,7 @@
 
 use coordinator_harness::process::now;
 
-use super::{KEPT_TTL, TTL, campaigning_with, until_deposed};
+use crate::common::elections::{KEPT_TTL, TTL, campaigning_with, until_deposed};
 use crate::kit::{Sandbox, Store as _, Tested, holds, one_at_a_time, until_one_leads};
 
 /// The primary is demoted during a term. The leader steps down by its own clock, nobody leads on a read-only server,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use coordinator_harness::process::now;
 use coordinator_harness::{Direction, Mode, Proxy};
 
-use super::{TTL, b_leads_on, candidate, until_deposed};
+use crate::common::elections::{TTL, b_leads_on, candidate, until_deposed};
 use crate::kit::{
     Hold, LONG_TTL, Member, Sandbox, Store as _, Tested, first_of, holds, one_at_a_time,
     until_answer, until_one_leads,

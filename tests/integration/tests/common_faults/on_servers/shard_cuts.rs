@@ -1,0 +1,72 @@
+//! H: shard owners whose network fails.
+
+use coordinator_harness::{Direction, Mode, Proxy};
+
+use crate::common::shards::{SERVE, TTL};
+use crate::kit::{
+    LONG_TTL, Member, SHARDS, Sandbox, Store as _, Tested, all_served, holds, ms, one_owner_each,
+    owned, until_owns,
+};
+
+/// H5: an owner that is cut off stops by its own clock before its shards move. When it returns, it has none until they
+/// are granted again.
+#[tokio::test]
+async fn h5_an_isolated_owner_stops_in_time_and_comes_back_with_nothing() -> Tested {
+    for sandbox in Sandbox::each() {
+        let proxy = Proxy::before(sandbox.server()).await?;
+        let mut members = vec![
+            Member::start("a", &sandbox.through(&proxy), TTL, &[SERVE])?,
+            Member::start("b", &sandbox.url(), TTL, &[SERVE])?,
+        ];
+        all_served(&mut members).await?;
+        until_owns(&mut members[0], SHARDS / 2).await?;
+        proxy.set(Direction::Both, Mode::Hold);
+        until_owns(&mut members[1], SHARDS).await?;
+        assert_eq!(owned(&mut members[0]).await, 0);
+        proxy.close_client_side().await;
+        proxy.set(Direction::Both, Mode::Pass);
+        until_owns(&mut members[0], SHARDS / 2).await?;
+        one_owner_each(&mut members).await;
+        // Each shard is granted again under a new token. None resumes under its old grant.
+        for shard in 0..SHARDS {
+            let all = holds(&mut members, &format!("k/{shard}")).await;
+            let owners: Vec<_> = all.iter().map(|hold| hold.member.as_str()).collect();
+            assert!(owners.contains(&"b"), "shard {shard}: {owners:?}");
+        }
+    }
+    Ok(())
+}
+
+/// H12: an owner's report of its release is lost. The owner repeats it, and no shard stays idle.
+#[tokio::test]
+async fn h12_a_release_that_is_lost_on_the_way_is_sent_again() -> Tested {
+    for sandbox in Sandbox::each() {
+        let proxy = Proxy::before(sandbox.server()).await?;
+        let serve = format!("{SERVE} linger=200");
+        let mut members = vec![Member::start(
+            "a",
+            &sandbox.through(&proxy),
+            LONG_TTL,
+            &[serve.as_str()],
+        )?];
+        all_served(&mut members).await?;
+        members.push(Member::start("b", &sandbox.url(), LONG_TTL, &[SERVE])?);
+        // The owner has received the revocation and finishes. Its report is lost, along with the connection.
+        members[0].until("stopped k/").await?;
+        proxy.set(Direction::ToServer, Mode::Lose);
+        members[0].listen(ms(600)).await;
+        proxy.reset_all().await;
+        proxy.set(Direction::ToServer, Mode::Pass);
+        until_owns(&mut members[1], SHARDS / 2).await?;
+        all_served(&mut members).await?;
+        one_owner_each(&mut members).await;
+        for shard in 0..SHARDS {
+            let all = holds(&mut members, &format!("k/{shard}")).await;
+            assert!(
+                all.iter().all(|hold| hold.lost.is_none()),
+                "nobody lost trust: {all:#?}"
+            );
+        }
+    }
+    Ok(())
+}
