@@ -47,6 +47,16 @@ fn everything() -> Result<(), Error> {
     steps.step("quick tests", || test::run_as_command(&[]));
     // Cargo locks a profile's directory while it builds, so build everything before the lints start.
     steps.step("build of the slow tests", || test::build_all().map(drop));
+    // Including an example makes cargo select the same features as for the tests.
+    steps.step("build of the soak", || {
+        process::run(&mut cargo([
+            "build",
+            "--workspace",
+            "--all-features",
+            "--bin=soak",
+            "--example=leader",
+        ]))
+    });
     let mut built = Vec::new();
     steps.step("build of the examples", || {
         examples::build(&[]).map(|examples| built = examples)

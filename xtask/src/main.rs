@@ -41,7 +41,8 @@ usage: cargo xtask <command> [arguments]
                          simulation, and one conformance pass each on SQLite, Postgres and Redis.
                          Servers are found on the machine and started in a temporary directory, or
                          installed where that is allowed (TESTING.md)
-  test --slow            the slow tier: every other test
+  test --slow [PROGRAM..]
+                         the slow tier: every other test, or only those of the named test programs
   test --all             both tiers, and a check that each test ran exactly once
   test ARGS              `cargo test ARGS` with servers and timeouts, regardless of tiers:
                            cargo xtask test -p coordinator-node
@@ -51,7 +52,7 @@ usage: cargo xtask <command> [arguments]
   servers                start those servers, print the variables that tell tests of them, and stay
                          until the input ends or Ctrl-C
   examples [NAME..]      run every example (or those named) with a time limit each; all but the
-                         demo, which is `cargo run --release --example demo`. Those on a database
+                         demo, which is `cargo run -p coordinator-demo`. Those on a database
                          get one as tests do, and are skipped where there is none
   bench [FILTER]         run the benchmarks whose id contains FILTER, optimised, and show all
                          figures in one table, against their targets

@@ -30,11 +30,12 @@ fn tests() -> Result<(), Error> {
     let mut command = cargo(["xtask", "test", "--all"]);
     command.env("COORDINATOR_TEST_FULL_QUEUE", "1");
     command.env("COORDINATOR_TEST_CHANGES", "50");
+    command.env("COORDINATOR_TEST_TIMEOUT", "1800");
     process::run(&mut command)
 }
 
 fn tests_with_fred() -> Result<(), Error> {
-    let programs = ["--test=redis_faults", "--test=redis_topologies"];
+    let programs = ["--slow", "redis_faults", "redis_topologies"];
     let mut command = cargo(["xtask", "test"]);
     command.env("COORDINATOR_TEST_REDIS_CLIENTS", "fred");
     process::run(command.args(programs))

@@ -59,6 +59,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
         let arguments = [
             "check",
             "--workspace",
+            "--exclude=coordinator-bench",
             "--exclude=coordinator-integration",
             "--exclude=coordinator-soak",
             "--exclude=coordinator-sqlite",

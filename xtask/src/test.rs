@@ -16,6 +16,7 @@ use std::time::Instant;
 pub(crate) use self::coverage::check as check_coverage;
 use self::tally::{FAILURES, Tally};
 use self::tiers::Tier;
+use self::watch::Limits;
 use crate::artifacts::{self, Artifact};
 use crate::error::Error;
 use crate::process;
@@ -24,6 +25,7 @@ use crate::provision::Servers;
 /// The minimum number of test threads for tests in real time. They mostly wait for leases to expire.
 const THREADS: usize = 12;
 const THREADS_VARIABLE: &str = "RUST_TEST_THREADS";
+const INCREMENTAL_VARIABLE: &str = "CARGO_INCREMENTAL";
 
 /// Every run uses the same features, so that the tiers share their build.
 const CARGO_TEST: [&str; 3] = ["test", "--all-features", "--no-fail-fast"];
@@ -40,8 +42,8 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     let arguments: Vec<String> = arguments.cloned().collect();
     let mut tally = Tally::default();
     let outcome = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        [] => run_tier(Tier::Quick, &mut tally),
-        ["--slow"] => run_tier(Tier::Slow, &mut tally),
+        [] => run_tier(Tier::Quick, &[], &mut tally),
+        ["--slow", ref programs @ ..] => run_tier(Tier::Slow, programs, &mut tally),
         ["--all"] => run_both_tiers(&mut tally),
         _ => run_selected(&arguments, &mut tally),
     };
@@ -66,34 +68,55 @@ pub(crate) fn run_as_command(arguments: &[&str]) -> Result<(), Error> {
 
 /// Compiles every test program in the workspace.
 pub(crate) fn build_all() -> Result<Vec<Artifact>, Error> {
-    build(&[])
+    build(Tier::Slow)
 }
 
-fn build(targets: &[&str]) -> Result<Vec<Artifact>, Error> {
+fn build(tier: Tier) -> Result<Vec<Artifact>, Error> {
+    artifacts::build_tests(cargo_test(tier).arg("--no-run").args(tiers::targets(tier)))
+}
+
+/// `cargo test` for the packages of a tier. Incremental compilation slows down a first build, so it
+/// is off unless the user asks for it.
+fn cargo_test(tier: Tier) -> Command {
     let mut command = process::cargo(CARGO_TEST);
-    command.args(["--workspace", "--no-run"]).args(targets);
-    artifacts::build_tests(&mut command)
+    command.args(tiers::packages(tier));
+    if env::var_os(INCREMENTAL_VARIABLE).is_none() {
+        command.env(INCREMENTAL_VARIABLE, "0");
+    }
+    command
 }
 
 fn run_both_tiers(tally: &mut Tally) -> Result<(), Error> {
-    let quick = run_tier(Tier::Quick, tally);
-    let slow = run_tier(Tier::Slow, tally);
+    let quick = run_tier(Tier::Quick, &[], tally);
+    let slow = run_tier(Tier::Slow, &[], tally);
     quick.and(slow).and_then(|()| check_coverage())
 }
 
-fn run_tier(tier: Tier, tally: &mut Tally) -> Result<(), Error> {
+/// Runs a tier. If `only` isn't empty, runs only the test programs with these names.
+fn run_tier(tier: Tier, only: &[&str], tally: &mut Tally) -> Result<(), Error> {
+    let limits = Limits::from_env()?;
     coverage::forget(tier)?;
     let servers = match tier {
         Tier::Quick => Servers::for_quick_tier()?,
         Tier::Slow => Servers::for_full_tier()?,
     };
     let started = Instant::now();
-    let programs = match tier {
-        Tier::Quick => build(&tiers::quick_targets())?,
-        Tier::Slow => build_all()?,
-    };
+    let mut programs = build(tier)?;
     let built_in = started.elapsed();
-    let jobs = plan::jobs(tier, &programs)?;
+    if let Some(unknown) = only
+        .iter()
+        .find(|name| programs.iter().all(|it| it.name != **name))
+    {
+        return Err(Error::Usage(format!(
+            "there is no test program `{unknown}`; to pass arguments to cargo, omit `--slow`"
+        )));
+    }
+    programs.retain(|program| only.is_empty() || only.contains(&program.name.as_str()));
+    let mut jobs = plan::jobs(tier, &programs, limits)?;
+    if only.is_empty() {
+        // First, so that they don't run alone at the end.
+        jobs.insert(0, plan::doctests(tier, limits));
+    }
     let (ran, outcome) = lanes::run(jobs, &servers, tally);
     println!(
         "\n{tier} tier: built in {:.0} s, ran in {:.0} s",
@@ -111,7 +134,7 @@ fn run_tier(tier: Tier, tally: &mut Tally) -> Result<(), Error> {
 fn run_selected(arguments: &[String], tally: &mut Tally) -> Result<(), Error> {
     if arguments.iter().any(|argument| argument == "--slow") {
         return Err(Error::Usage(
-            "`--slow` runs a whole tier; omit it to select tests by package or name".to_owned(),
+            "`--slow` must come first, and can't be combined with arguments for cargo".to_owned(),
         ));
     }
     let servers = Servers::for_tests(arguments)?;
@@ -136,7 +159,7 @@ fn run_selected(arguments: &[String], tally: &mut Tally) -> Result<(), Error> {
     }
     servers.tell(&mut command);
     set_threads(&mut command, cores().max(THREADS));
-    let status = watch::run(&mut command, watch::Limits::default(), |line| {
+    let status = watch::run(&mut command, Limits::from_env()?.for_cargo(), |line| {
         if tally.read(line) || !filtered {
             println!("{line}");
         }

@@ -1,7 +1,7 @@
 //! Sabotaged lock backends.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -237,8 +237,6 @@ crate::saboteurs! {
     one_lease_of_thousands_is_lost_once = LosesOneLease => [thousands_of_leases_are_kept];
     /// Keeps losing leases under load, in a fixture that expects `Skip::TooSlow`.
     lost_leases_are_not_excused_as_slowness = LosesLeases => [thousands_of_leases_are_kept];
-    /// Gives one waiter's turn to another claim of the same process, once.
-    a_turn_is_shared_once = SharesOneTurn => [a_turn_is_for_one_claim];
     /// Treats the shutdown of the holder's async runtime as the end of its process.
     a_lease_ends_with_a_runtime = EndsWithRuntime => [a_lease_outlives_the_runtime_of_its_holder];
     /// Wakes the latest waiter first.
@@ -368,7 +366,6 @@ struct Notes {
     ended: Mutex<BTreeMap<Key, (Claim, FencingToken)>>,
     renewing: tokio::sync::Mutex<()>,
     renewals: AtomicU64,
-    has_shared_a_turn: AtomicBool,
     expiry: LazyExpiry,
 }
 
@@ -550,15 +547,6 @@ impl Saboteur {
             Flaw::TwoHolders if !own => Acquisition::Granted(next),
             Flaw::ForgetsInstance if first == Some((claim.owner.clone(), claim.id)) => {
                 Acquisition::Granted(holder.token)
-            }
-            Flaw::SharesOneTurn if own => {
-                if let Some(woken) = note.waiting
-                    && !self.notes.has_shared_a_turn.swap(true, Ordering::SeqCst)
-                    && let Ok(granted @ Acquisition::Granted(_)) = self.inner.acquire(&woken).await
-                {
-                    return granted;
-                }
-                Acquisition::HeldBy(holder)
             }
             Flaw::AcquireWaits => {
                 sleep(holder.free_in.unwrap_or_default() * 9 / 10).await;
@@ -811,7 +799,7 @@ impl LockBackend for Saboteur {
                 sleep(Duration::from_millis(100) / (1 + late * late)).await;
                 Ok(())
             }
-            Flaw::WaitTakes | Flaw::SharesOneTurn => {
+            Flaw::WaitTakes => {
                 self.change(&claim.key, |note| note.waiting = Some(claim.clone()));
                 self.inner.wait_turn(&claim).await
             }

@@ -24,7 +24,10 @@ pub(super) fn forget(tier: Tier) -> Result<(), Error> {
 
 pub(super) fn record(tier: Tier, ran: &[String]) -> Result<(), Error> {
     let path = path(tier);
-    fs::write(&path, ran.join("\n")).map_err(Error::io(format!("write {}", path.display())))
+    let created = fs::create_dir_all(process::target_dir());
+    created
+        .and_then(|()| fs::write(&path, ran.join("\n")))
+        .map_err(Error::io(format!("write {}", path.display())))
 }
 
 /// Checks the most recent run of each tier.

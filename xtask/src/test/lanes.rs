@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use super::plan::Job;
 use super::tally::Tally;
 use super::tiers::Lane;
-use super::watch::{self, Event, Limits};
+use super::watch::{self, Event};
 use super::{THREADS, cores, coverage, set_threads};
 use crate::error::Error;
 use crate::process;
@@ -133,7 +133,7 @@ fn run_job(mut job: Job, reports: &Sender<Report>, set_left: impl Fn(usize)) {
     let started = Instant::now();
     let (mut stdout, mut ran) = (Vec::new(), Vec::new());
     let (status, stderr) = capture_stderr(|stderr| {
-        watch::run(job.command.stderr(stderr), Limits::default(), |line| {
+        watch::run(job.command.stderr(stderr), job.limits, |line| {
             let event = Event::parse(line);
             if let Some(Event::Finished { test, result }) = event
                 && ["ok", "FAILED"].contains(&result)
@@ -218,6 +218,7 @@ mod tests {
             program: name.to_owned(),
             lane,
             command,
+            limits: watch::Limits::default(),
             tests: Some(vec!["a".to_owned()]),
             build_time: None,
         }

@@ -5,7 +5,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use super::tiers::{self, Lane, Program, Tier};
-use super::{CARGO_TEST, SHOW_OUTPUT};
+use super::watch::Limits;
+use super::{SHOW_OUTPUT, cargo_test};
 use crate::artifacts::Artifact;
 use crate::background;
 use crate::error::Error;
@@ -17,12 +18,13 @@ pub(super) struct Job {
     pub(super) program: String,
     pub(super) lane: Lane,
     pub(super) command: Command,
+    pub(super) limits: Limits,
     /// The tests that it must run. Unknown for doctests.
     pub(super) tests: Option<Vec<String>>,
     pub(super) build_time: Option<Duration>,
 }
 
-pub(super) fn jobs(tier: Tier, programs: &[Artifact]) -> Result<Vec<Job>, Error> {
+pub(super) fn jobs(tier: Tier, programs: &[Artifact], limits: Limits) -> Result<Vec<Job>, Error> {
     let mut jobs = Vec::new();
     for artifact in programs {
         let package = package_of(artifact);
@@ -42,12 +44,15 @@ pub(super) fn jobs(tier: Tier, programs: &[Artifact]) -> Result<Vec<Job>, Error>
         for (lane, tests) in lanes {
             let per_job = if lane == Lane::Load { 1 } else { tests.len() };
             for tests in tests.chunks(per_job) {
-                jobs.push(job(artifact, (tier, lane), tests, build_time.take()));
+                jobs.push(job(
+                    artifact,
+                    (tier, lane),
+                    tests,
+                    limits,
+                    build_time.take(),
+                ));
             }
         }
-    }
-    if tier == Tier::Quick {
-        jobs.push(doctests());
     }
     Ok(jobs)
 }
@@ -77,6 +82,7 @@ fn job(
     artifact: &Artifact,
     (tier, lane): (Tier, Lane),
     tests: &[String],
+    limits: Limits,
     build_time: Option<Duration>,
 ) -> Job {
     // Fault tests wait out short TTLs, so they get the CPU first. The quick tier keeps its normal
@@ -91,18 +97,25 @@ fn job(
         program: name_of(artifact),
         lane,
         command,
+        limits,
         tests: Some(tests.to_vec()),
         build_time,
     }
 }
 
-fn doctests() -> Job {
-    let mut command = process::cargo(CARGO_TEST);
-    command.args(["--workspace", "--doc", "--", SHOW_OUTPUT]);
+pub(super) fn doctests(tier: Tier, limits: Limits) -> Job {
+    let mut command = cargo_test(tier);
+    command.args(["--doc", "--", SHOW_OUTPUT]);
+    if tier == Tier::Slow {
+        // The name of a doctest begins with the path of its file.
+        let libraries = tiers::SLOW_LIBRARIES.iter();
+        command.args(libraries.map(|(directory, _)| format!("{directory}/src/")));
+    }
     Job {
         program: "doctests".to_owned(),
         lane: Lane::Compute,
         command,
+        limits: limits.for_cargo(),
         tests: None,
         build_time: None,
     }

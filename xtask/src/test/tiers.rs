@@ -1,6 +1,7 @@
 //! Assigns every test to a tier and a lane.
 
-use std::fmt;
+use std::collections::BTreeSet;
+use std::{fmt, iter};
 
 /// `cargo xtask test` runs the quick tier, `--slow` the rest, and `--all` both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +33,8 @@ pub(super) enum Lane {
 }
 
 /// The programs in `tests/` directories that belong to the quick tier, as (package directory, name).
-/// Unit tests of libraries always do. Every other program is in the slow tier.
+/// So do the unit tests and doctests of libraries, except [`SLOW_LIBRARIES`]. Every other program is
+/// in the slow tier.
 const QUICK: &[(&str, &str)] = &[
     ("coordinator-core", "handoff"),
     ("coordinator-core", "old_names"),
@@ -45,13 +47,18 @@ const QUICK: &[(&str, &str)] = &[
     ("tests/docs", "documents"),
     ("tests/docs", "layers"),
     ("tests/integration", "conformance"),
-    ("tests/sim", "scenarios"),
     ("tests/sim", "simulation"),
     ("tests/sim", "votes"),
 ];
 
-/// The binaries whose unit tests belong to the quick tier.
-const QUICK_BINARIES: &[(&str, &str)] = &[("coordinator-cli", "coordinator"), ("xtask", "xtask")];
+/// The examples and tools that the quick tier doesn't compile, as (package directory, package name).
+pub(super) const SLOW_LIBRARIES: &[(&str, &str)] = &[
+    ("examples", "coordinator-examples"),
+    ("examples/demo", "coordinator-demo"),
+    ("examples/nats", "coordinator-nats-example"),
+    ("tests/models", "coordinator-models"),
+    ("tests/soak", "coordinator-soak"),
+];
 
 /// The packages whose tests run in virtual time or use no clock.
 const COMPUTE: &[&str] = &[
@@ -95,6 +102,9 @@ const LONG_RUNNING: &[&str] = &[
     "members_by_bus::fifty_members_know_each_other_at_a_bounded_price",
     "shards_under_faults::fixed_and_dense_keyspaces_keep_their_promises_under_random_faults_and_recover",
     "vote_at_the_edge::campaigns_of_one_node_never_share_a_term",
+    "traffic::an_election_at_rest_costs_two_deliveries_per_member_and_heartbeat",
+    "traffic::fifty_that_start_at_once_elect_one_leader_with_few_messages",
+    "the_heartbeats_of_a_large_group_do_not_starve_each_other",
     "a_planted_violation_is_found_and_its_schedule_made_as_small_as_can_be",
     "many_seeds_are_counted_together_whatever_the_number_of_threads",
     "the_same_seed_gives_the_same_run",
@@ -109,14 +119,32 @@ pub(super) struct Program<'a> {
     pub(super) is_library: bool,
 }
 
-/// The cargo arguments that build the programs of the quick tier.
-pub(super) fn quick_targets() -> Vec<&'static str> {
-    let tests = QUICK.iter().map(|&(_, name)| ["--test", name]);
-    let binaries = QUICK_BINARIES.iter().map(|&(_, name)| ["--bin", name]);
-    let mut targets: Vec<_> = tests.chain(binaries).collect();
-    targets.sort_unstable();
-    targets.dedup();
-    [vec!["--lib"], targets.concat()].concat()
+/// The cargo arguments that select the packages of a tier.
+///
+/// The quick tier also selects packages that it builds nothing of, such as the command. That keeps
+/// the features of dependencies the same, so the slow tier doesn't compile them again.
+pub(super) fn packages(tier: Tier) -> Vec<&'static str> {
+    let mut arguments = vec!["--workspace"];
+    if tier == Tier::Quick {
+        arguments.extend(
+            SLOW_LIBRARIES
+                .iter()
+                .flat_map(|&(_, name)| ["--exclude", name]),
+        );
+    }
+    arguments
+}
+
+/// The cargo arguments that select the test programs of a tier.
+pub(super) fn targets(tier: Tier) -> Vec<&'static str> {
+    match tier {
+        Tier::Quick => {
+            let names: BTreeSet<_> = QUICK.iter().map(|&(_, name)| name).collect();
+            let tests = names.into_iter().flat_map(|name| ["--test", name]);
+            iter::once("--lib").chain(tests).collect()
+        }
+        Tier::Slow => Vec::new(),
+    }
 }
 
 pub(super) fn classify(program: Program<'_>, test: &str) -> (Tier, Lane) {
@@ -130,7 +158,13 @@ pub(super) fn classify(program: Program<'_>, test: &str) -> (Tier, Lane) {
     } else {
         Lane::RealTime
     };
-    let is_quick = program.is_library || QUICK.contains(&id) || QUICK_BINARIES.contains(&id);
+    let is_quick = if program.is_library {
+        SLOW_LIBRARIES
+            .iter()
+            .all(|&(directory, _)| directory != program.package)
+    } else {
+        QUICK.contains(&id)
+    };
     if is_quick && lane != Lane::Load && !LONG_RUNNING.contains(&test) {
         (Tier::Quick, lane)
     } else {

@@ -5,7 +5,9 @@
 //! thread it reports nothing, so a program that stays silent for the whole timeout is killed too.
 
 use std::collections::BTreeMap;
+use std::env;
 use std::io::{BufRead, BufReader};
+use std::num::NonZeroU32;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
@@ -15,12 +17,17 @@ use super::tally::without_colors;
 use crate::error::Error;
 use crate::process;
 
+/// Overrides the timeout, in seconds.
+const TIMEOUT_VARIABLE: &str = "COORDINATOR_TEST_TIMEOUT";
+
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {
     /// How long one test may run.
     timeout: Duration,
     /// How long a test has been running when the harness warns about it.
     warned_after: Duration,
+    /// Whether the program is cargo, which may compile for any length of time between test programs.
+    compiles: bool,
 }
 
 impl Default for Limits {
@@ -28,6 +35,27 @@ impl Default for Limits {
         Self {
             timeout: Duration::from_mins(5),
             warned_after: Duration::from_mins(1),
+            compiles: false,
+        }
+    }
+}
+
+impl Limits {
+    pub(super) fn from_env() -> Result<Self, Error> {
+        let mut limits = Self::default();
+        if let Ok(text) = env::var(TIMEOUT_VARIABLE) {
+            let invalid =
+                || format!("{TIMEOUT_VARIABLE} must be a number of seconds, not `{text}`");
+            let seconds: NonZeroU32 = text.parse().map_err(|_| Error::Usage(invalid()))?;
+            limits.timeout = Duration::from_secs(seconds.get().into());
+        }
+        Ok(limits)
+    }
+
+    pub(super) fn for_cargo(self) -> Self {
+        Self {
+            compiles: true,
+            ..self
         }
     }
 }
@@ -73,7 +101,7 @@ pub(super) fn run(
     let child = command.stdout(Stdio::piped()).spawn();
     let mut child = child.map_err(Error::io(format!("start `{program}`")))?;
     let lines = lines_of(&mut child);
-    let mut deadlines = Deadlines::new(limits);
+    let mut deadlines = Deadlines::new(limits, Instant::now());
     loop {
         let received = match deadlines.next() {
             Some((at, _)) => lines.recv_timeout(at.saturating_duration_since(Instant::now())),
@@ -103,16 +131,16 @@ pub(super) fn run(
 
 struct Deadlines {
     limits: Limits,
-    /// Unset between test programs, where cargo may be compiling.
+    /// Unset while cargo may be compiling.
     silence: Option<Instant>,
     slow: BTreeMap<String, Instant>,
 }
 
 impl Deadlines {
-    fn new(limits: Limits) -> Self {
+    fn new(limits: Limits, now: Instant) -> Self {
         Self {
             limits,
-            silence: None,
+            silence: (!limits.compiles).then(|| now + limits.timeout),
             slow: BTreeMap::new(),
         }
     }
@@ -129,7 +157,7 @@ impl Deadlines {
                 self.slow.remove(test);
                 self.silence = self.silence.map(|_| now + timeout);
             }
-            Some(Event::Done) => *self = Self::new(self.limits),
+            Some(Event::Done) => *self = Self::new(self.limits, now),
             None => {}
         }
     }
@@ -206,7 +234,8 @@ mod tests {
 
     #[test]
     fn a_slow_test_keeps_its_deadline_while_others_finish() {
-        let (start, mut deadlines) = (Instant::now(), Deadlines::new(Limits::default()));
+        let start = Instant::now();
+        let mut deadlines = Deadlines::new(Limits::default(), start);
         deadlines.observe(start, "running 3 tests");
         deadlines.observe(start + minutes(1), SLOW);
         deadlines.observe(start + minutes(2), "test c ... ok");
@@ -217,11 +246,20 @@ mod tests {
 
     #[test]
     fn compiling_has_no_deadline() {
-        let (start, mut deadlines) = (Instant::now(), Deadlines::new(Limits::default()));
+        let start = Instant::now();
+        let mut deadlines = Deadlines::new(Limits::default().for_cargo(), start);
         assert_eq!(deadlines.next(), None);
         deadlines.observe(start, "running 1 test");
         deadlines.observe(start, "test result: ok. 1 passed");
         assert_eq!(deadlines.next(), None);
+    }
+
+    #[test]
+    fn a_program_that_hangs_after_its_tests_still_has_a_deadline() {
+        let start = Instant::now();
+        let mut deadlines = Deadlines::new(Limits::default(), start);
+        deadlines.observe(start + minutes(1), "test result: ok. 1 passed");
+        assert_eq!(deadlines.next(), Some((start + minutes(6), None)));
     }
 
     #[test]
@@ -237,7 +275,7 @@ mod tests {
         command.args(["-c", &format!("echo '{SLOW}'; exec sleep 600")]);
         let limits = Limits {
             timeout: minutes(1),
-            warned_after: minutes(1),
+            ..Limits::default()
         };
         let error = run(&mut command, limits, |_| {}).unwrap_err().to_string();
         assert!(error.starts_with("test `a::b` timed out"), "{error}");
