@@ -37,6 +37,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
 
 fn everything() -> Result<(), Error> {
     let mut steps = Steps::default();
+    let mut totals = test::Totals::default();
     steps.step("format", || {
         process::run(&mut cargo(["fmt", "--all", "--check"]))
     });
@@ -44,7 +45,7 @@ fn everything() -> Result<(), Error> {
     steps.step("first demo", || {
         process::run(&mut cargo(["run", "-p", "coordinator-demo"]))
     });
-    steps.step("quick tests", || test::run_as_command(&[]));
+    steps.step("quick tests", || test::run_as_command(&[], &mut totals));
     // Cargo locks a profile's directory while it builds, so build everything before the lints start.
     steps.step("build of the slow tests", || test::build_all().map(drop));
     // Including an example makes cargo select the same features as for the tests.
@@ -62,7 +63,9 @@ fn everything() -> Result<(), Error> {
         examples::build(&[]).map(|examples| built = examples)
     });
     let beside = start_idle("beside-tests", &["ci", BESIDE_TESTS]);
-    steps.step("slow tests", || test::run_as_command(&["--slow"]));
+    steps.step("slow tests", || {
+        test::run_as_command(&["--slow"], &mut totals)
+    });
     steps.step("examples", || examples::run_each(&built));
     let soak = |store| {
         let mut soak = process::built("debug", "soak");
@@ -80,7 +83,9 @@ fn everything() -> Result<(), Error> {
     steps.step("packages", packages::run);
     steps.step("beside the tests", || beside?.finish());
     steps.step("every test in one tier", test::check_coverage);
-    steps.finish()
+    let outcome = steps.finish();
+    println!("{totals}");
+    outcome
 }
 
 /// Starts another command of ours, with the lowest priority.

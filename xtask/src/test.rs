@@ -14,6 +14,7 @@ use std::thread;
 use std::time::Instant;
 
 pub(crate) use self::coverage::check as check_coverage;
+pub(crate) use self::tally::Totals;
 use self::tally::{FAILURES, Tally};
 use self::tiers::Tier;
 use self::watch::Limits;
@@ -51,13 +52,15 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     outcome
 }
 
-/// Runs `cargo xtask test` as a user would. The error repeats the failures.
-pub(crate) fn run_as_command(arguments: &[&str]) -> Result<(), Error> {
+/// Runs `cargo xtask test` as a user would, and adds its results to `totals`. The error repeats the
+/// failures.
+pub(crate) fn run_as_command(arguments: &[&str], totals: &mut Totals) -> Result<(), Error> {
     let mut command = process::cargo(["xtask", "test"]);
     process::announce(command.args(arguments));
     let mut failures = Vec::new();
     let status = process::read_lines(&mut command, |line| {
         println!("{line}");
+        totals.read(line);
         if line == FAILURES || !failures.is_empty() {
             failures.push(line.to_owned());
         }

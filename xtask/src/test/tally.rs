@@ -2,9 +2,12 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::fmt;
 
 /// The prefix of the line that a skipped test prints: `skipped NAME: REASON`.
 const SKIPPED: &str = "skipped ";
+/// The prefix of the line with the totals.
+const TOTALS: &str = "tests: ";
 /// The summary shows this many of the most common reasons for skips.
 const REASONS: usize = 3;
 
@@ -78,13 +81,42 @@ impl Tally {
             lines.push(format!("{FAILURES}\n{}", self.failures.join("\n")));
         }
         let skipped = self.skipped.len() as u64;
-        lines.push(format!(
-            "tests: {} passed, {} failed, {} skipped\n",
-            self.passed.saturating_sub(skipped),
-            self.failed,
-            self.ignored + skipped
-        ));
+        let totals = Totals {
+            passed: self.passed.saturating_sub(skipped),
+            failed: self.failed,
+            skipped: self.ignored + skipped,
+        };
+        lines.push(format!("{totals}\n"));
         lines.join("\n")
+    }
+}
+
+/// The last line of a test run.
+#[derive(Debug, Default)]
+pub(crate) struct Totals {
+    passed: u64,
+    failed: u64,
+    skipped: u64,
+}
+
+impl Totals {
+    /// Adds the totals of another run, if this line has them.
+    pub(super) fn read(&mut self, line: &str) {
+        if let Some(counts) = line.strip_prefix(TOTALS) {
+            self.passed += count(counts, "passed");
+            self.failed += count(counts, "failed");
+            self.skipped += count(counts, "skipped");
+        }
+    }
+}
+
+impl fmt::Display for Totals {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            formatter,
+            "{TOTALS}{} passed, {} failed, {} skipped",
+            self.passed, self.failed, self.skipped
+        )
     }
 }
 
@@ -108,7 +140,10 @@ fn by_reason(skipped: &[String]) -> Vec<String> {
 /// The number before a word: `12 passed; 0 failed;`.
 fn count(counts: &str, word: &str) -> u64 {
     let mut before = "";
-    for part in counts.split([' ', ';']).filter(|part| !part.is_empty()) {
+    for part in counts
+        .split([' ', ';', ','])
+        .filter(|part| !part.is_empty())
+    {
         if part == word {
             return before.parse().unwrap_or(0);
         }
@@ -152,6 +187,15 @@ mod tests {
             "test result: \u{1b}[31mFAILED\u{1b}(B\u{1b}[m. 3 passed; 2 failed; 0 ignored; 0 measured; 7 filtered out",
         ]);
         assert_eq!((tally.passed, tally.failed, tally.ignored), (15, 2, 1));
+    }
+
+    #[test]
+    fn totals_of_both_tiers_add_up() {
+        let mut totals = Totals::default();
+        totals.read("tests: 12 passed, 0 failed, 1 skipped");
+        totals.read("test result: ok. 5 passed; 0 failed; 0 ignored");
+        totals.read("tests: 3 passed, 2 failed, 4 skipped");
+        assert_eq!(totals.to_string(), "tests: 15 passed, 2 failed, 5 skipped");
     }
 
     #[test]
