@@ -3,6 +3,7 @@
 mod broker_feed;
 mod bus_checks;
 mod dial;
+mod fetch_queue;
 mod lenient_timeout;
 mod listeners;
 mod mutex;
@@ -21,6 +22,7 @@ pub use broker_feed::ConnectionState;
 pub use bus_checks::{check_batch, check_topic};
 pub use coordinator_core::rules::Refusal;
 pub use dial::{Dial, DialOnce};
+pub use fetch_queue::FetchQueue;
 pub use lenient_timeout::{TimedOut, lenient_timeout};
 pub use listeners::Listeners;
 pub use mutex::Mutex;

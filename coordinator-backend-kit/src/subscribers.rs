@@ -234,9 +234,8 @@ fn stream_of(frame: &Frame) -> StreamId {
     (frame.instance, frame.topic.clone(), frame.stream)
 }
 
-/// How long the messages behind a reference may wait for its payload, if payloads have up to
-/// `max_bytes` (U7): a second, and one more for each 2 MiB, which a busy network cannot deliver
-/// sooner.
+/// How long the transfer of a payload may take on an open connection (U7): one second, plus one for
+/// each 2 MiB. `max_bytes` is the size limit of the bus.
 pub fn payload_timeout(bytes: u64, max_bytes: usize) -> Duration {
     const BYTES_PER_SECOND: u64 = 2 * 1024 * 1024;
     // The size is what the reference states, and may be wrong.

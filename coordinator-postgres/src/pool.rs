@@ -10,6 +10,7 @@ use crate::query::{PortableParam, Row};
 use crate::session::{SessionOptions, Target};
 use crate::store_error::StoreError;
 use own::OwnPool;
+pub(crate) use own::{ACQUIRE_TIMEOUT, MAX_SESSIONS};
 
 /// How long a read may take: a server may hang while its sockets stay open.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);

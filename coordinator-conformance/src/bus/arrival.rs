@@ -21,7 +21,9 @@ pub(super) async fn a_frame_arrives_as_it_was_sent(lab: &Bus) -> Verdict {
         if payload.len() > most {
             continue;
         }
-        feed.gets_from(&ann, "news", &[payload]).await?;
+        let frame = ann.frame("news", payload);
+        ann.publish(std::slice::from_ref(&frame)).await?;
+        feed.gets(&[frame]).await?;
     }
     let mut odd = bob.frame("news", "the rest");
     (odd.stream, odd.sequence) = (3, 1 << 40);
@@ -50,14 +52,15 @@ pub(super) async fn sizes_around_every_limit_arrive(lab: &Bus) -> Verdict {
     sizes.dedup();
     let mut feed = bob.listen(&["news"]).await?;
     for size in sizes {
-        let plain = Bytes::from(vec![b'x'; size]);
+        let plain = ann.frame("news", vec![b'x'; size]);
         // The same number of bytes in half as many characters, because limits count bytes.
         let wide = "é".repeat(size / 2) + if size % 2 == 1 { "x" } else { "" };
-        let batch = [plain, wide.into()];
+        let batch = [plain, ann.frame("news", wide)];
         // Queues are also bounded by bytes, so several of the largest frames may overflow one.
         let at_once = if size > LARGE { 1 } else { batch.len() };
         for part in batch.chunks(at_once) {
-            feed.gets_from(&ann, "news", part).await?;
+            ann.publish(part).await?;
+            feed.gets(part).await?;
         }
     }
     Ok(())
@@ -124,9 +127,13 @@ pub(super) async fn too_large_a_payload_is_rejected(lab: &Bus) -> Verdict {
         let what = format!("`publish` on {topic} of a payload of {} bytes", limit + 1);
         lab.rejected(&what, asked, BusError::kind).await?;
     }
+    let after = [
+        ann.frame("news", "after"),
+        ann.frame("news", vec![b'x'; limit]),
+    ];
+    ann.publish(&after).await?;
     feed.gets(&before).await?;
-    let after = [Bytes::from("after"), vec![b'x'; limit].into()];
-    feed.gets_from(&ann, "news", &after).await
+    feed.gets(&after).await
 }
 
 pub(super) async fn two_processes_hear_each_other(lab: &Bus) -> Verdict {

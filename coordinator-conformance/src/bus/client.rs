@@ -4,22 +4,16 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::time::Duration;
 
 use coordinator_core::{
-    Bytes, ClusterBus, Feed, FeedEvent, Frame, FrameKind, Instance, MemberId, Start, Topic,
+    Bytes, ClusterBus, Feed, FeedEvent, Frame, Instance, MemberId, Start, Topic,
 };
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::lab::Lab;
 use crate::report::{Stop, Verdict, broken, require};
 
 pub(crate) type Bus = Lab<dyn ClusterBus>;
-
-/// The least time for which a bus tries to fetch a large payload before it reports the loss (U7).
-const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often a payload is sent while fetching it times out.
-const FETCH_ATTEMPTS: u32 = 5;
 
 /// A process with a connection to the bus.
 pub(crate) struct Peer<'a> {
@@ -188,41 +182,6 @@ impl Listener<'_> {
         Ok(())
     }
 
-    /// Publishes the payloads in one batch, and requires that they come next. On a slow machine a
-    /// bus may time out fetching a large one, and yield a beacon in its place (U7). Only that is
-    /// inconclusive, and the batch is sent again.
-    pub(crate) async fn gets_from(
-        &mut self,
-        publisher: &Peer<'_>,
-        topic: &str,
-        payloads: &[Bytes],
-    ) -> Verdict {
-        for _ in 0..FETCH_ATTEMPTS {
-            let frame = |payload: &Bytes| publisher.frame(topic, payload.clone());
-            let (batch, sent): (Vec<_>, _) = (payloads.iter().map(frame).collect(), Instant::now());
-            publisher.publish(&batch).await?;
-            let mut is_complete = true;
-            for frame in &batch {
-                let allowed = format!("{:?}", Short(frame));
-                let seen = self.frame(&allowed).await?;
-                if is_beacon_for(&seen, frame) && sent.elapsed() >= FETCH_TIMEOUT {
-                    is_complete = false;
-                } else {
-                    require(seen == *frame, self.to_yield(&allowed), Short(&seen))?;
-                }
-            }
-            if is_complete {
-                return Ok(());
-            }
-        }
-        let sizes: Vec<_> = payloads.iter().map(Bytes::len).collect();
-        let allowed = format!("payloads of {sizes:?} bytes");
-        Err(broken(
-            self.to_yield(&allowed),
-            "a beacon instead, each time",
-        ))
-    }
-
     /// Requires that these frames come next, in order for each publisher and topic.
     pub(crate) async fn gets_in_some_order(&mut self, wanted: &[Frame]) -> Verdict {
         let mut streams = BTreeMap::<_, Vec<&Frame>>::new();
@@ -242,13 +201,6 @@ impl Listener<'_> {
         }
         Ok(())
     }
-}
-
-fn is_beacon_for(seen: &Frame, sent: &Frame) -> bool {
-    seen.kind == FrameKind::Beacon
-        && seen.topic == sent.topic
-        && (seen.instance, seen.stream, seen.sequence)
-            == (sent.instance, sent.stream, sent.sequence)
 }
 
 /// Formats a frame without its whole payload.

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_backend_kit::{SharedSubscribers, lenient_timeout, payload_timeout};
+use coordinator_backend_kit::{FetchQueue, SharedSubscribers, payload_timeout};
 use coordinator_core::{Bytes, ErrorKind, Topic};
 use tokio::time::sleep;
 
 use super::MAX_PAYLOAD_BYTES;
 use crate::notifier::{Fetch, PendingFetch};
 use crate::packet::Reference;
-use crate::pool::Pool;
+use crate::pool::{ACQUIRE_TIMEOUT, MAX_SESSIONS, Pool};
 use crate::store_error::StoreError;
 
 /// The pause after a failure of the pool.
@@ -20,8 +20,10 @@ const FETCH: &str = "select payload from {schema}.spill where id = $1";
 
 /// Fetches each payload through the pool, on a task of its own.
 pub(super) fn fetcher(pool: Arc<Pool>) -> Fetch {
+    let queue = Arc::new(FetchQueue::new(MAX_SESSIONS));
     Box::new(move |subscribers, request| {
-        tokio::spawn(fetch_payload(subscribers, request, pool.clone()));
+        let (pool, queue) = (pool.clone(), queue.clone());
+        tokio::spawn(fetch_payload(subscribers, request, pool, queue));
     })
 }
 
@@ -29,9 +31,11 @@ async fn fetch_payload(
     subscribers: SharedSubscribers<Topic>,
     request: PendingFetch,
     pool: Arc<Pool>,
+    queue: Arc<FetchQueue>,
 ) {
-    let limit = payload_timeout(request.reference.bytes, MAX_PAYLOAD_BYTES);
-    let fetched = lenient_timeout(limit, async {
+    // The pool opens its connections on demand.
+    let limit = ACQUIRE_TIMEOUT + payload_timeout(request.reference.bytes, MAX_PAYLOAD_BYTES);
+    let fetched = queue.run(limit, async {
         // The pool may still hand out connections to the previous server.
         loop {
             match fetch(request.reference, &pool).await {

@@ -20,8 +20,8 @@ use crate::session::{Session, SessionOptions, Target};
 use crate::store_error::{ErrorWithAdvice, StoreError, kind_of_error};
 
 /// The size of the pool, and how long to wait for one of its sessions.
-const MAX_SESSIONS: usize = 2;
-const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const MAX_SESSIONS: usize = 2;
+pub(crate) const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
 /// An unused session is closed after this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A busy session is replaced after this time: its host's name may lead to another server by then.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{SharedSubscribers, StoreError, lenient_timeout, payload_timeout};
+use coordinator_backend_kit::{FetchQueue, SharedSubscribers, StoreError, payload_timeout};
 use coordinator_core::relay::Reference;
 
 use super::MAX_PAYLOAD_BYTES;
@@ -15,6 +15,8 @@ use crate::reply::Value;
 
 /// How long a payload is stored. The server deletes it by itself.
 const TTL: Duration = Duration::from_secs(60);
+/// Fetches share a connection, so each one in flight delays the replies to the others.
+const MAX_CONCURRENT_FETCHES: usize = 8;
 
 /// Stores a payload. It can be fetched when this returns.
 pub(super) async fn store(
@@ -35,8 +37,10 @@ pub(super) async fn store(
 
 /// Returns a function that fetches payloads, each in a task of its own.
 pub(super) fn fetcher(connections: Arc<Connections>) -> Fetch {
+    let queue = Arc::new(FetchQueue::new(MAX_CONCURRENT_FETCHES));
     Box::new(move |subscribers, pending| {
-        tokio::spawn(fetch_and_deliver(subscribers, pending, connections.clone()));
+        let (connections, queue) = (connections.clone(), queue.clone());
+        tokio::spawn(fetch_and_deliver(subscribers, pending, connections, queue));
     })
 }
 
@@ -44,9 +48,12 @@ async fn fetch_and_deliver(
     subscribers: SharedSubscribers<Bytes>,
     pending: PendingFetch,
     connections: Arc<Connections>,
+    queue: Arc<FetchQueue>,
 ) {
-    let limit = payload_timeout(pending.reference.bytes, MAX_PAYLOAD_BYTES);
-    let fetched = lenient_timeout(limit, fetch(&connections, &pending.reference));
+    // The connection for large replies is opened on first use.
+    let transfer = payload_timeout(pending.reference.bytes, MAX_PAYLOAD_BYTES);
+    let limit = connections.config.connect_timeout.saturating_add(transfer);
+    let fetched = queue.run(limit, fetch(&connections, &pending.reference));
     let payload = match fetched.await {
         Ok(Ok(Some(payload))) => Some(payload),
         Ok(Ok(None)) => log_lost(&pending, "it is gone"),

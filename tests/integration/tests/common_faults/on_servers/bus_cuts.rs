@@ -141,6 +141,23 @@ async fn b9_a_subscription_made_during_a_reconnect_is_live_after_it() -> Tested 
     Ok(())
 }
 
+/// U7: the first fetch has to open a connection, and the others wait behind it. Neither loses a message.
+#[tokio::test]
+async fn a_burst_of_large_messages_arrives_over_a_slow_connection() -> Tested {
+    for sandbox in Sandbox::each() {
+        let proxy = Proxy::before(sandbox.server()).await?;
+        let [mut publisher, mut subscriber] = pair(&sandbox, &proxy, &["subscribe t"]).await?;
+        proxy.set(Direction::Both, Mode::Delay(ms(200)));
+        publisher.send("publish t 20 size=300000")?;
+        publisher.until("published t all, 0 failed").await?;
+        publisher.send("publish t 1 from=20")?;
+        subscriber.until("got t p 20 ").await?;
+        let numbers = got(&mut subscriber, "t").await;
+        assert_eq!(numbers, (0..=20).collect::<Vec<_>>(), "{sandbox}");
+    }
+    Ok(())
+}
+
 /// Connecting takes more round trips than a request. Callers whose timeout only covers the request, such as voters and
 /// renewals, must still get through.
 #[tokio::test]
