@@ -2,6 +2,7 @@
 
 mod broker_feed;
 mod bus_checks;
+mod credentials;
 mod dial;
 mod fetch_queue;
 mod lenient_timeout;
@@ -21,6 +22,7 @@ mod waiters;
 pub use broker_feed::ConnectionState;
 pub use bus_checks::{check_batch, check_topic};
 pub use coordinator_core::rules::Refusal;
+pub use credentials::{CredentialProvider, Credentials, LoginRefused};
 pub use dial::{Dial, DialOnce};
 pub use fetch_queue::FetchQueue;
 pub use lenient_timeout::{TimedOut, lenient_timeout};

@@ -60,6 +60,10 @@ impl StoreError {
         self.cause.downcast_ref()
     }
 
+    pub(crate) fn direct_cause(&self) -> &(dyn Error + 'static) {
+        &**self.cause
+    }
+
     /// The cause. It keeps its type, so that users can downcast it, unless a clone shares it.
     pub fn into_cause(self) -> BoxError {
         let kind = self.kind;
