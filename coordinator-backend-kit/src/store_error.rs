@@ -7,7 +7,7 @@ use std::sync::Arc;
 use coordinator_core::rules::Refusal;
 use coordinator_core::{
     AssignmentError, BoxError, BusError, CheckpointError, ErrorKind, Group, Key, Keyspace,
-    LockError, MembershipError, Topic,
+    LockError, MembershipError, Topic, excerpt,
 };
 
 /// Why a request to a store has no answer, and how the caller should go on.
@@ -46,7 +46,8 @@ impl StoreError {
     /// This build cannot read the store's answer. The request may have had its effect.
     pub fn unreadable(answer: &str) -> Self {
         Self::indeterminate(format!(
-            "the store answered `{answer}`, which this build does not know"
+            "the store answered `{}`, which this build does not know",
+            excerpt(answer)
         ))
     }
 

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use crate::excerpt::excerpt;
 use crate::names::{Group, Key, Keyspace};
 use crate::topic::Topic;
 
@@ -52,7 +53,7 @@ macro_rules! backend_errors {
         pub enum $name {
             /// The request had no effect, because it did not arrive or was turned away for now:
             /// repeat it, with backoff.
-            #[error("the backend could not {operation} {} `{}`, and nothing has happened: {source}", $what, .$field)]
+            #[error("the backend could not {operation} {} `{}`, and nothing has happened: {source}", $what, excerpt(&.$field.to_string()))]
             Unavailable {
                 /// The operation: "acquire", "publish", ….
                 operation: &'static str,
@@ -63,7 +64,7 @@ macro_rules! backend_errors {
             },
             /// No reply came, so the request may have had its effect: ask again with the same id,
             /// read back, or wait for the end of the TTL.
-            #[error("no reply came, so {operation} {} `{}` may or may not have happened: {source}", $what, .$field)]
+            #[error("no reply came, so {operation} {} `{}` may or may not have happened: {source}", $what, excerpt(&.$field.to_string()))]
             Indeterminate {
                 /// The operation.
                 operation: &'static str,
@@ -74,7 +75,7 @@ macro_rules! backend_errors {
             },
             /// The store has lost its data, and grants nothing until everything that it may have
             /// granted before has ended (rule I2).
-            #[error("store is quarantined, cannot {operation} {} `{}` for {ends_within:?}", $what, .$field)]
+            #[error("store is quarantined, cannot {operation} {} `{}` for {ends_within:?}", $what, excerpt(&.$field.to_string()))]
             Quarantined {
                 /// The operation.
                 operation: &'static str,
@@ -85,7 +86,7 @@ macro_rules! backend_errors {
             },
             /// The request can never succeed as it is, for example because of an invalid name, a
             /// missing table or a missing privilege. Do not retry.
-            #[error("backend rejected {operation} {} `{}`: {source}", $what, .$field)]
+            #[error("backend rejected {operation} {} `{}`: {source}", $what, excerpt(&.$field.to_string()))]
             Rejected {
                 /// The operation.
                 operation: &'static str,

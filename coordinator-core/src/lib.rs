@@ -25,6 +25,7 @@ mod bus;
 mod checkpoint;
 mod document;
 mod errors;
+mod excerpt;
 mod frame;
 mod guarantees;
 mod guard;
@@ -67,6 +68,7 @@ pub use errors::{
     AssignmentError, BoxError, BusError, CheckpointError, ErrorKind, LockError, MembershipError,
     with_causes,
 };
+pub use excerpt::excerpt;
 pub use frame::{FRAME_VERSION, FrameError, MAX_FRAME_OVERHEAD};
 pub use guarantees::{Guarantee, GuaranteeReport, Guarantees};
 pub use guard::{Lease, LeaseGuard, Lost, LostCause, ShardGuard};

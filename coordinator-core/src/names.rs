@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use crate::excerpt::excerpt;
+
 /// The longest name a user may give, in bytes of UTF-8.
 pub const MAX_NAME_BYTES: usize = 512;
 
@@ -102,7 +104,7 @@ macro_rules! text_names {
 
         impl fmt::Debug for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, concat!(stringify!($name), "({:?})"), &*self.0)
+                write!(f, concat!(stringify!($name), "({:?})"), excerpt(&self.0))
             }
         }
     )*};

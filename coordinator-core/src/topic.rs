@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::excerpt::excerpt;
 use crate::names::{BadName, check_name};
 
 /// A named topic with messages of one type. Declare it once, as a `const`, and use it on both
@@ -140,7 +141,7 @@ impl<T> fmt::Display for Topic<T> {
 
 impl<T> fmt::Debug for Topic<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Topic({:?})", self.name())
+        write!(f, "Topic({:?})", excerpt(self.name()))
     }
 }
 

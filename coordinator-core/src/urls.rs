@@ -1,9 +1,11 @@
 //! URLs of stores, without their passwords.
 
+use crate::excerpt::excerpt;
+
 /// The URL for an error or a log, without any password, wherever it is.
 ///
 /// Everything after a parameter with a password is left out, because it may be part of the
-/// password.
+/// password. A very long result is shortened by [`excerpt`].
 pub fn without_passwords(url: &str) -> String {
     let (scheme, rest) = match url.split_once("://") {
         Some((scheme, rest)) => (format!("{scheme}://"), rest),
@@ -26,7 +28,7 @@ pub fn without_passwords(url: &str) -> String {
         Some(at) => format!("{}***", &place[..at]),
         None => place.to_owned(),
     };
-    format!("{scheme}{login}{place}")
+    excerpt(&format!("{scheme}{login}{place}")).into_owned()
 }
 
 /// The end of the login before the hosts, in the text after `://`. That is the position of its `@`,
@@ -95,15 +97,15 @@ fn hidden(scheme: &str, login: &str) -> String {
 /// The start of the value of the first parameter whose name looks like that of a password.
 fn password_in(text: &str) -> Option<usize> {
     let lower = text.to_ascii_lowercase();
-    let value_behind = |at: usize| {
-        let after = &lower[at..];
-        let name = after.find(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_')?;
-        let value = after[name..].trim_start().strip_prefix('=')?;
-        Some(lower.len() - value.len())
+    let is_password = |before: &str| {
+        let is_separator = |letter: char| !letter.is_ascii_alphanumeric() && letter != '_';
+        let name = before.trim_end().rsplit(is_separator).next();
+        let words = ["pass", "pwd", "auth", "secret"];
+        name.is_some_and(|name| words.iter().any(|word| name.contains(word)))
     };
-    let words = ["pass", "pwd", "auth", "secret"].into_iter();
-    let found = words.flat_map(|word| lower.match_indices(word));
-    found.filter_map(|(at, _)| value_behind(at)).min()
+    let mut signs = lower.match_indices('=');
+    let (at, _) = signs.find(|(at, _)| is_password(&lower[..*at]))?;
+    Some(at + 1)
 }
 
 #[cfg(test)]
