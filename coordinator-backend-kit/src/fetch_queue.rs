@@ -62,7 +62,7 @@ mod tests {
         let queue = Arc::new(FetchQueue::new(2));
         let fetches = (0..100).map(|_| {
             let queue = queue.clone();
-            async move { queue.run(TIMEOUT, fetch()).await }
+            async move { queue.run(TIMEOUT, async { fetch().await }).await }
         });
         fetches.collect::<JoinSet<_>>().join_all().await
     }
