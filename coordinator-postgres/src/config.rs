@@ -3,11 +3,14 @@
 use std::fmt;
 use std::time::Duration;
 
+use coordinator_backend_kit::parse_duration;
 use coordinator_core::trust::MAX_TTL;
-use coordinator_core::{end_of_login, percent_decoded};
+use coordinator_core::{end_of_login, excerpt, percent_decoded};
 
 use crate::error::ConnectError;
 use crate::session::pairs_of_text;
+
+const DEFAULT_RETENTION: Duration = Duration::from_hours(24);
 
 /// The kind of lease that programs of schema version 1 chose. There is only one kind now, for
 /// direct connections and poolers alike.
@@ -132,8 +135,15 @@ pub struct PostgresConfig {
     pub trust_empty_store: bool,
     /// Whether a take-over terminates fenced transactions that block it for longer than a TTL (F3).
     pub evict_writers: bool,
-    /// How long the rows of durable messages are kept.
+    /// How long durable messages are kept. If you don't set it, this process keeps them for 24 hours
+    /// or for the retention that other processes have recorded in the store, whichever is longer.
     pub retention: Duration,
+    /// Distinguishes an explicit 24 hours from the default.
+    retention_is_set: bool,
+    /// Whether this process deletes expired messages and records its retention in the store. On by
+    /// default. Turn it off in tools that attach to a fleet's store, but leave it on in at least one
+    /// process, or the log grows without limit.
+    pub cleanup: bool,
     /// How often the processes of a schema, all together, delete rows that are no longer needed:
     /// ended leases, members and groups. Ten minutes by default; between a tenth of a second and
     /// thirty days.
@@ -165,6 +175,7 @@ impl fmt::Debug for PostgresConfig {
             .field("trust_empty_store", &self.trust_empty_store)
             .field("evict_writers", &self.evict_writers)
             .field("retention", &self.retention)
+            .field("cleanup", &self.cleanup)
             .field("clean_every", &self.clean_every)
             .field("application_name", &self.application_name)
             .field("connect_timeout", &self.connect_timeout)
@@ -190,7 +201,9 @@ impl PostgresConfig {
             migrate: true,
             trust_empty_store: false,
             evict_writers: false,
-            retention: Duration::from_hours(24),
+            retention: DEFAULT_RETENTION,
+            retention_is_set: false,
+            cleanup: true,
             clean_every: Duration::from_mins(10),
             application_name: "coordinator".to_owned(),
             connect_timeout: Duration::from_secs(10),
@@ -207,7 +220,8 @@ impl PostgresConfig {
     /// | `takeover` | `evidence`, `wait-out`, `immediate` |
     /// | `spill` | `overflow`, `always`, `never` |
     /// | `cursors` | `watermark`, `counter` |
-    /// | `migrate`, `fast_death`, `direct`, `trust_empty_store` | `true`, `false` |
+    /// | `migrate`, `fast_death`, `direct`, `trust_empty_store`, `cleanup` | `true`, `false` |
+    /// | `retention` | a duration, such as `90m`, `72h` or `7d` |
     /// | `max_ttl_seconds` | a whole number |
     /// | `connect_timeout` | a whole number of seconds; 0: no limit |
     /// | `application_name` | the name of our sessions in the server's views |
@@ -230,6 +244,11 @@ impl PostgresConfig {
             });
         }
         Ok(config)
+    }
+
+    /// Whether the application chose the retention.
+    pub(crate) fn has_explicit_retention(&self) -> bool {
+        self.retention_is_set || self.retention != DEFAULT_RETENTION
     }
 
     /// Applies our own parameters of the URL, and removes them from it.
@@ -319,6 +338,11 @@ impl PostgresConfig {
                 ];
                 self.cursors = choose("cursors", value, &all)?;
             }
+            "retention" => {
+                self.retention = positive_duration("retention", value)?;
+                self.retention_is_set = true;
+            }
+            "cleanup" => self.cleanup = boolean("cleanup")?,
             "migrate" => self.migrate = boolean("migrate")?,
             "trust_empty_store" => self.trust_empty_store = boolean("trust_empty_store")?,
             "fast_death" => self.fast_death = boolean("fast_death")?,
@@ -341,10 +365,19 @@ impl PostgresConfig {
 fn seconds(setting: &'static str, given: &str) -> Result<Duration, ConnectError> {
     let seconds = given.parse().map_err(|_| ConnectError::BadSetting {
         setting,
-        given: format!("`{given}`"),
+        given: format!("`{}`", excerpt(given)),
         wanted: "a whole number of seconds".to_owned(),
     });
     seconds.map(Duration::from_secs)
+}
+
+fn positive_duration(setting: &'static str, given: &str) -> Result<Duration, ConnectError> {
+    let duration = parse_duration(given).filter(|duration| !duration.is_zero());
+    duration.ok_or_else(|| ConnectError::BadSetting {
+        setting,
+        given: format!("`{}`", excerpt(given)),
+        wanted: "use a positive duration with a unit, such as `90m`, `72h` or `7d`".to_owned(),
+    })
 }
 
 fn choose<T: Copy>(
@@ -357,7 +390,7 @@ fn choose<T: Copy>(
         let words: Vec<_> = all.iter().map(|(word, _)| format!("`{word}`")).collect();
         ConnectError::BadSetting {
             setting,
-            given: format!("`{given}`"),
+            given: format!("`{}`", excerpt(given)),
             wanted: format!("one of {}", words.join(", ")),
         }
     })
@@ -394,8 +427,8 @@ setters! {
     trust_empty_store: bool;
     /// Sets whether take-overs terminate transactions that block them.
     evict_writers: bool;
-    /// Sets how long durable messages are kept.
-    retention: Duration;
+    /// Sets whether this process deletes expired messages and records its retention.
+    cleanup: bool;
     /// Sets how often unneeded rows are deleted.
     clean_every: Duration;
     /// Sets the limit for connecting.
@@ -414,6 +447,13 @@ impl PostgresConfig {
     #[cfg_attr(docsrs, doc(cfg(feature = "sqlx")))]
     pub fn pool(mut self, pool: sqlx::PgPool) -> Self {
         self.pool = Some(pool);
+        self
+    }
+
+    /// Sets how long durable messages are kept.
+    pub fn retention(mut self, retention: Duration) -> Self {
+        self.retention = retention;
+        self.retention_is_set = true;
         self
     }
 
@@ -472,6 +512,20 @@ mod tests {
             "postgres://"
         );
         assert_eq!(PostgresConfig::from_url("nonsense")?.url, "nonsense");
+        Ok(())
+    }
+
+    #[test]
+    fn retention_needs_a_unit_and_counts_as_explicit_even_at_the_default()
+    -> Result<(), ConnectError> {
+        let config = PostgresConfig::from_url("postgres://h/db?retention=1d&cleanup=false")?;
+        assert_eq!(config.retention, DEFAULT_RETENTION);
+        assert!(config.has_explicit_retention() && !config.cleanup);
+        assert!(!PostgresConfig::new("").has_explicit_retention());
+        for bad in ["72", "0h", ""] {
+            let error = PostgresConfig::from_url(&format!("postgres://h/db?retention={bad}"));
+            assert!(error.is_err_and(|error| error.to_string().contains("`72h`")));
+        }
         Ok(())
     }
 

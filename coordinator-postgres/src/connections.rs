@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use coordinator_backend_kit::{Mutex, NotificationWaiter, lenient_timeout};
 use coordinator_core::{KnownMembers, StoreId};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::interval;
 use tokio_postgres::Row;
@@ -45,6 +46,8 @@ pub(crate) struct Connections {
     pub(crate) schema: Schema,
     pub(crate) target: Target,
     pub(crate) store: StoreId,
+    /// The runtime that connected. All tasks run on it, because a caller's runtime may stall or end.
+    pub(crate) runtime: Handle,
     pub(crate) notifier: Arc<Notifier>,
     /// Carries every call that is a single statement.
     control: ReconnectingSession,
@@ -102,6 +105,7 @@ impl Connections {
             schema,
             target,
             store,
+            runtime: Handle::current(),
             notifier,
             control,
             listener,

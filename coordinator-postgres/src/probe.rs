@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use coordinator_core::Guarantees;
+use futures_util::future::join_all;
 
 use crate::config::PostgresConfig;
 use crate::connections::{dial_control, resolve};
@@ -40,6 +41,33 @@ impl Probe {
     /// Logs in.
     pub async fn connect(config: PostgresConfig) -> Result<Self, ConnectError> {
         let (config, schema, target) = resolve(config)?;
+        Self::dial(config, schema, target).await
+    }
+
+    /// Logs in to each host of the URL concurrently, standbys included. Returns the hosts' names with
+    /// the results, or nothing if the URL has only one host.
+    pub async fn connect_each(
+        config: PostgresConfig,
+    ) -> Result<Vec<(String, Result<Self, ConnectError>)>, ConnectError> {
+        let (config, schema, target) = resolve(config)?;
+        let hosts = target.params().host_addresses.len();
+        if hosts < 2 {
+            return Ok(Vec::new());
+        }
+        let probes = (0..hosts).map(|index| {
+            let target = target.with_only_host(index);
+            let host = target.hosts_for_display();
+            let probe = Self::dial(config.clone(), schema.clone(), target);
+            async { (host, probe.await) }
+        });
+        Ok(join_all(probes).await)
+    }
+
+    async fn dial(
+        config: PostgresConfig,
+        schema: Schema,
+        target: Target,
+    ) -> Result<Self, ConnectError> {
         let (session, options_refused) = dial_control(&target, &config).await?;
         Ok(Self {
             config,

@@ -26,6 +26,9 @@ const SPILLED_INTERVAL: Duration = Duration::from_secs(15);
 const BATCH_SIZE: i64 = 1_000;
 
 const CLEAN_LOG: &str = "select {schema}.log_keep($1, $2, $3)";
+/// For a process without an explicit retention, which must never shorten the recorded one.
+const CLEAN_LOG_BY_DEFAULT: &str = "select {schema}.log_keep($1, \
+    greatest($2, (select retention from {schema}.log_kept)), $3)";
 const CLEAN_ABANDONED_LOG: &str = "select {schema}.log_clean_left($1)";
 const CLEAN_SPILLED: &str = "select {schema}.spill_clean($1)";
 
@@ -68,6 +71,9 @@ struct LogCleaner {
 
 impl LogCleaner {
     async fn run(self) {
+        if !self.config.cleanup {
+            return;
+        }
         match self.config.spill {
             Spill::Always => self.clean_log().await,
             Spill::Overflow => {
@@ -83,8 +89,13 @@ impl LogCleaner {
         let retention = milliseconds(self.config.retention);
         let uses_counter = self.config.cursors == Cursors::Counter;
         let params: [&dyn PortableParam; _] = [&self.lock_key, &retention, &uses_counter];
+        let statement = if self.config.has_explicit_retention() {
+            CLEAN_LOG
+        } else {
+            CLEAN_LOG_BY_DEFAULT
+        };
         loop {
-            self.clean(CLEAN_LOG, &params).await;
+            self.clean(statement, &params).await;
             sleep_with_jitter(interval).await;
         }
     }

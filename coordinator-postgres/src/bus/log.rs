@@ -105,8 +105,8 @@ pub(super) async fn until_used(
     loop {
         LogFeed::any_notified(&mut notifications).await;
         // In a task, so that the answer is read even while nobody polls the feed.
-        let connections = connections.clone();
-        let asked = tokio::spawn(async move { connections.call_row(IS_USED, &[]).await });
+        let (runtime, connections) = (&connections.runtime, connections.clone());
+        let asked = runtime.spawn(async move { connections.call_row(IS_USED, &[]).await });
         // Assumes a log after an error: reading it in vain loses nothing.
         if !matches!(asked.await, Ok(Ok(row)) if !row.get::<_, bool>(0)) {
             return;
@@ -132,8 +132,12 @@ pub(super) async fn refuse_restored(connections: &Connections) -> Result<(), Con
 
 /// Records that messages are stored, without waiting for the janitor to do so: from now on,
 /// messages published from SQL are stored as well (U21). Warns if other processes have configured
-/// another retention.
+/// another retention. Without `cleanup`, only an explicit retention is recorded (U14).
 pub(super) async fn record_use(connections: &Connections) -> Result<(), ConnectError> {
+    let is_explicit = connections.config.has_explicit_retention();
+    if !connections.config.cleanup && !is_explicit {
+        return Ok(());
+    }
     let retention = milliseconds(connections.config.retention);
     let uses_counter = connections.config.cursors == Cursors::Counter;
     let note = format!(
@@ -148,7 +152,9 @@ pub(super) async fn record_use(connections: &Connections) -> Result<(), ConnectE
         doing: "note how messages are kept",
         source: error.into(),
     })?;
-    if let Some(theirs) = rows.first().and_then(|row| row.get::<_, Option<i64>>(0)) {
+    let recorded = rows.first().and_then(|row| row.get::<_, Option<i64>>(0));
+    // The default yields to a longer recorded retention, so that is no conflict.
+    if let Some(theirs) = recorded.filter(|theirs| is_explicit || *theirs < retention) {
         tracing::warn!(
             ours = ?connections.config.retention,
             theirs = ?Duration::from_millis(unsigned(theirs)),
