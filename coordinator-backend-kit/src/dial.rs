@@ -2,6 +2,7 @@
 
 use std::panic::resume_unwind;
 
+use tokio::runtime::Handle;
 use tokio::sync::{Mutex, OnceCell};
 use tokio::task::JoinHandle;
 
@@ -11,9 +12,25 @@ use tokio::task::JoinHandle;
 /// time for the request alone, such as renewals and votes, would never get a connection.
 ///
 /// Keep it in an async mutex, so that there is one attempt at a time. Dropping it ends the attempt.
+///
+/// Attempts run on the runtime that created the `Dial`, or the one passed to [`Dial::on`]. A socket
+/// and its tasks belong to the runtime that opened them, so a shared connection that was opened on
+/// a caller's runtime would stall whenever that runtime is idle or blocked.
 #[derive(Debug)]
 pub struct Dial<T, E> {
+    /// `None` if the `Dial` was created outside a runtime. Attempts then use the caller's.
+    runtime: Option<Handle>,
     attempt: Option<JoinHandle<Result<T, E>>>,
+}
+
+impl<T, E> Dial<T, E> {
+    /// Creates a `Dial` whose attempts run on `runtime`.
+    pub fn on(runtime: Handle) -> Self {
+        Self {
+            runtime: Some(runtime),
+            attempt: None,
+        }
+    }
 }
 
 impl<T: Send + 'static, E: Send + 'static> Dial<T, E> {
@@ -27,7 +44,8 @@ impl<T: Send + 'static, E: Send + 'static> Dial<T, E> {
         if let Some(Ok(connection)) = self.finish().await {
             return Ok(connection);
         }
-        self.attempt = Some(tokio::spawn(connect()));
+        let runtime = self.runtime.clone().unwrap_or_else(Handle::current);
+        self.attempt = Some(runtime.spawn(connect()));
         match self.finish().await {
             Some(outcome) => outcome,
             // The runtime shuts down, and runs no more tasks.
@@ -47,7 +65,10 @@ impl<T: Send + 'static, E: Send + 'static> Dial<T, E> {
 
 impl<T, E> Default for Dial<T, E> {
     fn default() -> Self {
-        Self { attempt: None }
+        Self {
+            runtime: Handle::try_current().ok(),
+            attempt: None,
+        }
     }
 }
 
@@ -64,6 +85,16 @@ impl<T, E> Drop for Dial<T, E> {
 pub struct DialOnce<T, E> {
     connection: OnceCell<T>,
     dial: Mutex<Dial<T, E>>,
+}
+
+impl<T, E> DialOnce<T, E> {
+    /// Creates a `DialOnce` that connects on `runtime`.
+    pub fn on(runtime: Handle) -> Self {
+        Self {
+            connection: OnceCell::new(),
+            dial: Mutex::new(Dial::on(runtime)),
+        }
+    }
 }
 
 impl<T: Send + 'static, E: Send + 'static> DialOnce<T, E> {
@@ -116,6 +147,19 @@ mod tests {
         assert!(timeout(PATIENCE, once.get(|| slowly(Ok(1)))).await.is_err());
         assert_eq!(once.get(|| slowly(Ok(2))).await, Ok(&1));
         assert_eq!(once.get(|| slowly(Ok(3))).await, Ok(&1));
+    }
+
+    #[tokio::test]
+    async fn a_caller_on_another_runtime_connects_on_the_runtime_that_created_the_dial() {
+        let (mut dial, once) = (Dial::default(), DialOnce::default());
+        let connect = || async { Ok::<_, ()>(std::thread::current().id()) };
+        let worker = tokio::task::spawn_blocking(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().build();
+            let both = async { (dial.run(connect).await, once.get(connect).await.copied()) };
+            runtime.unwrap().block_on(both)
+        });
+        let here = Ok(std::thread::current().id());
+        assert_eq!(worker.await.unwrap(), (here, here));
     }
 
     #[tokio::test(start_paused = true)]
