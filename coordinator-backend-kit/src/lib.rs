@@ -43,5 +43,8 @@ pub use subscribers::{
     PendingPayload, SharedSubscribers, StreamId, SubscriberQueue, Subscribers, payload_timeout,
 };
 #[cfg(feature = "tls")]
-pub use tls::{TlsFile, TlsFileError, root_certificates, with_client_certificate};
+pub use tls::{
+    TlsFile, TlsFileError, TlsVerification, root_certificates, server_verifier,
+    with_client_certificate,
+};
 pub use waiters::{NotificationWaiter, Waiters};

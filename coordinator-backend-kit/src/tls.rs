@@ -1,12 +1,21 @@
 //! Reads the PEM files of a TLS configuration for rustls.
 
+mod verifier;
+mod x509;
+
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use coordinator_core::excerpt;
 use rustls::client::WantsClientCert;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
+
+pub use verifier::{TlsVerification, server_verifier};
+use x509::CertificateFields;
 
 /// The role of a file in a TLS configuration, so that a backend can name its own setting for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,7 +30,7 @@ pub enum TlsFile {
 
 /// A file cannot be read, or does not contain what it should.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot use `{}`: {reason}", path.display())]
+#[error("cannot use `{}`: {reason}", excerpt(&path.to_string_lossy()))]
 #[non_exhaustive]
 pub struct TlsFileError {
     /// The role of the file.
@@ -68,8 +77,21 @@ pub fn with_client_certificate(
     let chain = certificates(TlsFile::Certificate, certificate)?;
     let secret = PrivateKeyDer::from_pem_file(key);
     let secret = secret.map_err(|error| TlsFile::Key.error(key, error))?;
-    let config = builder.with_client_auth_cert(chain, secret);
-    config.map_err(|error| TlsFile::Key.error(key, error))
+    let keys = builder.crypto_provider().key_provider;
+    let secret = keys.load_private_key(secret);
+    let secret = secret.map_err(|error| TlsFile::Key.error(key, error))?;
+    // rustls's own check rejects X.509 v1 certificates, which `openssl x509 -req` often issues.
+    let fields = chain.first().and_then(|own| CertificateFields::parse(own));
+    let fields =
+        fields.ok_or_else(|| TlsFile::Certificate.error(certificate, "malformed certificate"))?;
+    if secret
+        .public_key()
+        .is_some_and(|public| *public != *fields.public_key)
+    {
+        return Err(TlsFile::Key.error(key, "the key does not match the certificate"));
+    }
+    let identity = SingleCertAndKey::from(CertifiedKey::new(chain, secret));
+    Ok(builder.with_client_cert_resolver(Arc::new(identity)))
 }
 
 fn certificates(file: TlsFile, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {

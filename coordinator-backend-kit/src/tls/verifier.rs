@@ -1,0 +1,165 @@
+//! Verifies a server's certificate.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{
+    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
+    verify_tls13_signature_with_raw_key,
+};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+
+use super::x509::CertificateFields;
+use super::{TlsFile, TlsFileError, certificates, root_certificates};
+
+/// How much of a server's certificate to verify.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum TlsVerification {
+    /// The certificate must be trusted, and valid for the host name.
+    #[default]
+    Full,
+    /// The certificate must be trusted. The host name is not checked.
+    Ca,
+    /// Any certificate is accepted. The connection is encrypted, but anyone on the network path can
+    /// impersonate the server.
+    None,
+}
+
+/// Creates a verifier that trusts the certificates in the file `roots`, or else those of the system.
+///
+/// A certificate that appears in `roots` itself is *pinned*: it needs no issuer, and may be a CA or
+/// an X.509 v1 certificate, as `openssl req -x509` creates them. It must be within its validity
+/// period. The host name is checked only if it has subject alternative names, because the holder of
+/// a trusted root's key could issue itself any name.
+///
+/// # Errors
+/// If the file is unreadable or has no certificate, or if the system has no root certificates.
+pub fn server_verifier(
+    roots: Option<&Path>,
+    verification: TlsVerification,
+    provider: &CryptoProvider,
+) -> Result<Arc<dyn ServerCertVerifier>, TlsFileError> {
+    let mut verifier = Verifier {
+        verification,
+        roots: RootCertStore::empty(),
+        pinned: Vec::new(),
+        algorithms: provider.signature_verification_algorithms,
+    };
+    match (verification, roots) {
+        (TlsVerification::None, _) => {}
+        (TlsVerification::Full | TlsVerification::Ca, Some(path)) => {
+            verifier.pinned = certificates(TlsFile::Roots, path)?;
+            for root in &verifier.pinned {
+                let added = verifier.roots.add(root.clone());
+                added.map_err(|error| TlsFile::Roots.error(path, error))?;
+            }
+        }
+        (TlsVerification::Full | TlsVerification::Ca, None) => {
+            verifier.roots = root_certificates(None)?;
+            if verifier.roots.is_empty() {
+                let reason = "this system has no root certificates, so name a file that has them";
+                return Err(TlsFile::Roots.error(Path::new("system"), reason));
+            }
+        }
+    }
+    Ok(Arc::new(verifier))
+}
+
+#[derive(Debug)]
+struct Verifier {
+    verification: TlsVerification,
+    roots: RootCertStore,
+    pinned: Vec<CertificateDer<'static>>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        if self.verification == TlsVerification::None {
+            return Ok(ServerCertVerified::assertion());
+        }
+        let needs_name = if self.pinned.contains(certificate) {
+            let fields = CertificateFields::parse(certificate);
+            let fields = fields.ok_or(CertificateError::BadEncoding)?;
+            fields.check_validity(now)?;
+            fields.has_alternative_names
+        } else {
+            let (parsed, all) = (
+                ParsedCertificate::try_from(certificate)?,
+                self.algorithms.all,
+            );
+            verify_server_cert_signed_by_trust_anchor(
+                &parsed,
+                &self.roots,
+                intermediates,
+                now,
+                all,
+            )?;
+            true
+        };
+        if needs_name && self.verification == TlsVerification::Full {
+            verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.verify_with_v1_key(message, certificate, signature)
+            .unwrap_or_else(|| {
+                verify_tls12_signature(message, certificate, signature, &self.algorithms)
+            })
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.verify_with_v1_key(message, certificate, signature)
+            .unwrap_or_else(|| {
+                verify_tls13_signature(message, certificate, signature, &self.algorithms)
+            })
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+impl Verifier {
+    /// Verifies a handshake signature with the key of an X.509 v1 certificate, which rustls can't
+    /// parse. Returns `None` for other certificates.
+    fn verify_with_v1_key(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Option<Result<HandshakeSignatureValid, Error>> {
+        let fields = CertificateFields::parse(certificate).filter(|fields| fields.is_v1)?;
+        let key = fields.public_key.into();
+        Some(verify_tls13_signature_with_raw_key(
+            message,
+            &key,
+            signature,
+            &self.algorithms,
+        ))
+    }
+}
