@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use coordinator_backend_kit::parse_duration;
 use coordinator_core::trust::MAX_TTL;
 
 use crate::endpoint;
@@ -85,6 +86,14 @@ pub struct RedisConfig {
     /// The maximum number of entries in a topic's stream; the server may keep a few more. An entry
     /// holds all messages that were sent together. 100,000 by default.
     pub log_entries: u64,
+    /// Whether this process trims stored messages and records its settings in the store. `true` by
+    /// default.
+    ///
+    /// Use `false` in tools that don't know the fleet's settings. Such a process ignores its own
+    /// `retention` and `log_entries`, and adopts the namespace's `max_ttl` unless you set one. If
+    /// the namespace has none yet, the process records its own only when it acquires a lease.
+    /// Released locks and departed members are removed either way.
+    pub cleanup: bool,
     /// Whether to use sharded channels in a Cluster: they carry a message only to the nodes of its
     /// topic's slot. The first process of a namespace decides for all, and chooses them if all
     /// primaries support them then (Redis 7). `false` chooses plain channels, which every node
@@ -116,6 +125,7 @@ impl fmt::Debug for RedisConfig {
             .field("durable", &self.durable)
             .field("retention", &self.retention)
             .field("log_entries", &self.log_entries)
+            .field("cleanup", &self.cleanup)
             .field("sharded", &self.sharded)
             .field("listen_bytes", &self.listen_bytes)
             .field("clean_every", &self.clean_every)
@@ -138,6 +148,7 @@ impl RedisConfig {
             durable: false,
             retention: Duration::from_hours(24),
             log_entries: 100_000,
+            cleanup: true,
             sharded: true,
             listen_bytes: 16 * 1024 * 1024,
             clean_every: Duration::from_mins(10),
@@ -148,8 +159,8 @@ impl RedisConfig {
 
     /// Reads the configuration from a URL with these parameters: `client` (`redis` or `fred`),
     /// `namespace`, `max_ttl_seconds`, `trust_empty_store`, `accept_eviction`, `durable`,
-    /// `retention_seconds`, `log_entries`, `sharded`, `listen_bytes`. The TLS parameters stay in
-    /// the URL.
+    /// `retention` (a duration such as `72h`) or `retention_seconds`, `log_entries`, `cleanup`,
+    /// `sharded`, `listen_bytes`. The login and TLS parameters stay in the URL.
     ///
     /// # Errors
     /// An unknown parameter, or an invalid value.
@@ -185,6 +196,12 @@ impl RedisConfig {
                 "retention_seconds" => {
                     config.retention = Duration::from_secs(parsed("retention_seconds", value)?);
                 }
+                "retention" => {
+                    let wanted = "a duration such as `90m` or `72h`";
+                    let bad = || ConnectError::bad_setting("retention", value, wanted);
+                    config.retention = parse_duration(value).ok_or_else(bad)?;
+                }
+                "cleanup" => config.cleanup = parsed("cleanup", value)?,
                 "log_entries" => config.log_entries = parsed("log_entries", value)?,
                 "sharded" => config.sharded = parsed("sharded", value)?,
                 "listen_bytes" => config.listen_bytes = parsed("listen_bytes", value)?,
@@ -246,6 +263,12 @@ impl RedisConfig {
     /// Sets how many entries each topic's stream keeps.
     pub fn log_entries(mut self, entries: u64) -> Self {
         self.log_entries = entries;
+        self
+    }
+
+    /// Sets whether this process trims stored messages and records its settings in the store.
+    pub fn cleanup(mut self, cleanup: bool) -> Self {
+        self.cleanup = cleanup;
         self
     }
 
@@ -318,6 +341,17 @@ mod tests {
         assert!(RedisConfig::from_url("redis://h?trust_empty_store=perhaps").is_err());
         let stray = RedisConfig::from_url("redis://:s?secret@h").unwrap_err();
         assert!(!stray.to_string().contains("secret") && stray.to_string().contains("%3F"));
+    }
+
+    #[test]
+    fn retention_needs_a_unit_and_cleanup_can_be_turned_off() {
+        let config = RedisConfig::from_url("redis://h?retention=72h&cleanup=false").unwrap();
+        assert_eq!(
+            (config.retention, config.cleanup),
+            (Duration::from_hours(72), false)
+        );
+        let error = RedisConfig::from_url("redis://h?retention=72").unwrap_err();
+        assert!(error.to_string().contains("`72h`"), "{error}");
     }
 
     #[test]

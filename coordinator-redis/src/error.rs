@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use coordinator_core::{BoxError, with_causes};
+use coordinator_core::{BoxError, excerpt, with_causes};
 
 /// Why no connection to the store could be made. Messages contain no password.
 #[derive(Debug, thiserror::Error)]
@@ -209,7 +209,7 @@ pub enum ConnectError {
 
 impl ConnectError {
     pub(crate) fn bad_url(reason: &str) -> Self {
-        let reason = reason.to_owned();
+        let reason = excerpt(reason).into_owned();
         Self::BadUrl { reason }
     }
 
@@ -220,7 +220,7 @@ impl ConnectError {
     ) -> Self {
         Self::BadSetting {
             setting,
-            given: given.to_string(),
+            given: excerpt(&given.to_string()).into_owned(),
             wanted: wanted.to_string(),
         }
     }

@@ -17,7 +17,7 @@ use coordinator_core::relay::Packer;
 use super::database::DatabaseHeader;
 use crate::connections::Connections;
 use crate::names::Tag;
-use crate::reply::{Value, part};
+use crate::reply::{Value, or_empty, part};
 use crate::script::{Script, lua, script};
 pub(super) use feed::LogFeed;
 use position::{EntryId, LogPosition};
@@ -93,10 +93,11 @@ impl Log {
         packets: Vec<Packer>,
     ) -> Result<(), StoreError> {
         let mode = *self.connections.pubsub_mode.borrow();
+        let entries = self.connections.config.cleanup.then_some(self.entries);
         let mut args = vec![
             mode.publish_command().into(),
             self.channel(topic),
-            self.entries.to_string().into(),
+            or_empty(entries).into(),
             self.retention.as_millis().to_string().into(),
             MAX_NOTICE_BYTES.to_string().into(),
         ];
