@@ -71,7 +71,11 @@ async fn run_balances(node: Node, pool: PgPool) -> Result<(), RunError> {
 
 async fn balances(shard: OwnedShard, pool: PgPool) -> WorkResult {
     while shard.until_drain(wait_for_events()).await.is_some() {
-        let mut tx = pool.begin().await?;
+        // All shards share a small pool. Those that still wait for it must not delay the drain.
+        let Some(tx) = shard.until_drain(pool.begin()).await else {
+            break;
+        };
+        let mut tx = tx?;
         let from: u64 = shard.load_in(&mut tx).await?.unwrap_or(0);
         let upto = apply_events(&mut tx, from).await?;
         shard.save_in(&mut tx, upto).await?; // refused unless our token is still the highest
