@@ -79,7 +79,7 @@ impl PostgresBus {
         Ok(Some(Self {
             commit_watcher: (config.spill == Spill::Always).then(watcher),
             publisher,
-            log: Arc::new(Log::new(pool, cursors)),
+            log: Arc::new(Log::new(pool, cursors, connections.runtime.clone())),
             janitor: BusJanitor::start(&connections),
             spill: config.spill,
             listen_mutex: Arc::default(),

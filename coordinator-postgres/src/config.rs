@@ -3,9 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use coordinator_backend_kit::parse_duration;
+use coordinator_backend_kit::{CredentialProvider, Credentials, parse_duration};
 use coordinator_core::trust::MAX_TTL;
-use coordinator_core::{end_of_login, excerpt, percent_decoded};
+use coordinator_core::{BoxError, end_of_login, excerpt, percent_decoded};
 
 use crate::error::ConnectError;
 use crate::session::pairs_of_text;
@@ -96,8 +96,8 @@ pub enum Cursors {
 #[non_exhaustive]
 #[allow(clippy::struct_excessive_bools, reason = "each is a choice of its own")]
 pub struct PostgresConfig {
-    /// `postgres://user:password@host:port/database`, or the `key=value` form. Several hosts are
-    /// tried in order. Needed with a pool too: leases never depend on a pool.
+    /// `postgres://user:password@host:port/database`, or the `key=value` form. Of several hosts,
+    /// the first primary that responds is used. Needed with a pool too: leases never depend on a pool.
     pub url: String,
     /// The schema that holds everything: the namespace. 1 to 48 lower-case letters, digits and `_`;
     /// `coordinator` by default.
@@ -117,7 +117,8 @@ pub struct PostgresConfig {
     pub takeover: Takeover,
     /// Whether the network path is direct. `Some(true)`: declared direct, for paths that translate
     /// addresses but close no connections on their own. `Some(false)`: declared not direct. `None`:
-    /// detected by comparing the addresses at both ends (P7).
+    /// detected by comparing the addresses at both ends, or by identifying the peer of a Unix socket
+    /// (P7).
     pub direct: Option<bool>,
     /// The longest TTL of the namespace (I4), rounded down to milliseconds. All processes must
     /// configure the same.
@@ -154,6 +155,8 @@ pub struct PostgresConfig {
     /// tolerated. The death of this process frees at once only leases and members whose TTL is no
     /// longer than this; on other systems than Linux, than 4 s.
     pub connect_timeout: Duration,
+    /// Set by [`credentials`](Self::credentials).
+    pub(crate) credential_provider: Option<CredentialProvider>,
 }
 
 /// Omits the URL, because it may contain a password.
@@ -207,6 +210,7 @@ impl PostgresConfig {
             clean_every: Duration::from_mins(10),
             application_name: "coordinator".to_owned(),
             connect_timeout: Duration::from_secs(10),
+            credential_provider: None,
         }
     }
 
@@ -454,6 +458,31 @@ impl PostgresConfig {
     pub fn retention(mut self, retention: Duration) -> Self {
         self.retention = retention;
         self.retention_is_set = true;
+        self
+    }
+
+    /// Sets an async function that supplies the password, and optionally the user, for every new
+    /// connection. Use it for IAM tokens or credentials from Vault. It takes precedence over the URL
+    /// and the password file, and doesn't apply to a pool of your own.
+    ///
+    /// A process opens several connections, so cache credentials that are expensive to obtain. If the
+    /// function fails, panics or takes longer than `connect_timeout` (30 s at most), the attempt fails
+    /// with [`ConnectError::CredentialProvider`]. A running backend retries with backoff.
+    ///
+    /// # Examples
+    /// ```
+    /// use coordinator_node::postgres::{Credentials, PostgresConfig};
+    ///
+    /// # async fn iam_token() -> std::io::Result<String> { Ok(String::new()) }
+    /// let config = PostgresConfig::new("postgres://app@db.example/billing?sslmode=verify-full")
+    ///     .credentials(|| async { iam_token().await.map(Credentials::password) });
+    /// ```
+    pub fn credentials<F, E>(mut self, provide: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Credentials, E>> + Send + 'static,
+        E: Into<BoxError>,
+    {
+        self.credential_provider = Some(CredentialProvider::new(provide));
         self
     }
 

@@ -1,6 +1,8 @@
 //! The connections that all parts of a backend share: control session, listening session, notifier
 //! and pool.
 
+mod listen_check;
+
 use std::fmt::{self, Display};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -90,7 +92,7 @@ impl Connections {
         let first = factory.control_session(true).await?;
         let store = factory.store_id();
         let control = ReconnectingSession::start("control", first, ControlDialler(factory.clone()));
-        let listener = factory.first_listener().await?.map(|first| {
+        let listener = factory.first_listener(&control).await?.map(|first| {
             ReconnectingSession::start("listener", first, ListenerDialler(factory.clone()))
         });
         let pool_options = listener.is_some().then(|| SessionOptions {
@@ -130,14 +132,7 @@ impl Connections {
     ) -> Result<Vec<Row>, StoreError> {
         let statement = self.sql(statement);
         let session = self.control.session().await?;
-        let answer = async {
-            tokio::select! {
-                biased;
-                answer = session.query(&statement, parameters) => answer,
-                // The session may have been abandoned while its socket is still open.
-                () = session.end_signal() => Err(session.closed_error()),
-            }
-        };
+        let answer = session.query(&statement, parameters);
         tokio::pin!(answer);
         loop {
             match lenient_timeout(ANSWER_TIMEOUT, &mut answer).await {
@@ -191,7 +186,7 @@ impl Connections {
     /// Whether the session leads directly to the server, so that its end on the server's side means
     /// its end on ours (P7).
     pub(crate) fn is_direct(&self, session: &Session, server_info: &ServerInfo) -> bool {
-        let detected = || server_info.has_same_addresses(session.addresses());
+        let detected = || looks_direct(session, server_info);
         self.config.direct.unwrap_or_else(detected)
     }
 
@@ -256,6 +251,11 @@ impl fmt::Debug for Connections {
     }
 }
 
+/// Whether there is evidence that the session leads directly to the server (P7).
+pub(crate) fn looks_direct(session: &Session, server_info: &ServerInfo) -> bool {
+    server_info.has_same_addresses(session.addresses()) && !session.may_be_relayed()
+}
+
 /// Quotes a name as an SQL identifier.
 pub(crate) fn quote_identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
@@ -295,6 +295,7 @@ pub(crate) fn resolve(
         &config.url,
         &config.application_name,
         config.connect_timeout,
+        config.credential_provider.clone(),
     )?;
     Ok((config, schema, target))
 }
@@ -402,8 +403,21 @@ impl SessionFactory {
         drop(session.query(terminate, &[&previous.pid, &port]).await);
     }
 
-    async fn first_listener(&self) -> Result<Option<Session>, ConnectError> {
-        match self.listener_session().await {
+    async fn first_listener(
+        &self,
+        control: &ReconnectingSession,
+    ) -> Result<Option<Session>, ConnectError> {
+        let mut listener = self.listener_session().await;
+        if listener.as_ref().is_ok_and(Session::has_substitute_pid)
+            && listen_check::loses_notifications(control, &self.notifier, &self.schema).await
+        {
+            self.facts.lock().listener = None;
+            listener = Err(ConnectError::Pooler {
+                host: self.target.hosts_for_display(),
+                noticed: "a test notification didn't reach the listening session".to_owned(),
+            });
+        }
+        match listener {
             Err(ConnectError::Pooler { noticed, .. }) => {
                 let bus = match self.config.spill {
                     Spill::Always => "subscribers poll once a second and get only stored messages",
@@ -514,8 +528,8 @@ async fn probe(session: Weak<Session>, schema: Schema, wal_position: Arc<LastWal
 mod tests {
     use super::*;
 
-    #[test]
-    fn spans_are_brought_to_what_the_store_can_do() -> Result<(), ConnectError> {
+    #[tokio::test]
+    async fn spans_are_brought_to_what_the_store_can_do() -> Result<(), ConnectError> {
         let config = PostgresConfig::new("postgres://me@h/db")
             .clean_every(Duration::ZERO)
             .max_ttl(Duration::from_secs(10) / 3);

@@ -54,7 +54,8 @@ pub enum ConnectError {
         /// The server's message, and advice.
         source: BoxError,
     },
-    /// The server refused the user.
+    /// The server refused the user. If it rejected the credentials, the source is a
+    /// [`LoginRefused`](crate::LoginRefused).
     #[error(
         "Postgres at {host} refused the user: check user, password, database and `pg_hba.conf`"
     )]
@@ -62,6 +63,13 @@ pub enum ConnectError {
         /// The host and port, or socket.
         host: String,
         /// The server's message.
+        source: BoxError,
+    },
+    /// The function given to [`PostgresConfig::credentials`](crate::PostgresConfig::credentials)
+    /// returned an error, panicked or timed out. Retryable.
+    #[error("the credential provider for Postgres failed")]
+    CredentialProvider {
+        /// The provider's error.
         source: BoxError,
     },
     /// The URL demands TLS and there is none, or the handshake failed.
@@ -182,6 +190,7 @@ impl ConnectError {
             Self::Unreachable { .. }
             | Self::NotNow { .. }
             | Self::TimedOut { .. }
+            | Self::CredentialProvider { .. }
             | Self::ReadOnly { .. } => true,
             // The server may be shutting down or out of resources, or a lock was not available.
             Self::Failed { source, .. } => {

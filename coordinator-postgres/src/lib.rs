@@ -36,6 +36,7 @@ mod transaction;
 pub use backend::PostgresBackend;
 pub use bus::Outbox;
 pub use config::{Cursors, Leases, PostgresConfig, Spill, Takeover};
+pub use coordinator_backend_kit::{CredentialProvider, Credentials, LoginRefused};
 pub use error::ConnectError;
 pub use fence::{Fence, FenceError, SaveIn};
 #[doc(hidden)]

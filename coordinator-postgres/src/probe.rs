@@ -6,7 +6,7 @@ use coordinator_core::Guarantees;
 use futures_util::future::join_all;
 
 use crate::config::PostgresConfig;
-use crate::connections::{dial_control, resolve};
+use crate::connections::{dial_control, looks_direct, resolve};
 use crate::error::ConnectError;
 use crate::liveness_reports::LivenessReports;
 use crate::names::Schema;
@@ -82,7 +82,7 @@ impl Probe {
     pub async fn handshake(&self) -> Result<NetworkPath, ConnectError> {
         let info = server_info::handshake(&self.session, &self.target).await?;
         let is_lent = server_info::refuse_pooler(&self.session, &info, &self.target).is_err();
-        let looks_direct = info.has_same_addresses(self.session.addresses());
+        let looks_direct = looks_direct(&self.session, &info);
         Ok(if self.options_refused || is_lent {
             NetworkPath::Pooled
         } else if self.config.direct.unwrap_or(looks_direct) {

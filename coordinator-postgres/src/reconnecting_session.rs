@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_backend_kit::Outage;
+use coordinator_backend_kit::{LoginRefused, Outage};
 use coordinator_core::Backoff;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -27,6 +27,8 @@ pub(crate) enum SessionState {
     Up(Arc<Session>),
     /// There is none, for this reason.
     Down(Arc<str>),
+    /// There is none, because the server refused the last login.
+    Refused(LoginRefused),
 }
 
 /// Opens the sessions of a [`ReconnectingSession`], and is told when they start and end.
@@ -65,7 +67,7 @@ impl ReconnectingSession {
     pub(crate) fn current(&self) -> Option<Arc<Session>> {
         match &*self.state.borrow() {
             SessionState::Up(session) if !session.is_ended() => Some(session.clone()),
-            SessionState::Up(_) | SessionState::Down(_) => None,
+            SessionState::Up(_) | SessionState::Down(_) | SessionState::Refused(_) => None,
         }
     }
 
@@ -75,9 +77,11 @@ impl ReconnectingSession {
             return Ok(session);
         }
         let mut state = self.state.clone();
+        // A refusal is reported immediately, before the caller times out and takes it for an outage.
         let up = state.wait_for(|state| match state {
             SessionState::Up(session) => !session.is_ended(),
             SessionState::Down(_) => false,
+            SessionState::Refused(_) => true,
         });
         if let Ok(Ok(state)) = timeout(SESSION_TIMEOUT, up).await
             && let SessionState::Up(session) = &*state
@@ -86,6 +90,7 @@ impl ReconnectingSession {
         }
         let why = match &*self.state.borrow() {
             SessionState::Down(why) => why.to_string(),
+            SessionState::Refused(refused) => return Err(StoreError::unavailable(refused.clone())),
             SessionState::Up(_) => "its session has just ended".to_owned(),
         };
         Err(StoreError::unavailable(format!(
@@ -143,7 +148,10 @@ async fn redial(
             let source = std::error::Error::source(&error).map(ToString::to_string);
             warn!(session = name, %error, source, "cannot connect: trying again until it works");
         }
-        state.send_replace(SessionState::Down(why.into()));
+        state.send_replace(match LoginRefused::find(&error) {
+            Some(refused) => SessionState::Refused(refused.clone()),
+            None => SessionState::Down(why.into()),
+        });
         outage.pause().await;
     }
 }

@@ -1,39 +1,56 @@
 //! A session of our own: dialled and monitored here, and never shared with the application.
 
 mod backend_pid;
+mod dial_error;
+mod login;
+mod orphans;
 mod passwords;
+#[cfg(unix)]
+mod peer;
+mod race;
 mod socket;
+mod startup;
 mod target;
 #[cfg(feature = "tls")]
 mod tls;
 mod url;
 
 use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
 use futures_util::future::poll_fn;
-use socket2::Socket;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::AbortHandle;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::{AsyncMessage, Client, Connection, Notification, Row};
 use tracing::trace;
 
 pub(crate) use socket::SocketAddrs;
-pub(crate) use target::{SessionOptions, Target};
+pub(crate) use startup::SessionOptions;
+pub(crate) use target::Target;
 pub(crate) use url::pairs_of_text;
 
 use crate::query::{Param, typed};
 use crate::store_error::{StoreError, classify};
+use orphans::{Orphans, SessionId};
+use socket::SocketHandle;
 
 /// Handles each notification, on the session's own task. Must not block.
 type NotificationHandler = Box<dyn Fn(Notification) + Send + Sync>;
 
 /// The reason to abandon a session whose server is read-only.
 pub(crate) const DEMOTED: &str = "the server is no primary any more";
+
+/// How long the statements of a dropped session may take before its socket is closed.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The server functions that raise the warnings we act on. Their names are the same in every language.
+const STANDBY_WAIT_ROUTINE: &str = "SyncRepWaitForLSN";
+const QUEUE_WARNING_ROUTINE: &str = "asyncQueueFillWarning";
 
 /// How a session ended.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -42,29 +59,43 @@ pub(crate) struct SessionEnded {
     pub(crate) reason: Arc<str>,
 }
 
-/// A session with the server. Dropping it ends it.
+/// The server reports success for such a commit, with only a warning.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the commit's wait for the synchronous standby was canceled, so a failover may lose it; check \
+     that the standby is connected"
+)]
+struct StandbyWaitCanceled;
+
+/// A session with the server. Dropping it closes it.
 pub(crate) struct Session {
     client: Client,
-    /// The PID of the backend that greeted us. Behind a pooler another one may serve us later.
-    pid: Option<i32>,
-    addresses: SocketAddrs,
+    id: SessionId,
+    /// The PID that the server, a proxy or a pooler greeted us with.
+    greeting_pid: Option<i32>,
+    /// The PID of the backend, if it was started for this session.
+    dedicated_pid: Option<i32>,
+    may_be_relayed: bool,
     ended: watch::Sender<Option<SessionEnded>>,
     handler: Arc<OnceLock<NotificationHandler>>,
-    /// A duplicate of the socket. It keeps the connection open for as long as this value lives,
-    /// even when the runtime has shut down and dropped all its tasks.
-    socket: Socket,
+    socket: SocketHandle,
     task: AbortHandle,
     /// When the session last answered a statement.
     last_answer: Mutex<Instant>,
+    /// How many commits have stopped waiting for the synchronous standby.
+    canceled_waits: Arc<AtomicU64>,
+    orphans: Arc<Orphans>,
+    /// Tells the task that this was dropped.
+    _alive: oneshot::Sender<()>,
 }
 
 impl Session {
     /// Starts the task that reads the socket.
     fn start<S, T>(
         (client, connection): (Client, Connection<S, T>),
-        pid: Option<i32>,
-        addresses: SocketAddrs,
-        socket: Socket,
+        (id, greeting_pid): (SessionId, Option<i32>),
+        socket: SocketHandle,
+        orphans: Arc<Orphans>,
     ) -> Self
     where
         S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
@@ -72,29 +103,53 @@ impl Session {
     {
         let ended = watch::Sender::new(None);
         let handler = Arc::new(OnceLock::<NotificationHandler>::new());
-        let (task_ended, task_handler) = (ended.clone(), handler.clone());
-        let task = tokio::spawn(async move {
-            let on_notification = |notification| {
-                if let Some(handler) = task_handler.get()
-                    && task_ended.borrow().is_none()
-                {
-                    handler(notification);
-                }
-            };
-            let reason = drive(connection, on_notification).await;
-            trace!(reason, "session ended");
-            record_end(&task_ended, &reason);
+        let canceled_waits = Arc::<AtomicU64>::default();
+        let (alive, dropped) = oneshot::channel::<()>();
+        let task = tokio::spawn({
+            let (ended, handler) = (ended.clone(), handler.clone());
+            let (canceled_waits, orphans) = (canceled_waits.clone(), orphans.clone());
+            async move {
+                let on_notification = |notification| {
+                    if let Some(handler) = handler.get()
+                        && ended.borrow().is_none()
+                    {
+                        handler(notification);
+                    }
+                };
+                let overdue = async {
+                    let _closed = dropped.await;
+                    sleep(CLOSE_TIMEOUT).await;
+                    orphans.add(id);
+                };
+                let reason = tokio::select! {
+                    biased;
+                    reason = drive(connection, on_notification, &canceled_waits) => reason,
+                    () = overdue => "it was closed".to_owned(),
+                };
+                trace!(reason, "session ended");
+                record_end(&ended, &reason);
+            }
         });
         Self {
             client,
-            pid,
-            addresses,
+            id,
+            greeting_pid,
+            dedicated_pid: None,
+            may_be_relayed: may_be_relayed(&socket, greeting_pid),
             ended,
             handler,
             socket,
             task: task.abort_handle(),
             last_answer: Mutex::new(Instant::now()),
+            canceled_waits,
+            orphans,
+            _alive: alive,
         }
+    }
+
+    /// Finds out whether the backend was started for this session.
+    async fn claim_backend(&mut self) {
+        self.dedicated_pid = startup::claim_backend(&self.client, self.id).await;
     }
 
     /// Sets the handler of notifications. Call it once, before the session listens on any channel.
@@ -102,9 +157,15 @@ impl Session {
         self.handler.get_or_init(|| handler);
     }
 
-    /// Sends statements. Concurrent requests are pipelined, in the order of their first poll.
+    /// Sends statements. Concurrent requests are pipelined, in the order of their first poll. Pass
+    /// requests that write through [`confirm`](Self::confirm).
     pub(crate) fn client(&self) -> &Client {
         &self.client
+    }
+
+    /// Marks a statement as this session's, so that its backend can be found if it blocks (P24).
+    pub(crate) fn tag(&self, statement: &str) -> String {
+        self.id.tag(statement)
     }
 
     /// Sends one statement. Concurrent calls are pipelined.
@@ -113,19 +174,59 @@ impl Session {
         statement: &str,
         parameters: &[&dyn Param],
     ) -> Result<Vec<Row>, StoreError> {
-        let answer = self.client.query_typed(statement, &typed(parameters)).await;
-        *self.last_answer.lock() = Instant::now();
-        answer.map_err(|error| self.call_error(error))
+        let (statement, parameters) = (self.tag(statement), typed(parameters));
+        self.confirm(self.client.query_typed(&statement, &parameters))
+            .await
     }
 
-    /// The PID of the backend that greeted us.
+    /// Runs a request that has not been polled yet. Its outcome is unknown if the session is
+    /// abandoned, or if a commit stops waiting for the synchronous standby (I8).
+    ///
+    /// The server's warning precedes the response, but names no statement. So it counts against every
+    /// request in flight.
+    pub(crate) async fn confirm<T>(
+        &self,
+        request: impl Future<Output = Result<T, tokio_postgres::Error>>,
+    ) -> Result<T, StoreError> {
+        let canceled_before = self.canceled_waits.load(Ordering::SeqCst);
+        let response = tokio::select! {
+            biased;
+            response = request => response,
+            () = self.end_signal() => return Err(self.closed_error()),
+        };
+        *self.last_answer.lock() = Instant::now();
+        let response = response.map_err(|error| self.call_error(error))?;
+        if self.canceled_waits.load(Ordering::SeqCst) != canceled_before {
+            return Err(StoreError::indeterminate(StandbyWaitCanceled));
+        }
+        Ok(response)
+    }
+
+    /// The PID of the backend that was started for this session, or else of the one that greeted us.
+    /// Behind a pooler another one serves us.
     pub(crate) fn pid(&self) -> Option<i32> {
-        self.pid
+        self.dedicated_pid.or(self.greeting_pid)
+    }
+
+    /// Whether the backend was started for this session and with our options, so that settings and
+    /// prepared statements last and affect no other client.
+    pub(crate) fn is_dedicated(&self) -> bool {
+        self.dedicated_pid.is_some()
+    }
+
+    /// Whether a proxy that speaks the protocol, such as Neon's, made up the PID in the greeting.
+    pub(crate) fn has_substitute_pid(&self) -> bool {
+        self.pid() != self.greeting_pid
+    }
+
+    /// Whether this is a Unix socket without evidence that its peer is the server (P7).
+    pub(crate) fn may_be_relayed(&self) -> bool {
+        self.may_be_relayed
     }
 
     /// The addresses of both ends, as seen from here.
     pub(crate) fn addresses(&self) -> &SocketAddrs {
-        &self.addresses
+        &self.socket.addresses
     }
 
     /// Waits until the session has ended. Cancel safe.
@@ -158,11 +259,12 @@ impl Session {
     }
 
     /// Closes the socket at once, without a `Terminate` message: the server sees the end of the
-    /// stream.
+    /// stream. If a statement is blocked, the next session terminates its backend (P24).
     pub(crate) fn close(&self) {
         self.task.abort();
+        self.orphans.add(self.id);
         // An error means that it is closed already.
-        drop(self.socket.shutdown(std::net::Shutdown::Both));
+        drop(self.socket.duplicate.shutdown(std::net::Shutdown::Both));
     }
 
     /// Converts an error of the driver, and abandons the session if the server is read-only.
@@ -189,13 +291,33 @@ impl Session {
     }
 }
 
+impl Drop for Session {
+    fn drop(&mut self) {
+        // The driver would keep the socket open until every statement is answered. A working session
+        // gets `CLOSE_TIMEOUT` for that from its task.
+        if self.is_ended() {
+            self.close();
+        }
+    }
+}
+
 impl fmt::Debug for Session {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Session")
-            .field("pid", &self.pid)
+            .field("pid", &self.pid())
             .field("ended", &*self.ended.borrow())
             .finish_non_exhaustive()
     }
+}
+
+/// Whether the socket is a Unix socket whose peer isn't known to be the server.
+#[cfg_attr(not(unix), expect(unused_variables, reason = "no Unix sockets here"))]
+fn may_be_relayed(socket: &SocketHandle, backend: Option<i32>) -> bool {
+    #[cfg(unix)]
+    if socket.addresses == SocketAddrs::Local {
+        return !backend.is_some_and(|backend| peer::is_server(&socket.duplicate, backend));
+    }
+    false
 }
 
 /// Records why a session ended, unless an earlier reason is recorded.
@@ -211,6 +333,7 @@ fn record_end(end_sender: &watch::Sender<Option<SessionEnded>>, reason: &str) {
 async fn drive<S, T>(
     mut connection: Connection<S, T>,
     on_notification: impl Fn(Notification),
+    canceled_waits: &AtomicU64,
 ) -> String
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
@@ -219,6 +342,11 @@ where
     loop {
         match poll_fn(|context| connection.poll_message(context)).await {
             Some(Ok(AsyncMessage::Notification(notification))) => on_notification(notification),
+            Some(Ok(AsyncMessage::Notice(notice)))
+                if notice.routine() == Some(STANDBY_WAIT_ROUTINE) =>
+            {
+                canceled_waits.fetch_add(1, Ordering::SeqCst);
+            }
             Some(Ok(AsyncMessage::Notice(notice))) => log_queue_warning(&notice),
             Some(Ok(_)) => {}
             Some(Err(error)) => return crate::store_error::ErrorWithAdvice(error).to_string(),
@@ -226,9 +354,6 @@ where
         }
     }
 }
-
-/// The server function that raises the warning. Its name is the same in every language.
-const QUEUE_WARNING_ROUTINE: &str = "asyncQueueFillWarning";
 
 /// Logs the server's warning that its notification queue fills up. The server sends it to sessions
 /// that notify, every five seconds at most, and names the process to blame and a remedy.

@@ -63,11 +63,7 @@ impl Drop for ChannelSubscription {
         self.connections.notifier.remove_channel(&self.channel);
         let (connections, listen_mutex) = (self.connections.clone(), self.listen_mutex.clone());
         let channel = std::mem::take(&mut self.channel);
-        // Without a runtime the session has ended, too.
-        let Ok(runtime) = tokio::runtime::Handle::try_current() else {
-            return;
-        };
-        runtime.spawn(async move {
+        self.connections.runtime.spawn(async move {
             let _alone = listen_mutex.lock().await;
             if !connections.notifier.channels().contains(&channel)
                 && let Err(error) = execute_on_listener(&connections, "unlisten", &channel).await
@@ -86,11 +82,9 @@ async fn execute_on_listener(
 ) -> Result<(), StoreError> {
     let statement = format!("{command} {}", quote_identifier(channel));
     let session = connections.listening_session().await?;
-    tokio::select! {
-        done = session.client().batch_execute(&statement) => done.map_err(|error| session.call_error(error)),
-        // The session may have been abandoned while its socket is still open.
-        () = session.end_signal() => Err(session.closed_error()),
-    }
+    session
+        .confirm(session.client().batch_execute(&statement))
+        .await
 }
 
 impl PostgresBus {

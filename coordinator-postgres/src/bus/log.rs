@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use coordinator_backend_kit::{Mutex, NotificationWaiter};
 use coordinator_core::{Start, Topic};
+use tokio::runtime::Handle;
 use tokio_postgres::Row;
 use uuid::Uuid;
 
@@ -55,14 +56,17 @@ pub(super) struct Log {
     pool: Arc<Pool>,
     cursors: Cursors,
     reads: Mutex<ReadCache>,
+    /// Runs the reads, which subscribers on other runtimes share.
+    runtime: Handle,
 }
 
 impl Log {
-    pub(super) fn new(pool: Arc<Pool>, cursors: Cursors) -> Self {
+    pub(super) fn new(pool: Arc<Pool>, cursors: Cursors, runtime: Handle) -> Self {
         Self {
             pool,
             cursors,
             reads: Mutex::default(),
+            runtime,
         }
     }
 

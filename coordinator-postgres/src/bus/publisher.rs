@@ -210,7 +210,7 @@ impl Publisher {
             NotifyTime::Now(topics) => topics,
             NotifyTime::At(at) => {
                 let publisher = Arc::downgrade(self);
-                tokio::spawn(async move {
+                self.connections.runtime.spawn(async move {
                     sleep_until(at).await;
                     if let Some(publisher) = publisher.upgrade() {
                         publisher.throttle.timer_fired();
@@ -307,11 +307,8 @@ impl Drop for InFlight {
             return;
         };
         let connection = self.connection.clone();
-        let Ok(runtime) = Handle::try_current() else {
-            return connection.close();
-        };
         let deadline = self.started + connection.dial_time.min(MAX_GRACE);
-        runtime.spawn(async move {
+        self.connection.runtime.spawn(async move {
             // By reference: the round trip keeps the next one out until the session is closed.
             if timeout_at(deadline, &mut round_trip).await.is_err() {
                 connection.close();
@@ -331,6 +328,7 @@ enum Sql {
 #[derive(Debug)]
 struct Connection {
     session: Session,
+    runtime: Handle,
     /// How long it took to open and prepare the session.
     dial_time: Duration,
     channel: String,
@@ -368,7 +366,7 @@ impl Connection {
         server_info::handshake(&session, &connections.target).await?;
         let failed = |error| ConnectError::failed("prepare the bus's session", error);
         let client = session.client();
-        let is_pooled = connections.listener().is_none();
+        let is_pooled = !session.is_dedicated();
         let (charset, insert) = if is_pooled {
             // No packets are sent here, and no setting may stay in a session that others get next.
             (
@@ -385,7 +383,7 @@ impl Connection {
             if is_pooled {
                 return Ok(Sql::Text(text));
             }
-            client.prepare(&text).await.map(Sql::Prepared)
+            client.prepare(&session.tag(&text)).await.map(Sql::Prepared)
         };
         Ok(Self {
             charset,
@@ -398,6 +396,7 @@ impl Connection {
             number: prepare(rows::NUMBER).await.map_err(failed)?,
             store_payload: prepare(STORE_PAYLOAD).await.map_err(failed)?,
             dial_time: started.elapsed(),
+            runtime: connections.runtime.clone(),
             session,
         })
     }
@@ -414,13 +413,18 @@ impl Connection {
         let bytes: usize = batch.rows.iter().map(|row| row.payload.len()).sum();
         let large = u64::try_from(bytes / MIN_BYTES_PER_SECOND).unwrap_or(u64::MAX);
         let limit = SEND_TIMEOUT + Duration::from_secs(large);
-        let sent = timeout(limit, async {
+        let round_trip = async {
             self.notify(&batch.packets).await?;
             if batch.rows.is_empty() && batch.notify_topics.is_empty() {
                 return Ok(());
             }
             self.store(&batch.rows, &batch.notify_topics).await
-        });
+        };
+        let sent = {
+            // The round trip may outlive the caller's runtime, so its timer must not belong to that.
+            let _backend = self.runtime.enter();
+            timeout(limit, round_trip)
+        };
         sent.await.unwrap_or_else(|_| {
             self.close();
             Err(StoreError::indeterminate(format!(
@@ -449,8 +453,8 @@ impl Connection {
         match sql {
             Sql::Prepared(statement) => {
                 let values = column(parameters, |parameter| parameter.typed().0);
-                let answer = self.session.client().query(statement, &values).await;
-                answer.map_err(|error| self.session.call_error(error))
+                let request = self.session.client().query(statement, &values);
+                self.session.confirm(request).await
             }
             Sql::Text(text) => self.session.query(text, parameters).await,
         }

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_backend_kit::{Mutex, lenient_timeout};
+use coordinator_backend_kit::{LoginRefused, Mutex, lenient_timeout};
 use coordinator_core::{Backoff, ErrorKind, with_causes};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -57,9 +57,10 @@ impl OwnPool {
         let (_permit, mut pooled) = self.acquire().await?;
         pooled.idle_since = None;
         let answer = async {
-            match self.options {
-                Some(_) => pooled.query_prepared(statement, params).await,
-                None => pooled.query_through_pooler(statement, params).await,
+            if pooled.session.is_dedicated() {
+                pooled.query_prepared(statement, params).await
+            } else {
+                pooled.query_through_pooler(statement, params).await
             }
         };
         let answer = lenient_timeout(ANSWER_TIMEOUT, answer).await;
@@ -110,13 +111,10 @@ impl OwnPool {
         idle.pop()
     }
 
-    /// Dials only the host that accepted the last session: a silent host before it in the URL would
-    /// use up the time.
     async fn dial(&self) -> Result<PooledSession, ConnectError> {
         let host = self.target.current_host();
-        let target = self.target.with_only_host(host.0);
         Ok(PooledSession {
-            session: target.dial(self.options).await?,
+            session: self.target.dial(self.options).await?,
             prepared: BTreeMap::new(),
             host,
             opened_at: Instant::now(),
@@ -158,7 +156,9 @@ impl PooledSession {
         let client = self.session.client();
         let (values, types): (Vec<_>, Vec<_>) = typed(params).into_iter().unzip();
         if !self.prepared.contains_key(statement) {
-            let prepared = client.prepare_typed(statement, &types).await?;
+            let prepared = client
+                .prepare_typed(&self.session.tag(statement), &types)
+                .await?;
             self.prepared.insert(statement.to_owned(), prepared);
         }
         client.query(&self.prepared[statement], &values).await
@@ -172,9 +172,11 @@ impl PooledSession {
     ) -> Result<Vec<tokio_postgres::Row>, Error> {
         let client = self.session.client();
         client.batch_execute(BEGIN).await?;
-        let rows = client.query_typed(statement, &typed(params)).await;
+        let rows = client
+            .query_typed(&self.session.tag(statement), &typed(params))
+            .await;
         // After an error, this statement rolls back.
-        let committed = client.batch_execute("commit").await;
+        let committed = client.batch_execute(&self.session.tag("commit")).await;
         rows.and_then(|rows| committed.map(|()| rows))
     }
 }
@@ -196,8 +198,12 @@ async fn close_expired(idle: Arc<Mutex<Vec<PooledSession>>>) {
     }
 }
 
-/// Only the server's error code can say that a later attempt would fail as well.
+/// Only the server's error code can say that a later attempt would fail as well. A refused login is
+/// retryable, because the credentials may be in the middle of a rotation.
 fn dial_error(error: &ConnectError) -> StoreError {
+    if let Some(refused) = LoginRefused::find(error) {
+        return StoreError::unavailable(refused.clone());
+    }
     match std::error::Error::source(error).and_then(|source| source.downcast_ref()) {
         Some(ErrorWithAdvice(source)) if kind_of_error(source) == ErrorKind::Rejected => {
             StoreError::rejected(with_causes(error))

@@ -8,29 +8,31 @@ use tokio_postgres::Config;
 use tracing::warn;
 
 use super::socket::HostAddress;
+use super::url::ConnectionParams;
 
-/// Finds the password for the first address. `file` replaces `PGPASSFILE` and the file in the home
-/// directory.
-pub(super) fn find(
-    file: Option<PathBuf>,
-    host_addresses: &[HostAddress],
-    config: &Config,
-) -> Option<String> {
+/// Finds the current password for a host. A host without an entry of its own uses that of the URL's
+/// first host.
+pub(super) fn find(params: &ConnectionParams, address: &HostAddress) -> Option<String> {
     if let Ok(password) = env::var("PGPASSWORD") {
         return Some(password);
     }
-    let file = file
+    let file = (params.password_file.clone())
         .or_else(|| env::var_os("PGPASSFILE").map(PathBuf::from))
         .or_else(|| env::home_dir().map(|home| home.join(".pgpass")))?;
     let text = fs::read_to_string(&file).ok()?;
     if is_open_to_others(&file) {
-        warn!(file = %file.display(), "the file of passwords is left alone, for others may read it: `chmod 0600`");
+        warn!(file = %file.display(), "ignoring the password file because other users can access it; run `chmod 0600`");
         return None;
     }
+    password_for(&text, address, &params.config)
+        .or_else(|| password_for(&text, params.host_addresses.first()?, &params.config))
+}
+
+fn password_for(text: &str, address: &HostAddress, config: &Config) -> Option<String> {
     let user = config.get_user().map(str::to_owned);
     let user = user.or_else(|| env::var("USER").ok()).unwrap_or_default();
     let database = config.get_dbname().unwrap_or(&user);
-    let (host, port) = match host_addresses.first()? {
+    let (host, port) = match address {
         HostAddress::Tcp { name, port, .. } => (name.clone(), port.to_string()),
         HostAddress::Unix(socket) => {
             let port = socket.extension().unwrap_or_default().to_string_lossy();

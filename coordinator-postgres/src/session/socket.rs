@@ -6,16 +6,19 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use coordinator_core::excerpt;
 use socket2::{SockRef, Socket, TcpKeepalive};
-use tokio::net::TcpStream;
 #[cfg(unix)]
 use tokio::net::UnixStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio_util::either::Either;
+
+use super::race::race;
 
 /// The addresses of both ends, as seen from here (P7).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SocketAddrs {
-    /// A Unix socket of this machine: nothing stands between.
+    /// A Unix socket of this machine.
     #[cfg_attr(not(unix), expect(dead_code, reason = "such sockets are Unix's"))]
     Local,
     /// Our address, and the server's.
@@ -42,8 +45,8 @@ pub(crate) enum HostAddress {
 impl std::fmt::Display for HostAddress {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Tcp { name, port, .. } => write!(f, "{name}:{port}"),
-            Self::Unix(path) => path.display().fmt(f),
+            Self::Tcp { name, port, .. } => write!(f, "{}:{port}", excerpt(name)),
+            Self::Unix(path) => excerpt(&path.to_string_lossy()).fmt(f),
         }
     }
 }
@@ -58,10 +61,17 @@ pub(crate) type SocketStream = Either<TcpStream, TcpStream>;
 /// A connected socket.
 #[derive(Debug)]
 pub(crate) struct ConnectedSocket {
-    pub(crate) addresses: SocketAddrs,
-    /// A second handle of the stream's socket.
-    pub(crate) duplicate: Socket,
     pub(crate) stream: SocketStream,
+    pub(crate) handle: SocketHandle,
+}
+
+/// What a session keeps of its socket after the driver has taken the stream.
+#[derive(Debug)]
+pub(crate) struct SocketHandle {
+    pub(crate) addresses: SocketAddrs,
+    /// Keeps the connection open for as long as this value lives, even when the runtime has shut
+    /// down and dropped all its tasks.
+    pub(crate) duplicate: Socket,
 }
 
 impl ConnectedSocket {
@@ -69,15 +79,17 @@ impl ConnectedSocket {
     pub(crate) async fn dial(address: &HostAddress, silence: Duration) -> io::Result<Self> {
         match address {
             HostAddress::Tcp { host, port, .. } => {
-                let stream = TcpStream::connect((host.as_str(), *port)).await?;
+                let stream = connect_to_any_address(host, *port).await?;
                 stream.set_nodelay(true)?;
                 notice_silence(&stream, silence)?;
                 Ok(Self {
-                    addresses: SocketAddrs::Tcp {
-                        ours: stream.local_addr()?,
-                        theirs: stream.peer_addr()?,
+                    handle: SocketHandle {
+                        addresses: SocketAddrs::Tcp {
+                            ours: stream.local_addr()?,
+                            theirs: stream.peer_addr()?,
+                        },
+                        duplicate: SockRef::from(&stream).try_clone()?,
                     },
-                    duplicate: SockRef::from(&stream).try_clone()?,
                     stream: Either::Left(stream),
                 })
             }
@@ -85,14 +97,31 @@ impl ConnectedSocket {
             HostAddress::Unix(path) => {
                 let stream = UnixStream::connect(path).await?;
                 Ok(Self {
-                    addresses: SocketAddrs::Local,
-                    duplicate: SockRef::from(&stream).try_clone()?,
+                    handle: SocketHandle {
+                        addresses: SocketAddrs::Local,
+                        duplicate: SockRef::from(&stream).try_clone()?,
+                    },
                     stream: Either::Right(stream),
                 })
             }
             #[cfg(not(unix))]
             HostAddress::Unix(_) => Err(io::Error::from(io::ErrorKind::Unsupported)),
         }
+    }
+}
+
+/// Races the addresses of a name, because a dead first one would use up the whole timeout (P23).
+async fn connect_to_any_address(host: &str, port: u16) -> io::Result<TcpStream> {
+    let addresses: Vec<SocketAddr> = lookup_host((host, port)).await?.collect();
+    // By position: the resolver may repeat an address.
+    let positions: Vec<usize> = (0..addresses.len()).collect();
+    let connect = |position: usize| TcpStream::connect(addresses[position]);
+    match race(&positions, connect, |_| false).await {
+        Ok((_, stream)) => Ok(stream),
+        Err(mut errors) => Err(match errors.pop_last() {
+            Some((_, error)) => error,
+            None => io::Error::other("the name has no address"),
+        }),
     }
 }
 

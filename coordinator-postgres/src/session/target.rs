@@ -1,55 +1,47 @@
-//! The server that a URL leads to: dials its hosts, with the settings that our sessions need.
+//! The server that a URL leads to: chooses one of its hosts, and logs in.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use coordinator_backend_kit::{CredentialProvider, Credentials};
 use coordinator_core::with_causes;
-use tokio::time::timeout;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, timeout_at};
 use tokio_postgres::config::{SslMode, SslNegotiation};
-use tokio_postgres::error::SqlState;
 use tokio_postgres::{Config, NoTls};
+use tokio_util::task::AbortOnDropHandle;
 
-use super::Session;
 use super::backend_pid::backend_pid;
+use super::dial_error::{connect_error, lacks_entry, rejects_certificate, worse_of};
+use super::login::{LoginBackoff, fetch_credentials};
+use super::orphans::{Orphans, SessionId};
+use super::race::race;
 use super::socket::{ConnectedSocket, HostAddress};
+use super::startup::{CHECK_INTERVAL, SessionOptions, startup_options};
+#[cfg(feature = "tls")]
+use super::tls::Tls;
 use super::url::ConnectionParams;
-use crate::error::{ConnectError, server_message};
-use crate::store_error::ErrorWithAdvice;
+use super::{Session, passwords};
+use crate::error::ConnectError;
 
 /// A server to dial, with all that the URL says.
 #[derive(Debug, Clone)]
 pub(crate) struct Target {
     params: ConnectionParams,
+    provider: Option<CredentialProvider>,
+    connect_timeout: Duration,
+    /// The runtime that created this. All sessions run on it, whoever asks for them.
+    runtime: Handle,
     /// The index of the host that accepted the last session.
     last_host: Arc<AtomicUsize>,
     /// The number of control sessions so far.
     control_sessions: Arc<AtomicUsize>,
     /// Whether the servers accept [`CHECK_INTERVAL`].
     accepts_check_interval: Arc<AtomicBool>,
-    #[cfg(feature = "tls")]
-    tls: super::tls::Tls,
-    connect_timeout: Duration,
-}
-
-/// How often a waiting statement checks whether we are still connected. Servers on Windows refuse a
-/// session that sets it.
-const CHECK_INTERVAL: &str = "client_connection_check_interval";
-
-/// A limit that the role has (since Postgres 17) is meant for the application's transactions, not
-/// for ours. Older servers refuse a session that sets it at startup.
-const DISABLE_TRANSACTION_TIMEOUT: &str = "select pg_catalog.set_config('transaction_timeout', '0', false) \
-    where pg_catalog.current_setting('transaction_timeout', true) is not null";
-
-/// The server's settings that differ between our sessions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct SessionOptions {
-    /// The session ends after this time without a statement. Zero: never.
-    pub(crate) idle: Duration,
-    /// The session ends after this time without a sign of life from our end.
-    pub(crate) silence: Duration,
-    /// Whether the best plans of its statements depend on their parameters, as those for cleaning do.
-    pub(crate) custom_plans: bool,
+    /// One for each host.
+    login_backoffs: Arc<[LoginBackoff]>,
+    orphans: Arc<Orphans>,
 }
 
 impl Target {
@@ -57,21 +49,26 @@ impl Target {
         url: &str,
         application_name: &str,
         connect_timeout: Duration,
+        provider: Option<CredentialProvider>,
     ) -> Result<Self, ConnectError> {
         let mut params = ConnectionParams::read(url)?;
         params.config.application_name(application_name);
+        // Reports unusable files even if the server is down.
         #[cfg(feature = "tls")]
-        let tls = super::tls::Tls::new(&params.config, &params.tls_options)?;
+        Tls::new(&params.config, &params.tls_options)?;
         #[cfg(not(feature = "tls"))]
         no_tls(&mut params)?;
+        let hosts = params.host_addresses.iter();
         Ok(Self {
+            login_backoffs: hosts.map(|_| LoginBackoff::default()).collect(),
             params,
+            provider,
+            connect_timeout,
+            runtime: Handle::current(),
             last_host: Arc::default(),
             control_sessions: Arc::default(),
             accepts_check_interval: Arc::new(AtomicBool::new(true)),
-            #[cfg(feature = "tls")]
-            tls,
-            connect_timeout,
+            orphans: Arc::default(),
         })
     }
 
@@ -88,6 +85,7 @@ impl Target {
         target.params.host_addresses =
             Vec::from_iter(self.params.host_addresses.get(index).cloned());
         target.last_host = Arc::default();
+        target.login_backoffs = Arc::new([LoginBackoff::default()]);
         target
     }
 
@@ -107,146 +105,216 @@ impl Target {
         hosts.collect::<Vec<_>>().join(", ")
     }
 
-    /// Dials the hosts in order, and returns the first session. If there are several hosts,
-    /// standbys are skipped: the primary may change.
+    /// Opens a session on the backend's runtime. If there are several hosts, the one that worked last
+    /// goes first, and standbys are skipped. Dropping the future cancels the attempt.
     pub(crate) async fn dial(
         &self,
         options: Option<SessionOptions>,
     ) -> Result<Session, ConnectError> {
-        match self.dial_any(options).await {
-            Err(ConnectError::Refused { source, .. })
-                if source.to_string().contains(CHECK_INTERVAL)
-                    && self.accepts_check_interval.swap(false, Ordering::Relaxed) =>
-            {
-                self.dial_any(options).await
+        let target = self.clone();
+        let task = self.runtime.spawn(async move {
+            let checked = target.accepts_check_interval.load(Ordering::Relaxed);
+            match target.dial_any(options).await {
+                Err(ConnectError::Refused { source, .. })
+                    if checked && source.to_string().contains(CHECK_INTERVAL) =>
+                {
+                    (target.accepts_check_interval).store(false, Ordering::Relaxed);
+                    target.dial_any(options).await
+                }
+                dialled => dialled,
             }
-            dialled => dialled,
+        });
+        match AbortOnDropHandle::new(task).await {
+            Ok(dialled) => dialled,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Err(_) => Err(ConnectError::Failed {
+                doing: "connect",
+                source: "the runtime that created this backend has shut down".into(),
+            }),
         }
     }
 
     async fn dial_any(&self, options: Option<SessionOptions>) -> Result<Session, ConnectError> {
-        let mut config = self.params.config.clone();
+        let last = self.last_host.load(Ordering::Relaxed);
+        let mut hosts: Vec<usize> = (0..self.params.host_addresses.len()).collect();
+        hosts.sort_by_key(|index| *index != last);
+        // A pooler that refuses our options is alive, and the caller will try again without them.
+        let is_pooler = |error: &ConnectError| matches!(error, ConnectError::Pooler { .. });
+        match race(&hosts, |index| self.dial_host(index, options), is_pooler).await {
+            Ok((index, session)) => {
+                self.last_host.store(index, Ordering::Relaxed);
+                Ok(session)
+            }
+            Err(errors) => {
+                let error = errors.into_values().reduce(worse_of);
+                Err(error.unwrap_or(ConnectError::BadUrl {
+                    reason: "it names no host".to_owned(),
+                }))
+            }
+        }
+    }
+
+    async fn dial_host(
+        &self,
+        index: usize,
+        options: Option<SessionOptions>,
+    ) -> Result<Session, ConnectError> {
+        let address = &self.params.host_addresses[index];
+        let backoff = &self.login_backoffs[index];
+        backoff.admit(address)?;
+        let dialled = Box::pin(self.dial_in_time(address, options)).await;
+        backoff.record(dialled.as_ref().err());
+        dialled
+    }
+
+    /// Opens the socket first, so that an outage doesn't flood the credential provider. The time that
+    /// the provider takes doesn't count against the server.
+    async fn dial_in_time(
+        &self,
+        address: &HostAddress,
+        options: Option<SessionOptions>,
+    ) -> Result<Session, ConnectError> {
+        let within = self.connect_timeout;
+        let timed_out = |_| ConnectError::TimedOut {
+            host: address.to_string(),
+            within,
+        };
+        let deadline = Instant::now() + within;
+        let socket = timeout_at(deadline, self.open_socket(address)).await;
+        let socket = socket.map_err(timed_out)??;
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        let credentials = match self.provider.clone() {
+            Some(provider) => Some(fetch_credentials(provider, within).await?),
+            None => None,
+        };
+        let session = self.open_session(socket, address, credentials, options);
+        let session = timeout_at(Instant::now() + remaining, session).await;
+        session.map_err(timed_out)?
+    }
+
+    async fn open_socket(&self, address: &HostAddress) -> Result<ConnectedSocket, ConnectError> {
+        let dialled = ConnectedSocket::dial(address, self.connect_timeout).await;
+        dialled.map_err(|error| ConnectError::Unreachable {
+            host: address.to_string(),
+            source: Box::new(error),
+        })
+    }
+
+    async fn open_session(
+        &self,
+        socket: ConnectedSocket,
+        address: &HostAddress,
+        credentials: Option<Credentials>,
+        options: Option<SessionOptions>,
+    ) -> Result<Session, ConnectError> {
+        let id = SessionId::random();
+        let mut config = self.config_for(address, credentials).await?;
         if let Some(options) = options {
             let accepts_check_interval = self.accepts_check_interval.load(Ordering::Relaxed);
             let own = self.params.config.get_options();
-            config.options(startup_options(own, options, accepts_check_interval));
+            config.options(startup_options(id, own, options, accepts_check_interval));
         }
-        let mut failure: Option<ConnectError> = None;
-        for (index, address) in self.params.host_addresses.iter().enumerate() {
-            let attempt = async {
-                let session = self.dial_primary(&config, address).await?;
-                // Not through a pooler, whose backends are only lent.
-                if options.is_some() {
-                    let client = session.client();
-                    drop(client.query_typed(DISABLE_TRANSACTION_TIMEOUT, &[]).await);
-                }
-                Ok(session)
-            };
-            let error = match timeout(self.connect_timeout, attempt).await {
-                Ok(Ok(session)) => {
-                    self.last_host.store(index, Ordering::Relaxed);
-                    return Ok(session);
-                }
-                Ok(Err(error)) => error,
-                Err(_) => ConnectError::TimedOut {
-                    host: address.to_string(),
-                    within: self.connect_timeout,
-                },
-            };
-            failure = Some(match failure {
-                Some(before) => worse_of(before, error),
-                None => error,
-            });
-        }
-        Err(failure.unwrap_or(ConnectError::BadUrl {
-            reason: "it names no host".to_owned(),
-        }))
-    }
-
-    async fn dial_primary(
-        &self,
-        config: &Config,
-        address: &HostAddress,
-    ) -> Result<Session, ConnectError> {
-        let mut dialled = self.dial_one(config, address).await;
+        let mut dialled = self.log_in(socket, address, &config, id).await;
         if config.get_ssl_mode() == SslMode::Prefer && dialled.as_ref().is_err_and(lacks_entry) {
             // The entry of `pg_hba.conf` may be for connections without encryption.
-            let mut plain = config.clone();
-            plain.ssl_mode(SslMode::Disable);
-            dialled = self.dial_one(&plain, address).await;
+            config.ssl_mode(SslMode::Disable);
+            let socket = self.open_socket(address).await?;
+            dialled = self.log_in(socket, address, &config, id).await;
         }
-        let session = dialled?;
+        let mut session = dialled?;
         if self.params.host_addresses.len() > 1 && is_standby(&session).await? {
             return Err(ConnectError::ReadOnly {
                 host: address.to_string(),
             });
         }
+        if options.is_some() {
+            session.claim_backend().await;
+        }
+        self.orphans.terminate(session.client()).await;
         Ok(session)
     }
 
-    async fn dial_one(
+    /// The driver's configuration for one login, with the current password (P22).
+    async fn config_for(
         &self,
-        config: &Config,
         address: &HostAddress,
+        credentials: Option<Credentials>,
+    ) -> Result<Config, ConnectError> {
+        let mut config = self.params.config.clone();
+        if matches!(address, HostAddress::Unix(_)) {
+            // Unix sockets never use TLS, as in libpq.
+            config.ssl_mode(SslMode::Disable);
+        }
+        if let Some(credentials) = credentials {
+            // The database defaults to the user's name, and must not change with it.
+            if let (None, Some(user)) = (config.get_dbname(), self.params.config.get_user()) {
+                config.dbname(user);
+            }
+            if let Some(user) = credentials.user {
+                config.user(user);
+            }
+            config.password(credentials.password);
+        } else if config.get_password().is_none() {
+            let (params, address) = (self.params.clone(), address.clone());
+            if let Some(password) = read_files(move || passwords::find(&params, &address)).await? {
+                config.password(password);
+            }
+        }
+        Ok(config)
+    }
+
+    async fn log_in(
+        &self,
+        socket: ConnectedSocket,
+        address: &HostAddress,
+        config: &Config,
+        id: SessionId,
     ) -> Result<Session, ConnectError> {
-        let unreachable = |error: std::io::Error| ConnectError::Unreachable {
-            host: address.to_string(),
-            source: Box::new(error),
-        };
-        let dialled = ConnectedSocket::dial(address, self.connect_timeout).await;
-        let ConnectedSocket {
-            stream,
-            addresses,
-            duplicate,
-        } = dialled.map_err(unreachable)?;
-        let config = &config_for(config, address);
+        let ConnectedSocket { stream, handle } = socket;
         let uses_tls = config.get_ssl_mode() != SslMode::Disable;
         let is_direct = uses_tls && config.get_ssl_negotiation() != SslNegotiation::Postgres;
         let refused = |error: tokio_postgres::Error| {
-            if is_direct && error.as_db_error().is_none() {
-                let (host, text) = (address.to_string(), with_causes(&error));
+            let (host, text) = (address.to_string(), with_causes(&error));
+            if is_direct && error.as_db_error().is_none() && !rejects_certificate(&text) {
                 let reason = format!("{text}; `sslnegotiation=direct` needs Postgres 17 or later");
                 return ConnectError::Tls { host, reason };
             }
             connect_error(address, error)
         };
+        let orphans = self.orphans.clone();
         #[cfg(feature = "tls")]
         if uses_tls {
-            let connector = self.tls.connector(address);
+            let connector = self.current_tls().await?.connector(address);
             let connected = config.connect_raw(stream, connector).await;
             let connected = connected.map_err(refused)?;
             let pid = backend_pid(&connected.0).await;
-            return Ok(Session::start(connected, pid, addresses, duplicate));
+            return Ok(Session::start(connected, (id, pid), handle, orphans));
         }
         let connected = config.connect_raw(stream, NoTls).await.map_err(refused)?;
         let pid = backend_pid(&connected.0).await;
-        Ok(Session::start(connected, pid, addresses, duplicate))
+        Ok(Session::start(connected, (id, pid), handle, orphans))
     }
-}
 
-/// Combines the errors of several hosts. A refusal outranks a timeout, because a retry does not help.
-fn worse_of(before: ConnectError, error: ConnectError) -> ConnectError {
-    match (before, error) {
-        (
-            ConnectError::Unreachable { host, .. },
-            ConnectError::Unreachable { host: next, source },
-        ) => {
-            let host = format!("{host}, {next}");
-            ConnectError::Unreachable { host, source }
+    /// Reads the certificates and the key again, because they may have been rotated (P22).
+    #[cfg(feature = "tls")]
+    async fn current_tls(&self) -> Result<Tls, ConnectError> {
+        let (config, options) = (self.params.config.clone(), self.params.tls_options.clone());
+        if !options.verifies_certificate && options.client_certificate.is_none() {
+            return Tls::new(&config, &options);
         }
-        (before, error) if error.is_transient() && !before.is_transient() => before,
-        (_, error) => error,
+        read_files(move || Tls::new(&config, &options)).await?
     }
 }
 
-/// Whether the server has no entry in `pg_hba.conf` for such a connection.
-fn lacks_entry(error: &ConnectError) -> bool {
-    let ConnectError::Refused { source, .. } = error else {
-        return false;
-    };
-    // The file's name is the same in every language of the server. Our advice names it as well, so only the server's words count.
-    let told = source.downcast_ref::<ErrorWithAdvice>();
-    told.is_some_and(|told| server_message(&told.0).contains("pg_hba.conf"))
+/// Runs `read` on a blocking thread, so that a slow file system doesn't stall renewals.
+async fn read_files<T: Send + 'static>(
+    read: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ConnectError> {
+    let result = tokio::task::spawn_blocking(read).await;
+    result.map_err(|error| ConnectError::Failed {
+        doing: "read the credential files",
+        source: error.into(),
+    })
 }
 
 async fn is_standby(session: &Session) -> Result<bool, ConnectError> {
@@ -254,48 +322,6 @@ async fn is_standby(session: &Session) -> Result<bool, ConnectError> {
     let answer = session.client().query_typed_one(asked, &[]).await;
     let failed = |error| ConnectError::failed("ask whether the server is a standby", error);
     Ok(answer.map_err(failed)?.get(0))
-}
-
-/// Unix sockets never use TLS, as in libpq.
-fn config_for(config: &Config, address: &HostAddress) -> Config {
-    let mut config = config.clone();
-    if matches!(address, HostAddress::Unix(_)) {
-        config.ssl_mode(SslMode::Disable);
-    }
-    config
-}
-
-/// The options are set at startup, so that `RESET` and `DISCARD ALL` restore them. Generic
-/// plans are forced where possible: otherwise each of a thousand sessions that start together would
-/// plan each statement five times more.
-fn startup_options(
-    own: Option<&str>,
-    options: SessionOptions,
-    accepts_check_interval: bool,
-) -> String {
-    let (idle, silence) = (options.idle.as_millis(), options.silence.as_millis());
-    let keepalive = silence.div_ceil(1_000);
-    let plans = if options.custom_plans {
-        "auto"
-    } else {
-        "force_generic_plan"
-    };
-    let check = if accepts_check_interval {
-        format!("-c {CHECK_INTERVAL}=1000 ")
-    } else {
-        String::new()
-    };
-    let ours = format!(
-        "{check}-c idle_session_timeout={idle} -c idle_in_transaction_session_timeout={silence} \
-         -c statement_timeout=0 -c lock_timeout=0 -c default_transaction_isolation=read\\ committed \
-         -c default_transaction_read_only=off -c plan_cache_mode={plans} \
-         -c tcp_keepalives_idle={keepalive} -c tcp_keepalives_interval=1 -c tcp_keepalives_count=3 \
-         -c tcp_user_timeout={silence}"
-    );
-    match own {
-        Some(own) => format!("{own} {ours}"),
-        None => ours,
-    }
 }
 
 #[cfg(not(feature = "tls"))]
@@ -311,65 +337,13 @@ fn no_tls(params: &mut ConnectionParams) -> Result<(), ConnectError> {
     Ok(())
 }
 
-/// The codes of a server that runs, but accepts no session at present.
-const NOT_NOW: [SqlState; 4] = [
-    SqlState::CANNOT_CONNECT_NOW,
-    SqlState::TOO_MANY_CONNECTIONS,
-    SqlState::ADMIN_SHUTDOWN,
-    SqlState::CRASH_SHUTDOWN,
-];
-
-/// Converts the error of a failed connection.
-fn connect_error(address: &HostAddress, error: tokio_postgres::Error) -> ConnectError {
-    let host = address.to_string();
-    let Some(server_error) = error.as_db_error() else {
-        let text = with_causes(&error);
-        return if text.contains("CaUsedAsEndEntity") {
-            let reason = "its certificate is for signing others (`CA:TRUE`): give it one of its own (`CA:FALSE`), signed by that one";
-            let reason = reason.to_owned();
-            ConnectError::Tls { host, reason }
-        } else if text.contains("TLS") || text.contains("ertificate") {
-            ConnectError::Tls { host, reason: text }
-        } else if text.contains("password missing") {
-            let source = "it asks for a password, and the URL has none".into();
-            ConnectError::Refused { host, source }
-        } else {
-            let source = text.into();
-            ConnectError::Unreachable { host, source }
-        };
-    };
-    // The wording of PgBouncer, and of Amazon's proxy.
-    let from_pooler = ["unsupported startup parameter", "command-line options"]
-        .iter()
-        .any(|words| server_error.message().contains(words));
-    if from_pooler {
-        let noticed = server_message(&error);
-        return ConnectError::Pooler { host, noticed };
-    }
-    let code = server_error.code();
-    // PgBouncer reports this as a protocol violation.
-    let is_full = server_error
-        .message()
-        .contains("no more connections allowed");
-    if is_full || NOT_NOW.contains(code) {
-        let source = ErrorWithAdvice(error).into();
-        return ConnectError::NotNow { host, source };
-    }
-    let source = match *code {
-        // An option of the URL: what we advise for this code is about the schema.
-        SqlState::UNDEFINED_OBJECT => server_message(&error).into(),
-        _ => ErrorWithAdvice(error).into(),
-    };
-    ConnectError::Refused { host, source }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn several_hosts_are_tried_in_order() -> Result<(), ConnectError> {
-        let target = Target::new("postgres://a,b:1/db", "x", Duration::ZERO)?;
+    #[tokio::test]
+    async fn several_hosts_are_shown_in_order() -> Result<(), ConnectError> {
+        let target = Target::new("postgres://a,b:1/db", "x", Duration::ZERO, None)?;
         assert_eq!(target.hosts_for_display(), "a:5432, b:1");
         Ok(())
     }

@@ -3,15 +3,10 @@
 
 use std::sync::Arc;
 
-use coordinator_backend_kit::{root_certificates, with_client_certificate};
+use coordinator_backend_kit::{TlsVerification, server_verifier, with_client_certificate};
 use coordinator_core::BoxError;
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{
-    CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature,
-};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+use rustls::ClientConfig;
+use rustls::crypto::ring;
 use tokio_postgres::config::{Config, SslMode, SslNegotiation};
 use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -20,10 +15,10 @@ use super::socket::{HostAddress, SocketStream};
 use super::url::TlsOptions;
 use crate::error::ConnectError;
 
-/// The TLS configuration for all hosts of a URL.
-#[derive(Debug, Clone)]
+/// The TLS configuration for one connection.
+#[derive(Debug)]
 pub(super) struct Tls {
-    config: Arc<ClientConfig>,
+    config: ClientConfig,
 }
 
 type Connector = <MakeRustlsConnect as MakeTlsConnect<SocketStream>>::TlsConnect;
@@ -41,17 +36,13 @@ impl Tls {
         // untouched.
         let provider = Arc::new(ring::default_provider());
         let verifies = options.verifies_certificate && config.get_ssl_mode() != SslMode::Disable;
-        let chain_verifier = verifies
-            .then(|| verifier(options, provider.clone()))
-            .transpose()?;
-        let signatures = provider.signature_verification_algorithms;
-        let verifier: Arc<dyn ServerCertVerifier> = match chain_verifier {
-            Some(chain_verifier) if options.verifies_host_name => chain_verifier,
-            chain_verifier => Arc::new(IgnoreHostName {
-                signatures,
-                chain_verifier,
-            }),
+        let verification = match (verifies, options.verifies_host_name) {
+            (false, _) => TlsVerification::None,
+            (true, false) => TlsVerification::Ca,
+            (true, true) => TlsVerification::Full,
         };
+        let roots = options.root_certificates.as_deref();
+        let verifier = server_verifier(roots, verification, &provider)?;
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .dangerous()
@@ -61,83 +52,17 @@ impl Tls {
             // With direct negotiation the server requires this ALPN protocol.
             client.alpn_protocols = vec![b"postgresql".to_vec()];
         }
-        Ok(Self {
-            config: Arc::new(client),
-        })
+        Ok(Self { config: client })
     }
 
     /// The connector for one host.
-    pub(super) fn connector(&self, address: &HostAddress) -> Connector {
+    pub(super) fn connector(self, address: &HostAddress) -> Connector {
         let name = match address {
             HostAddress::Tcp { name, .. } => name,
             HostAddress::Unix(_) => "",
         };
-        let mut make = MakeRustlsConnect::new((*self.config).clone());
+        let mut make = MakeRustlsConnect::new(self.config);
         let Ok(connector) = MakeTlsConnect::<SocketStream>::make_tls_connect(&mut make, name);
         connector
-    }
-}
-
-/// Verifies a certificate against the trusted roots, and against the host's name.
-fn verifier(
-    options: &TlsOptions,
-    provider: Arc<CryptoProvider>,
-) -> Result<Arc<WebPkiServerVerifier>, BoxError> {
-    let roots = root_certificates(options.root_certificates.as_deref())?;
-    if roots.is_empty() {
-        return Err("no root certificate was found: name a file by `sslrootcert`".into());
-    }
-    Ok(WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build()?)
-}
-
-/// Verifies handshake signatures and, with a `chain_verifier`, who signed the certificate. The host
-/// name is not checked.
-#[derive(Debug)]
-struct IgnoreHostName {
-    signatures: WebPkiSupportedAlgorithms,
-    /// `None`: the connection is encrypted, but the server is not authenticated.
-    chain_verifier: Option<Arc<WebPkiServerVerifier>>,
-}
-
-impl ServerCertVerifier for IgnoreHostName {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let Some(chain_verifier) = &self.chain_verifier else {
-            return Ok(ServerCertVerified::assertion());
-        };
-        match chain_verifier.verify_server_cert(certificate, intermediates, name, ocsp, now) {
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) => Ok(ServerCertVerified::assertion()),
-            other => other,
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.signatures)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.signatures)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.signatures.supported_schemes()
     }
 }

@@ -4,11 +4,10 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use coordinator_core::{end_of_login, percent_decoded};
+use coordinator_core::{end_of_login, excerpt, percent_decoded};
 use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, SslMode, SslNegotiation};
 
-use super::passwords;
 use super::socket::HostAddress;
 use crate::error::ConnectError;
 
@@ -61,6 +60,8 @@ pub(crate) struct ConnectionParams {
     pub(crate) config: Config,
     /// In the order in which they are dialled.
     pub(crate) host_addresses: Vec<HostAddress>,
+    /// Replaces `PGPASSFILE` and the file in the home directory.
+    pub(crate) password_file: Option<PathBuf>,
     #[cfg_attr(not(feature = "tls"), allow(dead_code, reason = "only TLS reads them"))]
     pub(crate) tls_options: TlsOptions,
 }
@@ -191,7 +192,7 @@ impl ParamsReader {
                      with spaces",
                 ));
             }
-            other => return Err(bad(format!("there is no parameter `{other}`"))),
+            other => return Err(bad(format!("there is no parameter `{}`", excerpt(other)))),
         }
         Ok(())
     }
@@ -231,14 +232,10 @@ impl ParamsReader {
         {
             self.config.user(user);
         }
-        if self.config.get_password().is_none()
-            && let Some(password) = passwords::find(self.passwords, &host_addresses, &self.config)
-        {
-            self.config.password(password);
-        }
         Ok(ConnectionParams {
             config: self.config,
             host_addresses,
+            password_file: self.passwords,
             tls_options: self.tls_options,
         })
     }
@@ -326,7 +323,8 @@ fn one_of<T: Copy>(name: &str, given: &str, all: &[(&str, T)]) -> Result<T, Conn
     found.map(|(_, value)| *value).ok_or_else(|| {
         let words: Vec<_> = all.iter().map(|(word, _)| format!("`{word}`")).collect();
         bad(format!(
-            "`{name}` cannot be `{given}`: one of {}",
+            "`{name}` cannot be `{}`: one of {}",
+            excerpt(given),
             words.join(", ")
         ))
     })

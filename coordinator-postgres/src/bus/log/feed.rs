@@ -224,7 +224,10 @@ impl LogFeed {
         self.reported_floor = None;
         let (log, log_topics) = (self.log.clone(), self.state.log_topics.clone());
         let since = self.state.at.saturating_sub(REWIND_MS);
-        let rewinding = tokio::spawn(async move { log.rewind(&log_topics, since).await });
+        let rewinding = self
+            .log
+            .runtime
+            .spawn(async move { log.rewind(&log_topics, since).await });
         self.next = NextStep::Rewind(identity, rewinding);
     }
 }

@@ -63,7 +63,7 @@ impl Log {
         cache.in_flight.insert(key.clone(), answer.clone());
         drop(cache);
         let log = self.clone();
-        tokio::spawn(async move {
+        self.runtime.spawn(async move {
             let (log_topics, position, _) = &key;
             let read = log.fetch(log_topics, position, numbers_first).await;
             let read = read.map(Arc::new).map_err(Arc::new);

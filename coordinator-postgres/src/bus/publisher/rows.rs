@@ -25,8 +25,10 @@ pub(super) const INSERT_ONE: &str = "insert into {schema}.log \
     values ($1, $2, $3, $4, $5, $6, $7, $8, $9)";
 
 /// Makes the rows of one statement survive a crash of the server, whatever the session says (U9).
+/// Also requests the warning that reports a canceled wait for the standby (I8).
 pub(super) const DURABLY: &str = "where case pg_catalog.current_setting('synchronous_commit') when 'off' \
-    then pg_catalog.set_config('synchronous_commit', 'local', true) else '' end is not null";
+    then pg_catalog.set_config('synchronous_commit', 'local', true) else '' end is not null \
+    and pg_catalog.set_config('client_min_messages', 'warning', true) is not null";
 
 pub(super) const NUMBER: &str = "select {schema}.log_number($1::uuid[])";
 

@@ -9,6 +9,7 @@ mod load;
 mod mixed;
 mod poolers;
 mod pools;
+mod retention;
 mod sizes;
 mod versions;
 

@@ -13,6 +13,7 @@
 mod bus;
 #[path = "../common_faults/mod.rs"]
 mod common;
+mod connections;
 mod differences;
 mod elections;
 mod errors;

@@ -154,12 +154,23 @@ async fn a_system_ca_is_trusted_only_for_the_name_in_the_certificate() -> Tested
     Ok(())
 }
 
-/// Without a root certificate, `sslmode=require` accepts the CA certificate that `openssl req -x509` creates.
+/// `openssl req -x509` creates a CA certificate without alternative names. `psql` accepts it as the server's own.
 #[tokio::test]
-async fn a_ca_certificate_as_the_servers_own_works_unverified() -> Tested {
-    let authority = Authority::new("ours")?;
+async fn a_self_signed_ca_certificate_works_unverified_or_as_its_own_root() -> Tested {
+    let (authority, other) = (Authority::new("ours")?, Authority::new("other")?);
     let Some(server) = server((authority.ca().to_owned(), authority.key()?)).await? else {
         return Ok(());
     };
-    works(&url(&server, "localhost", "sslmode=require")).await
+    works(&url(&server, "localhost", "sslmode=require")).await?;
+    for mode in ["verify-ca", "verify-full"] {
+        let trusting = |root: &Authority| {
+            let parameters = format!("sslmode={mode}&sslrootcert={}", root.ca().display());
+            url(&server, "localhost", &parameters)
+        };
+        works(&trusting(&authority)).await?;
+        let (error, text) = refusal(trusting(&other)).await;
+        assert!(matches!(error, ConnectError::Tls { .. }), "{error:?}");
+        assert!(text.contains("`sslrootcert`"), "{text}");
+    }
+    Ok(())
 }

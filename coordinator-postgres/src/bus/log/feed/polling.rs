@@ -93,7 +93,7 @@ impl StallDetector {
         let since = *self.since.get_or_insert_with(Instant::now);
         if since.elapsed() >= STALL_WARNING_AFTER && !self.warned {
             self.warned = true;
-            tokio::spawn(warn_of_stall(log.clone()));
+            log.runtime.spawn(warn_of_stall(log.clone()));
         }
     }
 }

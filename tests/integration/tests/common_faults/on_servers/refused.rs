@@ -90,15 +90,13 @@ async fn a_url_of_another_store_and_a_max_ttl_of_zero_are_rejected() -> Tested {
 
 /// `openssl req -x509` creates such a certificate.
 #[tokio::test]
-async fn a_ca_certificate_as_the_servers_own_is_explained() -> Tested {
+async fn a_trusted_ca_certificate_is_accepted_as_the_servers_own() -> Tested {
     let authority = Authority::new("ours")?;
     let Some((_server, urls)) = Sandbox::presenting(&authority).await? else {
         return Ok(());
     };
     for url in urls {
-        let (error, text) = refusal(Config::from_url(&url)?).await;
-        assert!(matches!(error, ConnectError::Tls { .. }), "{error:?}");
-        assert!(!error.is_transient() && text.contains("CA:FALSE"), "{text}");
+        coordinator_node::connect(&url).await?;
     }
     Ok(())
 }

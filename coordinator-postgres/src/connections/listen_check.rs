@@ -1,0 +1,32 @@
+//! Checks that notifications pass a proxy that speaks the Postgres protocol (P7).
+
+use std::time::Duration;
+
+use coordinator_backend_kit::lenient_timeout;
+use uuid::Uuid;
+
+use crate::names::Schema;
+use crate::notifier::{NotificationKind, Notifier};
+use crate::reconnecting_session::ReconnectingSession;
+
+/// How long the notification may take.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Whether a notification from the control session fails to reach the idle listening session. If it
+/// can't be sent, for example because the server's queue is full, that says nothing about the proxy.
+pub(super) async fn loses_notifications(
+    control: &ReconnectingSession,
+    notifier: &Notifier,
+    schema: &Schema,
+) -> bool {
+    let subject = Uuid::from_u128(rand::random()).to_string();
+    let mut waiter = notifier.listen(NotificationKind::Lease, &subject);
+    let (channel, payload) = (schema.channel(), NotificationKind::Lease.payload(&subject));
+    let send = async {
+        let session = control.session().await?;
+        let notify = "select pg_catalog.pg_notify($1, $2)";
+        session.query(notify, &[&channel, &payload]).await
+    };
+    matches!(lenient_timeout(TIMEOUT, send).await, Ok(Ok(_)))
+        && lenient_timeout(TIMEOUT, waiter.notified()).await.is_err()
+}

@@ -1,0 +1,107 @@
+//! Classifies the errors of connection attempts.
+
+use coordinator_backend_kit::LoginRefused;
+use coordinator_core::with_causes;
+use tokio_postgres::error::{DbError, SqlState};
+
+use super::socket::HostAddress;
+use crate::error::{ConnectError, server_message};
+use crate::store_error::ErrorWithAdvice;
+
+/// The codes of a server that runs, but accepts no session at present.
+const NOT_NOW: [SqlState; 4] = [
+    SqlState::CANNOT_CONNECT_NOW,
+    SqlState::TOO_MANY_CONNECTIONS,
+    SqlState::ADMIN_SHUTDOWN,
+    SqlState::CRASH_SHUTDOWN,
+];
+
+/// Converts the error of a failed connection.
+pub(super) fn connect_error(address: &HostAddress, error: tokio_postgres::Error) -> ConnectError {
+    let host = address.to_string();
+    let Some(server_error) = error.as_db_error() else {
+        let text = with_causes(&error);
+        return if rejects_certificate(&text) {
+            let reason = format!("the server rejected the client certificate: {text}");
+            let source = LoginRefused::new(reason).into();
+            ConnectError::Refused { host, source }
+        } else if text.contains("CaUsedAsEndEntity") {
+            let reason = "its certificate is an untrusted CA certificate (`CA:TRUE`); if it is self-signed, pass that exact certificate as `sslrootcert`";
+            let reason = reason.to_owned();
+            ConnectError::Tls { host, reason }
+        } else if text.contains("TLS") || text.contains("ertificate") {
+            ConnectError::Tls { host, reason: text }
+        } else if text.contains("password missing") {
+            let reason =
+                "it asks for a password, and neither the URL nor the password file has one";
+            let source = LoginRefused::new(reason).into();
+            ConnectError::Refused { host, source }
+        } else {
+            let source = text.into();
+            ConnectError::Unreachable { host, source }
+        };
+    };
+    // The wording of PgBouncer, and of Amazon's proxy.
+    let from_pooler = ["unsupported startup parameter", "command-line options"]
+        .iter()
+        .any(|words| server_error.message().contains(words));
+    if from_pooler {
+        let noticed = server_message(&error);
+        return ConnectError::Pooler { host, noticed };
+    }
+    let code = server_error.code();
+    // PgBouncer reports this as a protocol violation.
+    let is_full = server_error
+        .message()
+        .contains("no more connections allowed");
+    if is_full || NOT_NOW.contains(code) {
+        let source = ErrorWithAdvice(error).into();
+        return ConnectError::NotNow { host, source };
+    }
+    let source = match *code {
+        _ if is_refused_login(server_error) => {
+            LoginRefused::new(format!("{} ({})", server_error.message(), code.code())).into()
+        }
+        // An option of the URL: what we advise for this code is about the schema.
+        SqlState::UNDEFINED_OBJECT => server_message(&error).into(),
+        _ => ErrorWithAdvice(error).into(),
+    };
+    ConnectError::Refused { host, source }
+}
+
+/// Whether the server rejected the user, the password or the client certificate.
+fn is_refused_login(error: &DbError) -> bool {
+    // PgBouncer reports its own checks as protocol violations.
+    const FROM_POOLER: [&str; 2] = ["authentication failed", "no such user"];
+    error.code().code().starts_with("28")
+        || *error.code() == SqlState::INSUFFICIENT_PRIVILEGE
+        || (FROM_POOLER.iter()).any(|words| error.message().contains(words))
+}
+
+/// Whether the text of an error names a TLS alert that rejects the client certificate.
+pub(super) fn rejects_certificate(text: &str) -> bool {
+    const ALERTS: [&str; 4] = ["Certificate", "UnknownCA", "DecryptError", "AccessDenied"];
+    text.split_once("received fatal alert")
+        .is_some_and(|(_, alert)| ALERTS.iter().any(|name| alert.contains(name)))
+}
+
+/// Combines the errors of several hosts. A refusal outranks a timeout, because a retry does not help.
+pub(super) fn worse_of(before: ConnectError, error: ConnectError) -> ConnectError {
+    match (before, error) {
+        (
+            ConnectError::Unreachable { host, .. },
+            ConnectError::Unreachable { host: next, source },
+        ) => {
+            let host = format!("{host}, {next}");
+            ConnectError::Unreachable { host, source }
+        }
+        (before, error) if error.is_transient() && !before.is_transient() => before,
+        (_, error) => error,
+    }
+}
+
+/// Whether the server has no entry in `pg_hba.conf` for such a connection.
+pub(super) fn lacks_entry(error: &ConnectError) -> bool {
+    // The file's name is the same in every language of the server.
+    LoginRefused::find(error).is_some_and(|refused| refused.to_string().contains("pg_hba.conf"))
+}

@@ -1,0 +1,71 @@
+//! Terminates the server processes that closed sessions leave behind (P24).
+//!
+//! A commit that waits for a synchronous standby doesn't notice that its client is gone, and behind
+//! a pooler neither does a statement that waits for a lock. Each would hold a connection slot until
+//! the standby returns. A pooler hides which process runs a statement, so every statement ends with
+//! a comment that identifies its session.
+
+use std::collections::VecDeque;
+
+use coordinator_backend_kit::Mutex;
+use tokio_postgres::Client;
+use tracing::debug;
+
+use crate::query::typed;
+
+/// How many closed sessions are remembered until the next one opens.
+const MAX_ORPHANS: usize = 32;
+
+/// Matches only blocked processes: a pooler may lend any other one to the application at any time.
+const TERMINATE: &str = "select pg_catalog.pg_terminate_backend(a.pid) \
+    from pg_catalog.pg_stat_activity as a \
+    where (a.wait_event = 'SyncRep' or a.wait_event_type = 'Lock') and a.query like any ($1)";
+
+/// A random name for one session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct SessionId(u64);
+
+impl SessionId {
+    pub(super) fn random() -> Self {
+        Self(rand::random())
+    }
+
+    pub(super) fn text(self) -> String {
+        format!("{:016x}", self.0)
+    }
+
+    /// Appends the comment that identifies this session.
+    pub(super) fn tag(self, statement: &str) -> String {
+        format!("{statement} /* coordinator {:016x} */", self.0)
+    }
+}
+
+/// The sessions of a backend that were closed while a statement may have been running.
+#[derive(Debug, Default)]
+pub(super) struct Orphans(Mutex<VecDeque<SessionId>>);
+
+impl Orphans {
+    pub(super) fn add(&self, id: SessionId) {
+        let mut orphans = self.0.lock();
+        if !orphans.contains(&id) {
+            orphans.push_front(id);
+            orphans.truncate(MAX_ORPHANS);
+        }
+    }
+
+    /// Terminates their blocked processes through a new session. Cancel safe.
+    pub(super) async fn terminate(&self, client: &Client) {
+        let orphans = self.0.lock().clone();
+        if orphans.is_empty() {
+            return;
+        }
+        let patterns: Vec<String> = orphans.iter().map(|id| id.tag("%")).collect();
+        if let Err(error) = client.query_typed(TERMINATE, &typed(&[&patterns])).await {
+            debug!(%error, "cannot terminate the server processes of closed sessions");
+            if error.as_db_error().is_none() {
+                return;
+            }
+        }
+        self.0.lock().retain(|id| !orphans.contains(id));
+    }
+}

@@ -1,0 +1,114 @@
+//! Tries several hosts or addresses so that a dead one doesn't delay the others (P23).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// How long a candidate runs alone before the next one starts.
+const HEAD_START: Duration = Duration::from_millis(500);
+/// The pause before a failed candidate is tried again.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// Starts the candidates in order, each when the previous one has failed or used up its head start,
+/// and returns the first success.
+///
+/// While one candidate hangs, those that failed are retried, because a standby may be promoted in
+/// the meantime. The race is lost when every candidate has failed once, or one head start after an
+/// error that `is_conclusive`. The result is then the last error of each candidate that failed.
+pub(super) async fn race<C: Copy + Ord, T, E, F: Future<Output = Result<T, E>>>(
+    candidates: &[C],
+    attempt: impl Fn(C) -> F,
+    is_conclusive: impl Fn(&E) -> bool,
+) -> Result<(C, T), BTreeMap<C, E>> {
+    let attempt = &attempt;
+    let run = |candidate, is_retry| async move {
+        if is_retry {
+            sleep(RETRY_PAUSE).await;
+        }
+        (candidate, attempt(candidate).await)
+    };
+    let (mut waiting, mut running) = (candidates.iter(), FuturesUnordered::new());
+    let (mut errors, mut pending) = (BTreeMap::new(), 0_usize);
+    let (mut next_start, mut give_up_at) = (Instant::now(), None);
+    loop {
+        if next_start <= Instant::now()
+            && let Some(candidate) = waiting.next()
+        {
+            running.push(run(*candidate, false));
+            pending += 1;
+            next_start = Instant::now() + HEAD_START;
+        }
+        if pending == 0 {
+            return Err(errors);
+        }
+        let (candidate, result) = tokio::select! {
+            biased;
+            Some(finished) = running.next() => finished,
+            () = sleep_until(next_start), if waiting.len() > 0 => continue,
+            () = sleep_until(give_up_at.unwrap_or(next_start)), if give_up_at.is_some() => return Err(errors),
+        };
+        let error = match result {
+            Ok(value) => return Ok((candidate, value)),
+            Err(error) => error,
+        };
+        if is_conclusive(&error) {
+            give_up_at.get_or_insert(Instant::now() + HEAD_START);
+        }
+        if errors.insert(candidate, error).is_none() {
+            pending -= 1;
+            next_start = Instant::now();
+        }
+        running.push(run(candidate, true));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(10);
+    const PROMOTION: Duration = Duration::from_millis(1_250);
+
+    /// Returns the winner or the candidates that failed, and how long the race took.
+    async fn outcome(hosts: &[&'static str]) -> (Result<&'static str, usize>, Duration) {
+        let start = Instant::now();
+        let attempt = |host| async move {
+            match host {
+                "dead" => sleep(TIMEOUT).await,
+                "promoted" if start.elapsed() >= PROMOTION => return Ok(()),
+                "primary" | "other primary" => return Ok(()),
+                _ => {}
+            }
+            Err(host)
+        };
+        let result = race(hosts, attempt, |error| *error == "pooler").await;
+        let result = result.map(|(host, ())| host).map_err(|errors| errors.len());
+        (result, start.elapsed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn responsive_hosts_are_tried_in_order_without_delay() {
+        let hosts = ["standby", "primary", "other primary"];
+        assert_eq!(outcome(&hosts).await, (Ok("primary"), Duration::ZERO));
+        let hosts = ["standby", "pooler"];
+        assert_eq!(outcome(&hosts).await, (Err(2), Duration::ZERO));
+    }
+
+    /// P23
+    #[tokio::test(start_paused = true)]
+    async fn a_dead_host_costs_only_its_head_start() {
+        let hosts = ["dead", "primary"];
+        assert_eq!(outcome(&hosts).await, (Ok("primary"), HEAD_START));
+        assert_eq!(outcome(&["dead", "pooler"]).await, (Err(1), HEAD_START * 2));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_promotion_is_noticed_while_the_dead_host_hangs() {
+        let hosts = ["dead", "promoted"];
+        assert_eq!(outcome(&hosts).await, (Ok("promoted"), PROMOTION));
+        assert_eq!(outcome(&["dead", "standby"]).await, (Err(2), TIMEOUT));
+    }
+}

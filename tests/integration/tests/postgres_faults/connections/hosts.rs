@@ -1,0 +1,74 @@
+//! URLs with several hosts, one of which never responds. There is no `connect_timeout`, so waiting for it would hang.
+
+use std::future::pending;
+use std::io;
+
+use coordinator_harness::{PgBouncer, Pooling, Postgres};
+use tokio::io::copy_bidirectional;
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::{acquire, backend, round_trip};
+use crate::kit::{Fake, LONG, Tested};
+
+async fn dead_host() -> io::Result<Fake> {
+    Fake::serve(|client| async move {
+        let _open = client;
+        pending().await
+    })
+    .await
+}
+
+/// Puts the dead host before the host of this URL.
+fn after(dead: &Fake, url: &str) -> String {
+    let url = url.replace('@', &format!("@{},", dead.address()));
+    format!("{url}?connect_timeout=0&spill=always")
+}
+
+/// P23
+#[tokio::test]
+async fn a_dead_first_host_delays_no_session() -> Tested {
+    let Some(server) = Postgres::start(&[]).await? else {
+        return Ok(());
+    };
+    let Some(pooler) = PgBouncer::start(&server.url(), Pooling::Transaction, &[]).await? else {
+        return Ok(());
+    };
+    let dead = dead_host().await?;
+    for (name, url) in [("direct", server.url()), ("pooled", pooler.url())] {
+        let store = backend(after(&dead, &url)).await?;
+        acquire(&store, name).await?;
+        timeout(LONG, round_trip(&store, name)).await??;
+    }
+    Ok(())
+}
+
+/// P23
+#[tokio::test]
+async fn a_standby_is_used_once_it_is_promoted_while_the_old_primary_hangs() -> Tested {
+    let Some(primary) = Postgres::start(&[]).await? else {
+        return Ok(());
+    };
+    let standby = Postgres::standby_of(&primary, primary.port(), &[]).await?;
+    let (ended, mut sessions) = watch::channel(0);
+    let address = standby.address();
+    let relay = Fake::serve(move |mut client| {
+        let ended = ended.clone();
+        async move {
+            let mut server = TcpStream::connect(address).await?;
+            let copied = copy_bidirectional(&mut client, &mut server).await;
+            ended.send_modify(|count| *count += 1);
+            copied.map(drop)
+        }
+    });
+    let (dead, relay) = (dead_host().await?, relay.await?);
+    let url = after(&dead, &primary.url_at(relay.address().port()));
+    let promote = async {
+        // The standby has been skipped once.
+        timeout(LONG, sessions.wait_for(|count| *count > 0)).await??;
+        Ok(standby.promote().await?)
+    };
+    let (store, ()) = tokio::try_join!(backend(url), promote)?;
+    acquire(&store, "k").await
+}
