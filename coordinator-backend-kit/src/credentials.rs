@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::fmt;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -51,6 +52,10 @@ type Fetch = Pin<Box<dyn Future<Output = Result<Credentials, BoxError>> + Send>>
 #[derive(Clone)]
 pub struct CredentialProvider(Arc<dyn Fn() -> Fetch + Send + Sync>);
 
+// Configs that hold a provider must keep these auto traits. It has no state of its own to corrupt.
+impl UnwindSafe for CredentialProvider {}
+impl RefUnwindSafe for CredentialProvider {}
+
 impl CredentialProvider {
     /// Wraps an async function. It should cache credentials that are expensive to obtain.
     pub fn new<F, E>(provide: impl Fn() -> F + Send + Sync + 'static) -> Self
@@ -81,8 +86,8 @@ impl fmt::Debug for CredentialProvider {
 
 /// The store is reachable, but it refused the password or the client certificate.
 ///
-/// Make this a cause of the errors that you return while logins fail. The node then reports a
-/// refused login in its health, instead of an outage.
+/// While logins fail, return `Unavailable` errors that have this as a cause. The node then keeps
+/// retrying, and reports a refused login in its health instead of an outage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoginRefused {
     reason: String,
