@@ -287,6 +287,10 @@ impl<R: LeaseRequests, S: StoreInfo> LockBackend for StoreAdapter<R, S> {
         self.store.guarantees()
     }
 
+    fn ttl_limit(&self) -> Duration {
+        self.store.max_ttl()
+    }
+
     async fn holders(&self, prefix: &Key) -> Result<BTreeMap<Key, Holder>, LockError> {
         let holders = optional(check_key(prefix), self.requests.holders(prefix)).await;
         holders.map_err(|error| error.into_lock_error("list", prefix))
@@ -345,6 +349,10 @@ impl<R: MemberRequests, S: StoreInfo> MembershipStore for StoreAdapter<R, S> {
 
     fn guarantees(&self) -> Guarantees {
         self.store.guarantees()
+    }
+
+    fn ttl_limit(&self) -> Duration {
+        self.store.max_ttl()
     }
 }
 

@@ -10,6 +10,7 @@ use crate::errors::{LockError, UNSUPPORTED};
 use crate::guarantees::Guarantees;
 use crate::names::{Key, MemberId, StoreId};
 use crate::numbers::{ClaimId, FencingToken, Instance};
+use crate::trust::MAX_TTL;
 
 /// One attempt at a lease, identified by (instance, id).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -301,5 +302,11 @@ pub trait LockBackend: Send + Sync + 'static {
     /// The guarantees that the store was found to give.
     fn guarantees(&self) -> Guarantees {
         Guarantees::unknown()
+    }
+
+    /// The longest TTL that the store accepts, which is the namespace's `max_ttl` (I4). Nodes reject
+    /// a longer one without asking the store. 30 s by default.
+    fn ttl_limit(&self) -> Duration {
+        MAX_TTL
     }
 }

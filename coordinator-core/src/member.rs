@@ -10,6 +10,7 @@ use crate::errors::MembershipError;
 use crate::guarantees::Guarantees;
 use crate::names::{Group, Keyspace, MemberId, MemoryId, StoreId};
 use crate::numbers::{Epoch, Incarnation, Instance, ShardId, Version};
+use crate::trust::MAX_TTL;
 
 /// The most members a group can have (rule S10).
 pub const MAX_MEMBERS: usize = 4_096;
@@ -424,5 +425,11 @@ pub trait MembershipStore: Send + Sync + 'static {
     /// The guarantees that the store was found to give.
     fn guarantees(&self) -> Guarantees {
         Guarantees::unknown()
+    }
+
+    /// The longest TTL that the store accepts, which is the namespace's `max_ttl` (I4). Nodes reject
+    /// a longer one without asking the store. 30 s by default.
+    fn ttl_limit(&self) -> Duration {
+        MAX_TTL
     }
 }

@@ -14,9 +14,11 @@ use crate::time::Moment;
 pub const DEFAULT_TTL: Duration = Duration::from_secs(10);
 /// The shortest TTL. Below it, the least margin would leave too little trust.
 pub const MIN_TTL: Duration = Duration::from_millis(200);
-/// The longest TTL, which is the same for the whole namespace. A store that lost its data waits
-/// for that long.
+/// The default for a namespace's `max_ttl`, which limits all its TTLs. A store that lost its data
+/// waits for that long.
 pub const MAX_TTL: Duration = Duration::from_secs(30);
+/// No store accepts a higher `max_ttl`.
+const HIGHEST_LIMIT: Duration = Duration::from_hours(24);
 /// The least default margin.
 pub const MIN_MARGIN: Duration = Duration::from_millis(50);
 /// Every clock runs within 1 ± 1/`RATE` of real time (A-RATE).
@@ -59,12 +61,12 @@ pub struct LeaseTiming {
 
 #[deprecated(note = "renamed to `LeaseTiming`")]
 #[doc(hidden)]
-pub use self::LeaseTiming as Trust;
+pub type Trust = LeaseTiming;
 
 impl LeaseTiming {
     /// Trust in leases of `ttl`, with the default margin: a tenth of it, at least 50 ms.
     pub fn new(ttl: Duration) -> Result<Self, BadTtl> {
-        Self::with_margin(ttl, (ttl / 10).max(MIN_MARGIN))
+        Self::with_limit(ttl, None, MAX_TTL)
     }
 
     /// Trust in leases of `ttl` that ends `margin` before them.
@@ -73,11 +75,23 @@ impl LeaseTiming {
     /// store's clock, and the delay with which a process acts on its own deadline. The part that is
     /// left for the last two, `s = margin − 2ρ·ttl`, must be at least 10 ms.
     pub fn with_margin(ttl: Duration, margin: Duration) -> Result<Self, BadTtl> {
-        if !(MIN_TTL..=MAX_TTL).contains(&ttl) {
+        Self::with_limit(ttl, Some(margin), MAX_TTL)
+    }
+
+    /// Like [`Self::with_margin`], or [`Self::new`] if `margin` is `None`, for a store whose
+    /// `max_ttl` is `limit` instead of [`MAX_TTL`] (I4).
+    pub fn with_limit(
+        ttl: Duration,
+        margin: Option<Duration>,
+        limit: Duration,
+    ) -> Result<Self, BadTtl> {
+        let margin = margin.unwrap_or((ttl / 10).max(MIN_MARGIN));
+        let limit = limit.min(HIGHEST_LIMIT);
+        if !(MIN_TTL..=limit).contains(&ttl) {
             return Err(BadTtl::Ttl {
                 given: ttl,
                 least: MIN_TTL,
-                most: MAX_TTL,
+                most: limit,
             });
         }
         let least = ttl * 2 / RATE + Duration::from_millis(10);
