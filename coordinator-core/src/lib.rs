@@ -36,6 +36,7 @@ mod member;
 mod names;
 mod numbers;
 pub mod relay;
+mod renamed;
 mod requests;
 mod routing;
 pub mod rules;
@@ -95,27 +96,28 @@ pub use topic::Topic;
 pub use urls::{end_of_login, has_stray_question_mark, percent_decoded, without_passwords};
 pub use wire::WireError;
 
-#[deprecated(note = "renamed to `PlannerFence`")]
-#[doc(hidden)]
-pub use assignment::PlannerFence as Lead;
+use renamed::renamed;
+
+renamed!(
+    assignment::PlannerFence as Lead,
+    "renamed to `PlannerFence`"
+);
+renamed!(guard::LeaseGuard as Held, "renamed to `LeaseGuard`");
+renamed!(guard::ShardGuard as HeldShard, "renamed to `ShardGuard`");
+renamed!(
+    member::HeartbeatOutcome as Beat,
+    "renamed to `HeartbeatOutcome`"
+);
+
 #[deprecated(note = "renamed to `NotDurable`")]
 #[doc(hidden)]
-pub use bus::NotDurable as KeepsNothing;
+pub type KeepsNothing = NotDurable;
 #[deprecated(note = "renamed to `MemberLife`")]
 #[doc(hidden)]
-pub use document::MemberLife as Life;
+pub type Life = (MemberId, Incarnation);
 #[deprecated(note = "renamed to `GuaranteeReport`")]
 #[doc(hidden)]
-pub use guarantees::GuaranteeReport as Finding;
-#[deprecated(note = "renamed to `LeaseGuard`")]
-#[doc(hidden)]
-pub use guard::LeaseGuard as Held;
-#[deprecated(note = "renamed to `ShardGuard`")]
-#[doc(hidden)]
-pub use guard::ShardGuard as HeldShard;
-#[deprecated(note = "renamed to `HeartbeatOutcome`")]
-#[doc(hidden)]
-pub use member::HeartbeatOutcome as Beat;
+pub type Finding = GuaranteeReport;
 #[deprecated(note = "renamed to `PlacementInput`")]
 #[doc(hidden)]
-pub use strategy::PlacementInput as Question;
+pub type Question<'a> = PlacementInput<'a>;

@@ -12,20 +12,54 @@ pub mod vote;
 #[deprecated(note = "renamed to `failure_detector`")]
 #[doc(hidden)]
 pub mod hearing {
-    pub use super::failure_detector::{
-        FailureDetector as Hearing, FailureDetectorAction as HearingAction,
-        FailureDetectorConfig as HearingConfig, FailureDetectorEvent as HearingEvent,
-        HeartbeatBody as Beat, HeartbeatMessage as Sign, MAX_HEARTBEATS_PER_TTL as MOST_BEATS,
-        MessageKind as Word, PeerStatus as Regard,
-    };
+    use crate::renamed::renamed;
+
+    renamed!(
+        super::failure_detector::FailureDetectorAction as HearingAction,
+        "renamed to `FailureDetectorAction`"
+    );
+    renamed!(
+        super::failure_detector::FailureDetectorEvent as HearingEvent,
+        "renamed to `FailureDetectorEvent`"
+    );
+    renamed!(
+        super::failure_detector::MessageKind as Word,
+        "renamed to `MessageKind`"
+    );
+    renamed!(
+        super::failure_detector::PeerStatus as Regard,
+        "renamed to `PeerStatus`"
+    );
+
+    #[deprecated(note = "renamed to `FailureDetector`")]
+    pub type Hearing = super::failure_detector::FailureDetector;
+    #[deprecated(note = "renamed to `FailureDetectorConfig`")]
+    pub type HearingConfig = super::failure_detector::FailureDetectorConfig;
+    #[deprecated(note = "renamed to `HeartbeatBody`")]
+    pub type Beat = super::failure_detector::HeartbeatBody;
+    #[deprecated(note = "renamed to `HeartbeatMessage`")]
+    pub type Sign = super::failure_detector::HeartbeatMessage;
+    #[deprecated(note = "renamed to `MAX_HEARTBEATS_PER_TTL`")]
+    pub const MOST_BEATS: u32 = super::failure_detector::MAX_HEARTBEATS_PER_TTL;
 }
 
 /// The old names of [`shard_runner`].
 #[deprecated(note = "renamed to `shard_runner`")]
 #[doc(hidden)]
 pub mod keeper {
-    pub use super::shard_runner::{
-        ShardRunner as Keeper, ShardRunnerAction as KeeperAction, ShardRunnerConfig as Terms,
-        ShardRunnerEvent as KeeperEvent,
-    };
+    use crate::renamed::renamed;
+
+    renamed!(
+        super::shard_runner::ShardRunnerAction as KeeperAction,
+        "renamed to `ShardRunnerAction`"
+    );
+    renamed!(
+        super::shard_runner::ShardRunnerEvent as KeeperEvent,
+        "renamed to `ShardRunnerEvent`"
+    );
+
+    #[deprecated(note = "renamed to `ShardRunner`")]
+    pub type Keeper = super::shard_runner::ShardRunner;
+    #[deprecated(note = "renamed to `ShardRunnerConfig`")]
+    pub type Terms = super::shard_runner::ShardRunnerConfig;
 }

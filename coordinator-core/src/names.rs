@@ -84,6 +84,12 @@ macro_rules! text_names {
             }
         }
 
+        impl From<&String> for $name {
+            fn from(text: &String) -> Self {
+                text.as_str().into()
+            }
+        }
+
         impl From<&Self> for $name {
             fn from(name: &Self) -> Self {
                 name.clone()

@@ -13,13 +13,20 @@ pub use subscriber_buffer::{FrameBatch, SubscriberBuffer};
 
 #[deprecated(note = "renamed to `PendingId`")]
 #[doc(hidden)]
-pub use pending_stream::PendingId as Ticket;
+pub type Ticket = PendingId;
 #[deprecated(note = "renamed to `PendingStream`")]
 #[doc(hidden)]
-pub use pending_stream::PendingStream as Waiting;
+pub type Waiting = PendingStream;
 #[deprecated(note = "renamed to `FrameBatch`")]
 #[doc(hidden)]
-pub use subscriber_buffer::FrameBatch as Run;
+pub type Run = FrameBatch;
 #[deprecated(note = "renamed to `SubscriberBuffer`")]
 #[doc(hidden)]
-pub use subscriber_buffer::SubscriberBuffer as Backlog;
+pub type Backlog = SubscriberBuffer;
+
+/// A type alias has no tuple constructor. The glob import adds it without clashing with the alias.
+mod constructors {
+    pub use super::PendingId as Ticket;
+}
+#[doc(hidden)]
+pub use constructors::*;

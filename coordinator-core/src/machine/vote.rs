@@ -28,24 +28,27 @@ use rand::rngs::StdRng;
 use rand::{Rng, RngExt};
 
 use self::leader::LeaderState;
-#[deprecated(note = "renamed to `ClockReading`")]
-#[doc(hidden)]
-pub use self::protocol::ClockReading as Reading;
-#[deprecated(note = "renamed to `LeaderId`")]
-#[doc(hidden)]
-pub use self::protocol::LeaderId as Reign;
-#[deprecated(note = "renamed to `VoterStatus`")]
-#[doc(hidden)]
-pub use self::protocol::VoterStatus as Standing;
 pub use self::protocol::{
     Action, Body, ClockReading, Config, Electorate, Event, Leader, LeaderId, Message, VoterStatus,
 };
-#[deprecated(note = "renamed to `ElectionFingerprint`")]
-#[doc(hidden)]
-pub use self::wire::ElectionFingerprint as Envelope;
 pub use self::wire::{BadMessage, ElectionFingerprint, MESSAGE_VERSION};
 use crate::names::MemberId;
+use crate::renamed::renamed;
 use crate::time::Moment;
+
+renamed!(
+    self::protocol::VoterStatus as Standing,
+    "renamed to `VoterStatus`"
+);
+#[deprecated(note = "renamed to `ClockReading`")]
+#[doc(hidden)]
+pub type Reading = ClockReading;
+#[deprecated(note = "renamed to `LeaderId`")]
+#[doc(hidden)]
+pub type Reign = LeaderId;
+#[deprecated(note = "renamed to `ElectionFingerprint`")]
+#[doc(hidden)]
+pub type Envelope = ElectionFingerprint;
 
 /// The promise of a voter to follow this leader, and to vote for nobody, until that time of the
 /// steady clock (V1).

@@ -34,12 +34,22 @@ impl Diff {
         let extends = |item: &&String| exhaustive.iter().any(|name| item.contains(name));
         let breaking = old
             .difference(&new)
+            .filter(|item| !became_alias(item, &new))
             .map(|item| format!("- {item}"))
             .chain(added.iter().filter(extends).map(|item| format!("+ {item}")))
             .chain(newly_required(released, present, &renames))
             .collect();
         Self { added, breaking }
     }
+}
+
+/// Whether this declares a struct whose name is now a type alias, as after a rename. Its fields and
+/// methods are compared under the new name. A tuple struct would lose its constructor.
+fn became_alias(item: &str, present: &BTreeSet<String>) -> bool {
+    item.split_once("pub struct ").is_some_and(|(_, name)| {
+        let alias = format!("pub type {name} = ");
+        present.iter().any(|item| item.starts_with(&alias))
+    })
 }
 
 /// The prefixes of the variants and fields of all exhaustive types.
@@ -139,6 +149,15 @@ mod tests {
         let present = "pub struct a::New\npub fn a::New::get(b::y::Key) -> a::New";
         assert_eq!(breaking(released, present), ["- pub struct a::Old"]);
         assert!(breaking(released, &format!("{present}\npub struct a::Old")).is_empty());
+    }
+
+    #[test]
+    fn only_a_struct_with_named_fields_may_become_an_alias() {
+        let alias = "pub type a::Old = a::New";
+        assert!(breaking("#[non_exhaustive] pub struct a::Old", alias).is_empty());
+        for released in ["pub enum a::Old", "pub struct a::Old(pub u64)"] {
+            assert_eq!(breaking(released, alias), [format!("- {released}")]);
+        }
     }
 
     #[test]
