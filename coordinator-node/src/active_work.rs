@@ -8,6 +8,7 @@ use std::time::Duration;
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{Keyspace, Moment, ShardId};
 use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
 /// An owned shard whose work has failed or panicked: see [`Health::failing`](crate::Health::failing).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,15 +24,28 @@ pub struct FailingShard {
     pub error: String,
 }
 
-/// All work in progress, by name: terms, held locks, shards.
+/// How work takes part in a shutdown (W8).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WorkKind {
+    /// A term or a shard. None starts once draining has begun.
+    Ownership,
+    /// A lock. It can be acquired until draining ends.
+    Lock,
+    /// A [`DrainGuard`](crate::DrainGuard). It can be taken until draining ends.
+    Hold,
+}
+
+/// All work in progress, by name: terms, held locks, shards and drain guards.
 #[derive(Default)]
 pub(crate) struct ActiveWork {
     entries: Arc<Mutex<BTreeMap<u64, Entry>>>,
     next: AtomicU64,
     ended: Arc<Notify>,
+    closed: CancellationToken,
 }
 
 struct Entry {
+    kind: WorkKind,
     name: String,
     drain_timeout: Duration,
     /// The last failure, and until when it is shown.
@@ -41,11 +55,17 @@ struct Entry {
 impl ActiveWork {
     /// Registers work, which counts as in progress until the ticket is dropped. When it is asked to
     /// finish, it does so within `drain_timeout`.
-    pub(crate) fn begin(&self, name: impl Into<String>, drain_timeout: Duration) -> WorkTicket {
+    pub(crate) fn begin(
+        &self,
+        kind: WorkKind,
+        name: impl Into<String>,
+        drain_timeout: Duration,
+    ) -> WorkTicket {
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         self.entries.lock().insert(
             id,
             Entry {
+                kind,
                 name: name.into(),
                 drain_timeout,
                 failure: None,
@@ -88,11 +108,49 @@ impl ActiveWork {
             .unwrap_or_default()
     }
 
+    /// Fires when draining has ended. Work that checks it after [`Self::begin`] either sees it, or
+    /// is waited for.
+    pub(crate) fn closed(&self) -> &CancellationToken {
+        &self.closed
+    }
+
+    /// Ends draining as soon as no work is left that may need a lock (W8).
+    ///
+    /// Waits for the work in progress, and then for the locks acquired meanwhile, which may need
+    /// nested locks. Later locks don't count, or overlapping loops would keep the drain open.
+    pub(crate) async fn close_when_drained(&self) {
+        for is_last_round in [false, true] {
+            let first_late = self.next.load(Ordering::Relaxed);
+            self.wait_until(|entries| {
+                let mut entries = entries.iter();
+                let drained =
+                    entries.all(|(id, entry)| entry.kind == WorkKind::Lock && *id >= first_late);
+                if drained && is_last_round {
+                    self.closed.cancel();
+                }
+                drained
+            })
+            .await;
+        }
+    }
+
+    /// Ends draining now. Stops waiting for drain guards, and returns their names.
+    pub(crate) fn close(&self) -> Vec<String> {
+        self.closed.cancel();
+        let mut entries = self.entries.lock();
+        let holds = entries.extract_if(.., |_, entry| entry.kind == WorkKind::Hold);
+        holds.map(|(_, entry)| entry.name).collect()
+    }
+
     /// Waits until no work is in progress.
     pub(crate) async fn idle(&self) {
+        self.wait_until(BTreeMap::is_empty).await;
+    }
+
+    async fn wait_until(&self, done: impl Fn(&BTreeMap<u64, Entry>) -> bool) {
         loop {
             let ended = self.ended.notified();
-            if self.entries.lock().is_empty() {
+            if done(&self.entries.lock()) {
                 return;
             }
             ended.await;

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_core::trust::{DEFAULT_TTL, LeaseTiming};
+use coordinator_core::trust::{DEFAULT_TTL, LeaseTiming, MAX_TTL, MIN_TTL};
 use coordinator_core::{
     Backend, Backoff, BoxError, Group, Guarantee, Guarantees, MEMBER_FORMAT, MemberId, Profile,
     without_passwords,
@@ -122,8 +122,11 @@ impl NodeBuilder {
     }
 
     /// Sets how long the membership lasts without a heartbeat, which is also the default ttl of
-    /// elections and locks. 10 s by default, 200 ms to 30 s. A shorter ttl gives a faster
-    /// fail-over, and tolerates a slow store for less time.
+    /// elections and locks. 10 s by default. A shorter TTL gives a faster failover, but tolerates
+    /// a slow store for less time.
+    ///
+    /// The TTL must be between 200 ms and the store's `max_ttl`, which is 30 s unless the URL sets
+    /// `max_ttl_seconds`. If members find each other over a bus, the limit is always 30 s.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
@@ -182,8 +185,10 @@ impl NodeBuilder {
     /// # Errors
     /// A setting is not allowed, or the store does not answer.
     pub async fn operator(mut self) -> Result<Operator, StartError> {
-        let trust = self.check()?;
+        self.check()?;
         let (backend, _) = self.take_backend().await?;
+        // An operator holds no lease, so the default TTL must work with any store.
+        let trust = self.timing(ttl_limit(&backend).max(MAX_TTL))?;
         Ok(Operator::new(self.into_context(backend, trust)?))
     }
 
@@ -197,8 +202,9 @@ impl NodeBuilder {
     /// A setting is not allowed, a guarantee is not given, the name is taken, or the store does not
     /// answer.
     pub async fn start(mut self) -> Result<Node, StartError> {
-        let trust = self.check()?;
+        self.check()?;
         let (backend, store) = self.take_backend().await?;
+        let trust = self.timing(ttl_limit(&backend))?;
         self.check_parts(&backend)?;
         let shutdown_on = self.shutdown_on.take();
         let profile = std::mem::take(&mut self.profile);
@@ -214,7 +220,8 @@ impl NodeBuilder {
         Ok(node)
     }
 
-    fn check(&self) -> Result<LeaseTiming, StartError> {
+    /// Checks the settings that don't depend on the store.
+    fn check(&self) -> Result<(), StartError> {
         self.group
             .check()
             .map_err(|error| self.rejected("group", error))?;
@@ -227,7 +234,14 @@ impl NodeBuilder {
             return Err(self.rejected("drain_timeout", "a drain timeout of 0s is not allowed"));
         }
         check_metadata(&self.profile.metadata).map_err(|error| self.rejected("metadata", error))?;
-        LeaseTiming::new(self.ttl).map_err(|error| self.rejected("ttl", error))
+        if self.ttl < MIN_TTL {
+            self.timing(self.backend.as_ref().map_or(MAX_TTL, ttl_limit))?;
+        }
+        Ok(())
+    }
+
+    fn timing(&self, limit: Duration) -> Result<LeaseTiming, StartError> {
+        LeaseTiming::with_limit(self.ttl, None, limit).map_err(|error| self.rejected("ttl", error))
     }
 
     async fn take_backend(&mut self) -> Result<(Backend, StoreHandle), StartError> {
@@ -319,12 +333,22 @@ impl Node {
         let (context, inner) = (self.inner.context.clone(), Arc::downgrade(&self.inner));
         self.inner.context.spawn_until_stopped(async move {
             signal.await;
-            context.draining.cancel();
+            context.begin_draining();
             if let Some(inner) = inner.upgrade() {
                 // The outcome is logged, and returned to callers of `shutdown`.
                 drop(inner.begin_shutdown());
             }
         });
+    }
+}
+
+/// The longest TTL of a node on this backend (I4).
+fn ttl_limit(backend: &Backend) -> Duration {
+    match (&backend.members, &backend.bus, &backend.locks) {
+        (Some(members), _, _) => members.ttl_limit(),
+        (None, None, Some(locks)) => locks.ttl_limit(),
+        // Members drop heartbeats on the bus that have a longer TTL.
+        (None, Some(_), _) | (None, None, None) => MAX_TTL,
     }
 }
 

@@ -20,6 +20,7 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use crate::context::Context;
+use crate::errors::RuntimeEnded;
 use crate::tasks::Handle;
 use feed::{Reader, TopicFeed};
 #[cfg(feature = "json")]
@@ -190,7 +191,9 @@ impl Bus {
     }
 
     fn open(&self) -> Result<&Arc<Inner>, BoxError> {
-        self.shared.as_ref().map_err(|missing| (*missing).into())
+        let shared = self.shared.as_ref().map_err(|missing| *missing)?;
+        shared.check_runtime()?;
+        Ok(shared)
     }
 }
 
@@ -239,6 +242,13 @@ struct Feeds {
 }
 
 impl Inner {
+    fn check_runtime(&self) -> Result<(), RuntimeEnded> {
+        if self.context.runtime_ended.is_cancelled() {
+            return Err(RuntimeEnded);
+        }
+        Ok(())
+    }
+
     /// Returns the topic's name on the wire, `group/topic/name`, so that the topics of two groups
     /// never meet. The store's own channels keep their names.
     fn wire_topic<T>(&self, topic: &Topic<T>) -> Topic {

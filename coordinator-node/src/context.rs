@@ -2,12 +2,12 @@
 //! shutdown signals.
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
-use coordinator_core::trust::LeaseTiming;
+use coordinator_core::trust::{LeaseTiming, MAX_TTL};
 use coordinator_core::{
     AssignmentError, AssignmentStore, Backend, BoxError, ClaimId, Clock, Group, Guarantee,
     Guarantees, Instance, Keyspace, MemberId, Moment, StoredDocument,
@@ -16,10 +16,14 @@ use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::active_work::ActiveWork;
+use crate::active_work::{ActiveWork, WorkKind};
 use crate::backend_call::unless_it_panics;
 use crate::clock::{SystemClock, WatchedClock};
+use crate::errors::AcquireError;
+use crate::failures::Failures;
 use crate::history::Recorder;
+use crate::local_claims::LocalClaims;
+use crate::logins::Logins;
 use crate::tasks::{Tasks, TokioExecutor};
 
 /// The default drain timeout of work.
@@ -42,10 +46,14 @@ pub(crate) struct Context {
     pub(crate) drain_timeout: Duration,
     /// The guarantees that the stores must give. If one is missing, no new lease is granted.
     pub(crate) required: Vec<Guarantee>,
-    /// The first shutdown signal: work finishes what it has begun, and begins nothing new.
+    /// The first shutdown signal: work finishes what it has begun, and no term or shard begins.
     pub(crate) draining: CancellationToken,
+    drain_deadline: OnceLock<Moment>,
     /// The second shutdown signal: all work has ended, and the node's own tasks end.
     pub(crate) stopping: CancellationToken,
+    /// Fires when the executor drops the node's tasks before they have ended. Leases stay trusted
+    /// until their trust windows end (P16).
+    pub(crate) runtime_ended: CancellationToken,
     /// Cancelled when an operator asks this node to shut down. `None` unless the node obeys that.
     pub(crate) drain_requested: Option<CancellationToken>,
     /// `None` unless the node keeps a history.
@@ -54,6 +62,9 @@ pub(crate) struct Context {
     pub(crate) work: ActiveWork,
     /// Releases still waiting for the store. Shutdown waits up to 2 s for them.
     pub(crate) pending_releases: ActiveWork,
+    pub(crate) claims: LocalClaims,
+    pub(crate) failures: Arc<Failures>,
+    pub(crate) logins: Logins,
     /// Work that was cut short at its drain timeout since the node began to shut down.
     cut_short: Mutex<Vec<String>>,
     /// The end of the quarantine in which the store grants nothing, as it last reported.
@@ -82,23 +93,29 @@ impl Context {
         let (clock, executor) = (backend.clock.clone(), backend.executor.clone());
         let clock = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
         let executor = executor.unwrap_or_else(|| Arc::new(TokioExecutor::current()));
+        let failures = Arc::new(Failures::new(clock.clone()));
         let context = Self {
             group,
             has_static_name: static_name.is_some(),
             member_id: static_name.unwrap_or_else(|| format!("member-{instance}").into()),
             instance,
             backend,
-            clock: Arc::new(WatchedClock::new(clock)),
-            tasks: Tasks::new(executor),
+            clock: Arc::new(WatchedClock::new(clock.clone())),
+            tasks: Tasks::new(executor, failures.clone()),
             trust,
             drain_timeout: DRAIN_TIMEOUT,
             required: Vec::new(),
             draining: CancellationToken::new(),
+            drain_deadline: OnceLock::new(),
             stopping: CancellationToken::new(),
+            runtime_ended: CancellationToken::new(),
             drain_requested: None,
             history: None,
             work: ActiveWork::default(),
             pending_releases: ActiveWork::default(),
+            claims: LocalClaims::default(),
+            failures,
+            logins: Logins::new(clock),
             cut_short: Mutex::default(),
             quarantined_until: Mutex::default(),
             next_claim_id: AtomicU64::new(1),
@@ -107,7 +124,62 @@ impl Context {
         let clock = context.clock.clone();
         clock.check_at_least_every(trust.clock_check_interval());
         context.spawn_until_stopped(async move { clock.check_for_jumps().await });
+        context.watch_runtime();
         Ok(context)
+    }
+
+    fn watch_runtime(&self) {
+        let (stopping, dropped) = (self.stopping.clone(), self.runtime_ended.clone());
+        // Created outside the task, which may be dropped before its first poll.
+        let dropped = dropped.drop_guard();
+        drop(self.tasks.spawn(async move {
+            stopping.cancelled().await;
+            dropped.disarm();
+        }));
+    }
+
+    /// Asks all work to finish, and returns the deadline of the drain (W8). Idempotent.
+    pub(crate) fn begin_draining(&self) -> Moment {
+        let deadline = || self.now() + self.max_drain_timeout();
+        let deadline = *self.drain_deadline.get_or_init(deadline);
+        self.draining.cancel();
+        deadline
+    }
+
+    /// The longest drain timeout of the node and its work in progress.
+    pub(crate) fn max_drain_timeout(&self) -> Duration {
+        self.work.max_drain_timeout().max(self.drain_timeout)
+    }
+
+    /// The time until the deadline of the drain, if draining has begun.
+    pub(crate) fn drain_time_left(&self) -> Option<Duration> {
+        let deadline = self.drain_deadline.get()?;
+        Some(deadline.since(self.now()))
+    }
+
+    /// Fires when a shutdown stops accepting work of this kind (W8).
+    pub(crate) fn refusal_of(&self, kind: WorkKind) -> &CancellationToken {
+        match kind {
+            WorkKind::Ownership => &self.draining,
+            WorkKind::Lock | WorkKind::Hold => self.work.closed(),
+        }
+    }
+
+    /// Checks that the node can still start work of this kind.
+    pub(crate) fn check_accepts(&self, kind: WorkKind, name: &str) -> Result<(), AcquireError> {
+        if self.refusal_of(kind).is_cancelled() {
+            return Err(AcquireError::ShuttingDown { name: name.into() });
+        }
+        if self.runtime_ended.is_cancelled() {
+            return Err(AcquireError::RuntimeEnded { name: name.into() });
+        }
+        Ok(())
+    }
+
+    /// The longest TTL of a lease that the store grants (I4).
+    pub(crate) fn lease_ttl_limit(&self) -> Duration {
+        let locks = self.backend.locks.as_ref();
+        locks.map_or(MAX_TTL, |locks| locks.ttl_limit())
     }
 
     /// Spawns a task that is dropped when the node stops.

@@ -12,14 +12,17 @@ use std::time::Duration;
 use coordinator_backend_kit::Mutex;
 use coordinator_core::machine::lease::Patience;
 use coordinator_core::trust::LeaseTiming;
-use coordinator_core::{FencingToken, Key, LockBackend, LostCause, Moment};
+use coordinator_core::{BoxError, FencingToken, Key, LockBackend, LostCause, Moment, excerpt};
+use futures_util::TryFutureExt;
 use tokio::sync::Notify;
 use tracing::warn;
 
 pub use self::config::ElectionConfig;
 pub use self::leadership::{Leadership, WorkResult};
 pub use self::observer::{Observer, Term};
+use crate::active_work::WorkKind;
 use crate::errors::{AcquireError, RunError};
+use crate::failures::Listed;
 use crate::lease::{CampaignConfig, LeaseHandle, campaign};
 use crate::node_inner::NodeInner;
 use crate::vote::{LiveLocks, Quorum, VoteConfig, Votes};
@@ -28,7 +31,9 @@ use crate::vote::{LiveLocks, Quorum, VoteConfig, Votes};
 ///
 /// # Example
 /// The work is called once for each term, so it borrows what it needs: write `async |term|`, without
-/// `move`. State that it changes belongs inside it, or behind an atomic or a mutex.
+/// `move`. Keep the state that it changes inside it, or behind an atomic or a mutex. For an
+/// `async move` closure, use [`Election::run_cloned`]; for work that returns `anyhow::Result`, use
+/// [`Election::run_with_error`].
 ///
 /// ```
 /// # use std::time::Duration;
@@ -105,6 +110,10 @@ impl Election {
     /// | overruns its drain timeout | it is dropped, then the lease is released; `run` returns [`RunError::Lost`] if the node shuts down, otherwise it campaigns again |
     /// | panics | the panic unwinds through `run`, and the lease is released on the way |
     ///
+    /// After an error or a panic this member no longer campaigns. In case `run` is in a task that
+    /// is never joined, the failure is also logged, and listed in
+    /// [`Health::failures`](crate::Health::failures).
+    ///
     /// Long computations and blocking calls belong into `spawn_blocking`: a blocked runtime renews
     /// no lease. Such a job cannot be dropped, so move the guard into it, and check `token()` between
     /// its steps. If this future is dropped, the work is dropped without a drain, and the lease is
@@ -122,7 +131,66 @@ impl Election {
         Fut: Future<Output = WorkResult>,
     {
         // A future that borrowed `node.election(…)` would outlive it in `try_join!` and `select!`.
-        self.clone().run_terms(work)
+        let (failures, terms) = (&self.node.context.failures, self.clone().run_terms(work));
+        failures.supervise(self.name(), Listed::UntilRestart, terms)
+    }
+
+    /// Like [`Self::run`], but each term gets a clone of `work`. So the work may be an `async move`
+    /// closure that owns a pool, a client or an `Arc`. Changes to a captured number or `Vec` don't
+    /// carry over to the next term.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use coordinator_node::{Node, WorkResult};
+    /// # #[derive(Clone)] struct Pool;
+    /// # async fn run_due_jobs(_: &Pool) -> WorkResult { Ok(()) }
+    /// fn spawn_scheduler(node: &Node, pool: Pool) {
+    ///     tokio::spawn(node.election("scheduler").run_cloned(async move |term| {
+    ///         while term.tick(Duration::from_secs(60)).await {
+    ///             run_due_jobs(&pool).await?;
+    ///         }
+    ///         Ok(())
+    ///     }));
+    /// }
+    /// ```
+    // `run` can't accept such a closure, which isn't `FnMut`. An `AsyncFnMut` bound would break type
+    // inference for `|term| async move { … }`, and callers that are generic over `FnMut`.
+    pub fn run_cloned<F, Fut>(
+        &self,
+        work: F,
+    ) -> impl Future<Output = Result<(), RunError>> + use<F, Fut>
+    where
+        F: FnOnce(Leadership) -> Fut + Clone,
+        Fut: Future<Output = WorkResult>,
+    {
+        self.run(move |term| work.clone()(term))
+    }
+
+    /// Like [`Self::run_cloned`], for work with its own error type, such as `anyhow::Error`. If the work is
+    /// a closure that ends in `Ok(())`, annotate its return type.
+    ///
+    /// ```
+    /// # use coordinator_node::{Leadership, Node};
+    /// async fn compact(term: Leadership) -> anyhow::Result<()> {
+    ///     anyhow::ensure!(term.token().is_ok(), "no longer the leader");
+    ///     Ok(())
+    /// }
+    ///
+    /// async fn serve(node: &Node) -> anyhow::Result<()> {
+    ///     Ok(node.election("compactor").run_with_error(compact).await?)
+    /// }
+    /// ```
+    // With a generic error type in `run`, a plain `Ok(())` would need a type annotation.
+    pub fn run_with_error<E, F, Fut>(
+        &self,
+        work: F,
+    ) -> impl Future<Output = Result<(), RunError>> + use<E, F, Fut>
+    where
+        F: FnOnce(Leadership) -> Fut + Clone,
+        Fut: Future<Output = Result<(), E>>,
+        E: Into<BoxError>,
+    {
+        self.run_cloned(|term| work(term).err_into())
     }
 
     async fn run_terms<F, Fut>(self, mut work: F) -> Result<(), RunError>
@@ -169,8 +237,8 @@ impl Election {
     /// call gives up its place in the queue, and releases a grant that is under way.
     ///
     /// # Errors
-    /// Only errors that waiting cannot mend: a setting that is not allowed, a backend without
-    /// locks, or a node that shuts down.
+    /// Only non-retryable errors: an invalid setting, a backend without locks, or a node that is
+    /// shutting down or whose runtime has ended.
     pub fn campaign(&self) -> impl Future<Output = Result<Leadership, AcquireError>> + use<> {
         self.clone().until_elected()
     }
@@ -181,9 +249,11 @@ impl Election {
         if self.inner.config.priority > 0 && !self.node.bus.exists() {
             return Err(AcquireError::missing_part(self.name(), "bus"));
         }
+        self.node.context.failures.restarted(&self.name());
         self.cool_down().await?;
         let config = CampaignConfig {
             key: self.inner.key.clone(),
+            kind: WorkKind::Ownership,
             name: self.name(),
             label: self.name(),
             trust,
@@ -257,7 +327,7 @@ impl Election {
     }
 
     fn check(&self) -> Result<LeaseTiming, AcquireError> {
-        let trust = self.inner.config.check(self.node.context.trust.ttl());
+        let trust = self.inner.config.check(&self.node.context);
         trust.map_err(|source| AcquireError::rejected(self.name(), source))
     }
 
@@ -301,8 +371,8 @@ impl Election {
             .unwrap_or(self.node.context.drain_timeout)
     }
 
-    fn name(&self) -> String {
-        format!("election/{}", self.inner.config.name)
+    pub(crate) fn name(&self) -> String {
+        format!("election/{}", excerpt(&self.inner.config.name))
     }
 }
 

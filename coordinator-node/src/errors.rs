@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coordinator_core::{
-    BoxError, Group, Guarantee, Key, Keyspace, Lost, MemberId, ShardId, with_causes,
+    BoxError, Group, Guarantee, Key, Keyspace, Lost, MemberId, ShardId, excerpt, with_causes,
 };
 
 /// The reasons why a URL gave no backend.
@@ -54,7 +54,7 @@ pub enum StartError {
     #[error(transparent)]
     Connect(#[from] ConnectError),
     /// A setting is not allowed, or contradicts another. The source says which value was given.
-    #[error("node of group `{group}` rejected: {what}: {}", with_causes(&**source))]
+    #[error("node of group `{}` rejected: {what}: {}", excerpt(.group.as_str()), with_causes(&**source))]
     Rejected {
         /// The group.
         group: Group,
@@ -123,17 +123,24 @@ pub enum AcquireError {
         /// The error of the store's client.
         source: BoxError,
     },
-    /// The node is shutting down.
+    /// The node is shutting down. Elections and shards get this error once draining has begun, and
+    /// locks once it has ended: see [`Node::shutdown`](crate::Node::shutdown).
     #[error("`{name}` was not acquired: the node is shutting down")]
     ShuttingDown {
+        /// The key or keyspace.
+        name: String,
+    },
+    /// The tokio runtime that started the node has ended, and the node's tasks with it.
+    #[error("`{name}` is not available: {RuntimeEnded}")]
+    RuntimeEnded {
         /// The key or keyspace.
         name: String,
     },
 }
 
 impl AcquireError {
-    pub(crate) fn rejected(name: impl Into<String>, source: impl Into<BoxError>) -> Self {
-        let (name, source) = (name.into(), source.into());
+    pub(crate) fn rejected(name: impl AsRef<str>, source: impl Into<BoxError>) -> Self {
+        let (name, source) = (excerpt(name.as_ref()).into_owned(), source.into());
         Self::Rejected { name, source }
     }
 
@@ -142,6 +149,12 @@ impl AcquireError {
         Self::MissingPart { name, part }
     }
 }
+
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+#[error(
+    "the tokio runtime that started the node has ended; start the node on a runtime that outlives its users"
+)]
+pub(crate) struct RuntimeEnded;
 
 /// The reasons why `run` failed.
 #[derive(Debug, thiserror::Error)]
@@ -242,7 +255,7 @@ pub enum TransferError {
         name: String,
     },
     /// The successor is not a live member.
-    #[error("`{successor}` is no live member: `{name}` cannot be handed to it")]
+    #[error("`{}` is no live member: `{name}` cannot be handed to it", excerpt(.successor.as_str()))]
     UnknownSuccessor {
         /// The election.
         name: String,
@@ -261,7 +274,7 @@ pub enum TransferError {
     },
     /// The leader was asked to hand over, but the successor did not lead in time. It may still do
     /// so later.
-    #[error("`{successor}` does not lead `{name}` after {waited:?}")]
+    #[error("`{}` does not lead `{name}` after {waited:?}", excerpt(.successor.as_str()))]
     TimedOut {
         /// The election.
         name: String,
@@ -291,6 +304,7 @@ pub enum ShutdownError {
         names: Vec<String>,
     },
     /// This work was still busy at its drain timeout, and was dropped. All leases are released.
+    /// Also names each [`DrainGuard`](crate::DrainGuard) that was held for too long.
     #[error("cut short at the drain timeout: {}; give it longer, or let it end when it is asked to", .names.join(", "))]
     CutShort {
         /// The terms, locks and shards.

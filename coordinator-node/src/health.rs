@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use coordinator_backend_kit::LoginRefused;
 use coordinator_core::{Guarantee, LostCause};
 
 use crate::active_work::FailingShard;
+use crate::failures::FailedWork;
 use crate::members::MemberSource;
 use crate::node_inner::NodeInner;
 
@@ -29,7 +31,7 @@ pub struct Health {
     pub draining: bool,
     /// Whether the node is a member of its group, judged by its own clock.
     pub membership: MembershipHealth,
-    /// The terms, locks and shards that the node holds, including those that are draining.
+    /// The terms, locks, shards and drain guards that the node holds, including draining ones.
     pub work: Vec<String>,
     /// The owned shards whose work has failed, and is being restarted. A shard is listed until its
     /// work has run for two minutes without a failure, has ended well, or the shard has moved. The
@@ -41,6 +43,16 @@ pub struct Health {
     /// How long the store will still grant nothing, as of its last answer: it is new, or may have
     /// lost its data. Requests for leases wait that long; leases that are held are kept.
     pub quarantine: Option<Duration>,
+    /// Work that failed or panicked, even if its task was never joined: up to 100 entries, oldest
+    /// first. An election, schedule or sharding is listed until two minutes after it runs again,
+    /// and a lock for two minutes. Failures don't affect readiness.
+    pub failures: Vec<FailedWork>,
+    /// Set while the store is reachable but refuses the node's credentials; `None` during an
+    /// outage. The node keeps retrying, and recovers without a restart. If only an occasional
+    /// request such as a publish needs a new connection, its refusal is shown for 10 s.
+    pub login_refused: Option<LoginRefused>,
+    /// Whether the tokio runtime that started the node has ended. The node never recovers.
+    pub runtime_ended: bool,
 }
 
 /// The state of a node's membership in its group, judged by the node's own clock.
@@ -79,11 +91,14 @@ impl Health {
             failing: context.work.failing(context.now()),
             missing: context.missing_guarantee(),
             quarantine: context.quarantine(),
+            failures: context.failures.current(),
+            login_refused: context.logins.refused(),
+            runtime_ended: context.runtime_ended.is_cancelled(),
         }
     }
 
-    /// Whether the node can take part: it is not draining, it is a member (if the backend has
-    /// members), and no required guarantee is missing.
+    /// Whether the node can take part: it is running and not draining, it is a member (if the
+    /// backend has members), the store accepts its logins, and no required guarantee is missing.
     pub fn is_ready(&self) -> bool {
         let member = match self.membership {
             MembershipHealth::Alone
@@ -91,7 +106,8 @@ impl Health {
             | MembershipHealth::Member { .. } => true,
             MembershipHealth::Joining { .. } | MembershipHealth::Left => false,
         };
-        member && !self.draining && self.missing.is_none()
+        let running = !self.draining && !self.runtime_ended;
+        member && running && self.login_refused.is_none() && self.missing.is_none()
     }
 }
 

@@ -3,10 +3,13 @@
 
 mod driver;
 mod guard;
+mod long_wait;
+mod settings;
 mod state;
 mod term_record;
 
-pub(crate) use driver::{CampaignConfig, CampaignResult, campaign, check_settings};
+pub(crate) use driver::{CampaignResult, campaign};
 pub use guard::LeaseView;
 pub(crate) use guard::{impl_lease_guard, impl_lease_view};
+pub(crate) use settings::{CampaignConfig, check_settings};
 pub(crate) use state::{HeldLease, LeaseHandle, LeaseState};

@@ -17,6 +17,7 @@
 //! | each process to be "part 2 of 5" | [`Sharding::run_dense`] | [`DenseShard`] |
 //! | to send a request to the owner of a key | [`Node::router`] | [`Router`] |
 //! | to tell everyone, and to know what was missed | [`Node::bus`] | [`Bus`], [`Topic`], [`Subscription`] |
+//! | your own requests to finish during a shutdown | [`Node::hold_drain`] | [`DrainGuard`] |
 //! | a readiness probe | [`Node::health`] | [`Health`] |
 //! | a tool that looks at a group without joining it | [`NodeBuilder::operator`] | [`Operator`] |
 //! | fenced writes to the store itself, or an outbox | `Node::postgres`, `Node::redis` | the crates `postgres` and `redis`, see [Features](#features) |
@@ -83,14 +84,18 @@ mod call_slot;
 mod clock;
 mod connect;
 mod context;
+mod drain_guard;
 mod election;
 mod errors;
+mod failures;
 mod handover;
 mod health;
 mod history;
 mod keyspace;
 mod lease;
+mod local_claims;
 mod lock;
+mod logins;
 mod members;
 mod node;
 mod node_inner;
@@ -114,6 +119,7 @@ pub use builder::NodeBuilder;
 pub use bus::Json;
 pub use bus::{Bus, Incoming, Malformed, Message, PayloadTooLarge, Subscribe, Subscription};
 pub use connect::connect;
+pub use coordinator_backend_kit::LoginRefused;
 pub use coordinator_core as core;
 pub use coordinator_core::{
     Backend, BoxError, BusError, Bytes, Cursor, Epoch, FencingToken, Gap, GapCause, Group,
@@ -132,14 +138,13 @@ pub use coordinator_redis as redis;
 /// The SQLite backend, for the processes of one machine. Needs the feature `sqlite`.
 #[cfg(feature = "sqlite")]
 pub use coordinator_sqlite as sqlite;
+pub use drain_guard::DrainGuard;
 pub use election::{Election, ElectionConfig, Leadership, Observer, Term, WorkResult};
 pub use errors::{
     AcquireError, ConnectError, ReleaseError, RunError, SaveError, ShutdownError, StartError,
     TransferError,
 };
-#[deprecated(note = "renamed to `MembershipHealth`")]
-#[doc(hidden)]
-pub use health::MembershipHealth as Standing;
+pub use failures::FailedWork;
 pub use health::{Health, MembershipHealth};
 pub use history::HistoryEntry;
 pub use keyspace::{DEFAULT_SHARDS, Handoff, OnError, ShardConfig};
@@ -153,12 +158,17 @@ pub use schedule::{LastRun, Schedule, ScheduleState, ScheduledRun};
 pub use shards::{DenseShard, OwnedShard, Router, Sharding, Shards};
 pub use vote::Quorum;
 
-#[deprecated(note = "renamed to `LeaseGuard`")]
 #[doc(hidden)]
-pub use coordinator_core::LeaseGuard as Held;
-#[deprecated(note = "renamed to `ShardGuard`")]
+#[expect(deprecated, reason = "the old names stay available")]
+pub use coordinator_core::{Held, HeldShard};
 #[doc(hidden)]
-pub use coordinator_core::ShardGuard as HeldShard;
+pub use health::MembershipHealth as Standing;
+
+/// Makes an import of the enum's old name warn, which `#[deprecated]` on a re-export doesn't.
+#[deprecated(note = "renamed to `MembershipHealth`")]
+#[doc(hidden)]
+#[expect(non_snake_case, reason = "it must have the name of the enum")]
+pub fn Standing() {}
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

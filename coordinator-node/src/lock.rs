@@ -6,9 +6,12 @@ use std::time::Duration;
 
 use coordinator_core::machine::lease::Patience;
 use coordinator_core::trust::LeaseTiming;
-use coordinator_core::{BoxError, Key};
+use coordinator_core::{BoxError, Key, excerpt};
+use futures_util::TryFutureExt;
 
+use crate::active_work::WorkKind;
 use crate::errors::{AcquireError, ReleaseError, RunError};
+use crate::failures::Listed;
 use crate::lease::{
     CampaignConfig, HeldLease, LeaseState, campaign, check_settings, impl_lease_guard,
 };
@@ -28,8 +31,8 @@ use crate::node_inner::NodeInner;
 pub struct LockConfig {
     /// The name of the lock. Each name has one holder per group. 1 to 512 bytes.
     pub name: String,
-    /// How long the lock is held without a renewal, by the store's clock. 200 ms to 30 s; the
-    /// node's ttl by default.
+    /// How long the lock is held without a renewal, by the store's clock. From 200 ms up to the
+    /// store's `max_ttl` (30 s unless configured); the node's TTL by default.
     pub ttl: Option<Duration>,
     /// How much earlier than the ttl the holder's trust ends. A tenth of the ttl, at least 50 ms,
     /// by default.
@@ -91,7 +94,19 @@ impl From<String> for LockConfig {
     }
 }
 
+impl From<&String> for LockConfig {
+    fn from(name: &String) -> Self {
+        Self::new(name)
+    }
+}
+
 /// One lock. Cheap to clone.
+///
+/// # Deadlocks
+/// Locks are not reentrant: work that acquires a lock that it already holds waits forever. So do
+/// two tasks that acquire two locks in opposite order. Pass the guard down instead of acquiring
+/// the lock again, and always nest locks in the same order. A call that has waited for 10 s logs a
+/// warning that names the holder, and repeats it at growing intervals.
 ///
 /// # Example
 /// ```
@@ -129,8 +144,8 @@ impl Lock {
     /// lock.acquire())` is correct.
     ///
     /// # Errors
-    /// Only errors that waiting cannot mend: a setting that is not allowed, a backend without
-    /// locks, or a node that shuts down.
+    /// Only non-retryable errors: an invalid setting, a backend without locks, or a node that has
+    /// [finished draining](crate::Node::shutdown) or whose runtime has ended.
     pub fn acquire(&self) -> impl Future<Output = Result<LockGuard, AcquireError>> + use<> {
         let lock = self.clone();
         async move {
@@ -139,8 +154,9 @@ impl Lock {
         }
     }
 
-    /// Takes the lock if it is free. `None`: another member holds it. Cancel safe, as
-    /// [`Self::acquire`].
+    /// Takes the lock if it is free. Returns `None` if another guard holds it, on this node or
+    /// another. If this node has just dropped a guard of the lock, the call first waits for that
+    /// release. Cancel safe, as [`Self::acquire`].
     ///
     /// # Errors
     /// As for [`Self::acquire`], and [`AcquireError::Unavailable`] if the store does not answer.
@@ -158,7 +174,8 @@ impl Lock {
     /// guard into it, and check `token()` between its steps.
     ///
     /// Work that ignores its guard holds the lock all the same. Work that releases or drops its
-    /// guard while it runs goes on without the lock.
+    /// guard while it runs goes on without the lock. Errors and panics are also logged, and listed in
+    /// [`Health::failures`](crate::Health::failures).
     ///
     /// # Errors
     /// The work's own error, the loss of the lock, or the reason why the lock cannot be acquired
@@ -172,15 +189,87 @@ impl Lock {
         Fut: Future<Output = Result<T, BoxError>>,
     {
         // A future that borrowed `node.lock(…)` would outlive it in `try_join!` and `select!`.
-        self.clone().run_locked(work)
+        let lock = self.clone();
+        self.supervise(async move { lock.run_locked(lock.acquire().await?, work).await })
     }
 
-    async fn run_locked<T, F, Fut>(self, work: F) -> Result<T, RunError>
+    /// Like [`Self::run`], but returns `None` without running the work if the lock is held.
+    ///
+    /// # Errors
+    /// As for [`Self::run`] and [`Self::try_acquire`].
+    ///
+    /// # Example
+    /// ```
+    /// use coordinator_node::{Node, WorkResult};
+    /// # async fn write_report(_: coordinator_node::FencingToken) -> WorkResult { Ok(()) }
+    ///
+    /// async fn report_unless_busy(node: &Node) -> WorkResult {
+    ///     let report = node.lock("report").try_run(async |held| write_report(held.token()?).await);
+    ///     if report.await?.is_none() {
+    ///         println!("another process is writing the report");
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    pub fn try_run<T, F, Fut>(
+        &self,
+        work: F,
+    ) -> impl Future<Output = Result<Option<T>, RunError>> + use<T, F, Fut>
     where
         F: FnOnce(LockGuard) -> Fut,
         Fut: Future<Output = Result<T, BoxError>>,
     {
-        let LockGuard { held, node } = self.acquire().await?;
+        let lock = self.clone();
+        self.supervise(async move {
+            match lock.try_acquire().await? {
+                Some(guard) => lock.run_locked(guard, work).await.map(Some),
+                None => Ok(None),
+            }
+        })
+    }
+
+    /// Like [`Self::run`], for work with its own error type, such as `anyhow::Error`. If the work is
+    /// a closure that ends in `Ok(())`, annotate its return type.
+    pub fn run_with_error<T, E, F, Fut>(
+        &self,
+        work: F,
+    ) -> impl Future<Output = Result<T, RunError>> + use<T, E, F, Fut>
+    where
+        F: FnOnce(LockGuard) -> Fut,
+        Fut: Future<Output = Result<T, E>>,
+        E: Into<BoxError>,
+    {
+        self.run(|held| work(held).err_into())
+    }
+
+    /// Like [`Self::try_run`], for work with its own error type, such as `anyhow::Error`. If the work is
+    /// a closure that ends in `Ok(())`, annotate its return type.
+    pub fn try_run_with_error<T, E, F, Fut>(
+        &self,
+        work: F,
+    ) -> impl Future<Output = Result<Option<T>, RunError>> + use<T, E, F, Fut>
+    where
+        F: FnOnce(LockGuard) -> Fut,
+        Fut: Future<Output = Result<T, E>>,
+        E: Into<BoxError>,
+    {
+        self.try_run(|held| work(held).err_into())
+    }
+
+    fn supervise<T, F>(&self, run: F) -> impl Future<Output = Result<T, RunError>> + use<T, F>
+    where
+        F: Future<Output = Result<T, RunError>>,
+    {
+        let failures = &self.node.context.failures;
+        failures.supervise(self.name(), Listed::Briefly, run)
+    }
+
+    async fn run_locked<T, F, Fut>(&self, guard: LockGuard, work: F) -> Result<T, RunError>
+    where
+        F: FnOnce(LockGuard) -> Fut,
+        Fut: Future<Output = Result<T, BoxError>>,
+    {
+        let LockGuard { held, node } = guard;
         let mut handle = held.handle.clone();
         let result = held.run(|held| work(LockGuard { held, node })).await?;
         // The next holder may begin when this returns. If the work has passed the guard on, its new
@@ -201,6 +290,7 @@ impl Lock {
         };
         let config = CampaignConfig {
             key: self.key.clone(),
+            kind: WorkKind::Lock,
             name: self.name(),
             // Locks are named after accounts and files: one label for each would be too many.
             label: "lock".into(),
@@ -222,7 +312,7 @@ impl Lock {
         let config = &self.config;
         coordinator_core::check_name("lock", &config.name)?;
         check_settings(
-            self.ttl(),
+            (self.ttl(), self.node.context.lease_ttl_limit()),
             config.margin,
             config.drain_timeout,
             config.stall_limit,
@@ -240,7 +330,7 @@ impl Lock {
     }
 
     fn name(&self) -> String {
-        format!("lock/{}", self.config.name)
+        format!("lock/{}", excerpt(&self.config.name))
     }
 }
 

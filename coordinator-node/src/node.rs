@@ -23,7 +23,10 @@ use crate::node_inner::NodeInner;
 /// end. A bus, subscription, router, observer or [`Members`] does not keep the node running.
 ///
 /// # Runtime
-/// Everything runs as tokio tasks of the runtime in which the node was started.
+/// The node's tasks run on the tokio runtime that started it. You can use the node from other
+/// runtimes and threads, as long as that one keeps running. Once it has ended, calls fail with
+/// [`AcquireError::RuntimeEnded`](crate::AcquireError::RuntimeEnded) or a bus error, and
+/// subscriptions and observers end. So don't share a node between `#[tokio::test]` functions.
 ///
 /// # Example
 /// One node serves all jobs of a process. [`NodeBuilder`](crate::NodeBuilder) shows how to start it.
@@ -133,16 +136,31 @@ impl Node {
         guarantees(&self.inner.context.backend)
     }
 
-    /// Ends when the node is asked to shut down. Use it for the graceful shutdown of servers.
-    /// Cancel safe.
+    /// Ends when the node is asked to shut down, or its runtime has ended. Use it with
+    /// [`Self::hold_drain`] for the graceful shutdown of a server. Cancel safe.
     pub fn draining(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
         let draining = self.inner.context.draining.clone();
-        async move { draining.cancelled().await }
+        let runtime_ended = self.inner.context.runtime_ended.clone();
+        async move {
+            runtime_ended
+                .run_until_cancelled(draining.cancelled())
+                .await;
+        }
     }
 
     /// Shuts the node down. It asks all work to finish, waits for each at most its drain timeout,
     /// releases the leases, leaves the group, and stops. Idempotent: further calls wait for the
     /// same shutdown. If the future is dropped, the shutdown goes on in the background.
+    ///
+    /// # Draining
+    /// Elections stop campaigning and shards are handed off immediately. Locks and the bus keep
+    /// working until draining ends, which is when all terms, shards, locks and
+    /// [drain guards](Self::hold_drain) are gone, or at the longest drain timeout among them and
+    /// the node.
+    ///
+    /// A lock acquired during the drain is asked to finish from the start, and is cut short at the
+    /// same deadline. It keeps the drain open for its nested locks, but those don't extend it
+    /// further. A call that only waits for a lock doesn't keep the drain open.
     ///
     /// # Errors
     /// Names the work that could not be finished in time, or says that the store did not confirm

@@ -5,8 +5,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_core::Profile;
 use coordinator_core::trust::LeaseTiming;
+use coordinator_core::{Moment, Profile};
 use tokio::sync::OnceCell;
 use tracing::{info, warn};
 
@@ -88,8 +88,11 @@ impl NodeInner {
         drop(tokio::time::timeout(LAST_REPLIES_TIMEOUT, self.context.tasks.idle()).await);
         match outcome {
             Ended::Done(outcome) => outcome,
-            // The async runtime itself is shutting down: the leases expire by themselves.
-            Ended::Cancelled | Ended::Panicked(_) => Err(self.unconfirmed()),
+            // The runtime has ended. Unless the shutdown had finished, the leases are left to expire.
+            Ended::Cancelled | Ended::Panicked(_) => {
+                let finished = self.outcome.get().cloned();
+                finished.unwrap_or_else(|| Err(self.unconfirmed()))
+            }
         }
     }
 
@@ -97,10 +100,10 @@ impl NodeInner {
     /// half done. A task of the node must not wait for the result: the shutdown waits for all of
     /// them.
     pub(crate) fn begin_shutdown(&self) -> Handle<Result<(), ShutdownError>> {
-        self.context.draining.cancel();
+        let deadline = self.context.begin_draining();
         let (services, outcome) = (self.services.clone(), self.outcome.clone());
         self.context.tasks.spawn(async move {
-            let shut_down = outcome.get_or_init(|| services.run_shutdown());
+            let shut_down = outcome.get_or_init(|| services.run_shutdown(deadline));
             shut_down.await.clone()
         })
     }
@@ -132,10 +135,10 @@ impl NodeServices {
 
     /// Drains, then releases the leases and leaves the group, then stops. Each step has a time
     /// limit.
-    async fn run_shutdown(&self) -> Result<(), ShutdownError> {
+    async fn run_shutdown(&self, deadline: Moment) -> Result<(), ShutdownError> {
         let context = &self.context;
         info!(group = %context.group, member = %context.member_id, "shutting down");
-        let outcome = match self.drain().await {
+        let outcome = match self.drain(deadline).await {
             Ok(()) => {
                 let names = context.all_cut_short();
                 let left = self.leave().await;
@@ -161,17 +164,26 @@ impl NodeServices {
         outcome
     }
 
-    /// Waits for all work, at most for the longest drain timeout among it.
-    async fn drain(&self) -> Result<(), ShutdownError> {
-        let work = &self.context.work;
-        let max_wait = work.max_drain_timeout().max(self.context.drain_timeout);
-        let max_wait = max_wait.saturating_add(LAST_REPLIES_TIMEOUT);
-        match tokio::time::timeout(max_wait, work.idle()).await {
-            Ok(()) => Ok(()),
-            Err(_) => Err(ShutdownError::Overran {
-                names: work.names(),
-            }),
-        }
+    /// Waits for all work, and grants it locks until it has finished or `deadline` has passed (W8).
+    async fn drain(&self, deadline: Moment) -> Result<(), ShutdownError> {
+        let (context, work) = (&self.context, &self.context.work);
+        let max_wait = deadline.since(context.now());
+        let max_wait = max_wait.max(context.max_drain_timeout());
+        let drained = async {
+            let closed = work.close_when_drained();
+            context.clock.timeout_at(deadline, closed).await;
+            for hold in work.close() {
+                context.cut_short(&hold);
+            }
+            work.idle().await;
+        };
+        let drained = tokio::time::timeout(max_wait.saturating_add(LAST_REPLIES_TIMEOUT), drained);
+        drained.await.map_err(|_| {
+            let names = work.names();
+            // The node's clock may lag behind the timer.
+            work.close();
+            ShutdownError::Overran { names }
+        })
     }
 
     /// Waits a little for the stores to confirm the releases and the leave.

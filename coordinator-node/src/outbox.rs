@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_core::{ClusterBus, Frame};
+use coordinator_core::{BoxError, ClusterBus, Frame};
 use tokio::sync::oneshot;
 
 use crate::backend_call::answer_within;
@@ -20,7 +20,7 @@ pub(crate) struct Outbox {
     waiting: VecDeque<Frame>,
     /// Notified when all frames that are queued now were sent or given up.
     sent_waiters: Vec<oneshot::Sender<()>>,
-    sending: CallSlot<Result<(), String>>,
+    sending: CallSlot<Result<(), BoxError>>,
 }
 
 impl Outbox {
@@ -70,7 +70,7 @@ impl Outbox {
 
     /// Waits for the outcome of the batch under way, and starts the next. Never returns while none
     /// is under way. Cancel safe.
-    pub(crate) async fn sent(&mut self) -> Result<(), String> {
+    pub(crate) async fn sent(&mut self) -> Result<(), BoxError> {
         let outcome = self.sending.answer().await;
         self.send_next_batch();
         outcome
@@ -94,7 +94,7 @@ impl Outbox {
                 // The caller may have stopped waiting.
                 sent.send(()).ok();
             }
-            answer?.map_err(|error| error.to_string())
+            Ok(answer??)
         });
     }
 }

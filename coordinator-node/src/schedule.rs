@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{BoxError, check_name};
+use futures_util::TryFutureExt;
 
 use self::calendar::Calendar;
 pub use self::record::{LastRun, ScheduleState};
@@ -16,6 +17,7 @@ pub use self::term::ScheduledRun;
 use self::term::Scheduler;
 use crate::election::{Election, WorkResult};
 use crate::errors::{AcquireError, RunError};
+use crate::failures::Listed;
 use crate::node::Node;
 use crate::node_inner::NodeInner;
 
@@ -45,7 +47,8 @@ impl Node {
 /// | event | what happens |
 /// |---|---|
 /// | times were due while nobody led, or during a long run | The latest of them is caught up, unless [`Self::skip_after`] forbids it. |
-/// | the work fails | The error is logged and recorded. The schedule goes on. |
+/// | the work fails | The error is logged, recorded, and listed in [`Health::failures`](crate::Health::failures). The schedule goes on. |
+/// | the work panics | The panic is logged and listed too, and unwinds through [`Self::run`]. Another member takes over. |
 /// | the leader is lost after it has recorded a due time | No other member repeats that run, because it may have begun. [`LastRun::ended`] stays empty. |
 /// | the schedule is new, or the store has lost it | It counts from now. |
 /// | the store goes back to an older copy | A new leader may catch up a time that the copy lacks a second time. |
@@ -105,16 +108,40 @@ impl Schedule {
         F: FnMut(ScheduledRun) -> Fut,
         Fut: Future<Output = WorkResult>,
     {
-        let scheduler = self.scheduler()?;
-        let work = Mutex::new(work);
-        Election::new(&self.node, scheduler.keyspace.as_str().into())
+        let name = format!("{}{}", record::PREFIX, self.name);
+        let election = Election::new(&self.node, (&name).into());
+        let scheduler = async { Ok(self.scheduler(name, election.name())?) };
+        let failures = &self.node.context.failures;
+        let scheduler = failures.supervise(election.name(), Listed::UntilRestart, scheduler);
+        let (scheduler, work) = (scheduler.await?, Mutex::new(work));
+        election
             .run(|leadership| scheduler.lead(leadership, |run| work.lock()(run)))
             .await
     }
 
-    fn scheduler(&self) -> Result<Scheduler, AcquireError> {
+    /// Like [`Self::run`], but each run gets a clone of `work`. So the work may be an `async move`
+    /// closure that owns a pool, as in [`Election::run_cloned`].
+    pub async fn run_cloned<F, Fut>(self, work: F) -> Result<(), RunError>
+    where
+        F: FnOnce(ScheduledRun) -> Fut + Clone,
+        Fut: Future<Output = WorkResult>,
+    {
+        self.run(move |run| work.clone()(run)).await
+    }
+
+    /// Like [`Self::run_cloned`], for work with its own error type, such as `anyhow::Error`. If the work is
+    /// a closure that ends in `Ok(())`, annotate its return type.
+    pub async fn run_with_error<E, F, Fut>(self, work: F) -> Result<(), RunError>
+    where
+        F: FnOnce(ScheduledRun) -> Fut + Clone,
+        Fut: Future<Output = Result<(), E>>,
+        E: Into<BoxError>,
+    {
+        self.run_cloned(|run| work(run).err_into()).await
+    }
+
+    fn scheduler(&self, name: String, election: String) -> Result<Scheduler, AcquireError> {
         let context = self.node.context.clone();
-        let name = format!("{}{}", record::PREFIX, self.name);
         let rejected = |source: BoxError| AcquireError::rejected(&name, source);
         check_name("schedule", &self.name).map_err(|error| rejected(error.into()))?;
         if self.skip_after < Duration::from_secs(1) {
@@ -129,6 +156,7 @@ impl Schedule {
             context,
             store,
             keyspace: name.into(),
+            election,
             calendar,
             skip_after: self.skip_after,
             history: Mutex::default(),

@@ -1,7 +1,6 @@
 //! The tasks of a node: spawned through one executor, tracked, and cancellable. A panic of a task
-//! is reported to its handle.
+//! is reported to its handle, or as failed work if the handle was dropped.
 
-use std::any::Any;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
@@ -13,6 +12,8 @@ use futures_util::{FutureExt, TryFutureExt};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+
+use crate::failures::{Failures, Listed, panic_message};
 
 /// Runs tasks on the tokio runtime in which the node was started.
 #[derive(Debug)]
@@ -35,13 +36,15 @@ impl Executor for TokioExecutor {
 pub(crate) struct Tasks {
     executor: Arc<dyn Executor>,
     tracker: TaskTracker,
+    failures: Arc<Failures>,
 }
 
 impl Tasks {
-    pub(crate) fn new(executor: Arc<dyn Executor>) -> Self {
+    pub(crate) fn new(executor: Arc<dyn Executor>, failures: Arc<Failures>) -> Self {
         Self {
             executor,
             tracker: TaskTracker::new(),
+            failures,
         }
     }
 
@@ -53,15 +56,17 @@ impl Tasks {
     {
         let (send, done) = oneshot::channel();
         let cancel = CancellationToken::new();
-        let cancelled = cancel.clone();
+        let (cancelled, failures) = (cancel.clone(), self.failures.clone());
         let task = async move {
             let ended = match catch_panic(cancelled.run_until_cancelled_owned(future)).await {
                 Ok(Some(output)) => Ended::Done(output),
                 Ok(None) => Ended::Cancelled,
                 Err(message) => Ended::Panicked(message),
             };
-            // The handle may have been dropped: then the outcome is not needed.
-            drop(send.send(ended));
+            if let Err(Ended::Panicked(message)) = send.send(ended) {
+                let error = format!("panicked: {message}");
+                failures.report("background task", &error, Listed::UntilRestart);
+            }
         };
         self.executor
             .spawn(Box::pin(self.tracker.track_future(task)));
@@ -112,10 +117,4 @@ impl<T> Future for Handle<T> {
 pub(crate) fn catch_panic<F: Future>(future: F) -> impl Future<Output = Result<F::Output, String>> {
     let caught = AssertUnwindSafe(future).catch_unwind();
     caught.map_err(|panic| panic_message(&*panic))
-}
-
-fn panic_message(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().map(ToString::to_string);
-    text.or_else(|| panic.downcast_ref::<String>().cloned())
-        .unwrap_or_else(|| "no message".into())
 }

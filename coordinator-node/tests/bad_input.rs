@@ -161,3 +161,43 @@ async fn a_part_that_the_backend_lacks_is_named() {
     }
     assert!(a.health().is_ready(), "it is as well as it can be");
 }
+
+#[tokio::test(start_paused = true)]
+async fn errors_shorten_huge_input() {
+    fn check<T>(outcome: Result<T, impl Error>) {
+        let error = outcome.err().expect("the input is invalid");
+        for text in [error_chain(&error), format!("{error:?}")] {
+            assert!(text.len() < 2_000, "{} bytes: {text:.200}", text.len());
+        }
+    }
+    let store = MemoryStore::new();
+    let (a, huge) = (node(&store, "a").await, "x".repeat(100_000));
+    let huge = huge.as_str();
+    check(a.lock(huge).acquire().await);
+    check(a.election(huge).campaign().await);
+    check(a.election(huge).transfer_to(a.id()).await);
+    check(a.shards(huge).await);
+    let _term = a.election("e").campaign().await.unwrap();
+    check(a.election("e").transfer_to(&huge.into()).await);
+    let topic = coordinator_node::Topic::<String>::named(huge);
+    check(a.bus().publish(&topic, &String::new()).await);
+    check(a.bus().subscribe(&topic).await);
+    check(
+        Node::builder(huge)
+            .backend(store.connect("b"))
+            .start()
+            .await,
+    );
+    check(Node::builder("g").url(huge).start().await);
+    check(builder(&store, huge).start().await);
+    check(builder(&store, "b").zone(huge).start().await);
+    #[cfg(feature = "schedule")]
+    for schedule in [
+        a.schedule(huge, "@daily"),
+        a.schedule("s", huge),
+        a.schedule("s", format!("{huge} * * * *")),
+        a.schedule("s", "@daily").time_zone(huge),
+    ] {
+        check(schedule.run(async |_| Ok(())).await);
+    }
+}

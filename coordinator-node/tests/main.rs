@@ -9,25 +9,34 @@
 
 #[path = "support/shards.rs"]
 mod fleet;
+#[path = "support/logs.rs"]
+mod logs;
 mod support;
 
 mod bad_input;
 mod broken_calls;
 mod bus;
 mod closures;
+mod draining;
 mod election;
+mod failed_work;
 mod handoff;
 mod history;
 mod late_join;
 mod leases_at_the_edge;
 mod leases_under_faults;
 mod lock;
+mod lock_waits;
+mod logins;
+mod long_ttl;
 mod members;
 mod members_by_bus;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod planner;
 mod quiet;
+mod renamed;
+mod runtimes;
 #[cfg(feature = "schedule")]
 mod schedule;
 mod shards;
@@ -38,3 +47,4 @@ mod transfer;
 mod unconfirmed;
 mod vote;
 mod vote_at_the_edge;
+mod work_forms;

@@ -13,8 +13,8 @@ use coordinator_node::core::{
     BusError, ClusterBus, Feed, FeedEvent, Frame, Instance, Profile, async_trait,
 };
 use coordinator_node::{
-    AcquireError, Backend, Bytes, MemberSource, Members, Node, NodeBuilder, RunError, ShardConfig,
-    Standing, Start, StartError, Topic,
+    AcquireError, Backend, Bytes, MemberSource, Members, MembershipHealth, Node, NodeBuilder,
+    RunError, ShardConfig, Start, StartError, Topic,
 };
 
 /// Keeps only the bus, the clock, the executor and the seed of a backend.
@@ -68,7 +68,7 @@ async fn sees(members: &mut Members, wanted: &[&str]) {
 }
 
 fn is_isolated(node: &Node) -> bool {
-    node.health().membership == Standing::Listening { isolated: true }
+    node.health().membership == MembershipHealth::Listening { isolated: true }
 }
 
 /// M1, G6: a join is seen promptly, a leave at once, and a crash after a ttl.
@@ -97,7 +97,7 @@ async fn members_see_each_other_join_leave_and_die_with_nothing_but_a_bus() {
         "a goodbye is heard at once: {}",
         watch.seconds()
     );
-    assert_eq!(b.health().membership, Standing::Left);
+    assert_eq!(b.health().membership, MembershipHealth::Left);
     pass(5.0).await;
     store.link("c").crash();
     let watch = Watch::start();

@@ -20,6 +20,7 @@ use tracing::{debug, info, trace, warn};
 use super::queue::{Chunk, Event, Queue};
 use crate::backend_call::{LONGEST_CALL, answer_within};
 use crate::context::Context;
+use crate::logins::Request;
 use crate::tasks::catch_panic;
 use crate::telemetry;
 use crate::watch;
@@ -198,9 +199,6 @@ impl Reader {
         let ended = self.shared.ended.clone();
         let read = ended.run_until_cancelled(stopping.run_until_cancelled(self.read()));
         read.await;
-        if self.context.stopping.is_cancelled() {
-            self.shared.close();
-        }
     }
 
     async fn read(&mut self) {
@@ -231,7 +229,9 @@ impl Reader {
         let topics = [self.shared.topic.clone()];
         let opened = answer_within(LONGEST_CALL, self.bus.subscribe(&topics, start)).await;
         let silence = |why| Err(BusError::unavailable("subscribe", &topics[0], why));
-        let mut feed = match opened.unwrap_or_else(silence) {
+        let opened = opened.unwrap_or_else(silence);
+        self.context.logins.observe(Request::Subscribe, &opened);
+        let mut feed = match opened {
             Ok(feed) => feed,
             Err(error) => return self.refused(error),
         };
@@ -330,6 +330,13 @@ impl Reader {
             }
         }
         self.shared.deliver(events);
+    }
+}
+
+/// Ends the subscriptions, also if the task is dropped with its runtime.
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.shared.close();
     }
 }
 

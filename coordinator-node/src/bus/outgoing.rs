@@ -18,6 +18,7 @@ use tracing::{debug, trace};
 
 use crate::backend_call::answer_within;
 use crate::context::Context;
+use crate::logins::Request;
 use crate::telemetry;
 
 /// The capacity of the publish queue in bytes (U8).
@@ -485,7 +486,9 @@ impl Flusher {
         let left = deadline.since(self.context.steady());
         let within = (left / 2).max(SHORTEST_ATTEMPT);
         let answer = answer_within(within, self.bus.publish(frames)).await;
-        answer.unwrap_or_else(|why| Err(unknown(why)))
+        let answer = answer.unwrap_or_else(|why| Err(unknown(why)));
+        self.context.logins.observe(Request::Publish, &answer);
+        answer
     }
 
     /// Sends beacons once. They are not retried here, because messages must not wait for them.

@@ -90,6 +90,8 @@ impl<T: Payload> Subscribe<T> {
         let rejected =
             |source: BoxError| BusError::rejected("subscribe", self.topic.untyped(), source);
         let bus = self.bus.map_err(|missing| rejected(missing.into()))?;
+        bus.check_runtime()
+            .map_err(|ended| rejected(ended.into()))?;
         self.topic.check().map_err(|bad| rejected(bad.into()))?;
         if self.topic.is_channel() {
             self.start.must_be_now()?;
@@ -189,7 +191,8 @@ impl<T> fmt::Debug for Subscription<T> {
 }
 
 impl<T: Payload> Subscription<T> {
-    /// The next message, gap or malformed message; `None` after the node has shut down.
+    /// The next message, gap or malformed message; `None` after the node has shut down, or its
+    /// runtime has ended.
     ///
     /// Cancel safe: if the call is dropped, the next one returns the same item.
     pub async fn next(&mut self) -> Option<Incoming<T>> {

@@ -1,8 +1,9 @@
 use std::time::Duration;
 
 use coordinator_core::BoxError;
-use coordinator_core::trust::LeaseTiming;
+use coordinator_core::trust::{LeaseTiming, MAX_TTL};
 
+use crate::context::Context;
 use crate::lease::check_settings;
 use crate::vote::{Quorum, VOTE_WINDOW};
 
@@ -24,7 +25,8 @@ pub struct ElectionConfig {
     /// The name of the election. Each name has one leader per group. 1 to 512 bytes.
     pub name: String,
     /// How long a leader leads without a renewal, by the store's clock. After a crash, nobody leads
-    /// for at most this long. 200 ms to 30 s; the node's ttl by default.
+    /// for at most this long. From 200 ms up to the store's `max_ttl` (30 s unless configured, and
+    /// always 30 s for elections by vote); the node's TTL by default.
     pub ttl: Option<Duration>,
     /// How much earlier than the ttl the leader's trust ends. The margin covers clocks that differ,
     /// and scheduling delays. A tenth of the ttl, at least 50 ms, by default; at most half of it.
@@ -108,13 +110,19 @@ impl ElectionConfig {
     }
 
     /// Checks all values, and returns the trust window that follows from them.
-    pub(crate) fn check(&self, default_ttl: Duration) -> Result<LeaseTiming, BoxError> {
+    pub(crate) fn check(&self, context: &Context) -> Result<LeaseTiming, BoxError> {
         coordinator_core::check_name("election", &self.name)?;
-        if let Some(quorum) = &self.by_vote {
-            quorum.check()?;
-        }
-        let ttl = self.ttl_or(default_ttl);
-        check_settings(ttl, self.margin, self.drain_timeout, self.stall_limit)
+        let limit = match &self.by_vote {
+            Some(quorum) => quorum.check().map(|()| MAX_TTL)?,
+            None => context.lease_ttl_limit(),
+        };
+        let ttl = self.ttl_or(context.trust.ttl());
+        check_settings(
+            (ttl, limit),
+            self.margin,
+            self.drain_timeout,
+            self.stall_limit,
+        )
     }
 
     /// The ttl of the election, on a node whose leases have `lease_ttl`.
@@ -134,6 +142,12 @@ impl From<&str> for ElectionConfig {
 
 impl From<String> for ElectionConfig {
     fn from(name: String) -> Self {
+        Self::new(name)
+    }
+}
+
+impl From<&String> for ElectionConfig {
+    fn from(name: &String) -> Self {
         Self::new(name)
     }
 }

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use coordinator_core::MemberId;
+use coordinator_core::trust::MAX_TTL;
 
 use super::{Election, Observer, Term};
-use crate::errors::TransferError;
+use crate::errors::{RuntimeEnded, TransferError};
 use crate::handover::{CANDIDACY_INTERVAL, ElectionMessage};
 
 /// How often the leader is asked again, because messages may be lost.
@@ -26,7 +27,11 @@ impl Election {
         let mut observer = self.observe();
         let context = &self.node.context;
         let ttl = self.ttl();
-        let known = tokio::time::timeout(ttl, observer.leader()).await;
+        let known = tokio::time::timeout(ttl.min(MAX_TTL), observer.leader()).await;
+        if context.runtime_ended.is_cancelled() {
+            let (name, source) = (self.name(), RuntimeEnded.into());
+            return Err(TransferError::Unavailable { name, source });
+        }
         let Ok(Some(term)) = known else {
             return Err(TransferError::NoLeader { name: self.name() });
         };

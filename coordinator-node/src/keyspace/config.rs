@@ -195,6 +195,12 @@ impl From<String> for ShardConfig {
     }
 }
 
+impl From<&String> for ShardConfig {
+    fn from(name: &String) -> Self {
+        Self::new(name, DEFAULT_SHARDS)
+    }
+}
+
 impl From<&Keyspace> for ShardConfig {
     fn from(name: &Keyspace) -> Self {
         Self::new(name, DEFAULT_SHARDS)

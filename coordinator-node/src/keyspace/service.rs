@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
 use coordinator_core::{
-    AssignmentError, AssignmentStore, Backoff, BoxError, Document, Keyspace, Layout,
+    AssignmentError, AssignmentStore, Backoff, BoxError, Document, Keyspace, Layout, check_ttl,
 };
 
 use super::ShardConfig;
 use super::driver::Driver;
 use super::served::{KeepAlive, ServeRequest, ServedKeyspace, ServiceState, ShardHandler, Stop};
+use crate::active_work::WorkKind;
 use crate::context::Context;
 use crate::errors::AcquireError;
 use crate::members::Membership;
@@ -119,6 +120,7 @@ impl Service {
                 () = context.draining.cancelled() => {
                     return Err(AcquireError::ShuttingDown { name: name.to_owned() });
                 }
+                () = context.runtime_ended.cancelled() => return Err(self.runtime_ended()),
                 stored = load => stored,
             };
             match stored {
@@ -140,7 +142,8 @@ impl Service {
         }
     }
 
-    /// Waits until the service must end: the node shuts down, or the stored keyspace differs.
+    /// Waits until the service must end: the node shuts down, its runtime has ended, or the stored
+    /// keyspace differs.
     pub(crate) async fn ended(&self) -> Result<(), AcquireError> {
         let (context, name) = (&self.served.context, self.served.keyspace.as_str());
         let mut state = self.state.clone();
@@ -148,6 +151,7 @@ impl Service {
             biased;
             () = context.draining.cancelled() => Ok(()),
             () = context.stopping.cancelled() => Ok(()),
+            () = context.runtime_ended.cancelled() => Err(self.runtime_ended()),
             state = state.wait_for(|state| state.refused.is_some()) => {
                 match state.ok().and_then(|state| state.refused) {
                     Some(mismatch) => Err(AcquireError::rejected(name, mismatch)),
@@ -158,7 +162,7 @@ impl Service {
     }
 
     /// Drains all shards, and waits until their work has ended or the node stops.
-    pub(crate) async fn finish(mut self) {
+    pub(crate) async fn finish(mut self) -> Result<(), AcquireError> {
         let context = self.served.context.clone();
         if !context.draining.is_cancelled() {
             self.served.stop(Stop::Drain);
@@ -167,9 +171,15 @@ impl Service {
         let mut state = self.state.clone();
         tokio::select! {
             biased;
-            _ = state.wait_for(|state| !state.serving && !state.busy) => {}
-            () = context.stopping.cancelled() => {}
+            _ = state.wait_for(|state| !state.serving && !state.busy) => Ok(()),
+            () = context.stopping.cancelled() => Ok(()),
+            () = context.runtime_ended.cancelled() => Err(self.runtime_ended()),
         }
+    }
+
+    fn runtime_ended(&self) -> AcquireError {
+        let name = self.served.keyspace.to_string();
+        AcquireError::RuntimeEnded { name }
     }
 }
 
@@ -190,13 +200,15 @@ impl std::fmt::Debug for Service {
 
 /// Checks that the backend has all parts that serving a keyspace needs.
 fn check_parts(context: &Context, name: &str) -> Result<Arc<dyn AssignmentStore>, AcquireError> {
-    if context.draining.is_cancelled() {
-        let name = name.to_owned();
-        return Err(AcquireError::ShuttingDown { name });
-    }
+    context.check_accepts(WorkKind::Ownership, name)?;
+    // The planner's lease has the node's TTL, and may be in another store than the members.
+    let planner_ttl = check_ttl(context.trust.ttl(), context.lease_ttl_limit());
     let backend = &context.backend;
     let missing = match (&backend.assignments, &backend.members, &backend.locks) {
-        (Some(assignments), Some(_), Some(_)) => return Ok(assignments.clone()),
+        (Some(assignments), Some(_), Some(_)) => {
+            planner_ttl.map_err(|error| AcquireError::rejected(name, error))?;
+            return Ok(assignments.clone());
+        }
         (None, _, _) => "assignments",
         (_, None, _) => "members",
         // The planner is elected by lease.

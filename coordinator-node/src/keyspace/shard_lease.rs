@@ -9,7 +9,7 @@ use coordinator_core::{
 };
 
 use super::served::{KeepAlive, ServeRequest, ServedKeyspace};
-use crate::active_work::WorkTicket;
+use crate::active_work::{WorkKind, WorkTicket};
 use crate::lease::LeaseState;
 
 /// The id of a run.
@@ -67,7 +67,9 @@ impl ShardLease {
             served: served.clone(),
             claimed: AtomicBool::new(false),
             _node: request.node.clone(),
-            ticket: context.work.begin(format!("shard {name}"), drain_timeout),
+            ticket: context
+                .work
+                .begin(WorkKind::Ownership, format!("shard {name}"), drain_timeout),
         })
     }
 

@@ -2,70 +2,36 @@
 //! the campaign to the last reply, so that a late renewal cannot follow the release (W6).
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use coordinator_core::machine::lease::{
     Action, Config, Event, Lease as Machine, Outcome, Patience,
 };
 use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{
-    Acquisition, BoxError, Claim, ErrorKind, FencingToken, Key, Lease, LockBackend, LockError,
+    Acquisition, BoxError, Claim, ErrorKind, FencingToken, Holder, Lease, LockBackend, LockError,
     LostCause, MemberId, Moment, Renewal,
 };
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use tokio::sync::{Notify, RwLock, mpsc, oneshot};
+use tokio::sync::{RwLock, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, trace, warn};
 
+use super::long_wait::{Blocker, LongWait};
+use super::settings::CampaignConfig;
 use super::state::{HeldLease, LeaseHandle, LeaseState};
 use super::term_record::TermRecord;
-use crate::active_work::WorkTicket;
+use crate::active_work::{WorkKind, WorkTicket};
 use crate::backend_call::unless_it_panics;
 use crate::call_slot::CallSlot;
 use crate::context::Context;
 use crate::errors::AcquireError;
+use crate::failures::Listed;
+use crate::local_claims::LocalClaim;
+use crate::logins::Request;
 use crate::telemetry;
 use crate::watch;
-
-/// The configuration of one campaign.
-pub(crate) struct CampaignConfig {
-    pub(crate) key: Key,
-    /// The name for users, logs and metrics: `election/scheduler`.
-    pub(crate) name: String,
-    /// The label in metrics. Its values are few, even where names are many.
-    pub(crate) label: String,
-    pub(crate) trust: LeaseTiming,
-    pub(crate) patience: Patience,
-    pub(crate) stall_limit: Option<Duration>,
-    pub(crate) drain_timeout: Duration,
-    pub(crate) floor: Option<FencingToken>,
-    /// Notified when a term begins or ends here, so that observers look at once.
-    pub(crate) changed: Arc<Notify>,
-}
-
-/// Checks the settings that elections and locks share, and returns the timing that follows from
-/// them.
-pub(crate) fn check_settings(
-    ttl: Duration,
-    margin: Option<Duration>,
-    drain_timeout: Option<Duration>,
-    stall_limit: Option<Duration>,
-) -> Result<LeaseTiming, BoxError> {
-    // A span of zero would end work that has just begun.
-    let zero = |what| format!("a {what} of 0s is not allowed: choose more, or leave it out");
-    if drain_timeout == Some(Duration::ZERO) {
-        return Err(zero("drain_timeout").into());
-    }
-    if stall_limit == Some(Duration::ZERO) {
-        return Err(zero("stall_limit").into());
-    }
-    Ok(match margin {
-        Some(margin) => LeaseTiming::with_margin(ttl, margin)?,
-        None => LeaseTiming::new(ttl)?,
-    })
-}
 
 /// The outcome of a campaign. `None`: the single attempt found the lease held by another.
 pub(crate) type CampaignResult = Result<Option<HeldLease>, AcquireError>;
@@ -80,14 +46,23 @@ pub(crate) fn campaign(
     let name = config.name.clone();
     let (send, elected) = oneshot::channel();
     let withdraw = CancellationToken::new();
-    let driver = Driver::new(context, locks, config, withdraw.clone(), send);
-    // The driver ends by itself: its time is limited by the lease's own TTL and by `stopping`.
-    drop(context.tasks.spawn(driver.run()));
+    match context.check_accepts(config.kind, &name) {
+        Ok(()) => {
+            let driver = Driver::new(context, locks, config, withdraw.clone(), send);
+            // The driver ends by itself: its time is limited by the lease's TTL and by `stopping`.
+            drop(context.tasks.spawn(driver.run()));
+        }
+        Err(refused) => drop(send.send(Err(refused))),
+    }
     let withdraw = withdraw.drop_guard();
     async move {
+        // A driver always responds, unless its task is dropped.
         let answer = elected.await;
-        drop(withdraw);
-        answer.unwrap_or(Err(AcquireError::ShuttingDown { name }))
+        let answer = answer.unwrap_or(Err(AcquireError::RuntimeEnded { name }));
+        if let Ok(Some(_)) = answer {
+            withdraw.disarm();
+        }
+        answer
     }
 }
 
@@ -98,7 +73,10 @@ struct Driver {
     context: Arc<Context>,
     config: CampaignConfig,
     machine: Machine,
-    started_at: Moment,
+    wait: LongWait,
+    local_claim: LocalClaim,
+    /// For a single attempt: this node's earlier claims on the key that are still being released.
+    earlier_releases: Vec<CancellationToken>,
 
     // The store.
     locks: Arc<dyn LockBackend>,
@@ -163,11 +141,18 @@ impl Driver {
         let interval = config.trust.clock_check_interval();
         context.clock.check_at_least_every(interval);
         let (drain_sender, drain) = mpsc::channel(4);
+        let earlier_releases = match config.patience {
+            Patience::Once => context.claims.being_released(&config.key),
+            Patience::Wait => Vec::new(),
+        };
+        let (id, work_stopped) = ((config.key.clone(), claim.id), CancellationToken::new());
         Self {
             context: context.clone(),
             config,
             machine,
-            started_at: context.now(),
+            wait: LongWait::new(context.now()),
+            local_claim: (context.claims).register(id, withdraw.clone(), work_stopped.clone()),
+            earlier_releases,
             locks: locks.clone(),
             claim,
             in_flight: FuturesUnordered::new(),
@@ -178,7 +163,7 @@ impl Driver {
             last_renewal: None,
             elected: Some(elected),
             withdraw,
-            work_stopped: CancellationToken::new(),
+            work_stopped,
             drain,
             drain_sender,
             finished: watch::Sender::new(None),
@@ -195,9 +180,17 @@ impl Driver {
     /// requests of users, because they must be kept however many of those arrive.
     async fn run(mut self) {
         let (mut withdrawn, mut stopped, mut draining) = (false, false, false);
+        if !self.earlier_releases.is_empty() && !self.wait_for_earlier_releases().await {
+            return;
+        }
         self.dispatch(Event::Tick);
         while self.finished.borrow().is_none() {
-            let deadline = self.machine.deadline();
+            let waiting = !withdrawn && self.state.is_none();
+            let deadlines = [
+                self.machine.deadline(),
+                waiting.then_some(self.wait.warn_at),
+            ];
+            let deadline = deadlines.into_iter().flatten().min();
             tokio::select! {
                 biased;
                 () = self.context.stopping.cancelled() => self.abandon(),
@@ -209,18 +202,22 @@ impl Driver {
                     }
                 }
                 alarm = self.alarm.answer() => self.handle_alarm(&alarm),
-                () = self.context.clock.sleep_until(deadline) => self.tick(),
+                () = self.context.clock.sleep_until(deadline) => self.tick(waiting),
                 () = self.work_stopped.cancelled(), if !stopped => {
                     stopped = true;
                     self.dispatch(Event::WorkStopped);
                     self.work = None;
                 }
-                () = self.withdraw.cancelled(), if !withdrawn && self.state.is_none() => {
+                () = self.withdraw.cancelled(), if waiting => {
                     withdrawn = true;
                     self.turn.cancel();
                     self.dispatch(Event::Withdraw);
                 }
-                () = self.context.draining.cancelled(), if !draining => {
+                () = self.context.refusal_of(self.config.kind).cancelled(), if waiting => {
+                    self.refuse();
+                    self.withdraw.cancel();
+                }
+                () = self.context.draining.cancelled(), if !draining && self.state.is_some() => {
                     draining = true;
                     self.drain(None);
                 }
@@ -232,12 +229,31 @@ impl Driver {
         }
     }
 
+    /// Keeps a single attempt from overtaking this node's own releases, for as long as one request
+    /// may take. Returns whether the caller still waits.
+    async fn wait_for_earlier_releases(&mut self) -> bool {
+        let released = async {
+            for release in &self.earlier_releases {
+                release.cancelled().await;
+            }
+        };
+        let deadline = self.context.now() + self.config.trust.renew_every();
+        let released = self.context.clock.timeout_at(deadline, released);
+        self.withdraw.run_until_cancelled(released).await.is_some()
+    }
+
     fn handle_reply(&mut self, (request, answer): Reply) {
+        if let Some(answer) = &answer {
+            self.context.logins.observe(Request::Lease, answer);
+        }
         let event = match answer {
             Some(Ok(event)) => event,
             Some(Err(error)) => self.failed(request, Some(error)),
             None => self.failed(request, None),
         };
+        if let Event::Held { holder, .. } = &event {
+            self.wait.blocker = Blocker::Holder(holder.owner.clone());
+        }
         let outcome = match event {
             Event::Renewed { .. } => "renewed",
             Event::Gone { .. } => "lost",
@@ -258,6 +274,9 @@ impl Driver {
             .as_ref()
             .map_or(ErrorKind::Indeterminate, LockError::kind);
         debug!(key = %self.config.key, ?kind, error = error.as_ref().map(ToString::to_string), "no answer");
+        if let Some(error) = &error {
+            self.wait.blocker = Blocker::Error(error.to_string());
+        }
         if let ErrorKind::Quarantined { ends_within } = kind {
             self.context.note_quarantine(ends_within);
         }
@@ -299,7 +318,10 @@ impl Driver {
         self.dispatch(Event::Progress { at });
     }
 
-    fn tick(&mut self) {
+    fn tick(&mut self, waiting: bool) {
+        if waiting && self.context.now() >= self.wait.warn_at {
+            (self.wait).warn(&self.context, self.config.kind, &self.config.key);
+        }
         if let Some(state) = &self.state {
             let at = state.last_progress();
             self.dispatch(Event::Progress { at });
@@ -307,21 +329,19 @@ impl Driver {
         self.dispatch(Event::Tick);
     }
 
-    /// Asks the work to finish, for a shutdown or a transfer. A campaign without a lease is
-    /// withdrawn when the node shuts down.
+    /// Asks the work to finish, for a shutdown or a transfer.
     fn drain(&mut self, next: Option<MemberId>) {
         if let Some(record) = &mut self.record {
             record.drain(&self.context, next.as_ref());
         }
-        if self.state.is_some() {
-            let within = self.config.drain_timeout;
-            return self.dispatch(Event::Drain { within, next });
-        }
-        if self.context.draining.is_cancelled() {
-            let name = self.config.name.clone();
-            self.answer(Err(AcquireError::ShuttingDown { name }));
-            self.dispatch(Event::Withdraw);
-        }
+        let within = self.config.drain_timeout;
+        self.dispatch(Event::Drain { within, next });
+    }
+
+    /// Tells a caller that still waits that the node is shutting down.
+    fn refuse(&mut self) {
+        let name = self.config.name.clone();
+        self.answer(Err(AcquireError::ShuttingDown { name }));
     }
 
     /// Ends the driver because the node stops. Work that did not end in time may still run, so the
@@ -505,9 +525,13 @@ impl Driver {
     }
 
     fn lead(&mut self, token: FencingToken, until: Moment) {
+        if let Some(left) = self.context.drain_time_left() {
+            // A late lease must not prolong the shutdown (W8).
+            self.config.drain_timeout = self.config.drain_timeout.min(left);
+        }
         let (context, config) = (&self.context, &self.config);
         let (key, member) = (&config.key, &context.member_id);
-        let waited = context.now().since(self.started_at);
+        let waited = context.now().since(self.wait.began);
         info!(group = %context.group, %member, %key, %token, ?waited, "elected");
         let labels = [("key", config.label.as_str())];
         telemetry::count(telemetry::TERMS, 1, &labels);
@@ -518,9 +542,27 @@ impl Driver {
         let state = LeaseState::new(lease, clock, config.stall_limit, until);
         let state = Arc::new(state.keeping(&context.backend));
         let ttl = config.trust.ttl();
-        self.work = Some(context.work.begin(&config.name, config.drain_timeout));
-        self.pending_release = Some(context.pending_releases.begin(&config.name, ttl));
+        self.work = Some(
+            context
+                .work
+                .begin(config.kind, &config.name, config.drain_timeout),
+        );
+        self.pending_release = Some(
+            context
+                .pending_releases
+                .begin(config.kind, &config.name, ttl),
+        );
         self.record = TermRecord::begin(context, state.lease_info());
+        let listed = match config.kind {
+            WorkKind::Ownership => Listed::UntilRestart,
+            WorkKind::Lock | WorkKind::Hold => Listed::Briefly,
+        };
+        let panic_reporter = context.failures.on_panic(config.name.clone(), listed);
+        if context.work.closed().is_cancelled() {
+            // The shutdown no longer waits for work. The unclaimed lease is released.
+            self.refuse();
+        }
+        self.local_claim.granted();
         self.state = Some(state.clone());
         self.turn.cancel();
         self.listen(token);
@@ -534,6 +576,7 @@ impl Driver {
             work_stopped: Arc::new(self.work_stopped.clone().drop_guard()),
             ttl,
             context: self.context.clone(),
+            _panic_reporter: panic_reporter,
         })));
         if self.context.draining.is_cancelled() {
             self.drain(None);
@@ -572,16 +615,23 @@ impl Driver {
         debug!(key = %self.config.key, ?outcome, "campaign finished");
         // A caller that still waits is told why the campaign ended.
         match outcome {
+            Outcome::HeldBy(ref holder) if self.is_own_unreleased_claim(holder) => {
+                let name = self.config.name.clone();
+                let source = "the store has not confirmed this node's previous release".into();
+                self.answer(Err(AcquireError::Unavailable { name, source }));
+            }
             Outcome::HeldBy(_) => self.answer(Ok(None)),
             Outcome::NoAnswer(kind) => self.report_failure(kind, None),
-            Outcome::Withdrawn | Outcome::Released | Outcome::Unconfirmed { .. } => {
-                let name = self.config.name.clone();
-                self.answer(Err(AcquireError::ShuttingDown { name }));
-            }
+            Outcome::Withdrawn | Outcome::Released | Outcome::Unconfirmed { .. } => self.refuse(),
         }
         self.work = None;
         self.pending_release = None;
         self.config.changed.notify_waiters();
         self.finished.send_replace(Some(outcome));
+    }
+
+    fn is_own_unreleased_claim(&self, holder: &Holder) -> bool {
+        let mut releases = self.earlier_releases.iter();
+        holder.instance == self.context.instance && releases.any(|ended| !ended.is_cancelled())
     }
 }

@@ -21,6 +21,7 @@ use tracing::{debug, warn};
 use crate::clock::WatchedClock;
 use crate::context::Context;
 use crate::errors::ReleaseError;
+use crate::failures::PanicReporter;
 use crate::watch;
 
 /// A lease that is held. Dropping it says that the work has stopped, and releases the lease.
@@ -35,6 +36,7 @@ pub(crate) struct HeldLease {
     /// alive. Work that outlives the async runtime still trusts its lease, so the proof must last
     /// as long.
     pub(super) context: Arc<Context>,
+    pub(super) _panic_reporter: PanicReporter,
 }
 
 impl HeldLease {

@@ -4,17 +4,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::LoginRefused;
 use coordinator_core::machine::failure_detector::{
     FailureDetector, FailureDetectorAction as Action, FailureDetectorConfig,
     FailureDetectorEvent as Event, HeartbeatMessage,
 };
 use coordinator_core::{
-    Backoff, Bytes, ClusterBus, FeedEvent, Frame, LostCause, Profile, Snapshot, Topic, WireError,
-    scoped,
+    Backoff, BoxError, Bytes, ClusterBus, FeedEvent, Frame, LostCause, Profile, Snapshot, Topic,
+    WireError, scoped,
 };
 use tracing::{debug, info, trace, warn};
 
 use super::{Membership, MembershipRequest};
+use crate::logins::Request;
 use crate::outbox::Outbox;
 use crate::resilient_subscription::{ResilientSubscription, SubscriptionEvent};
 use crate::telemetry;
@@ -122,12 +124,15 @@ impl BusMembership {
         self.leaving && self.outbox.is_idle()
     }
 
-    fn sent(&mut self, sent: Result<(), String>) {
+    fn sent(&mut self, sent: Result<(), BoxError>) {
+        let error = sent.as_ref().err();
+        let refusal = error.and_then(|error| LoginRefused::find(&**error));
+        (self.shared.context.logins).record(Request::Heartbeat, refusal);
         let outcome = if sent.is_ok() { "sent" } else { "failed" };
         telemetry::count(telemetry::HEARTBEATS, 1, &[("outcome", outcome)]);
         if let Err(error) = sent {
             // The next heartbeat carries the same information.
-            debug!(member = %self.shared.context.member_id, error, "a beat was not sent");
+            debug!(member = %self.shared.context.member_id, %error, "a beat was not sent");
         }
     }
 

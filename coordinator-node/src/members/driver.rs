@@ -9,6 +9,7 @@ use coordinator_core::machine::membership::{
     BeatAnswer, JoinAnswer, Membership as Machine, MembershipAction as Action,
     MembershipEvent as Event,
 };
+use coordinator_core::trust::MAX_TTL;
 use coordinator_core::{
     HeartbeatOutcome, Incarnation, Joined, Leave, LostCause, MemberState, MembershipError,
     MembershipStore, MemoryId, Moment, Snapshot, Versions,
@@ -463,7 +464,8 @@ impl Driver {
         let context = &self.shared.context;
         let group = context.group.clone();
         let waited = context.now().since(self.began);
-        let silent = context.now().since(self.last_answered) >= context.trust.window();
+        let patience = context.trust.window().min(MAX_TTL);
+        let silent = context.now().since(self.last_answered) >= patience;
         match error {
             Some(error @ MembershipError::Rejected { .. }) => {
                 self.refuse_start(StartError::Rejected {

@@ -107,18 +107,16 @@ impl Members {
     }
 
     /// Waits until the live members or their profiles have changed since the last call on this
-    /// handle. The first call returns at once. `false` after shutdown. Cancel safe.
+    /// handle. The first call returns at once. `false` after shutdown, or when the node's runtime
+    /// has ended. Cancel safe.
     pub async fn changed(&mut self) -> bool {
-        let stopping = self.membership.context.stopping.clone();
-        if stopping.is_cancelled() || self.source() == MemberSource::Nothing {
-            // Nothing ever changes.
-            stopping.cancelled().await;
-            return false;
-        }
+        let can_change = self.source() != MemberSource::Nothing;
+        let context = &self.membership.context;
         tokio::select! {
             biased;
-            () = stopping.cancelled() => false,
-            changed = self.roster.changed() => changed.is_ok(),
+            () = context.stopping.cancelled() => false,
+            () = context.runtime_ended.cancelled() => false,
+            changed = self.roster.changed(), if can_change => changed.is_ok(),
         }
     }
 

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, trace, warn};
 
 use super::moves::MoveTracker;
+use crate::active_work::WorkKind;
 use crate::backend_call;
 use crate::call_slot::CallSlot;
 use crate::context::Context;
@@ -175,6 +176,7 @@ impl Driver {
         let name = format!("planner/{}", self.keyspace);
         let config = CampaignConfig {
             key: Key::scoped(&self.context.group, "planner", self.keyspace.as_str()),
+            kind: WorkKind::Ownership,
             label: name.clone(),
             name,
             trust: self.context.trust,

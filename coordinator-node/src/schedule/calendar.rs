@@ -2,7 +2,7 @@
 
 use std::iter::successors;
 
-use coordinator_core::BoxError;
+use coordinator_core::{BoxError, excerpt};
 use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule};
 use jiff::tz::TimeZone;
@@ -24,6 +24,9 @@ impl Calendar {
         let both = matches!(fields[..], [.., day, _, weekday] if day.starts_with('*') || weekday.starts_with('*'));
         let parser = parser.dom_and_dow(both);
         let cron = parser.build().parse(expression).map_err(|error| {
+            // The parser's error may quote its input.
+            let error = error.to_string();
+            let (expression, error) = (excerpt(expression), excerpt(&error));
             format!(
                 "`{expression}` is no schedule: write minute, hour, day, month and weekday, as in \
                  `0 3 * * *` or `*/5 * * * *` ({error})"
@@ -33,6 +36,7 @@ impl Calendar {
             // A small container has no database of zones.
             "UTC" => TimeZone::UTC,
             name => TimeZone::get(name).map_err(|_| {
+                let name = excerpt(name);
                 format!("this machine's tzdata has no time zone `{name}`: write a name such as `Europe/Berlin`")
             })?,
         };
@@ -44,7 +48,11 @@ impl Calendar {
         };
         match calendar.next_after(Timestamp::UNIX_EPOCH) {
             Some(_) => Ok(calendar),
-            None => Err(format!("`{expression}` is never due: name a day that exists").into()),
+            None => Err(format!(
+                "`{}` is never due: name a day that exists",
+                excerpt(expression)
+            )
+            .into()),
         }
     }
 

@@ -17,7 +17,9 @@ use super::record::{Record, RunRecord};
 use crate::backend_call::answer_within;
 use crate::context::Context;
 use crate::election::{Leadership, WorkResult};
+use crate::failures::Listed;
 use crate::lease::LeaseView;
+use crate::logins::Request;
 
 const SHARD: ShardId = ShardId::new(0);
 /// Timers do not notice when the wall clock is set.
@@ -39,6 +41,8 @@ pub(super) struct Scheduler {
     pub(super) context: Arc<Context>,
     pub(super) store: Arc<dyn CheckpointStore>,
     pub(super) keyspace: Keyspace,
+    /// The name of the schedule in the health report.
+    pub(super) election: String,
     pub(super) calendar: Calendar,
     pub(super) skip_after: Duration,
     pub(super) history: Mutex<History>,
@@ -96,7 +100,10 @@ impl Scheduler {
             if let Err(error) = work(ScheduledRun { due, lease }).await {
                 let error = with_causes(&*error);
                 warn!(name = %self.keyspace, %due, %error, "the run failed");
+                (self.context.failures).list(&self.election, &error, Listed::UntilRestart);
                 run.error = Some(error.chars().take(MAX_ERROR_CHARS).collect());
+            } else {
+                self.context.failures.restarted(&self.election);
             }
             run.ended = Some(self.now());
             record.last = Some(run);
@@ -237,7 +244,11 @@ impl TermCheckpoint<'_> {
         let (context, keyspace) = (&self.scheduler.context, &self.scheduler.keyspace);
         let mut backoff = Backoff::new(Duration::from_millis(20), context.trust.renew_every());
         loop {
-            match answer_within(context.trust.ttl(), request()).await {
+            let answer = answer_within(context.trust.ttl(), request()).await;
+            if let Ok(answer) = &answer {
+                context.logins.observe(Request::Checkpoint, answer);
+            }
+            match answer {
                 Ok(Err(error)) if error.kind() != ErrorKind::Rejected => {
                     debug!(name = %keyspace, %error, "no answer");
                 }

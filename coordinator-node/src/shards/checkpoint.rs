@@ -18,6 +18,7 @@ use super::OwnedShard;
 use crate::backend_call::LONGEST_CALL;
 use crate::errors::SaveError;
 use crate::keyspace::ShardLease;
+use crate::logins::Request;
 use crate::tasks::Ended;
 use crate::telemetry;
 
@@ -149,7 +150,11 @@ where
     let mut random = context.fork_random();
     let mut last: Option<CheckpointError> = None;
     loop {
-        let error = match lease.state.run(timeout(LONGEST_CALL, call())).await {
+        let answer = lease.state.run(timeout(LONGEST_CALL, call())).await;
+        if let Ok(Ok(answer)) = &answer {
+            context.logins.observe(Request::Checkpoint, answer);
+        }
+        let error = match answer {
             Ok(Ok(Ok(answer))) => return Ok(answer),
             Ok(Ok(Err(error))) => error,
             Ok(Err(_)) => {

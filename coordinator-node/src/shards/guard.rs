@@ -6,6 +6,7 @@ use std::sync::Arc;
 use coordinator_core::{Epoch, Keyspace, ShardGuard, ShardId};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use crate::failures::{Listed, PanicReporter};
 use crate::keyspace::ShardLease;
 use crate::lease::{LeaseState, impl_lease_guard};
 
@@ -43,6 +44,8 @@ pub struct OwnedShard {
     pub(super) lease: Arc<ShardLease>,
     state: Arc<LeaseState>,
     _alive: DropGuard,
+    /// Set if no task of the node catches the panics of the work.
+    _panic_reporter: Option<PanicReporter>,
 }
 
 /// This member's part of a keyspace that is cut into as many parts as there are members.
@@ -76,6 +79,8 @@ pub struct DenseShard {
     lease: Arc<ShardLease>,
     state: Arc<LeaseState>,
     _alive: DropGuard,
+    /// Set if no task of the node catches the panics of the work.
+    _panic_reporter: Option<PanicReporter>,
 }
 
 /// A guard that can be made for a run.
@@ -96,6 +101,7 @@ macro_rules! guard {
                     lease,
                     state,
                     _alive: alive,
+                    _panic_reporter: None,
                 };
                 (guard, dropped)
             }
@@ -125,6 +131,16 @@ guard!(OwnedShard);
 guard!(DenseShard);
 
 impl OwnedShard {
+    /// A guard for work that the application runs itself.
+    pub(super) fn unsupervised(lease: Arc<ShardLease>) -> Self {
+        let (served, state) = (&lease.served, lease.state.clone());
+        let name = format!("shard {}/{}", served.keyspace, lease.shard);
+        Self {
+            _panic_reporter: Some(served.context.failures.on_panic(name, Listed::Briefly)),
+            ..Self::of(lease, state).0
+        }
+    }
+
     /// The number of the shard, from 0.
     pub fn id(&self) -> ShardId {
         self.lease.shard

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use coordinator_backend_kit::Mutex;
 use tokio::sync::Notify;
+use tracing::warn;
 
 use super::OwnedShard;
-use super::guard::Guard;
 use crate::errors::AcquireError;
 use crate::keyspace::{GrantId, Service, ShardConfig, ShardHandler, ShardLease, Stop};
 use crate::node_inner::NodeInner;
@@ -57,19 +57,22 @@ impl Shards {
     /// stopped. If it is dropped without being asked to drain, nobody works on it until it is
     /// revoked.
     ///
-    /// `None`: the node shuts down, or the stored keyspace has another layout, which is logged.
-    /// Cancel safe.
+    /// Returns `None` when the node shuts down. It also does if the stored keyspace has another
+    /// layout or the node's runtime has ended, and logs that. Cancel safe.
     pub async fn next(&mut self) -> Option<OwnedShard> {
         loop {
             let arrived = self.queue.arrived.notified();
             if let Some(lease) = self.queue.leases.lock().pop_front() {
-                let state = lease.state.clone();
-                return Some(OwnedShard::of(lease, state).0);
+                return Some(OwnedShard::unsupervised(lease));
             }
             tokio::select! {
                 biased;
-                // Refused or shutting down: either way, no more shards will come.
-                _ = self.service.ended() => return None,
+                ended = self.service.ended() => {
+                    if let Err(error) = ended {
+                        warn!(%error, "no more shards will be granted");
+                    }
+                    return None;
+                }
                 () = arrived => {}
             }
         }

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
-use coordinator_core::{Backoff, BoxError, Layout, LostCause, with_causes};
+use coordinator_core::{Backoff, BoxError, Layout, LostCause, excerpt, with_causes};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::guard::Guard;
 use crate::active_work::FailingShard;
 use crate::errors::{AcquireError, RunError};
+use crate::failures::Listed;
 use crate::keyspace::{GrantId, OnError, Service, ShardConfig, ShardHandler, ShardLease, Stop};
 use crate::node_inner::NodeInner;
 use crate::tasks::catch_panic;
@@ -33,14 +34,28 @@ where
     F: Fn(G) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
 {
+    let name = format!("shards/{}", excerpt(config.name.as_str()));
     let runner = Arc::new(Runner {
         work,
-        config: config.clone(),
+        config,
         failed: CancellationToken::new(),
         failure: Mutex::new(None),
         guard: std::marker::PhantomData,
     });
-    let handler = Arc::new(runner.clone());
+    let (failures, served) = (&node.context.failures, serve(node, layout, runner));
+    failures.restarted(&name);
+    failures.supervise(name, Listed::UntilRestart, served).await
+}
+
+async fn serve<G, F>(
+    node: &Arc<NodeInner>,
+    layout: Layout,
+    runner: Arc<Runner<G, F>>,
+) -> Result<(), RunError>
+where
+    Arc<Runner<G, F>>: ShardHandler,
+{
+    let (config, handler) = (runner.config.clone(), Arc::new(runner.clone()));
     let (keyspaces, node) = (&node.keyspaces, node.clone());
     let begin = Service::begin(keyspaces, node, config, layout, handler, Stop::Drop);
     let service = match begin.await {
@@ -54,11 +69,11 @@ where
         () = runner.failed.cancelled() => Ok(()),
         ended = service.ended() => ended,
     };
-    service.finish().await;
+    let finished = service.finish().await;
     let failure = runner.failure.lock().take();
     match failure {
         Some(failure) => Err(failure),
-        None => Ok(ended?),
+        None => Ok(ended.and(finished)?),
     }
 }
 

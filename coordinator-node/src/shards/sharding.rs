@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use coordinator_core::Layout;
+use coordinator_core::{BoxError, Layout};
+use futures_util::TryFutureExt;
 
 use super::guard::{DenseShard, Guard, OwnedShard};
 use super::run::run;
@@ -62,6 +63,28 @@ impl Sharding {
         Fut: Future<Output = WorkResult> + Send + 'static,
     {
         self.run_clones(Layout::Dense, work).await
+    }
+
+    /// Like [`Self::run`], for work with its own error type, such as `anyhow::Error`. If the work is
+    /// a closure that ends in `Ok(())`, annotate its return type.
+    pub async fn run_with_error<E, F, Fut>(self, work: F) -> Result<(), RunError>
+    where
+        F: FnOnce(OwnedShard) -> Fut + Clone + Send + Sync + 'static,
+        Fut: Future<Output = Result<(), E>> + Send + 'static,
+        E: Into<BoxError> + 'static,
+    {
+        self.run(|shard| work(shard).err_into()).await
+    }
+
+    /// Like [`Self::run_dense`], for work with its own error type, such as `anyhow::Error`. If the work is
+    /// a closure that ends in `Ok(())`, annotate its return type.
+    pub async fn run_dense_with_error<E, F, Fut>(self, work: F) -> Result<(), RunError>
+    where
+        F: FnOnce(DenseShard) -> Fut + Clone + Send + Sync + 'static,
+        Fut: Future<Output = Result<(), E>> + Send + 'static,
+        E: Into<BoxError> + 'static,
+    {
+        self.run_dense(|shard| work(shard).err_into()).await
     }
 
     async fn run_clones<G: Guard, F, Fut>(self, layout: Layout, work: F) -> Result<(), RunError>

@@ -269,7 +269,7 @@ impl Driver {
                 sent = self.outbox.sent() => {
                     if let Err(error) = sent {
                         // If an answer is still needed, the next request asks for it again.
-                        debug!(error, "votes were not sent");
+                        debug!(%error, "votes were not sent");
                     }
                 }
                 Ok(()) = self.local_campaigns.changed() => self.update_campaign(),

@@ -5,6 +5,7 @@ use std::future::Future;
 use coordinator_core::{Heartbeat, Incarnation, Join, MembershipError, Moment};
 
 use super::Driver;
+use crate::logins::Request;
 
 /// Passes the answer to a request to the method of the driver that handles it.
 pub(super) type Reply = Box<dyn FnOnce(&mut Driver) + Send>;
@@ -95,6 +96,7 @@ impl Driver {
             };
             let answer = context.answer(sent_at, call).await;
             let answer = answer.unwrap_or_else(unknown);
+            context.logins.observe(Request::Heartbeat, &answer);
             Box::new(move |driver: &mut Self| handle(driver, answer)) as Reply
         }));
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::Context;
 use coordinator_harness::process::now;
 use coordinator_node::core::{Clock, Moment};
-use coordinator_node::{ElectionConfig, Node, Standing, connect};
+use coordinator_node::{ElectionConfig, MembershipHealth, Node, connect};
 use tokio::time::timeout;
 
 use crate::kit::{
@@ -152,7 +152,10 @@ async fn m4_a_clock_an_hour_off_makes_no_hot_loop_and_no_false_end() -> Tested {
             );
         }
         for node in &nodes {
-            assert!(matches!(node.health().membership, Standing::Member { .. }));
+            assert!(matches!(
+                node.health().membership,
+                MembershipHealth::Member { .. }
+            ));
             node.shutdown().await?;
         }
     }

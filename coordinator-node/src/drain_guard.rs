@@ -1,0 +1,64 @@
+//! Lets an application keep a draining node usable for its own requests (W8).
+
+use std::fmt;
+use std::sync::Arc;
+
+use coordinator_core::excerpt;
+
+use crate::active_work::{WorkKind, WorkTicket};
+use crate::errors::AcquireError;
+use crate::node::Node;
+use crate::node_inner::NodeInner;
+
+impl Node {
+    /// Delays the end of a shutdown until the returned guard is dropped, so that your own requests
+    /// can still use locks and the bus. Elections and shards are handed off without waiting for it.
+    ///
+    /// The shutdown waits up to the node's [drain timeout](crate::NodeBuilder::drain_timeout). If
+    /// the guard still exists then, [`Node::shutdown`] reports it as `hold/NAME` in
+    /// [`ShutdownError::CutShort`](crate::ShutdownError::CutShort).
+    ///
+    /// # Errors
+    /// Draining has already ended, or the node's runtime has.
+    ///
+    /// # Example
+    /// Take one guard for a whole server, or one for each request.
+    ///
+    /// ```
+    /// use coordinator_node::{Node, WorkResult};
+    /// # async fn serve_http_until(_: impl Future<Output = ()>) -> WorkResult { Ok(()) }
+    ///
+    /// async fn serve(node: &Node) -> WorkResult {
+    ///     let requests = node.hold_drain("http")?;
+    ///     serve_http_until(node.draining()).await?; // finishes the requests in flight
+    ///     drop(requests);
+    ///     Ok(node.shutdown().await?)
+    /// }
+    /// ```
+    pub fn hold_drain(&self, name: &str) -> Result<DrainGuard, AcquireError> {
+        let (context, name) = (&self.inner.context, format!("hold/{}", excerpt(name)));
+        // Registered before the check, so that draining cannot end in between.
+        let ticket = (context.work).begin(WorkKind::Hold, &name, context.drain_timeout);
+        context.check_accepts(WorkKind::Hold, &name)?;
+        Ok(DrainGuard {
+            name,
+            _ticket: ticket,
+            _node: self.inner.clone(),
+        })
+    }
+}
+
+/// Keeps locks and the bus working during a shutdown: see [`Node::hold_drain`].
+#[must_use = "dropping the guard lets a shutdown finish"]
+pub struct DrainGuard {
+    name: String,
+    _ticket: WorkTicket,
+    /// A guard keeps its node running.
+    _node: Arc<NodeInner>,
+}
+
+impl fmt::Debug for DrainGuard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("DrainGuard").field(&self.name).finish()
+    }
+}

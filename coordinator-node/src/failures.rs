@@ -1,0 +1,159 @@
+//! Logs failed work and remembers it for the health report, because the task that ran it may never
+//! be joined.
+
+use std::any::Any;
+use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_backend_kit::Mutex;
+use coordinator_core::{Clock, Moment, excerpt, with_causes};
+use futures_util::FutureExt;
+use tracing::{error, warn};
+
+use crate::errors::{AcquireError, RunError};
+
+/// How long a failure stays listed once it no longer blocks its work.
+const LISTED_FOR: Duration = Duration::from_secs(120);
+/// Lock names are unbounded, so the list needs a limit.
+const MAX_LISTED: usize = 100;
+
+/// Work that failed or panicked: see [`Health::failures`](crate::Health::failures).
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FailedWork {
+    /// The kind and name of the work, such as `election/scheduler`, `lock/report` or
+    /// `shards/orders`.
+    pub name: String,
+    /// The last error with its causes, or the panic message. Shortened if it exceeds 1 KB.
+    pub error: String,
+}
+
+/// How long a failure stays in the health report.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Listed {
+    /// For work that should keep running: until [`Failures::restarted`], plus [`LISTED_FOR`].
+    UntilRestart,
+    /// For one-off work: [`LISTED_FOR`].
+    Briefly,
+}
+
+/// The recent failures of a node's work, oldest first.
+pub(crate) struct Failures {
+    clock: Arc<dyn Clock>,
+    entries: Mutex<Vec<Entry>>,
+}
+
+struct Entry {
+    failure: FailedWork,
+    expires_at: Option<Moment>,
+}
+
+impl Failures {
+    pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
+        let entries = Mutex::default();
+        Self { clock, entries }
+    }
+
+    /// Reports the error or panic of a `run` future, and passes it on to the caller.
+    pub(crate) fn supervise<T, F>(
+        self: &Arc<Self>,
+        name: String,
+        listed: Listed,
+        run: F,
+    ) -> impl Future<Output = Result<T, RunError>> + use<T, F>
+    where
+        F: Future<Output = Result<T, RunError>>,
+    {
+        let failures = self.clone();
+        AssertUnwindSafe(run).catch_unwind().map(move |caught| {
+            let outcome = caught.unwrap_or_else(|panic| {
+                let error = format!("panicked: {}", panic_message(&*panic));
+                failures.report(&name, &error, listed);
+                resume_unwind(panic)
+            });
+            match &outcome {
+                Ok(_) | Err(RunError::Acquire(AcquireError::ShuttingDown { .. })) => {}
+                Err(error) => failures.report(&name, &with_causes(error), listed),
+            }
+            outcome
+        })
+    }
+
+    /// Logs a failure, and lists it.
+    pub(crate) fn report(&self, name: &str, error: &str, listed: Listed) {
+        match listed {
+            Listed::UntilRestart => error!(%name, %error, "work failed and is no longer running"),
+            Listed::Briefly => warn!(%name, %error, "work failed"),
+        }
+        self.list(name, error, listed);
+    }
+
+    /// Lists a failure, replacing an earlier one of the same work.
+    pub(crate) fn list(&self, name: &str, error: &str, listed: Listed) {
+        let expires_at = (listed == Listed::Briefly).then(|| self.clock.now() + LISTED_FOR);
+        let (name, error) = (name.to_owned(), excerpt(error).into_owned());
+        let mut entries = self.entries.lock();
+        entries.retain(|entry| entry.failure.name != name);
+        if entries.len() == MAX_LISTED {
+            let expiring = entries.iter().position(|entry| entry.expires_at.is_some());
+            entries.remove(expiring.unwrap_or(0));
+        }
+        entries.push(Entry {
+            failure: FailedWork { name, error },
+            expires_at,
+        });
+    }
+
+    /// Lets the failure of this work expire. It isn't removed, or a restart loop would hide it.
+    pub(crate) fn restarted(&self, name: &str) {
+        let mut entries = self.entries.lock();
+        if let Some(entry) = entries.iter_mut().find(|entry| entry.failure.name == name) {
+            entry.expires_at = entry.expires_at.or(Some(self.clock.now() + LISTED_FOR));
+        }
+    }
+
+    pub(crate) fn current(&self) -> Vec<FailedWork> {
+        let now = self.clock.now();
+        let mut entries = self.entries.lock();
+        entries.retain(|entry| entry.expires_at.is_none_or(|at| now < at));
+        entries.iter().map(|entry| entry.failure.clone()).collect()
+    }
+
+    /// Returns the part of a guard that reports a panic of the task that holds it.
+    pub(crate) fn on_panic(self: &Arc<Self>, name: String, listed: Listed) -> PanicReporter {
+        PanicReporter {
+            failures: self.clone(),
+            name,
+            listed,
+        }
+    }
+}
+
+/// Reports a failure if it is dropped by a panic.
+pub(crate) struct PanicReporter {
+    failures: Arc<Failures>,
+    name: String,
+    listed: Listed,
+}
+
+impl Drop for PanicReporter {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let error = "the task that held the guard panicked";
+            self.failures.report(&self.name, error, self.listed);
+        }
+    }
+}
+
+impl std::fmt::Debug for PanicReporter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PanicReporter").finish_non_exhaustive()
+    }
+}
+
+pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> String {
+    let text = panic.downcast_ref::<&str>().map(ToString::to_string);
+    text.or_else(|| panic.downcast_ref::<String>().cloned())
+        .unwrap_or_else(|| "no message".into())
+}

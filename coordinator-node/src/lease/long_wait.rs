@@ -1,0 +1,61 @@
+//! Warns about a campaign that may be deadlocked.
+
+use std::time::Duration;
+
+use coordinator_core::{Key, MemberId, Moment};
+use tracing::warn;
+
+use crate::active_work::WorkKind;
+use crate::context::Context;
+
+const FIRST_WARNING: Duration = Duration::from_secs(10);
+const MAX_INTERVAL: Duration = Duration::from_hours(1);
+
+/// The reason why the last acquire was not granted.
+pub(super) enum Blocker {
+    Holder(MemberId),
+    Error(String),
+}
+
+/// One campaign's wait. It warns after 10 s, 30 s, 90 s and so on, and at least once an hour.
+pub(super) struct LongWait {
+    pub(super) began: Moment,
+    pub(super) warn_at: Moment,
+    pub(super) blocker: Blocker,
+}
+
+impl LongWait {
+    pub(super) fn new(now: Moment) -> Self {
+        Self {
+            began: now,
+            warn_at: now + FIRST_WARNING,
+            blocker: Blocker::Error("the store has not responded".into()),
+        }
+    }
+
+    pub(super) fn warn(&mut self, context: &Context, kind: WorkKind, key: &Key) {
+        let now = context.now();
+        let waited = now.since(self.began);
+        self.warn_at = now + waited.saturating_mul(2).min(MAX_INTERVAL);
+        let waited = Duration::from_secs(waited.as_secs());
+        if context.claims.is_held(key) {
+            warn!(
+                %key, holder = %context.member_id, ?waited,
+                "still waiting for a lease that this node holds; locks and elections are not \
+                 reentrant, so this is a deadlock if the holder is waiting for this call"
+            );
+            return;
+        }
+        // The standbys of an election are meant to wait.
+        if kind != WorkKind::Lock {
+            return;
+        }
+        match &self.blocker {
+            Blocker::Holder(holder) => warn!(
+                %key, %holder, ?waited,
+                "still waiting for a lock; if you nest locks, always acquire them in the same order"
+            ),
+            Blocker::Error(error) => warn!(%key, %error, ?waited, "still waiting for a lock"),
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Tracks whether the store refuses this node's logins.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_backend_kit::{LoginRefused, Mutex};
+use coordinator_core::{Clock, Moment};
+use tracing::warn;
+
+/// How long a refusal counts if no further request of its kind confirms or clears it.
+const REMEMBERED_FOR: Duration = Duration::from_secs(10);
+
+/// Kinds of requests that may use different connections. After a password change, open connections
+/// keep working, so the success of one kind says nothing about another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Request {
+    /// Repeated for as long as the node runs, so its refusal needs no expiry.
+    Heartbeat,
+    Lease,
+    Checkpoint,
+    Publish,
+    Subscribe,
+}
+
+/// The last refused login for each kind of request.
+pub(crate) struct Logins {
+    clock: Arc<dyn Clock>,
+    refusals: Mutex<BTreeMap<Request, (LoginRefused, Moment)>>,
+}
+
+impl Logins {
+    pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
+        let refusals = Mutex::default();
+        Self { clock, refusals }
+    }
+
+    /// Records the outcome of a request.
+    pub(crate) fn observe<T>(&self, request: Request, outcome: &Result<T, impl Error + 'static>) {
+        let error = outcome.as_ref().err();
+        self.record(request, error.and_then(|error| LoginRefused::find(error)));
+    }
+
+    /// Records a refusal, or with `None` any other outcome.
+    pub(crate) fn record(&self, request: Request, refusal: Option<&LoginRefused>) {
+        let Some(refusal) = refusal else {
+            let mut refusals = self.refusals.lock();
+            // Heartbeats needed a new login, so their outcome is the latest word on logins.
+            if refusals.remove(&request).is_some() && request == Request::Heartbeat {
+                refusals.clear();
+            }
+            return;
+        };
+        if self.refused().is_none() {
+            warn!(error = %refusal, "the store refuses new connections; update this process's credentials");
+        }
+        let entry = (refusal.clone(), self.clock.now());
+        self.refusals.lock().insert(request, entry);
+    }
+
+    pub(crate) fn refused(&self) -> Option<LoginRefused> {
+        let now = self.clock.now();
+        let mut refusals = self.refusals.lock();
+        refusals.retain(|request, (_, at)| {
+            *request == Request::Heartbeat || now.since(*at) < REMEMBERED_FOR
+        });
+        refusals.values().next().map(|(refusal, _)| refusal.clone())
+    }
+}

@@ -1,0 +1,52 @@
+//! Captures the warnings and errors that a test's thread logs.
+
+use std::cell::RefCell;
+use std::io;
+use std::sync::Once;
+
+thread_local! {
+    static CAPTURED: RefCell<Option<String>> = const { RefCell::new(None) };
+}
+
+/// The log of the current thread, which runs all tasks of a test in virtual time.
+pub(crate) struct Logs;
+
+impl Logs {
+    pub(crate) fn capture() -> Self {
+        // With a subscriber for each thread, `tracing` may cache that a call site is disabled.
+        static SUBSCRIBE: Once = Once::new();
+        SUBSCRIBE.call_once(|| {
+            let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN);
+            subscriber.with_ansi(false).with_writer(|| Self).init();
+            tracing::callsite::rebuild_interest_cache();
+        });
+        CAPTURED.set(Some(String::new()));
+        Self
+    }
+
+    /// The number of lines that contain all of `texts`.
+    #[expect(clippy::unused_self, reason = "proves that capturing has begun")]
+    pub(crate) fn count(&self, texts: &[&str]) -> usize {
+        CAPTURED.with_borrow(|log| {
+            let lines = log.iter().flat_map(|log| log.lines());
+            let matching = lines.filter(|line| texts.iter().all(|text| line.contains(text)));
+            matching.count()
+        })
+    }
+}
+
+impl io::Write for Logs {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        // The buffer is gone while the thread exits.
+        let _captured = CAPTURED.try_with(|log| {
+            if let Some(log) = &mut *log.borrow_mut() {
+                log.push_str(&String::from_utf8_lossy(bytes));
+            }
+        });
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,104 @@
+//! Work that owns its captures or has its own error type, alongside the forms that `run` accepts.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use anyhow::bail;
+use coordinator_memory::MemoryStore;
+use coordinator_node::{Leadership, Node, OnError, RunError, ShardConfig, WorkResult};
+
+use crate::fleet::until;
+use crate::support::{node, pass, within};
+
+#[tokio::test(start_paused = true)]
+async fn an_async_move_closure_leads_term_after_term() {
+    let store = MemoryStore::new();
+    let a = node(&store, "a").await;
+    let terms = Arc::new(AtomicU32::new(0));
+    let pool = terms.clone();
+    let led = tokio::spawn(a.election("e").run_cloned(async move |term| {
+        if pool.fetch_add(1, Ordering::Relaxed) == 0 {
+            term.lost().await;
+        }
+        Ok(())
+    }));
+    pass(1.0).await;
+    store.link("a").cut();
+    pass(11.0).await;
+    store.link("a").heal();
+    within(60.0, led).await.unwrap().unwrap();
+    assert_eq!(terms.load(Ordering::Relaxed), 2);
+}
+
+#[cfg(feature = "schedule")]
+#[tokio::test(start_paused = true)]
+async fn schedules_take_async_move_closures_and_anyhow() {
+    let a = node(&MemoryStore::new(), "a").await;
+    let runs = Arc::new(AtomicU32::new(0));
+    let pool = runs.clone();
+    tokio::spawn(a.schedule("s", "* * * * *").run_cloned(async move |run| {
+        run.lease.token()?;
+        pool.fetch_add(1, Ordering::Relaxed);
+        Ok(())
+    }));
+    tokio::spawn(a.schedule("fails", "* * * * *").run_with_error(fails));
+    within(121.0, until(|| runs.load(Ordering::Relaxed) == 2)).await;
+    assert_eq!(a.health().failures[0].error, "disk full");
+}
+
+async fn fails<G>(_guard: G) -> anyhow::Result<()> {
+    pass(0.1).await;
+    bail!("disk full")
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_may_return_anyhow_errors() {
+    let a = node(&MemoryStore::new(), "a").await;
+    let stops = |name| a.sharding(ShardConfig::new(name, 1).on_error(OnError::Stop));
+    let annotated = async |term: Leadership| -> anyhow::Result<()> { fails(term).await };
+    for outcome in [
+        a.election("e").run_with_error(fails).await,
+        a.election("e").run_with_error(annotated).await,
+        a.lock("l").run_with_error(fails).await,
+        a.lock("l").try_run_with_error(fails).await.map(drop),
+        stops("fixed").run_with_error(fails).await,
+        stops("dense").run_dense_with_error(fails).await,
+    ] {
+        let Err(RunError::Work { source, .. }) = outcome else {
+            panic!("{outcome:?}");
+        };
+        assert_eq!(source.to_string(), "disk full");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn names_may_be_borrowed_strings() {
+    let (store, name) = (MemoryStore::new(), String::from("n"));
+    let builder = Node::builder(&name).member(&name);
+    let a = builder.backend(store.connect("a")).start().await.unwrap();
+    let _lock = a.lock(&name).acquire().await.unwrap();
+    let _term = a.election(&name).campaign().await.unwrap();
+    let _shards = a.shards(&name).await.unwrap();
+    assert_eq!(a.router(&name).keyspace().as_str(), name);
+    assert_eq!(a.health().work[..2], ["lock/n", "election/n"]);
+}
+
+/// Each of these forms would break if `run` took an `AsyncFnMut`, a `Clone` or any error type.
+#[tokio::test(start_paused = true)]
+async fn run_keeps_its_type_inference() {
+    async fn generic<F: Future<Output = WorkResult>>(a: &Node, work: impl FnMut(Leadership) -> F) {
+        a.election("e").run(work).await.unwrap();
+    }
+    let a = node(&MemoryStore::new(), "a").await;
+    generic(&a, async |_| Ok(())).await;
+    let mut terms = 0;
+    let counted = a.election("e").run(|term| {
+        terms += 1;
+        async move {
+            term.token()?;
+            Ok(())
+        }
+    });
+    counted.await.unwrap();
+    assert_eq!(terms, 1);
+}
