@@ -10,7 +10,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use coordinator_node::postgres::Fence;
-use coordinator_node::{Leadership, Node, OwnedShard, ShardConfig, WorkResult, signal};
+use coordinator_node::{Leadership, Node, OwnedShard, ShardConfig, Topic, WorkResult, signal};
 use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
 use tokio::net::TcpListener;
@@ -18,6 +18,7 @@ use tracing::{info, warn};
 use tracing_subscriber::EnvFilter;
 
 const SHARDS: u16 = 16;
+const REFUNDED: Topic<String> = Topic::new("refunded");
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
@@ -45,6 +46,8 @@ async fn main() -> anyhow::Result<()> {
 /// Returns after SIGTERM, when requests and work have been finished.
 async fn serve(node: &Node, url: &str) -> anyhow::Result<()> {
     let pool = PgPoolOptions::new().max_connections(8).connect(url).await?;
+    // After SIGTERM, requests in flight still need locks and the bus.
+    let requests = node.hold_drain("http")?;
     let tables = sqlx::raw_sql(include_str!("tables.sql"));
     node.lock("migration")
         .run(async |_| Ok(tables.execute(&pool).await?))
@@ -58,8 +61,14 @@ async fn serve(node: &Node, url: &str) -> anyhow::Result<()> {
         // Liveness ignores the database: restarting every process does not bring it back.
         .route("/healthz", get("ok\n"))
         .route("/readyz", get(readiness).with_state(node.clone()))
-        .route("/pay/{account}/{cents}", post(pay).with_state(pool.clone()));
-    let http = axum::serve(listener, routes).with_graceful_shutdown(node.draining());
+        .route("/pay/{account}/{cents}", post(pay).with_state(pool.clone()))
+        .route("/refund/{account}", post(refund).with_state((node.clone(), pool.clone())));
+    let http = async {
+        let http = axum::serve(listener, routes).with_graceful_shutdown(node.draining());
+        let served = http.await.context("serving HTTP");
+        drop(requests);
+        served
+    };
 
     let cleaner = node.election("cleaner").run(|term| clean(term, &pool));
     let accounts = ShardConfig::new("accounts", SHARDS).grace_period(Duration::from_secs(15));
@@ -67,9 +76,7 @@ async fn serve(node: &Node, url: &str) -> anyhow::Result<()> {
     let booking = node
         .sharding(accounts)
         .run(async move |shard| book(shard, &pool).await);
-    tokio::try_join!(async { http.await.context("serving HTTP") }, async {
-        Ok(tokio::try_join!(cleaner, booking)?)
-    },)?;
+    tokio::try_join!(http, async { Ok(tokio::try_join!(cleaner, booking)?) })?;
     Ok(())
 }
 
@@ -95,6 +102,38 @@ async fn pay(State(pool): State<PgPool>, Path((account, cents)): Path<(u32, i32)
             StatusCode::SERVICE_UNAVAILABLE
         }
     }
+}
+
+/// Refunds the number of cents in the body. The lock keeps concurrent refunds from overdrawing the
+/// account.
+async fn refund(
+    State((node, pool)): State<(Node, PgPool)>,
+    Path(account): Path<u32>,
+    cents: String,
+) -> StatusCode {
+    const REFUND: &str = "
+        insert into payments (shard, account, cents) select $1, $2, -$3
+        where $3 <= coalesce((select cents from balances where account = $2), 0)
+            + (select coalesce(sum(cents), 0) from payments where account = $2 and booked is null)";
+    let Ok(cents @ 1..) = cents.trim().parse::<i32>() else {
+        return StatusCode::BAD_REQUEST;
+    };
+    let refunded = node.lock(format!("refund/{account}")).run(async |held| {
+        let mut tx = pool.begin().await?;
+        let insert = sqlx::query(REFUND)
+            .bind(i64::from(account % u32::from(SHARDS)))
+            .bind(i64::from(account))
+            .bind(cents);
+        if insert.execute(&mut *tx).await?.rows_affected() == 0 {
+            return Ok(StatusCode::CONFLICT);
+        }
+        held.fence(&mut tx).await?;
+        tx.commit().await?;
+        node.bus().publish(&REFUNDED, &account.to_string()).await?;
+        Ok(StatusCode::ACCEPTED)
+    });
+    // The node has logged the error.
+    refunded.await.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
 /// After an error, the node restarts this, logs a warning, and lists the shard in its health

@@ -111,3 +111,31 @@ async fn payments_are_booked_once_through_a_sigterm_and_failing_shards_are_seen(
     );
     Ok(())
 }
+
+#[tokio::test]
+async fn a_request_in_flight_at_sigterm_can_lock_and_publish() -> Result<()> {
+    let Some(server) = Postgres::start(&[]).await? else {
+        return Ok(());
+    };
+    let mut service = Service::start(&server.url())?;
+    service.logs("cleaned up")?;
+    service.answers("POST /pay/7/10", "202")?;
+    let mut request = TcpStream::connect(&service.address)?;
+    request.set_read_timeout(Some(LIMIT))?;
+    let mut responses = BufReader::new(request.try_clone()?).lines();
+    request.write_all(
+        b"POST /refund/7 HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\nExpect: 100-continue\r\n\r\n",
+    )?;
+    let mut next_status = || -> Result<String> {
+        let status = responses.find(|line| !line.as_ref().is_ok_and(String::is_empty));
+        Ok(status.context("no response")??)
+    };
+    assert_eq!(next_status()?, "HTTP/1.1 100 Continue");
+
+    kill_process(Pid::from_child(&service.process), Signal::TERM)?;
+    service.logs("shutting down")?;
+    request.write_all(b"4")?;
+    assert_eq!(next_status()?, "HTTP/1.1 202 Accepted");
+    assert!(service.process.wait()?.success());
+    Ok(())
+}
