@@ -134,6 +134,11 @@ pub struct PostgresConfig {
     /// still connected. Otherwise it grants nothing for `max_ttl` after its creation, because
     /// holders of an earlier schema's leases may still trust them. **Unsafe** if there are any.
     pub trust_empty_store: bool,
+    /// Whether a newly created schema always grants nothing for `max_ttl`. Set it where the server
+    /// can be replaced by an empty one, such as a container without a volume. Otherwise the schema
+    /// is quarantined only if a process that used its predecessor reconnects within 1.5 s (I5).
+    /// Overrides `trust_empty_store`.
+    pub quarantine_new_schema: bool,
     /// Whether a take-over terminates fenced transactions that block it for longer than a TTL (F3).
     pub evict_writers: bool,
     /// How long durable messages are kept. If you don't set it, this process keeps them for 24 hours
@@ -146,8 +151,8 @@ pub struct PostgresConfig {
     /// process, or the log grows without limit.
     pub cleanup: bool,
     /// How often the processes of a schema, all together, delete rows that are no longer needed:
-    /// ended leases, members and groups. Ten minutes by default; between a tenth of a second and
-    /// thirty days.
+    /// ended members and groups. Ten minutes by default; between a tenth of a second and thirty
+    /// days. Released locks and elections are deleted 20 times as often.
     pub clean_every: Duration,
     /// The name of our sessions in the server's views.
     pub application_name: String,
@@ -176,6 +181,7 @@ impl fmt::Debug for PostgresConfig {
             .field("fast_death", &self.fast_death)
             .field("migrate", &self.migrate)
             .field("trust_empty_store", &self.trust_empty_store)
+            .field("quarantine_new_schema", &self.quarantine_new_schema)
             .field("evict_writers", &self.evict_writers)
             .field("retention", &self.retention)
             .field("cleanup", &self.cleanup)
@@ -203,6 +209,7 @@ impl PostgresConfig {
             fast_death: true,
             migrate: true,
             trust_empty_store: false,
+            quarantine_new_schema: false,
             evict_writers: false,
             retention: DEFAULT_RETENTION,
             retention_is_set: false,
@@ -224,7 +231,7 @@ impl PostgresConfig {
     /// | `takeover` | `evidence`, `wait-out`, `immediate` |
     /// | `spill` | `overflow`, `always`, `never` |
     /// | `cursors` | `watermark`, `counter` |
-    /// | `migrate`, `fast_death`, `direct`, `trust_empty_store`, `cleanup` | `true`, `false` |
+    /// | `migrate`, `fast_death`, `direct`, `trust_empty_store`, `quarantine_new_schema`, `cleanup` | `true`, `false` |
     /// | `retention` | a duration, such as `90m`, `72h` or `7d` |
     /// | `max_ttl_seconds` | a whole number |
     /// | `connect_timeout` | a whole number of seconds; 0: no limit |
@@ -253,6 +260,11 @@ impl PostgresConfig {
     /// Whether the application chose the retention.
     pub(crate) fn has_explicit_retention(&self) -> bool {
         self.retention_is_set || self.retention != DEFAULT_RETENTION
+    }
+
+    /// Whether a new or emptied schema grants at once.
+    pub(crate) const fn trusts_empty(&self) -> bool {
+        self.trust_empty_store && !self.quarantine_new_schema
     }
 
     /// Applies our own parameters of the URL, and removes them from it.
@@ -349,6 +361,9 @@ impl PostgresConfig {
             "cleanup" => self.cleanup = boolean("cleanup")?,
             "migrate" => self.migrate = boolean("migrate")?,
             "trust_empty_store" => self.trust_empty_store = boolean("trust_empty_store")?,
+            "quarantine_new_schema" => {
+                self.quarantine_new_schema = boolean("quarantine_new_schema")?;
+            }
             "fast_death" => self.fast_death = boolean("fast_death")?,
             "direct" => self.direct = Some(boolean("direct")?),
             "max_ttl_seconds" => self.max_ttl = seconds("max_ttl_seconds", value)?,
@@ -429,6 +444,8 @@ setters! {
     migrate: bool;
     /// Sets whether a newly created schema grants at once.
     trust_empty_store: bool;
+    /// Sets whether a newly created schema always starts with a quarantine.
+    quarantine_new_schema: bool;
     /// Sets whether take-overs terminate transactions that block them.
     evict_writers: bool;
     /// Sets whether this process deletes expired messages and records its retention.

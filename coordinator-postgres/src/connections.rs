@@ -16,6 +16,7 @@ use tokio_postgres::Row;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::{Leases, PostgresConfig, Spill, Takeover};
+use crate::data_check::DataCheck;
 use crate::error::ConnectError;
 use crate::guarantees::{self, Settings};
 use crate::janitor;
@@ -26,7 +27,7 @@ use crate::pool::Pool;
 use crate::query::Param;
 use crate::reconnecting_session::{Dialler, ReconnectingSession};
 use crate::schema;
-use crate::server_info::{self, LastWalPosition, ServerInfo, StoreIdentity};
+use crate::server_info::{self, ServerInfo, StoreIdentity};
 use crate::session::{DEMOTED, Session, SessionOptions, Target};
 use crate::store_error::{StoreError, milliseconds, unsigned};
 
@@ -60,6 +61,7 @@ pub(crate) struct Connections {
     /// The advisory lock that proves that this process lives. Changes with each new proof.
     pub(crate) liveness_lock: watch::Sender<Option<i64>>,
     facts: Arc<Mutex<ServerFacts>>,
+    pub(crate) data_check: Arc<DataCheck>,
     /// The members of each group, as the store last reported them.
     pub(crate) known_members: KnownMembers,
     /// For bulk reads and cleaning.
@@ -87,7 +89,7 @@ impl Connections {
             notifier: notifier.clone(),
             facts: Arc::default(),
             reports: Arc::new(LivenessReports::new(&config, &schema)),
-            wal_position: Arc::default(),
+            data_check: Arc::new(DataCheck::new(&config, &schema)),
         });
         let first = factory.control_session(true).await?;
         let store = factory.store_id();
@@ -115,6 +117,7 @@ impl Connections {
             liveness_lock: watch::Sender::new(None),
             known_members: KnownMembers::default(),
             facts: factory.facts.clone(),
+            data_check: factory.data_check.clone(),
         }))
     }
 
@@ -321,7 +324,7 @@ struct SessionFactory {
     notifier: Arc<Notifier>,
     facts: Arc<Mutex<ServerFacts>>,
     reports: Arc<LivenessReports>,
-    wal_position: Arc<LastWalPosition>,
+    data_check: Arc<DataCheck>,
 }
 
 impl SessionFactory {
@@ -373,7 +376,7 @@ impl SessionFactory {
         })?;
         self.terminate_previous(&session).await;
         let identity =
-            server_info::read_identity(&session, &self.schema, &self.config, &self.wal_position)
+            server_info::read_identity(&session, &self.schema, &self.config, &self.data_check)
                 .await?;
         let settings = guarantees::probe(&session).await?;
         // Warms up the server's plans. A failure shows when it matters.
@@ -453,7 +456,7 @@ impl SessionFactory {
         let server_info = server_info::handshake(&session, &self.target).await?;
         server_info::refuse_pooler(&session, &server_info, &self.target)?;
         let identity =
-            server_info::read_identity(&session, &self.schema, &self.config, &self.wal_position)
+            server_info::read_identity(&session, &self.schema, &self.config, &self.data_check)
                 .await?;
         // The shared lock shows, for as long as the session lasts, that the schema is in use (I5).
         let (channel, fleet_lock) = (self.schema.channel(), self.schema.fleet_lock());
@@ -490,8 +493,7 @@ impl Dialler for ListenerDialler {
 
     fn session_started(&self, session: &Arc<Session>) {
         self.0.notifier.connected();
-        let (schema, wal_position) = (self.0.schema.clone(), self.0.wal_position.clone());
-        tokio::spawn(probe(Arc::downgrade(session), schema, wal_position));
+        tokio::spawn(probe(Arc::downgrade(session), self.0.data_check.clone()));
     }
 
     fn session_ended(&self) {
@@ -504,14 +506,14 @@ impl Dialler for ListenerDialler {
 ///
 /// After a failure the session is abandoned, not closed: it may be part of the proof that this
 /// process lives, until the store has been told otherwise (P14).
-async fn probe(session: Weak<Session>, schema: Schema, wal_position: Arc<LastWalPosition>) {
+async fn probe(session: Weak<Session>, data_check: Arc<DataCheck>) {
     let mut ticks = interval(PROBE_INTERVAL);
     loop {
         ticks.tick().await;
         let Some(session) = session.upgrade().filter(|session| !session.is_ended()) else {
             return;
         };
-        let answer = wal_position.refresh(&session, &schema);
+        let answer = data_check.probe(&session);
         let why = match lenient_timeout(PROBE_TIMEOUT, answer).await {
             Ok(Ok(true)) => DEMOTED,
             Ok(Ok(false)) => continue,

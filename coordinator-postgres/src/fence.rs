@@ -37,9 +37,11 @@ pub enum FenceError {
         /// The token of the new holder, or of the one that is about to take over.
         higher: FencingToken,
     },
-    /// The store has no record of the lease: it lost its data, or the record was deleted by hand.
-    /// The transaction has failed.
-    #[error("the store knows nothing of `{key}`: it may have lost its data; stop, and roll back")]
+    /// The store has no record of the lease: the lease ended minutes ago and was cleaned up, or the
+    /// store lost its data. The transaction has failed.
+    #[error(
+        "the store knows nothing of `{key}`: the lease ended long ago, or the store lost its data; stop, and roll back"
+    )]
     NoRow {
         /// The key of the lease.
         key: Key,

@@ -1,5 +1,6 @@
-//! Deletes rows of leases, members, groups and keyspaces that cannot be needed any more (K3). One
-//! process works at a time, in small batches, by the rules of `sql/0001/60_janitor.sql`.
+//! Deletes rows of members, groups and keyspaces that cannot be needed any more (K3). One process
+//! works at a time, in small batches, by the rules of `sql/0001/60_janitor.sql`. Leases have a more
+//! frequent round of their own, in `leases/cleanup.rs`.
 //!
 //! Every process runs this task, and all together complete one round in
 //! [`PostgresConfig::clean_every`]. It uses the pool, so no lease or heartbeat waits for it.
@@ -24,8 +25,16 @@ pub(crate) fn start(
     schema: &Schema,
     pool: Arc<Pool>,
 ) -> AbortOnDropHandle<()> {
-    let lock_key = schema.advisory_key("janitor", "rows");
-    AbortOnDropHandle::new(tokio::spawn(run(pool, lock_key, config.clean_every)))
+    AbortOnDropHandle::new(tokio::spawn(run(
+        pool,
+        lock_key(schema),
+        config.clean_every,
+    )))
+}
+
+/// The advisory lock that lets only one process delete rows at a time.
+pub(crate) fn lock_key(schema: &Schema) -> i64 {
+    schema.advisory_key("janitor", "rows")
 }
 
 async fn run(pool: Arc<Pool>, lock_key: i64, interval: Duration) {

@@ -4,6 +4,9 @@
 //! a release or a death: at once by notifications and the proof of life, otherwise by polling.
 
 mod batches;
+mod cleanup;
+mod clock_step;
+mod data_loss;
 mod writers;
 
 use std::collections::BTreeMap;
@@ -16,6 +19,7 @@ use coordinator_core::{
     MemberId, Release, Renewal,
 };
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
 
 use crate::connections::Connections;
@@ -26,6 +30,7 @@ use crate::query::{Param, ReadColumn as _};
 use crate::row_lock_retry::RowLockRetry;
 use crate::store_error::{StoreError, microseconds, quarantined};
 use batches::{LeaseAnswer, Operation, Request, RequestBatcher};
+use data_loss::LossDetector;
 use writers::BlockingWriters;
 
 const HOLDER: &str = "select 1::bigint, verdict, token, owner, instance, free_in, quarantine \
@@ -63,6 +68,8 @@ pub(crate) struct LeaseStore {
     waits: RequestBatcher,
     cancelled_waits: RequestBatcher,
     writers: BlockingWriters,
+    loss_detector: LossDetector,
+    _cleanup: AbortOnDropHandle<()>,
     /// For each holder, [`Liveness::session_losses`] at the time when its last successful request
     /// was sent. A missing entry means zero.
     losses_seen: Mutex<BTreeMap<(Instance, ClaimId), u64>>,
@@ -79,6 +86,8 @@ impl LeaseStore {
             waits: RequestBatcher::start(&connections, Operation::Wait, Some(&cancelled_waits)),
             cancelled_waits,
             writers: BlockingWriters::default(),
+            loss_detector: LossDetector::start(&connections),
+            _cleanup: cleanup::start(&connections),
             losses_seen: Mutex::default(),
             liveness,
             connections,
@@ -107,7 +116,12 @@ impl LeaseStore {
         check_texts(claim)?;
         self.liveness.cover(claim.instance);
         loop {
-            let answer = self.acquisitions.request(self.request_for(claim)).await?;
+            let id = lease_id(&claim.key);
+            let mut answer = self.acquisitions.request(self.request_for(claim)).await?;
+            clock_step::shorten(&self.connections, id, &mut answer).await;
+            if matches!(answer.verdict.as_str(), "granted" | "announced") {
+                self.connections.data_check.note_grant(id, answer.token());
+            }
             match answer.verdict.as_str() {
                 "granted" => return Ok(Acquisition::Granted(answer.token())),
                 // Granted, but the fence may not be raised yet: a transaction of an older grant held
@@ -192,14 +206,15 @@ impl LeaseStore {
         let answer = self.renewals.request(request).await?;
         match answer.verdict.as_str() {
             "renewed" => Ok(Renewal::Renewed),
-            "lost" => Ok(Renewal::Lost),
             // A renewal that its sender does not trust is refused as a new grant would be: somebody
             // else may trust a later one (I6).
-            "forgotten" if !claim.trusted => Ok(Renewal::Lost),
+            "lost" | "forgotten" if !claim.trusted => Ok(Renewal::Lost),
             // The store may have forgotten the lease and its fence. Restore both, or fenced
             // transactions would be refused.
-            "forgotten" => {
-                let renewed = self.call_with_grant(RESTORE, claim, token).await? == "true"
+            verdict @ ("lost" | "forgotten") => {
+                let is_quarantined = self.loss_detector.check(&self.connections).await;
+                let renewed = (is_quarantined || verdict == "forgotten")
+                    && self.call_with_grant(RESTORE, claim, token).await? == "true"
                     && self.raise_fence(claim, token).await?;
                 Ok(if renewed {
                     Renewal::Renewed
@@ -249,7 +264,9 @@ impl LeaseStore {
         check_text("key", key.as_str())?;
         let parameters: [&dyn Param; _] = [&lease_id(key), &key.as_str()];
         let row = self.connections.call_row(HOLDER, &parameters).await?;
-        LeaseAnswer::read(&row)
+        let mut answer = LeaseAnswer::read(&row)?;
+        clock_step::shorten(&self.connections, lease_id(key), &mut answer).await;
+        Ok(answer)
     }
 }
 
@@ -319,7 +336,11 @@ impl LeaseRequests for LeaseStore {
             // A process that waits also watches others, and needs a proof for that.
             self.liveness.cover(claim.instance);
             let asked = Instant::now();
-            let wait = match self.waits.request(request.clone()).await {
+            let mut answer = self.waits.request(request.clone()).await;
+            if let Ok(answer) = &mut answer {
+                clock_step::shorten(&self.connections, request.id, answer).await;
+            }
+            let wait = match answer {
                 Ok(answer) => match answer.verdict.as_str() {
                     "free" => return Ok(()),
                     "held" | "kept" => answer.free_in().min(check_interval),

@@ -9,6 +9,7 @@ mod bus;
 mod checkpoints;
 mod config;
 mod connections;
+mod data_check;
 mod error;
 mod fence;
 mod guarantees;

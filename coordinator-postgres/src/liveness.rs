@@ -63,7 +63,7 @@ impl Liveness {
     /// statements must be known.
     fn spawn_update(&self) -> tokio::task::JoinHandle<()> {
         let connections = self.connections.clone();
-        tokio::spawn(async move {
+        self.connections.runtime.spawn(async move {
             if let Err(error) = update_proof(&connections).await {
                 debug!(%error, "the store does not know yet that this process lives");
             }

@@ -15,7 +15,7 @@ use crate::store_error::ErrorWithAdvice;
 
 /// The schema version that this build needs. A newer one is fine, because steps only add (the rules
 /// are in the crate's README).
-pub(crate) const VERSION: i32 = 2;
+pub(crate) const VERSION: i32 = 3;
 
 /// How often a step is tried while others hold locks that it needs, and the pause in which they can
 /// proceed.
@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// A step: its version, and its files in order.
 type Step = (i32, &'static [&'static str]);
 
-/// Part of both steps: a new schema needs it from the start.
+/// Part of the first two steps: a new schema needs it from the start.
 const MEMORY: &str = include_str!("../sql/memory.sql");
 
 const STEPS: &[Step] = &[
@@ -63,7 +63,36 @@ const STEPS: &[Step] = &[
             include_str!("../sql/0002/90_old_programs.sql"),
         ],
     ),
+    (
+        3,
+        &[
+            include_str!("../sql/0003/00_base.sql"),
+            include_str!("../sql/0003/10_clock.sql"),
+            include_str!("../sql/0003/20_released_names.sql"),
+            include_str!("../sql/0003/30_data_loss.sql"),
+            include_str!("../sql/0003/80_privileges.sql"),
+            include_str!("../sql/0003/90_first_start.sql"),
+        ],
+    ),
 ];
+
+/// The version that the schema's functions show. It counts if `history` is empty, as it is after a
+/// schema-only dump or a `truncate`.
+const VERSION_BY_FUNCTIONS: &str = "select coalesce(max(case p.proname \
+        when 'row_acquire' then 1 when 'acquire_leases' then 2 \
+        else pg_catalog.substring(p.proname, '^schema_version_([0-9]{1,4})$')::integer end), 0) \
+    from pg_catalog.pg_proc as p where p.pronamespace = '{schema}'::pg_catalog.regnamespace";
+
+/// Refills an empty `history`. Later steps and programs of earlier versions rely on it.
+fn refill_history(schema: &Schema) -> String {
+    schema.sql(&format!(
+        "do $coordinator$ begin if pg_catalog.to_regclass('{{schema}}.history') is not null then \
+         insert into {{schema}}.history (version, program) \
+         select step, 'unknown' from pg_catalog.generate_series(1, ({VERSION_BY_FUNCTIONS})) as step \
+         where not exists (select from {{schema}}.history) on conflict (version) do nothing; \
+         end if; end $coordinator$"
+    ))
+}
 
 /// The statements that create the schema, or upgrade an older one. Run them with `psql`, as a role
 /// that may do so. They can be repeated, and then change nothing.
@@ -91,22 +120,24 @@ pub fn migration_sql(config: &PostgresConfig) -> Result<String, ConnectError> {
     let made = schema.sql(
         "do $coordinator$ begin if pg_catalog.to_regnamespace('{schema}') is null then create schema {schema}; end if; end $coordinator$",
     );
-    Ok(format!("begin;\n{made};\n{steps}commit;\n"))
+    let refilled = refill_history(&schema);
+    Ok(format!("begin;\n{made};\n{refilled};\n{steps}commit;\n"))
 }
 
 fn statements(schema: &Schema, config: &PostgresConfig, step: &Step, pooled: bool) -> String {
     let text = schema.sql(&step.1.join("\n"));
     text.replace("{max_ttl}", &config.max_ttl.as_millis().to_string())
         .replace("{leases}", config.leases.as_str())
+        .replace("{trusted}", &config.trusts_empty().to_string())
         .replace("{known_new}", &known_new(schema, config, pooled))
 }
 
 /// The condition that tells a new schema from one that was dropped while processes used it (I5).
 /// Listeners share the fleet's lock, which outlives the schema. Behind poolers nobody listens.
 fn known_new(schema: &Schema, config: &PostgresConfig, pooled: bool) -> String {
-    if config.trust_empty_store {
+    if config.trusts_empty() {
         "true".to_owned()
-    } else if pooled || config.leases == Leases::Row {
+    } else if pooled || config.quarantine_new_schema || config.leases == Leases::Row {
         "false".to_owned()
     } else {
         format!(
@@ -130,8 +161,18 @@ pub(crate) async fn prepare(
     config: &PostgresConfig,
     pooled: bool,
 ) -> Result<(), ConnectError> {
-    let found = version(client, schema).await?;
+    let recorded = recorded_version(client, schema).await?;
+    let found = version_or_inferred(client, schema, recorded).await?;
     if found >= VERSION {
+        // This build works without the history, so a role that may not write it starts all the same.
+        if recorded == Some(0)
+            && let Err(error) = client.batch_execute(&refill_history(schema)).await
+        {
+            debug!(
+                error = server_message(&error),
+                "cannot refill the migration history"
+            );
+        }
         return Ok(());
     }
     let not_migrated = || ConnectError::NotMigrated {
@@ -206,6 +247,10 @@ async fn migrate(
         let made = schema.sql("create schema {schema}");
         client.batch_execute(&made).await.map_err(failed)?;
     }
+    if found > 0 {
+        let refilled = client.batch_execute(&refill_history(schema)).await;
+        refilled.map_err(|error| migration_error(schema, error))?;
+    }
     for step in STEPS.iter().filter(|step| step.0 > found) {
         let text = statements(schema, config, step, pooled);
         let applied = client.batch_execute(&text).await;
@@ -223,6 +268,27 @@ async fn migrate(
 
 /// The version of the schema. 0: it does not exist.
 pub(crate) async fn version(client: &Client, schema: &Schema) -> Result<i32, ConnectError> {
+    let recorded = recorded_version(client, schema).await?;
+    version_or_inferred(client, schema, recorded).await
+}
+
+async fn version_or_inferred(
+    client: &Client,
+    schema: &Schema,
+    recorded: Option<i32>,
+) -> Result<i32, ConnectError> {
+    if recorded != Some(0) {
+        return Ok(recorded.unwrap_or_default());
+    }
+    let statement = schema.sql(VERSION_BY_FUNCTIONS);
+    let inferred = client.query_typed_one(&statement, &[]).await;
+    let inferred =
+        inferred.map_err(|error| ConnectError::failed("read the schema's version", error));
+    Ok(inferred?.get(0))
+}
+
+/// The newest version in `history`: 0 if that table is empty, `None` if it does not exist.
+async fn recorded_version(client: &Client, schema: &Schema) -> Result<Option<i32>, ConnectError> {
     let failed = |error| ConnectError::failed("read the schema's version", error);
     // Read from the catalogue: after a wait for a lock, `to_regclass` would answer from the
     // session's cache.
@@ -233,12 +299,12 @@ pub(crate) async fn version(client: &Client, schema: &Schema) -> Result<i32, Con
     let there = client.query_typed_one(there, &[(&name, Type::TEXT)]).await;
     let there: bool = there.map_err(failed)?.get(0);
     if !there {
-        return Ok(0);
+        return Ok(None);
     }
     let newest = schema.sql("select coalesce(max(version), 0) from {schema}.history");
     let newest = client.query_typed_one(&newest, &[]).await;
     let newest = newest.map_err(|error| migration_error(schema, error))?;
-    Ok(newest.get(0))
+    Ok(Some(newest.get(0)))
 }
 
 async fn exists(client: &Client, schema: &Schema) -> Result<bool, ConnectError> {

@@ -4,16 +4,15 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use coordinator_backend_kit::Mutex;
 use tokio_postgres::Row;
 use tracing::warn;
 
 use crate::config::PostgresConfig;
+use crate::data_check::DataCheck;
 use crate::error::ConnectError;
 use crate::names::Schema;
-use crate::query::{Param, typed};
 use crate::session::{Session, SocketAddrs, Target};
-use crate::store_error::unsigned;
+use crate::store_error::{StoreError, unsigned};
 
 /// The oldest version that has `idle_session_timeout` and `client_connection_check_interval`.
 const MIN_VERSION: i32 = 140_000;
@@ -127,57 +126,23 @@ pub(crate) struct StoreIdentity {
     pub(crate) by_row: bool,
 }
 
-/// The last WAL position that this process has seen, and the store identity at that time.
-/// A lower position under the same identity means that the server was restored from a backup or a
-/// snapshot, which knows of no newer grant (I1).
-#[derive(Debug, Default)]
-pub(crate) struct LastWalPosition(Mutex<Option<(i64, String)>>);
-
-impl LastWalPosition {
-    /// Compares the server's position with the last one, and remembers it. Returns whether the
-    /// server is read-only.
-    pub(crate) async fn refresh(
-        &self,
-        session: &Session,
-        schema: &Schema,
-    ) -> Result<bool, tokio_postgres::Error> {
-        let asked = schema.sql(
-            "select only_reads, log.* from pg_catalog.pg_is_in_recovery() as only_reads \
-            left join lateral {schema}.log_position($1, $2) as log on not only_reads",
-        );
-        let (known, memory) = self.0.lock().clone().unwrap_or_default();
-        let parameters = typed::<dyn Param>(&[&known, &memory]);
-        let rows = session.client().query_typed(&asked, &parameters).await?;
-        let Some(row) = rows.first() else {
-            return Ok(false);
-        };
-        if let (Some(present), Some(memory)) = (row.get(1), row.get(2)) {
-            *self.0.lock() = Some((present, memory));
-        }
-        Ok(row.get(0))
-    }
-}
-
 /// Reads the store's identities, and refuses a different `max_ttl` (I4).
 pub(crate) async fn read_identity(
     session: &Session,
     schema: &Schema,
     config: &PostgresConfig,
-    wal_position: &LastWalPosition,
+    data_check: &DataCheck,
 ) -> Result<StoreIdentity, ConnectError> {
     let failed = |error| ConnectError::failed("read the store's identity", error);
-    wal_position
-        .refresh(session, schema)
-        .await
-        .map_err(failed)?;
+    data_check.in_new_session(session).await.map_err(failed)?;
     let hello =
         schema.sql("select memory, session, max_ttl, leases, quarantine from {schema}.hello()");
     let rows = session.client().query_typed(&hello, &[]).await;
     let rows = rows.map_err(failed)?;
     let Some(row) = rows.first() else {
-        return Err(ConnectError::ForeignObjects {
-            schema: schema.as_str().to_owned(),
-            object: "an empty table `identity`".to_owned(),
+        return Err(ConnectError::Failed {
+            doing: "read the store's identity",
+            source: StoreError::unavailable("the schema's tables were just emptied").into(),
         });
     };
     let stored = Duration::from_millis(unsigned(row.get(2)));

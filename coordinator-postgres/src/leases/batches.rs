@@ -17,7 +17,7 @@ use uuid::Uuid;
 use crate::connections::Connections;
 use crate::query::{Param, ReadColumn as _, column};
 use crate::row_lock_retry::RowLockRetry;
-use crate::store_error::{StoreError, unsigned};
+use crate::store_error::{StoreError, microseconds, unsigned};
 
 /// The length of each queue. When it is full, callers wait.
 const MAX_QUEUED: usize = 10_000;
@@ -127,6 +127,10 @@ impl LeaseAnswer {
 
     pub(super) fn free_in(&self) -> Duration {
         Duration::from_micros(unsigned(self.free_in.unwrap_or_default()))
+    }
+
+    pub(super) fn set_free_in(&mut self, free_in: Duration) {
+        self.free_in = Some(microseconds(free_in));
     }
 
     pub(super) fn holder(&self) -> Holder {

@@ -40,6 +40,8 @@ const SETTINGS: &[(&str, &str)] = &[
     ("dynamic_shared_memory_type", "mmap"),
     ("log_line_prefix", "%m [%p] %q%a "),
     ("timezone", "UTC"),
+    // These servers replace no other, so a new schema needn't wait for its processes.
+    ("coordinator.reconnect_grace", "0"),
 ];
 
 /// How to stop a server.

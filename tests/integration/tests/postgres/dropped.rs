@@ -105,6 +105,8 @@ async fn a_schema_that_was_dropped_under_its_holders_is_quarantined() {
         matches!(error.kind(), ErrorKind::Quarantined { .. }),
         "{error}"
     );
+    // The old process would restart a quarantine that began before it last saw the old schema.
+    drop(old);
     // Skips all of the quarantine but its last 500 ms.
     let skip = format!(
         "update {}.identity set since = clock_timestamp() - (max_ttl - 500) * interval '1 ms'",
@@ -125,7 +127,6 @@ async fn a_schema_that_was_dropped_under_its_holders_is_quarantined() {
     assert!(next > token && skipped.elapsed() >= Duration::from_millis(500));
 
     drop((
-        old,
         locks_anew,
         members,
         new.bus,

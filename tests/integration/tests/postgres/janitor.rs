@@ -54,6 +54,7 @@ const AGE: &str = "
         changed_at = changed_at - {span}, named_lives = array(select l - {ms} from unnest(named_lives) as l);
     update {schema}.checkpoint set fence = greatest(1, fence - {ms}), saved_at = saved_at - {span};
     update {schema}.claiming set token = greatest(1, token - {ms});
+    update {schema}.deleted_token set highest = highest - {ms};
     update {schema}.swept set at = at - {span};";
 
 /// A configuration whose janitor stays idle during the test.
@@ -255,17 +256,21 @@ async fn tables_return_to_their_size() {
     }
     let full = sandbox.counts().await;
 
-    // A day later, every number is still needed.
+    // A day later, the numbers of members, groups and keyspaces are still needed.
     sandbox.age(24).await;
-    sandbox.sweep().await;
+    let parts = sandbox.sweep().await;
+    assert!(parts > 2, "{MANY} rows went in {parts} parts");
     let later = sandbox.counts().await;
     for ((table, was), (_, is)) in full.iter().zip(&later) {
-        assert!(is == was || *table == "member", "{table}: {was}, {is}");
+        match *table {
+            "assignment" | "incarnation" | "member_group" => assert_eq!(is, was, "{table}"),
+            "member" => {}
+            _ => assert_eq!(*is, 0, "{table}"),
+        }
     }
     // Expired members were only marked dead in the last round, so another day must pass.
     sandbox.age(7 * 24).await;
-    let parts = sandbox.sweep().await;
-    assert!(parts > 2, "{MANY} rows went in {parts} parts");
+    sandbox.sweep().await;
     sandbox.age(24).await;
     sandbox.sweep().await;
     assert_eq!(sandbox.counts().await, before);
@@ -315,9 +320,9 @@ async fn live_and_needed_rows_stay() {
              -- A crash has emptied the table of beats a moment ago.
              delete from {schema}.beat where id in (select id from {schema}.fence where key = 's/unheard');
              update {schema}.session_marker set at = clock_timestamp();
-             -- Released a moment ago; and long ago, with a token of six days ago.
+             -- Released a moment ago; and long ago, with a token that is still close to the clock.
              update {schema}.fence set released_at = clock_timestamp() where key = 's/released';
-             update {schema}.fence set token = {schema}.wall() - 518400000 where key = 's/young';
+             update {schema}.fence set token = {schema}.wall() - 1000 where key = 's/young';
              update {schema}.beat set at = clock_timestamp()
                 where id in (select id from {schema}.fence where key in ('s/released', 's/young'));
              -- A take-over is under way.
@@ -326,7 +331,7 @@ async fn live_and_needed_rows_stay() {
              insert into {schema}.closing (id, key, token) values (gen_random_uuid(), 's/first', {schema}.wall());
              -- Released, by a number that may have to be counted on.
              update {schema}.row_lease set released = true, released_at = clock_timestamp() - interval '3 days',
-                token = {schema}.wall() - 518400000 where key = 'r/released';
+                token = {schema}.wall() - 1000 where key = 'r/released';
              insert into {schema}.claiming (keyspace_id, shard, token)
                 select keyspace_id, shard, fence + 1 from {schema}.checkpoint;
              insert into {schema}.log_floor (topic, xid, id, at)

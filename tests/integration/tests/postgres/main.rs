@@ -8,18 +8,24 @@
 
 mod batches;
 mod bus;
+mod clock_steps;
 mod deaths;
 mod dropped;
+mod emptied;
 mod fences;
 mod guests;
 mod janitor;
 mod locks;
+mod long_ttls;
 mod members;
 mod migrations;
 mod old_programs;
 mod other_languages;
 mod polling;
 mod poolers;
+mod released_names;
+mod replaced;
+mod store;
 mod takeovers;
 mod unanswered;
 mod upgrades;

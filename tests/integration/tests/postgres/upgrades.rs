@@ -20,16 +20,16 @@ const GROUP: &str = "fleet";
 /// One function is recreated with the same signature.
 const NEWER: &str = "do $do$ declare one text; begin
         for one in select tablename from pg_catalog.pg_tables where schemaname = '{schema}' loop
-            execute format('alter table {schema}.%I add column added_by_3 text not null default ''three''', one);
+            execute format('alter table {schema}.%I add column added_by_4 text not null default ''four''', one);
         end loop;
     end $do$;
-    create table {schema}.of_version_3 (id uuid primary key, note text);
+    create table {schema}.of_version_4 (id uuid primary key, note text);
     create function {schema}.fence(the_key text, its_token bigint, its_note text) returns text
         language sql volatile as $$ select its_note $$;
     create or replace function {schema}.wall() returns bigint language sql volatile as $$
         select floor(extract(epoch from clock_timestamp()) * 1000)::bigint
     $$;
-    insert into {schema}.history (version, program) values (3, 'a newer build');";
+    insert into {schema}.history (version, program) values (4, 'a newer build');";
 
 /// Processes of this build, which between them use every mode of the bus.
 async fn processes(schema: &Schema, leases: Leases, migrate: bool) -> Vec<Backend> {
@@ -203,7 +203,7 @@ async fn serves(leases: Leases) {
     other.query_one(&clean, &[]).await.expect("a clean log");
     let versions = format!("select max(version) from {}.history", schema.name());
     let newest = other.query_one(&versions, &[]).await.expect("a version");
-    assert_eq!(newest.get::<_, i32>(0), 3);
+    assert_eq!(newest.get::<_, i32>(0), 4);
 }
 
 /// A newer schema serves this build.

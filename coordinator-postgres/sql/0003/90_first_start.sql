@@ -1,0 +1,16 @@
+-- Runs last, so that the grace period starts just before the commit.
+
+insert into {schema}.provenance (database_name, database_id, trusted_until)
+    values (pg_catalog.current_database(), {schema}.database_id(), case when {trusted} then clock_timestamp() + interval '1 minute' end);
+
+-- A new schema sees the sessions of processes that used an earlier one, unless the server or the database is new as
+-- well (I5). The age of a database is unknown, except for those that `initdb` creates.
+do $$
+begin
+    if not {trusted} and (select h.applied_at >= pg_catalog.now() from {schema}.history as h where h.version = 1) and (
+        pg_catalog.pg_postmaster_start_time() > clock_timestamp() - {schema}.max_ttl()
+        or (select d.oid >= 16384 from pg_catalog.pg_database as d where d.datname = pg_catalog.current_database())
+    ) then
+        perform {schema}.start_grace();
+    end if;
+end $$;

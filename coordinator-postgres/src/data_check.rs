@@ -1,0 +1,226 @@
+//! Compares the store with what this process remembers of it, to detect that its data was replaced
+//! (I1, I5) or that its clock was set back (R3). `sql/0003/30_data_loss.sql` makes the decisions.
+
+use std::time::Duration;
+
+use coordinator_backend_kit::Mutex;
+use coordinator_core::FencingToken;
+use tokio::time::{Instant, sleep};
+use tokio_postgres::{Error, Row};
+use tracing::{debug, warn};
+use uuid::Uuid;
+
+use crate::config::PostgresConfig;
+use crate::names::Schema;
+use crate::query::{Param, typed};
+use crate::session::Session;
+use crate::store_error::{microseconds, milliseconds, unsigned};
+
+/// The statement for [`Check::parameters`].
+pub(crate) const CHECK_DATA: &str = "select is_standby, loss, present_memory, present_position, \
+    is_quarantined, clock, clock_step, shortened, grace \
+    from {schema}.check_data($1, $2, $3, $4, $5, $6, $7, $8, $9)";
+
+/// The longest grace period that a start waits for. A longer one is reported as a quarantine.
+const MAX_GRACE_WAIT: Duration = Duration::from_secs(5);
+
+/// What this process remembers of the store.
+#[derive(Debug)]
+pub(crate) struct DataCheck {
+    schema: Schema,
+    max_ttl: Duration,
+    leases: &'static str,
+    trusts_empty: bool,
+    known: Mutex<Known>,
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    last: Option<Observation>,
+    /// The id and token of the newest grant. A rollback that loses any of our grants loses this one.
+    grant: Option<(Uuid, i64)>,
+}
+
+/// The result of the last check.
+#[derive(Debug)]
+struct Observation {
+    /// The store identity.
+    memory: String,
+    /// `None` on Aurora.
+    wal_position: Option<i64>,
+    /// The store's clock in microseconds, read between the two instants below.
+    clock: i64,
+    sent_at: Instant,
+    answered_at: Instant,
+}
+
+/// A check in flight.
+pub(crate) struct Check<'a> {
+    of: &'a DataCheck,
+    sent_at: Instant,
+    max_ttl_millis: i64,
+    memory: Option<String>,
+    wal_position: Option<i64>,
+    age_micros: Option<i64>,
+    grant_id: Uuid,
+    grant_token: Option<i64>,
+    earliest_clock: Option<i64>,
+}
+
+/// The result of a check.
+#[derive(Debug, Default)]
+pub(crate) struct Checked {
+    is_standby: bool,
+    pub(crate) is_quarantined: bool,
+    /// How long a starting process should wait for running ones to reconnect.
+    grace: Duration,
+}
+
+impl DataCheck {
+    pub(crate) fn new(config: &PostgresConfig, schema: &Schema) -> Self {
+        Self {
+            schema: schema.clone(),
+            max_ttl: config.max_ttl,
+            leases: config.leases.as_str(),
+            trusts_empty: config.trusts_empty(),
+            known: Mutex::default(),
+        }
+    }
+
+    /// Remembers a grant, which the store must not forget.
+    pub(crate) fn note_grant(&self, id: Uuid, token: FencingToken) {
+        self.known.lock().grant = Some((id, i64::from(token)));
+    }
+
+    /// Runs the full check before a session is used. In the first session of a process, also waits
+    /// until processes that may know other data have had time to reconnect.
+    pub(crate) async fn in_new_session(&self, session: &Session) -> Result<(), Error> {
+        let grace = self.begin().run(session).await?.grace;
+        if !grace.is_zero() && grace <= MAX_GRACE_WAIT {
+            debug!(?grace, "waiting for running processes to reconnect");
+            // The store rounds the rest of a quarantine up to whole milliseconds.
+            sleep(grace + Duration::from_millis(1)).await;
+        }
+        Ok(())
+    }
+
+    /// Runs the periodic check, and returns whether the server is a standby.
+    pub(crate) async fn probe(&self, session: &Session) -> Result<bool, Error> {
+        let checked = self.begin().without_grant().run(session).await?;
+        Ok(checked.is_standby)
+    }
+
+    /// Prepares a check. Send it right away.
+    pub(crate) fn begin(&self) -> Check<'_> {
+        let known = self.known.lock();
+        let (last, sent_at) = (known.last.as_ref(), Instant::now());
+        let earliest_clock = |last: &Observation| {
+            // The two clocks may run at different rates (A-RATE).
+            let elapsed = microseconds(sent_at.duration_since(last.answered_at));
+            last.clock.saturating_add(elapsed - elapsed / 500)
+        };
+        Check {
+            of: self,
+            sent_at,
+            max_ttl_millis: milliseconds(self.max_ttl),
+            memory: last.map(|last| last.memory.clone()),
+            wal_position: last.and_then(|last| last.wal_position),
+            age_micros: last.map(|last| microseconds(sent_at.duration_since(last.sent_at))),
+            grant_id: known.grant.map_or(Uuid::nil(), |(id, _)| id),
+            grant_token: known.grant.map(|(_, token)| token),
+            earliest_clock: last.map(earliest_clock),
+        }
+    }
+}
+
+impl Check<'_> {
+    /// Leaves the table of leases unread, so that a lock on it cannot delay the check.
+    pub(crate) const fn without_grant(mut self) -> Self {
+        self.grant_token = None;
+        self
+    }
+
+    /// The parameters of [`CHECK_DATA`].
+    pub(crate) fn parameters(&self) -> [&dyn Param; 9] {
+        [
+            &self.max_ttl_millis,
+            &self.of.leases,
+            &self.of.trusts_empty,
+            &self.memory,
+            &self.wal_position,
+            &self.age_micros,
+            &self.grant_id,
+            &self.grant_token,
+            &self.earliest_clock,
+        ]
+    }
+
+    /// Remembers the result, and logs what the store has found.
+    pub(crate) fn finish(&self, row: &Row) -> Result<Checked, Error> {
+        if row.try_get("is_standby")? {
+            return Ok(Checked {
+                is_standby: true,
+                ..Checked::default()
+            });
+        }
+        self.log(row)?;
+        let observation = Observation {
+            memory: row.try_get("present_memory")?,
+            wal_position: row.try_get("present_position")?,
+            clock: row.try_get("clock")?,
+            sent_at: self.sent_at,
+            answered_at: Instant::now(),
+        };
+        let mut known = self.of.known.lock();
+        if self.memory.as_ref() != Some(&observation.memory) {
+            // The grant belongs to the old data, whose loss the store now knows of.
+            known.grant = None;
+        }
+        known.last = Some(observation);
+        Ok(Checked {
+            is_standby: false,
+            is_quarantined: row.try_get("is_quarantined")?,
+            grace: duration(row, "grace")?.unwrap_or_default(),
+        })
+    }
+
+    async fn run(self, session: &Session) -> Result<Checked, Error> {
+        let statement = self.of.schema.sql(CHECK_DATA);
+        let parameters = self.parameters();
+        let parameters = typed(&parameters);
+        let row = session.client().query_typed_one(&statement, &parameters);
+        self.finish(&row.await?)
+    }
+
+    fn log(&self, row: &Row) -> Result<(), Error> {
+        let schema = &self.of.schema;
+        if let Some(evidence) = row.try_get::<_, Option<&str>>("loss")? {
+            warn!(
+                schema = schema.as_str(),
+                evidence,
+                quarantine = ?self.of.max_ttl,
+                "the store's data was replaced by an empty or older copy; no new leases until the quarantine ends"
+            );
+        }
+        let (step, shortened) = (duration(row, "clock_step")?, row.try_get("shortened")?);
+        if step.is_some() || shortened > 0 {
+            warn_of_clock_step(schema, step, shortened);
+        }
+        Ok(())
+    }
+}
+
+/// Logs a backward step of the store's clock. `shortened`: the number of records that were corrected.
+pub(crate) fn warn_of_clock_step(schema: &Schema, step: Option<Duration>, shortened: i64) {
+    warn!(
+        schema = schema.as_str(),
+        step = step.map(tracing::field::debug),
+        shortened,
+        "the Postgres server's clock was set back; leases and members from before the step now expire within max_ttl"
+    );
+}
+
+fn duration(row: &Row, column: &str) -> Result<Option<Duration>, Error> {
+    let micros: Option<i64> = row.try_get(column)?;
+    Ok(micros.map(|micros| Duration::from_micros(unsigned(micros))))
+}

@@ -1,0 +1,68 @@
+//! Checks for a loss of data where no new session or probe would reveal it (I1): when the store
+//! doesn't know a lease that its holder trusts, and periodically behind a pooler.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+use tracing::debug;
+
+use crate::connections::Connections;
+use crate::data_check::{CHECK_DATA, Check};
+use crate::store_error::classify;
+
+/// How often to check where there is no listening session, whose probe does this otherwise.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(super) struct LossDetector {
+    /// The start of the last check, and whether the store was in quarantine.
+    last: tokio::sync::Mutex<Option<(Instant, bool)>>,
+    _poll: Option<AbortOnDropHandle<()>>,
+}
+
+impl LossDetector {
+    pub(super) fn start(connections: &Arc<Connections>) -> Self {
+        let start_polling = || AbortOnDropHandle::new(tokio::spawn(poll(connections.clone())));
+        Self {
+            last: tokio::sync::Mutex::default(),
+            _poll: connections.listener().is_none().then(start_polling),
+        }
+    }
+
+    /// Checks the data, and returns whether the store is now in quarantine. Concurrent callers share
+    /// a check, because thousands of renewals may fail together. Cancel safe.
+    pub(super) async fn check(&self, connections: &Connections) -> bool {
+        let asked_at = Instant::now();
+        let mut last = self.last.lock().await;
+        if let Some((started_at, is_quarantined)) = *last
+            && started_at > asked_at
+        {
+            return is_quarantined;
+        }
+        let started_at = Instant::now();
+        let is_quarantined = run(connections, connections.data_check.begin()).await;
+        *last = Some((started_at, is_quarantined));
+        is_quarantined
+    }
+}
+
+async fn poll(connections: Arc<Connections>) {
+    loop {
+        sleep(POLL_INTERVAL).await;
+        run(&connections, connections.data_check.begin().without_grant()).await;
+    }
+}
+
+/// Returns whether the store is known to be in quarantine.
+async fn run(connections: &Connections, check: Check<'_>) -> bool {
+    let row = connections.call_row(CHECK_DATA, &check.parameters()).await;
+    match row.and_then(|row| check.finish(&row).map_err(classify)) {
+        Ok(checked) => checked.is_quarantined,
+        Err(error) => {
+            debug!(%error, "cannot check the store for a loss of data");
+            false
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Schemas whose tables are empty, as test setups leave them: a schema-only dump, `truncate` or `delete`.
+
+use coordinator_core::{ErrorKind, Renewal};
+use coordinator_harness::{Postgres, Schema};
+use coordinator_integration::postgres::client;
+use coordinator_postgres::{PostgresBackend, migration_sql, role_sql};
+use coordinator_servers::Binaries;
+
+use crate::store::{Store, claim, granted, locks, migration_up_to, quarantine};
+use crate::waits::until;
+
+const TRUNCATE: &str = "do $$ begin execute (
+    select 'truncate ' || string_agg('{schema}.' || tablename, ', ') from pg_tables where schemaname = '{schema}'
+); end $$";
+const HISTORY: &str = "select array_agg(version order by version) from {schema}.history";
+
+/// Runs `pg_dump`, and returns its output without `psql` commands.
+fn dump(store: &Store, options: &[&str]) -> String {
+    let mut command = Binaries::find().expect("programs").command("pg_dump");
+    command
+        .args(["--schema", store.schema.name()])
+        .args(options);
+    let output = command.arg(store.schema.url()).output().expect("pg_dump");
+    assert!(output.status.success(), "{output:?}");
+    let text = String::from_utf8(output.stdout).expect("UTF-8");
+    let statements = text.lines().filter(|line| !line.starts_with('\\'));
+    statements.collect::<Vec<_>>().join("\n")
+}
+
+/// A dump changes the settings of its session, so it gets its own.
+async fn load(store: &Store, dump: &str) {
+    let loaded = client(store.schema.url()).await.batch_execute(dump).await;
+    loaded.expect("a valid dump");
+}
+
+/// A private server, whose version matches that of `pg_dump`.
+async fn server() -> Option<Postgres> {
+    Postgres::start(&[]).await.expect("a private server")
+}
+
+/// I5: of each schema version, whether a process or an administrator upgrades it.
+#[tokio::test]
+async fn a_schema_only_dump_starts_with_a_quarantine() {
+    let Some(server) = server().await else { return };
+    for version in 1..=3 {
+        let source = Store::of(Schema::at(server.url())).await;
+        source
+            .run(&migration_up_to(&source.config(), version))
+            .await;
+        let dump = dump(&source, &["--schema-only"]);
+        for migrate in [true, false] {
+            let store = Store::of(Schema::at(server.url())).await;
+            load(
+                &store,
+                &dump.replace(source.schema.name(), store.schema.name()),
+            )
+            .await;
+            if !migrate {
+                store
+                    .run(&migration_sql(&store.config()).expect("statements"))
+                    .await;
+            }
+            let locks = locks(store.config().migrate(migrate)).await;
+            quarantine(&locks).await;
+            assert_eq!(store.ask::<Vec<i32>>(HISTORY).await, [1, 2, 3]);
+            store
+                .run("update {schema}.identity set since = since - interval '1 minute'")
+                .await;
+            granted(&locks, &claim("k", "a")).await;
+        }
+    }
+}
+
+/// I5: also for a role that may not write the migration history. `trust_empty_store` skips the quarantine.
+#[tokio::test]
+async fn truncated_tables_start_with_a_quarantine() {
+    let Some(server) = server().await else { return };
+    let truncated = async || {
+        let store = Store::of(Schema::at(server.url())).await;
+        store.run(&migration_up_to(&store.config(), 3)).await;
+        store.run(TRUNCATE).await;
+        store
+    };
+    let store = truncated().await;
+    store.run("create role guest login password 'guest'").await;
+    store
+        .run(&role_sql(&store.config(), "guest").expect("statements"))
+        .await;
+    let mut guest = store.config().migrate(false);
+    guest.url = format!("postgres://guest:guest@{}/postgres", server.address());
+    quarantine(&locks(guest).await).await;
+    quarantine(&store.locks().await).await;
+    assert_eq!(store.ask::<Vec<i32>>(HISTORY).await, [1, 2, 3]);
+
+    let store = truncated().await;
+    let trusting = locks(store.config().trust_empty_store(true)).await;
+    granted(&trusting, &claim("k", "a")).await;
+}
+
+/// I2, I6: no process has to restart.
+#[tokio::test]
+async fn a_running_holder_reinitializes_emptied_tables_and_keeps_its_lease() {
+    let Some(store) = Store::shared().await else {
+        return;
+    };
+    let holder = store.locks().await;
+    let held = claim("k", "holder");
+    let token = granted(&holder, &held).await;
+    store.run("delete from {schema}.identity; delete from {schema}.row_lease; delete from {schema}.fence").await;
+    let renewed = async || match holder.renew(&held, token).await {
+        Ok(renewal) => renewal == Renewal::Renewed,
+        Err(error) if error.kind() != ErrorKind::Rejected => false,
+        Err(error) => panic!("not retryable: {error:?}"),
+    };
+    until("the holder has restored its lease", renewed).await;
+    quarantine(&holder).await;
+}
+
+/// I1: the store identity survives these, and no running process is left to notice.
+#[tokio::test]
+async fn partial_truncation_and_data_only_restores_start_a_quarantine() {
+    let Some(server) = server().await else { return };
+    for statements in [
+        "truncate {schema}.row_lease",
+        "set session_replication_role = replica; truncate {schema}.member cascade",
+        &format!("{TRUNCATE}; {{dump}}"),
+    ] {
+        let store = Store::of(Schema::at(server.url())).await;
+        store.run(&migration_up_to(&store.config(), 3)).await;
+        let data = dump(&store, &["--data-only", "--inserts"]);
+        load(&store, &store.sql(statements).replace("{dump}", &data)).await;
+        quarantine(&store.locks().await).await;
+    }
+}
+
+/// A process that connects in the middle of a restore must not insert rows that the dump contains too.
+#[tokio::test]
+async fn a_restore_in_progress_is_left_alone() {
+    let Some(server) = server().await else { return };
+    let store = Store::of(Schema::at(server.url())).await;
+    store.run(&migration_up_to(&store.config(), 3)).await;
+    let sections = ["pre-data", "data", "post-data"];
+    let [tables, data, keys] =
+        sections.map(|section| dump(&store, &["--inserts", "--section", section]));
+    store.run("drop schema {schema} cascade").await;
+    load(&store, &tables).await;
+    let error = PostgresBackend::connect(store.config())
+        .await
+        .expect_err("too early");
+    assert!(error.is_transient(), "{error:?}");
+    load(&store, &data).await;
+    load(&store, &keys).await;
+    quarantine(&store.locks().await).await;
+}

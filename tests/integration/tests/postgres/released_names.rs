@@ -1,0 +1,185 @@
+//! Lock names disappear minutes after their release (K3). The tests age the rows instead of waiting.
+
+use std::time::Duration;
+
+use coordinator_core::FencingToken;
+
+use crate::store::{Locks, Store, claim, granted, locks};
+use crate::waits::until_rows;
+
+/// Makes three minutes pass for all leases.
+const AGE: &str = "
+    update {schema}.row_lease set token = token - 180000, expires_at = expires_at - interval '3 minutes',
+        released_at = released_at - interval '3 minutes';
+    update {schema}.fence set token = token - 180000";
+const ROWS: &str = "select from {schema}.row_lease union all select from {schema}.fence \
+    union all select from {schema}.closing union all select from {schema}.lease_waiter";
+
+/// Starts a process that runs a round every 100 ms.
+async fn cleaner(store: &Store) -> Locks {
+    locks(store.config().clean_every(Duration::from_secs(2))).await
+}
+
+async fn acquire_and_release(locks: &Locks, key: &str) -> FencingToken {
+    let claim = claim(key, "a");
+    let token = granted(locks, &claim).await;
+    locks.release(&claim, token, None).await.expect("an answer");
+    token
+}
+
+/// The error code of a fenced write.
+async fn fence_error(store: &Store, key: &str, token: FencingToken) -> String {
+    let fence = store.sql(&format!("select {{schema}}.fence('{key}', {token})"));
+    let error = store.client.batch_execute(&fence).await.expect_err("stale");
+    error.code().expect("a code").code().to_owned()
+}
+
+#[tokio::test]
+async fn free_names_are_deleted_and_stale_writes_stay_refused() {
+    let Some(store) = Store::shared().await else {
+        return;
+    };
+    let locks = store.locks().await;
+    let stale = acquire_and_release(&locks, "released").await;
+    acquire_and_release(&locks, "awaited").await;
+    for key in ["expired", "held"] {
+        granted(&locks, &claim(key, "a")).await;
+    }
+    store.run(AGE).await;
+    store
+        .run(
+            "update {schema}.row_lease set expires_at = clock_timestamp() + interval '30 seconds' where key = 'held';
+             insert into {schema}.closing select id, key, token from {schema}.row_lease where key = 'released';
+             insert into {schema}.lease_waiter (id, instance, attempt, owner, bell, until)
+                select id, instance, 2, 'b', id, clock_timestamp() + case key when 'awaited' then 1 else -1 end * interval '3 minutes'
+                from {schema}.row_lease where key <> 'held'",
+        )
+        .await;
+    acquire_and_release(&locks, "recent").await;
+
+    let _cleaner = cleaner(&store).await;
+    // Three names with two rows each, and one waiter.
+    until_rows(&store.client, &store.sql(ROWS), 7).await;
+    let kept: Vec<String> = store
+        .ask("select array_agg(key order by key) from {schema}.fence")
+        .await;
+    assert_eq!(kept, ["awaited", "held", "recent"]);
+    assert_eq!(fence_error(&store, "released", stale).await, "CO003");
+    assert!(granted(&locks, &claim("released", "b")).await > stale);
+    assert_eq!(fence_error(&store, "released", stale).await, "CO002");
+}
+
+/// K1, P21: also for programs of schema version 1, and names keep disappearing while the clock is behind.
+#[tokio::test]
+async fn tokens_exceed_the_deleted_ones_after_the_clock_steps_back() {
+    let Some(store) = Store::shared().await else {
+        return;
+    };
+    let (locks, rows) = (cleaner(&store).await, store.sql(ROWS));
+    let deleted = i64::from(acquire_and_release(&locks, "k").await) - 180_000;
+    store.run(AGE).await;
+    until_rows(&store.client, &rows, 0).await;
+    store.run("create or replace function {schema}.wall() returns bigint language sql as 'select 1000'").await;
+    assert_eq!(
+        i64::from(granted(&locks, &claim("k", "b")).await),
+        deleted + 1
+    );
+    let by_row = "select token from {schema}.row_acquire(gen_random_uuid(), 'old', 'old', gen_random_uuid(), 1, 1000, null)";
+    assert_eq!(store.ask::<i64>(by_row).await, deleted + 1);
+
+    store
+        .run("update {schema}.deleted_token set highest = highest + 7200000")
+        .await;
+    let by_lock = "select wall from {schema}.lease_view(gen_random_uuid(), 'old', 1)";
+    assert!(store.ask::<i64>(by_lock).await > deleted + 7_200_000);
+    acquire_and_release(&locks, "ahead").await;
+    store.run("update {schema}.row_lease set released_at = released_at - interval '3 minutes' where key = 'ahead'").await;
+    let ahead = store.sql("select from {schema}.fence where key = 'ahead'");
+    until_rows(&store.client, &ahead, 0).await;
+}
+
+/// A fleet may consist only of commands that run for a moment.
+#[tokio::test]
+async fn a_process_cleans_up_when_it_starts() {
+    let Some(store) = Store::shared().await else {
+        return;
+    };
+    let rarely = store.config().clean_every(Duration::from_hours(20));
+    let first = locks(rarely.clone()).await;
+    acquire_and_release(&first, "k").await;
+    store.run(AGE).await;
+    until_rows(
+        &store.client,
+        &store.sql("select from {schema}.name_sweep"),
+        1,
+    )
+    .await;
+    store
+        .run("update {schema}.name_sweep set started_at = started_at - interval '2 hours'")
+        .await;
+    let _second = locks(rarely).await;
+    until_rows(&store.client, &store.sql(ROWS), 0).await;
+}
+
+mod load {
+    use coordinator_core::Renewal;
+    use coordinator_harness::{Postgres, Schema};
+    use coordinator_postgres::role_sql;
+    use tokio::time::{sleep, timeout};
+
+    use super::*;
+
+    /// Copies the rows that a real grant and release have left.
+    const MULTIPLY: &str = "
+        insert into {schema}.row_lease
+            select md5(i::text)::uuid, 'billing/lock/order/' || md5(i::text)::uuid, owner, instance, i, token, expires_at, released,
+                released_at, next, memory
+            from {schema}.row_lease, generate_series(2, 200000) as i;
+        insert into {schema}.fence
+            select md5(i::text)::uuid, 'billing/lock/order/' || md5(i::text)::uuid, token, owner, instance, i, ttl, released,
+                released_at, next, path, session_identity, memory_identity, lock
+            from {schema}.fence, generate_series(2, 200000) as i";
+    const SIZE: &str = "select sum(pg_total_relation_size(oid))::bigint from pg_class \
+        where relnamespace = '{schema}'::regnamespace and relkind = 'r'";
+
+    /// Without autovacuum, with a role that doesn't own the tables, and while a lease at their end is renewed.
+    #[tokio::test]
+    async fn two_hundred_thousand_released_names_leave_less_than_5_mb() {
+        let server = Postgres::start(&[("autovacuum", "off")]).await;
+        let Some(server) = server.expect("a private server") else {
+            return;
+        };
+        let store = Store::of(Schema::at(server.url())).await;
+        let owner = locks(store.config().clean_every(Duration::MAX)).await;
+        acquire_and_release(&owner, "first").await;
+        store.run(AGE).await;
+        store.run(MULTIPLY).await;
+        let held = claim("leader", "a");
+        let token = granted(&owner, &held).await;
+        assert!(store.ask::<i64>(SIZE).await > 100_000_000);
+
+        store.run("create role guest login password 'guest'").await;
+        store
+            .run(&role_sql(&store.config(), "guest").expect("statements"))
+            .await;
+        let mut guest = store.config().clean_every(Duration::from_secs(2));
+        guest.url = format!("postgres://guest:guest@{}/postgres", server.address());
+        let _cleaner = locks(guest).await;
+        let shrinks = async {
+            while store.ask::<i64>(SIZE).await > 5_000_000 {
+                let renewal = owner.renew(&held, token).await;
+                assert_eq!(renewal.expect("an answer"), Renewal::Renewed);
+                sleep(Duration::from_millis(250)).await;
+            }
+        };
+        let shrunk = timeout(Duration::from_mins(3), shrinks).await;
+        assert!(
+            shrunk.is_ok(),
+            "{} bytes are left",
+            store.ask::<i64>(SIZE).await
+        );
+        store
+            .run(&format!("select {{schema}}.fence('leader', {token})"))
+            .await;
+    }
+}

@@ -1,0 +1,103 @@
+//! A schema with a plain client, for tests that edit stored data under a backend.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_core::{
+    Acquisition, Backend, Claim, ClaimId, FencingToken, Instance, Key, LockBackend, LockError,
+    MemberId,
+};
+use coordinator_harness::{Schema, fresh_schema};
+use coordinator_integration::postgres::client;
+use coordinator_postgres::{PostgresBackend, PostgresConfig, migration_sql};
+use tokio_postgres::Client;
+use tokio_postgres::types::FromSql;
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::waits::LONG_TTL;
+
+pub(crate) type Locks = Arc<dyn LockBackend>;
+
+pub(crate) struct Store {
+    pub(crate) client: Client,
+    pub(crate) schema: Schema,
+}
+
+impl Store {
+    /// A schema on the shared server. It isn't created yet.
+    pub(crate) async fn shared() -> Option<Self> {
+        Some(Self::of(fresh_schema()?).await)
+    }
+
+    pub(crate) async fn of(schema: Schema) -> Self {
+        let client = client(schema.url()).await;
+        Self { client, schema }
+    }
+
+    pub(crate) fn config(&self) -> PostgresConfig {
+        PostgresConfig::new(self.schema.url()).schema(self.schema.name())
+    }
+
+    /// Starts a process.
+    pub(crate) async fn locks(&self) -> Locks {
+        locks(self.config()).await
+    }
+
+    /// Replaces `{schema}` with the schema's name.
+    pub(crate) fn sql(&self, statements: &str) -> String {
+        statements.replace("{schema}", self.schema.name())
+    }
+
+    pub(crate) async fn run(&self, statements: &str) {
+        let done = self.client.batch_execute(&self.sql(statements)).await;
+        done.expect("valid statements");
+    }
+
+    /// Runs a query that returns a single value.
+    pub(crate) async fn ask<T: for<'a> FromSql<'a>>(&self, query: &str) -> T {
+        let row = self.client.query_one(&self.sql(query), &[]).await;
+        row.expect("one row").get(0)
+    }
+}
+
+pub(crate) async fn backend(config: PostgresConfig) -> Backend {
+    let connected = PostgresBackend::connect(config).await;
+    connected.expect("the process starts").into()
+}
+
+pub(crate) async fn locks(config: PostgresConfig) -> Locks {
+    backend(config).await.locks.expect("locks")
+}
+
+/// The statements that a release of an earlier schema version printed.
+pub(crate) fn migration_up_to(config: &PostgresConfig, version: i32) -> String {
+    let all = migration_sql(config).expect("a valid configuration");
+    let next_step = format!("history where version = {}) then", version + 1);
+    let Some((before, _)) = all.split_once(&next_step) else {
+        return all;
+    };
+    let (before, _) = before.rsplit_once("do $coordinator$").expect("a step");
+    format!("{before} commit;")
+}
+
+/// A claim of the process that runs this member.
+pub(crate) fn claim(key: &str, owner: &str) -> Claim {
+    let instance = Instance::from_bytes(xxh3_128(owner.as_bytes()).to_be_bytes());
+    let (key, owner) = (Key::from(key), MemberId::from(owner));
+    Claim::new(key, owner, instance, ClaimId::new(1), LONG_TTL)
+}
+
+pub(crate) async fn granted(locks: &Locks, claim: &Claim) -> FencingToken {
+    match locks.acquire(claim).await {
+        Ok(Acquisition::Granted(token)) => token,
+        other => panic!("expected a grant of `{}`, got {other:?}", claim.key),
+    }
+}
+
+/// Asserts that an unused key is refused, and returns the rest of the quarantine.
+pub(crate) async fn quarantine(locks: &Locks) -> Duration {
+    match locks.acquire(&claim("unused", "newcomer")).await {
+        Err(LockError::Quarantined { ends_within, .. }) => ends_within,
+        other => panic!("expected a quarantine, got {other:?}"),
+    }
+}
