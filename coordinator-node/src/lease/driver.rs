@@ -1,6 +1,9 @@
 //! Drives one lease machine over a lock backend. A single task sends all requests of a lease, from
 //! the campaign to the last reply, so that a late renewal cannot follow the release (W6).
 
+mod requests;
+mod term;
+
 use std::sync::Arc;
 
 use coordinator_core::machine::lease::{
@@ -8,26 +11,23 @@ use coordinator_core::machine::lease::{
 };
 use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{
-    Acquisition, BoxError, Claim, ErrorKind, FencingToken, Holder, Lease, LockBackend, LockError,
-    LostCause, MemberId, Moment, Renewal,
+    BoxError, Claim, ErrorKind, Holder, LockBackend, LockError, LostCause, MemberId,
 };
+use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
 use tokio::sync::{RwLock, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info, trace, warn};
+use tracing::{debug, info, trace};
 
 use super::long_wait::{Blocker, LongWait};
 use super::settings::CampaignConfig;
-use super::state::{HeldLease, LeaseHandle, LeaseState};
+use super::state::{HeldLease, LeaseState};
 use super::term_record::TermRecord;
-use crate::active_work::{WorkKind, WorkTicket};
-use crate::backend_call::unless_it_panics;
+use crate::active_work::WorkTicket;
 use crate::call_slot::CallSlot;
 use crate::context::Context;
 use crate::errors::AcquireError;
-use crate::failures::Listed;
 use crate::local_claims::LocalClaim;
 use crate::logins::Request;
 use crate::telemetry;
@@ -394,117 +394,6 @@ impl Driver {
         }
     }
 
-    fn acquire(&mut self, request: u64, floor: Option<FencingToken>, deadline: Moment) {
-        self.claim.floor = floor;
-        let missing = self.context.missing_guarantee();
-        let acquire = self.call(move |locks, claim| async move {
-            if let Some(guarantee) = missing {
-                // The guarantee was found at the start: no new grant until the store gives it
-                // again.
-                let error = format!("the store no longer gives `{guarantee}`, which was demanded");
-                return Err(LockError::unavailable("acquire", &claim.key, error));
-            }
-            Ok(match locks.acquire(&claim).await? {
-                Acquisition::Granted(token) => Event::Granted { request, token },
-                Acquisition::HeldBy(holder) => Event::Held { request, holder },
-            })
-        });
-        self.send(request, deadline, acquire);
-    }
-
-    fn renew(&mut self, request: u64, token: FencingToken, deadline: Moment) {
-        self.last_renewal = Some(request);
-        // A grant whose window is over, or which may have passed to another, is trusted only from
-        // the answer on (T3, P17).
-        let trusted = self.state.as_ref().is_some_and(|state| !state.is_paused());
-        let (context, label) = (self.context.clone(), self.config.label.clone());
-        let renewing = self.renewing.clone();
-        let renew = self.call(move |locks, mut claim| async move {
-            claim.trusted = trusted;
-            let _renewing = renewing.read().await;
-            let sent_at = context.now();
-            let answer = locks.renew(&claim, token).await;
-            let seconds = context.now().since(sent_at).as_secs_f64();
-            telemetry::observe(telemetry::RENEW_SECONDS, seconds, &[("key", &label)]);
-            Ok(match answer? {
-                Renewal::Renewed => Event::Renewed { request },
-                Renewal::Lost => Event::Gone { request },
-            })
-        });
-        self.send(request, deadline, renew);
-    }
-
-    fn release(&self, request: u64, token: FencingToken, next: Option<MemberId>, deadline: Moment) {
-        let renewing = self.renewing.clone();
-        let release = self.call(move |locks, claim| async move {
-            let _no_renewal = renewing.write().await;
-            // Released, or not held any more: either way, this claim holds nothing.
-            let answer = locks.release(&claim, token, next.as_ref()).await;
-            answer.map(|_| Event::Released { request })
-        });
-        self.send(request, deadline, release);
-    }
-
-    /// Waits for a hint that the lease may be free. A wait under way continues, because it has a
-    /// place in the queue.
-    fn wait_turn(&mut self) {
-        if self.turn.is_idle() {
-            let turn = self.call(|locks, claim| async move { locks.wait_turn(&claim).await });
-            self.turn.start(turn);
-        }
-    }
-
-    /// Listens for the alarm of this grant, unless that is under way already.
-    fn listen(&mut self, token: FencingToken) {
-        if self.alarm.is_idle() {
-            let alarm =
-                self.call(move |locks, claim| async move { locks.alarm(&claim, token).await });
-            self.alarm.start(alarm);
-        }
-    }
-
-    /// Makes a call of the store for this claim. A panic of the backend becomes an unknown outcome,
-    /// so that it does not end the driver.
-    fn call<T, F, Fut>(
-        &self,
-        call: F,
-    ) -> impl Future<Output = Result<T, LockError>> + use<T, F, Fut>
-    where
-        F: FnOnce(Arc<dyn LockBackend>, Claim) -> Fut,
-        Fut: Future<Output = Result<T, LockError>>,
-    {
-        let key = self.claim.key.clone();
-        unless_it_panics(call(self.locks.clone(), self.claim.clone())).map(move |answer| {
-            answer.unwrap_or_else(|why| Err(LockError::indeterminate("call for", &key, why)))
-        })
-    }
-
-    fn send(
-        &self,
-        request: u64,
-        deadline: Moment,
-        call: impl Future<Output = Result<Event, LockError>> + Send + 'static,
-    ) {
-        let clock = self.context.clock.clone();
-        let reply = async move { (request, clock.timeout_at(deadline, call).await) };
-        self.in_flight.push(Box::pin(reply));
-    }
-
-    fn extend_trust(&mut self, until: Moment) {
-        let Some(state) = &self.state else { return };
-        if let Err(lost) = state.extend(until) {
-            // The guard saw the end of trust between our reading of the clock and now.
-            return self.dispatch(Event::TrustEnded { cause: lost.cause });
-        }
-        if state.is_paused() {
-            state.resume();
-            info!(key = %self.config.key, "resumed");
-        }
-        // Listens again only after a renewal was answered, so that a false alarm costs at most one
-        // renewal.
-        self.listen(state.lease_info().token);
-    }
-
     /// Reports a failure to a caller that still waits.
     fn report_failure(&mut self, kind: ErrorKind, error: Option<LockError>) {
         let name = self.config.name.clone();
@@ -522,93 +411,6 @@ impl Driver {
             // If the caller has given up, the lease in the answer is dropped, and thereby released.
             drop(elected.send(answer));
         }
-    }
-
-    fn lead(&mut self, token: FencingToken, until: Moment) {
-        if let Some(left) = self.context.drain_time_left() {
-            // A late lease must not prolong the shutdown (W8).
-            self.config.drain_timeout = self.config.drain_timeout.min(left);
-        }
-        let (context, config) = (&self.context, &self.config);
-        let (key, member) = (&config.key, &context.member_id);
-        let waited = context.now().since(self.wait.began);
-        info!(group = %context.group, %member, %key, %token, ?waited, "elected");
-        let labels = [("key", config.label.as_str())];
-        telemetry::count(telemetry::TERMS, 1, &labels);
-        telemetry::gauge(telemetry::LEADING, 1.0, &labels);
-        telemetry::observe(telemetry::ACQUIRE_SECONDS, waited.as_secs_f64(), &labels);
-        let (store, clock) = (self.locks.store(), context.clock.clone());
-        let lease = Lease::new(key.clone(), member.clone(), token, store);
-        let state = LeaseState::new(lease, clock, config.stall_limit, until);
-        let state = Arc::new(state.keeping(&context.backend));
-        let ttl = config.trust.ttl();
-        self.work = Some(
-            context
-                .work
-                .begin(config.kind, &config.name, config.drain_timeout),
-        );
-        self.pending_release = Some(
-            context
-                .pending_releases
-                .begin(config.kind, &config.name, ttl),
-        );
-        self.record = TermRecord::begin(context, state.lease_info());
-        let listed = match config.kind {
-            WorkKind::Ownership => Listed::UntilRestart,
-            WorkKind::Lock | WorkKind::Hold => Listed::Briefly,
-        };
-        let panic_reporter = context.failures.on_panic(config.name.clone(), listed);
-        if context.work.closed().is_cancelled() {
-            // The shutdown no longer waits for work. The unclaimed lease is released.
-            self.refuse();
-        }
-        self.local_claim.granted();
-        self.state = Some(state.clone());
-        self.turn.cancel();
-        self.listen(token);
-        self.config.changed.notify_waiters();
-        self.answer(Ok(Some(HeldLease {
-            state,
-            handle: LeaseHandle {
-                drain: self.drain_sender.clone(),
-                finished: self.finished.subscribe(),
-            },
-            work_stopped: Arc::new(self.work_stopped.clone().drop_guard()),
-            ttl,
-            context: self.context.clone(),
-            _panic_reporter: panic_reporter,
-        })));
-        if self.context.draining.is_cancelled() {
-            self.drain(None);
-        }
-    }
-
-    /// Ends the term, once. The first cause counts (W6), even if the guard saw it before the
-    /// driver.
-    fn lose(&mut self, cause: LostCause) {
-        let Some(state) = &self.state else { return };
-        if std::mem::replace(&mut self.lost, true) {
-            return;
-        }
-        self.alarm.cancel();
-        let cause = state.lose(cause);
-        if let Some(record) = self.record.take() {
-            record.end(&self.context, cause);
-        }
-        let CampaignConfig { key, label, .. } = &self.config;
-        let token = state.lease_info().token;
-        let (group, member) = (&self.context.group, &self.context.member_id);
-        if cause == LostCause::Overran {
-            warn!(%group, %member, %key, %token, "still busy at its drain timeout: it is cut short");
-            self.context.cut_short(&self.config.name);
-        } else {
-            info!(%group, %member, %key, %token, %cause, "lost");
-        }
-        let cause = cause.to_string();
-        let labels = [("key", label.as_str()), ("cause", &cause)];
-        telemetry::count(telemetry::TERMS_LOST, 1, &labels);
-        telemetry::gauge(telemetry::LEADING, 0.0, &[("key", label)]);
-        self.config.changed.notify_waiters();
     }
 
     fn finish(&mut self, outcome: Outcome) {

@@ -1,0 +1,117 @@
+//! The requests of a lease to its store.
+
+use std::sync::Arc;
+
+use coordinator_core::machine::lease::Event;
+use coordinator_core::{
+    Acquisition, Claim, FencingToken, LockBackend, LockError, MemberId, Moment, Renewal,
+};
+use futures_util::FutureExt;
+
+use super::Driver;
+use crate::backend_call::unless_it_panics;
+use crate::telemetry;
+
+impl Driver {
+    pub(super) fn acquire(&mut self, request: u64, floor: Option<FencingToken>, deadline: Moment) {
+        self.claim.floor = floor;
+        let missing = self.context.missing_guarantee();
+        let acquire = self.call(move |locks, claim| async move {
+            if let Some(guarantee) = missing {
+                // The guarantee was found at the start: no new grant until the store gives it
+                // again.
+                let error = format!("the store no longer gives `{guarantee}`, which was demanded");
+                return Err(LockError::unavailable("acquire", &claim.key, error));
+            }
+            Ok(match locks.acquire(&claim).await? {
+                Acquisition::Granted(token) => Event::Granted { request, token },
+                Acquisition::HeldBy(holder) => Event::Held { request, holder },
+            })
+        });
+        self.send(request, deadline, acquire);
+    }
+
+    pub(super) fn renew(&mut self, request: u64, token: FencingToken, deadline: Moment) {
+        self.last_renewal = Some(request);
+        // A grant whose window is over, or which may have passed to another, is trusted only from
+        // the answer on (T3, P17).
+        let trusted = self.state.as_ref().is_some_and(|state| !state.is_paused());
+        let (context, label) = (self.context.clone(), self.config.label.clone());
+        let renewing = self.renewing.clone();
+        let renew = self.call(move |locks, mut claim| async move {
+            claim.trusted = trusted;
+            let _renewing = renewing.read().await;
+            let sent_at = context.now();
+            let answer = locks.renew(&claim, token).await;
+            let seconds = context.now().since(sent_at).as_secs_f64();
+            telemetry::observe(telemetry::RENEW_SECONDS, seconds, &[("key", &label)]);
+            Ok(match answer? {
+                Renewal::Renewed => Event::Renewed { request },
+                Renewal::Lost => Event::Gone { request },
+            })
+        });
+        self.send(request, deadline, renew);
+    }
+
+    pub(super) fn release(
+        &self,
+        request: u64,
+        token: FencingToken,
+        next: Option<MemberId>,
+        deadline: Moment,
+    ) {
+        let renewing = self.renewing.clone();
+        let release = self.call(move |locks, claim| async move {
+            let _no_renewal = renewing.write().await;
+            // Released, or not held any more: either way, this claim holds nothing.
+            let answer = locks.release(&claim, token, next.as_ref()).await;
+            answer.map(|_| Event::Released { request })
+        });
+        self.send(request, deadline, release);
+    }
+
+    /// Waits for a hint that the lease may be free. A wait under way continues, because it has a
+    /// place in the queue.
+    pub(super) fn wait_turn(&mut self) {
+        if self.turn.is_idle() {
+            let turn = self.call(|locks, claim| async move { locks.wait_turn(&claim).await });
+            self.turn.start(turn);
+        }
+    }
+
+    /// Listens for the alarm of this grant, unless that is under way already.
+    pub(super) fn listen(&mut self, token: FencingToken) {
+        if self.alarm.is_idle() {
+            let alarm =
+                self.call(move |locks, claim| async move { locks.alarm(&claim, token).await });
+            self.alarm.start(alarm);
+        }
+    }
+
+    /// Makes a call of the store for this claim. A panic of the backend becomes an unknown outcome,
+    /// so that it does not end the driver.
+    fn call<T, F, Fut>(
+        &self,
+        call: F,
+    ) -> impl Future<Output = Result<T, LockError>> + use<T, F, Fut>
+    where
+        F: FnOnce(Arc<dyn LockBackend>, Claim) -> Fut,
+        Fut: Future<Output = Result<T, LockError>>,
+    {
+        let key = self.claim.key.clone();
+        unless_it_panics(call(self.locks.clone(), self.claim.clone())).map(move |answer| {
+            answer.unwrap_or_else(|why| Err(LockError::indeterminate("call for", &key, why)))
+        })
+    }
+
+    fn send(
+        &self,
+        request: u64,
+        deadline: Moment,
+        call: impl Future<Output = Result<Event, LockError>> + Send + 'static,
+    ) {
+        let clock = self.context.clock.clone();
+        let reply = async move { (request, clock.timeout_at(deadline, call).await) };
+        self.in_flight.push(Box::pin(reply));
+    }
+}

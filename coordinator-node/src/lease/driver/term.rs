@@ -1,0 +1,119 @@
+//! The beginning, extension and end of a term, as its guard and observers see them.
+
+use std::sync::Arc;
+
+use coordinator_core::machine::lease::Event;
+use coordinator_core::{FencingToken, Lease, LostCause, Moment};
+use tracing::{info, warn};
+
+use super::Driver;
+use crate::active_work::WorkKind;
+use crate::failures::Listed;
+use crate::lease::settings::CampaignConfig;
+use crate::lease::state::{HeldLease, LeaseHandle, LeaseState};
+use crate::lease::term_record::TermRecord;
+use crate::telemetry;
+
+impl Driver {
+    pub(super) fn extend_trust(&mut self, until: Moment) {
+        let Some(state) = &self.state else { return };
+        if let Err(lost) = state.extend(until) {
+            // The guard saw the end of trust between our reading of the clock and now.
+            return self.dispatch(Event::TrustEnded { cause: lost.cause });
+        }
+        if state.is_paused() {
+            state.resume();
+            info!(key = %self.config.key, "resumed");
+        }
+        // Listens again only after a renewal was answered, so that a false alarm costs at most one
+        // renewal.
+        self.listen(state.lease_info().token);
+    }
+
+    pub(super) fn lead(&mut self, token: FencingToken, until: Moment) {
+        if let Some(left) = self.context.drain_time_left() {
+            // A late lease must not prolong the shutdown (W8).
+            self.config.drain_timeout = self.config.drain_timeout.min(left);
+        }
+        let (context, config) = (&self.context, &self.config);
+        let (key, member) = (&config.key, &context.member_id);
+        let waited = context.now().since(self.wait.began);
+        info!(group = %context.group, %member, %key, %token, ?waited, "elected");
+        let labels = [("key", config.label.as_str())];
+        telemetry::count(telemetry::TERMS, 1, &labels);
+        telemetry::gauge(telemetry::LEADING, 1.0, &labels);
+        telemetry::observe(telemetry::ACQUIRE_SECONDS, waited.as_secs_f64(), &labels);
+        let (store, clock) = (self.locks.store(), context.clock.clone());
+        let lease = Lease::new(key.clone(), member.clone(), token, store);
+        let state = LeaseState::new(lease, clock, config.stall_limit, until);
+        let state = Arc::new(state.keeping(&context.backend));
+        let ttl = config.trust.ttl();
+        self.work = Some(
+            context
+                .work
+                .begin(config.kind, &config.name, config.drain_timeout),
+        );
+        self.pending_release = Some(
+            context
+                .pending_releases
+                .begin(config.kind, &config.name, ttl),
+        );
+        self.record = TermRecord::begin(context, state.lease_info());
+        let listed = match config.kind {
+            WorkKind::Ownership => Listed::UntilRestart,
+            WorkKind::Lock | WorkKind::Hold => Listed::Briefly,
+        };
+        let panic_reporter = context.failures.on_panic(config.name.clone(), listed);
+        if context.work.closed().is_cancelled() {
+            // The shutdown no longer waits for work. The unclaimed lease is released.
+            self.refuse();
+        }
+        self.local_claim.granted();
+        self.state = Some(state.clone());
+        self.turn.cancel();
+        self.listen(token);
+        self.config.changed.notify_waiters();
+        self.answer(Ok(Some(HeldLease {
+            state,
+            handle: LeaseHandle {
+                drain: self.drain_sender.clone(),
+                finished: self.finished.subscribe(),
+            },
+            work_stopped: Arc::new(self.work_stopped.clone().drop_guard()),
+            ttl,
+            context: self.context.clone(),
+            _panic_reporter: panic_reporter,
+        })));
+        if self.context.draining.is_cancelled() {
+            self.drain(None);
+        }
+    }
+
+    /// Ends the term, once. The first cause counts (W6), even if the guard saw it before the
+    /// driver.
+    pub(super) fn lose(&mut self, cause: LostCause) {
+        let Some(state) = &self.state else { return };
+        if std::mem::replace(&mut self.lost, true) {
+            return;
+        }
+        self.alarm.cancel();
+        let cause = state.lose(cause);
+        if let Some(record) = self.record.take() {
+            record.end(&self.context, cause);
+        }
+        let CampaignConfig { key, label, .. } = &self.config;
+        let token = state.lease_info().token;
+        let (group, member) = (&self.context.group, &self.context.member_id);
+        if cause == LostCause::Overran {
+            warn!(%group, %member, %key, %token, "still busy at its drain timeout: it is cut short");
+            self.context.cut_short(&self.config.name);
+        } else {
+            info!(%group, %member, %key, %token, %cause, "lost");
+        }
+        let cause = cause.to_string();
+        let labels = [("key", label.as_str()), ("cause", &cause)];
+        telemetry::count(telemetry::TERMS_LOST, 1, &labels);
+        telemetry::gauge(telemetry::LEADING, 0.0, &[("key", label)]);
+        self.config.changed.notify_waiters();
+    }
+}
