@@ -188,7 +188,7 @@ async fn a_publish_that_is_given_up_in_flight_costs_no_session() {
     let mut ann = Publisher::new(far);
     let client = kit.client().await;
     let publishing = "select array_agg(pid) from pg_stat_activity \
-        where application_name = $1 and query like '%pg_notify($1, $2)'";
+        where application_name = $1 and query like '%pg_notify($1, $2)%'";
     let sessions = async || -> Vec<i32> {
         let row = client.query_one(publishing, &[&kit.schema.name()]).await;
         row.unwrap().get(0)
