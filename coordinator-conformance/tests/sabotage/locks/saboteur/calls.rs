@@ -1,0 +1,244 @@
+//! The saboteur's implementation of `LockBackend`.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use coordinator_core::{
+    Acquisition, Claim, FencingToken, Holder, Key, LockBackend, LockCapabilities, LockError,
+    MemberId, Release, Renewal, StoreId, async_trait,
+};
+use tokio::time::{Instant, sleep};
+
+use super::{Ends, Flaw, LockLeak, Saboteur};
+use crate::harness::{percent, whole_tenths};
+
+#[async_trait]
+impl LockBackend for Saboteur {
+    async fn acquire(&self, claim: &Claim) -> Result<Acquisition, LockError> {
+        let mut claim = self.distort(claim);
+        match self.flaw {
+            Flaw::Grant10Short => claim.ttl = percent(claim.ttl, 90),
+            Flaw::Grant15Short => claim.ttl = percent(claim.ttl, 85),
+            Flaw::GrantInTenths => claim.ttl = whole_tenths(claim.ttl),
+            _ => {}
+        }
+        let claim = &claim;
+        let note = self.note(&claim.key);
+        if let Some((last, token)) = &note.grant
+            && self.flaw == Flaw::RegrantsInGrace
+            && last == claim
+            && self.is_in_grace(&claim.key, *token)
+        {
+            return Ok(Acquisition::Granted(*token));
+        }
+        if let Some((next, since)) = note.kept {
+            let refuses = match self.flaw {
+                Flaw::KeptForEver => claim.owner != next,
+                Flaw::SuccessorRefused => since.elapsed() < Duration::from_secs(1),
+                _ => false,
+            };
+            if refuses {
+                let holder = Holder::new(next, claim.instance, FencingToken::new(1));
+                return Ok(Acquisition::HeldBy(holder));
+            }
+        }
+        if self.notes.stuck.lock().unwrap().contains(&claim.key) {
+            let holder = Holder::new("nobody".into(), claim.instance, FencingToken::new(1));
+            return Ok(Acquisition::HeldBy(holder));
+        }
+        let turn = note.turn.filter(|(called, since)| {
+            (called.instance, called.id) != (claim.instance, claim.id)
+                && since.elapsed() < called.ttl
+        });
+        if let Some((called, _)) = turn.filter(|_| self.flaw == Flaw::TurnsLast) {
+            let holder = Holder::new(called.owner, called.instance, FencingToken::new(1));
+            return Ok(Acquisition::HeldBy(holder));
+        }
+        self.change(&claim.key, |note| note.turn = None);
+        let ended = self.notes.ended.lock().unwrap().remove(&claim.key);
+        if let Some((dead, token)) = ended {
+            self.inner.release(&dead, token, None).await?;
+        }
+        let mut leak = LockLeak(self, None);
+        if self.flaw == Flaw::StrandsDropped {
+            leak.1 = Some(claim.key.clone());
+        }
+        let (answer, raced) = self.notes.overlap.race(self.inner.acquire(claim)).await;
+        leak.1 = None;
+        match answer {
+            Ok(Acquisition::Granted(token)) => {
+                if self.flaw == Flaw::EndsWithRuntime {
+                    let (notes, claim) = (Arc::clone(&self.notes), claim.clone());
+                    let ends = Ends {
+                        notes,
+                        claim,
+                        token,
+                    };
+                    tokio::spawn(async move {
+                        let _ends = ends;
+                        std::future::pending::<()>().await;
+                    });
+                }
+                Ok(Acquisition::Granted(self.distort_grant(claim, token).await))
+            }
+            Ok(Acquisition::HeldBy(holder)) => Ok(self.distort_refusal(claim, holder, raced).await),
+            Err(LockError::Rejected { .. }) if self.flaw == Flaw::ReleasedComesBack => {
+                self.inner.acquire(&Self::anew(claim)).await
+            }
+            Err(LockError::Unavailable {
+                operation,
+                key,
+                source,
+            }) if self.flaw == Flaw::DoesTheUnavailable => {
+                let _done = self.aside.acquire(claim).await;
+                Err(LockError::Unavailable {
+                    operation,
+                    key,
+                    source,
+                })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, LockError> {
+        let mut claim = self.distort(claim);
+        let token = self.truth(&claim.key, token);
+        let count = self.notes.renewals.fetch_add(1, Ordering::SeqCst) + 1;
+        match self.flaw {
+            Flaw::LosesOneLease if count == 2_000 => return Ok(Renewal::Lost),
+            Flaw::LosesLeases if count.is_multiple_of(2_000) => return Ok(Renewal::Lost),
+            Flaw::Renewal10Short => claim.ttl = percent(claim.ttl, 90),
+            Flaw::Renewal15Short => claim.ttl = percent(claim.ttl, 85),
+            Flaw::RenewalInTenths => claim.ttl = whole_tenths(claim.ttl),
+            Flaw::RenewsForLess => claim.ttl = claim.ttl * 7 / 10,
+            Flaw::EndsEarly => claim.ttl = claim.ttl * 10 / 7,
+            Flaw::RenewsOneByOne => {
+                let _renewing = self.notes.renewing.lock().await;
+                sleep(Duration::from_millis(3)).await;
+            }
+            Flaw::RegistersUntrusted => claim.trusted = true,
+            Flaw::NoRegistration if self.stores.losses(&self.namespace) > 0 => {
+                return Ok(Renewal::Lost);
+            }
+            _ => {}
+        }
+        match self.inner.renew(&claim, token).await? {
+            Renewal::Renewed => {
+                self.notes
+                    .expiry
+                    .extend(claim.key.as_str().into(), claim.ttl);
+                Ok(Renewal::Renewed)
+            }
+            Renewal::Lost => self.distort_loss(&claim, token).await,
+        }
+    }
+
+    async fn release(
+        &self,
+        claim: &Claim,
+        token: FencingToken,
+        next: Option<&MemberId>,
+    ) -> Result<Release, LockError> {
+        let claim = self.distort(claim);
+        let token = self.truth(&claim.key, token);
+        if self.flaw == Flaw::LostRelease {
+            let held = self.inner.holder(&claim.key).await?;
+            let holds = held.is_some_and(|holder| holder.token == token);
+            return Ok(if holds {
+                Release::Released
+            } else {
+                Release::NotHeld
+            });
+        }
+        let released = self.inner.release(&claim, token, next).await?;
+        match released {
+            Release::Released => {
+                self.change(&claim.key, |note| {
+                    note.released = true;
+                    note.kept = next.map(|next| (next.clone(), Instant::now()));
+                });
+                let waiting = self.note(&claim.key).waiting;
+                if let Some(waiting) = waiting.filter(|_| self.flaw == Flaw::WaitTakes) {
+                    let _taken = self.inner.acquire(&Self::anew(&waiting)).await;
+                }
+                Ok(Release::Released)
+            }
+            Release::NotHeld if self.flaw == Flaw::LateReleaseFails => Err(LockError::rejected(
+                "release",
+                claim.key,
+                "the lease is gone",
+            )),
+            Release::NotHeld if self.flaw == Flaw::AnyReleaseFrees => {
+                if let Some(holder) = self.inner.holder(&claim.key).await? {
+                    let mut forged = claim.clone();
+                    forged.instance = holder.instance;
+                    self.inner.release(&forged, holder.token, None).await?;
+                }
+                Ok(Release::NotHeld)
+            }
+            Release::NotHeld
+                if self.flaw == Flaw::ReleasesInGrace && self.is_in_grace(&claim.key, token) =>
+            {
+                Ok(Release::Released)
+            }
+            Release::NotHeld => Ok(Release::NotHeld),
+        }
+    }
+
+    async fn holder(&self, key: &Key) -> Result<Option<Holder>, LockError> {
+        let key = &self.distort_key(key);
+        let holder = self.inner.holder(key).await?;
+        self.notes.expiry.read();
+        if self.flaw == Flaw::GuessesHolder && self.note(key).grant.is_none() {
+            let instance = coordinator_core::Instance::from_random(7);
+            return Ok(Some(Holder::new(
+                "nobody".into(),
+                instance,
+                FencingToken::new(1),
+            )));
+        }
+        Ok(holder.map(|holder| self.report_holder(key, holder)))
+    }
+
+    async fn wait_turn(&self, claim: &Claim) -> Result<(), LockError> {
+        let claim = self.distort(claim);
+        match self.flaw {
+            Flaw::NeverWakes => std::future::pending().await,
+            Flaw::LatestFirst => {
+                // Later connections poll sooner.
+                let late = u32::try_from(self.number).unwrap_or(u32::MAX).min(20);
+                sleep(Duration::from_millis(100) / (1 + late * late)).await;
+                Ok(())
+            }
+            Flaw::WaitTakes => {
+                self.change(&claim.key, |note| note.waiting = Some(claim.clone()));
+                self.inner.wait_turn(&claim).await
+            }
+            Flaw::TurnsLast => {
+                self.inner.wait_turn(&claim).await?;
+                self.change(&claim.key, |note| {
+                    note.turn.get_or_insert((claim.clone(), Instant::now()));
+                });
+                Ok(())
+            }
+            _ => self.inner.wait_turn(&claim).await,
+        }
+    }
+
+    async fn changed(&self, key: &Key) -> Result<(), LockError> {
+        self.inner.changed(&self.distort_key(key)).await
+    }
+
+    fn capabilities(&self) -> LockCapabilities {
+        self.inner.capabilities()
+    }
+
+    fn store(&self) -> StoreId {
+        match self.flaw {
+            Flaw::StoresAreConnections => StoreId::new(format!("connection-{}", self.number)),
+            _ => self.inner.store(),
+        }
+    }
+}
