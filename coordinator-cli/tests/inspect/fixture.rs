@@ -1,4 +1,3 @@
-use std::process::Stdio;
 use std::time::Duration;
 
 use coordinator_node::{Node, NodeBuilder, ShardConfig};
@@ -8,6 +7,8 @@ use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
+
+use crate::command::isolate;
 
 /// Has characters that keys, patterns and hash tags treat specially.
 pub(crate) const GROUP: &str = "Shop/%*}";
@@ -85,16 +86,8 @@ impl Fleet {
     }
 
     fn prepare(&self, mut command: Command, line: &str) -> Command {
-        command
-            .args(line.split(' '))
-            .env_clear()
-            .env("HOME", self.home.path())
-            .env("COORDINATOR_URL", &self.url)
-            .env("COORDINATOR_GROUP", GROUP)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .kill_on_drop(true);
+        command.args(line.split(' '));
+        isolate(&mut command, self.home.path(), &self.url, GROUP);
         command
     }
 

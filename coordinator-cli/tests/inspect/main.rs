@@ -6,6 +6,8 @@
     reason = "the helpers of tests fail by panic"
 )]
 
+#[path = "../support/command.rs"]
+mod command;
 mod fixture;
 mod live;
 mod mistakes;

@@ -13,6 +13,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::command::isolate;
+
 /// The path of another binary to test, such as that of a release.
 const BINARY: &str = "COORDINATOR_TEST_CLI";
 
@@ -71,18 +73,11 @@ impl Fleet {
                 command.arg(part);
             }
         }
+        isolate(&mut command, self.home(), &self.url(), GROUP);
         command
             .current_dir(self.home())
-            .env_clear()
             .env("PATH", env::var_os("PATH").unwrap_or_default())
-            .env("HOME", self.home())
-            .env("TMPDIR", self.home())
-            .env("COORDINATOR_URL", self.url())
-            .env("COORDINATOR_GROUP", GROUP)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .kill_on_drop(true);
+            .env("TMPDIR", self.home());
         command
     }
 

@@ -10,6 +10,8 @@
     reason = "the helpers of tests fail by panic"
 )]
 
+#[path = "../support/command.rs"]
+mod command;
 mod environment;
 mod exit_codes;
 mod facts;

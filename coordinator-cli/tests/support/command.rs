@@ -1,0 +1,20 @@
+//! Setup shared by the test programs that run the command asynchronously.
+
+use std::path::Path;
+use std::process::Stdio;
+
+use tokio::process::Command;
+
+/// Gives a command a private home, store and group, and nothing from the caller's environment.
+/// Its output is captured, and the process is killed on drop.
+pub(crate) fn isolate(command: &mut Command, home: &Path, url: &str, group: &str) {
+    command
+        .env_clear()
+        .env("HOME", home)
+        .env("COORDINATOR_URL", url)
+        .env("COORDINATOR_GROUP", group)
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true);
+}
