@@ -183,8 +183,8 @@ impl LockCapabilities {
 ///    data loss (K1).
 /// 4. If a claim is sent twice, as identified by (instance, id), while its grant lasts, it is one
 ///    grant with one token, and the second request does not prolong it. A claim that was released
-///    is `Rejected` for as long as the store remembers it, which is at least until the key's next
-///    grant.
+///    is `Rejected` for as long as the store remembers it: until the key's next grant, or for about
+///    2 minutes (K3).
 /// 5. `renew` and `release` affect only the grant with the same key, instance and token. For an
 ///    expired grant they return `Lost` and `NotHeld`. Nothing revives it.
 /// 6. `acquire` answers at once, and does not wait for the holder.
