@@ -20,7 +20,7 @@ use std::process::ExitCode;
 use coordinator_node::{Node, Operator};
 
 use self::output::Output;
-use crate::target::Target;
+use crate::target::{Access, Target};
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
@@ -101,13 +101,19 @@ pub(crate) enum Command {
 impl Command {
     pub(crate) async fn run(self, target: &Target) -> anyhow::Result<ExitCode> {
         let builder = Node::builder(target.group.as_str()).member("operator");
-        // Inspecting must neither create a mistyped schema nor upgrade that of a running fleet.
-        let backend = target.connect(|config| config.migrate(false)).await?;
+        let backend = target.connect(self.access()).await?;
         let operator = builder.backend(backend).operator().await?;
         let is_closed_pipe = |error: &std::io::Error| error.kind() == ErrorKind::BrokenPipe;
         match self.run_as(&operator).await {
             Err(error) if !error.downcast_ref().is_some_and(is_closed_pipe) => Err(error),
             _ => Ok(ExitCode::SUCCESS),
+        }
+    }
+
+    fn access(&self) -> Access {
+        match self {
+            Self::Watch(_) | Self::Serve(_) | Self::Bus(bus::Command::Tail(_)) => Access::Follow,
+            _ => Access::Inspect,
         }
     }
 

@@ -1,5 +1,6 @@
 //! The `coordinator` command.
 
+mod cleanup;
 mod doctor;
 mod exec;
 mod failure;

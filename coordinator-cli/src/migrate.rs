@@ -8,9 +8,10 @@ use coordinator_node::postgres::{
     ConnectError, PostgresBackend, PostgresConfig, Probe, migration_sql, role_sql,
 };
 
+use crate::cleanup;
 use crate::failure::Failure;
 use crate::store_kind::StoreKind;
-use crate::target::Target;
+use crate::target::{Access, Target};
 
 /// Create or upgrade the Postgres schema, or print the SQL for that
 ///
@@ -71,7 +72,7 @@ async fn apply(target: &Target) -> anyhow::Result<String> {
         StoreKind::Postgres => Box::pin(apply_to_postgres(&url)).await.map_err(explain),
         StoreKind::Redis => Ok("Redis has no schema: nothing to do".into()),
         StoreKind::Sqlite => target
-            .connect(|config| config)
+            .connect(Access::Own)
             .await
             .map(|_| "the file is up to date".into()),
     }
@@ -79,7 +80,7 @@ async fn apply(target: &Target) -> anyhow::Result<String> {
 
 async fn apply_to_postgres(url: &str) -> Result<String, ConnectError> {
     // `migrate=false` in the URL is meant for the processes of the fleet.
-    let config = PostgresConfig::from_url(url)?.migrate(true);
+    let config = cleanup::postgres_config(url)?.migrate(true);
     let found = Probe::connect(config.clone())
         .await?
         .schema_version()

@@ -2,16 +2,18 @@
 
 use std::env;
 use std::fs::DirBuilder;
-use std::path::PathBuf;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 use std::sync::Once;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, bail};
 use coordinator_core::{Backend, without_passwords};
-use coordinator_node::ConnectError;
-use coordinator_node::postgres::{self, PostgresBackend, PostgresConfig};
+use coordinator_node::postgres::{self, PostgresBackend};
+use coordinator_node::redis::RedisBackend;
 use coordinator_node::sqlite::SqliteConfig;
 use tracing::info;
 
+use crate::cleanup;
 use crate::failure::Failure;
 use crate::store_kind::StoreKind;
 
@@ -48,35 +50,84 @@ impl Target {
         }
     }
 
-    /// Connects without joining the group. For Postgres, `on_postgres` can override the settings.
-    pub(crate) async fn connect(
-        &self,
-        on_postgres: fn(PostgresConfig) -> PostgresConfig,
-    ) -> anyhow::Result<Backend> {
+    /// Connects without joining the group.
+    pub(crate) async fn connect(&self, access: Access) -> anyhow::Result<Backend> {
         let url = self.url()?;
-        if matches!(StoreKind::of(&url), Ok(StoreKind::Postgres)) {
-            let config = PostgresConfig::from_url(&url).context(Failure::NoStore)?;
-            return match PostgresBackend::connect(on_postgres(config)).await {
-                Err(postgres::ConnectError::NotMigrated { schema, found: 0, .. }) => Err(anyhow!(
-                    "there is no schema `{schema}`: check the URL, or run `coordinator migrate`"
-                )),
-                Err(postgres::ConnectError::NotMigrated { schema, .. }) => Err(anyhow!(
-                    "the schema `{schema}` is older than this program: let its owner run `coordinator migrate`"
-                )),
-                connected => connected.map(Backend::from).map_err(Into::into),
-            }
-            .context(Failure::NoStore);
+        match StoreKind::of(&url).map_err(|_| bad_url(&url))? {
+            StoreKind::Postgres => Box::pin(connect_to_postgres(&url, access)).await,
+            StoreKind::Redis => Box::pin(connect_to_redis(&url)).await,
+            StoreKind::Sqlite => self.open_file(&url, access).await,
         }
-        let named = self.backend.as_deref().map(SqliteConfig::from_url);
-        if let Some(Ok(config)) = named
-            && !config.path().exists()
-        {
+        .context(Failure::NoStore)
+    }
+
+    async fn open_file(&self, url: &str, access: Access) -> anyhow::Result<Backend> {
+        let config = SqliteConfig::from_url(url)?;
+        let path = config.path();
+        let is_missing = path.try_exists().is_ok_and(|exists| !exists);
+        // Creating the file would fix its owner and its `max_ttl` before the fleet has chosen them.
+        let reads_empty_store = access == Access::Inspect && is_unused(path);
+        if is_missing && self.backend.is_some() {
             // A mistyped name would look like an idle fleet.
-            info!("`{}` does not exist: creating it", config.path().display());
+            let action = if reads_empty_store {
+                ""
+            } else {
+                ": creating it"
+            };
+            info!("`{}` does not exist{action}", path.display());
         }
-        match coordinator_node::connect(&url).await {
-            Err(ConnectError::BadUrl { url }) => Err(bad_url(&url)),
-            connected => connected.context(Failure::NoStore),
+        if reads_empty_store {
+            return Ok(coordinator_node::connect("memory:").await?);
+        }
+        Ok(config.connect().await?)
+    }
+}
+
+/// How a command uses the store.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// Acts on the current state and exits.
+    Inspect,
+    /// Keeps running, and must see a fleet that starts later.
+    Follow,
+    /// Sets up the store if necessary, and may hold leases.
+    Own,
+}
+
+async fn connect_to_postgres(url: &str, access: Access) -> anyhow::Result<Backend> {
+    let config = cleanup::postgres_config(url)?;
+    let config = match access {
+        // Inspecting must neither create a mistyped schema nor upgrade that of a running fleet.
+        Access::Inspect | Access::Follow => config.migrate(false),
+        // Postgres passes a lease on as soon as its holder's connections close, which would race
+        // with the watchdog. If the path is declared not direct, rivals wait for the TTL instead.
+        Access::Own => config.direct(false),
+    };
+    match PostgresBackend::connect(config).await {
+        Err(postgres::ConnectError::NotMigrated {
+            schema, found: 0, ..
+        }) => {
+            bail!("there is no schema `{schema}`: check the URL, or run `coordinator migrate`")
+        }
+        Err(postgres::ConnectError::NotMigrated { schema, .. }) => bail!(
+            "the schema `{schema}` is older than this program: let its owner run `coordinator migrate`"
+        ),
+        connected => Ok(connected?.into()),
+    }
+}
+
+async fn connect_to_redis(url: &str) -> anyhow::Result<Backend> {
+    let config = cleanup::redis_config(url)?;
+    Ok(RedisBackend::connect(config).await?.into())
+}
+
+/// Whether the file is empty, or missing from a folder that exists.
+fn is_unused(file: &Path) -> bool {
+    match file.metadata() {
+        Ok(found) => found.is_file() && found.len() == 0,
+        Err(error) => {
+            let folder = file.with_file_name(".");
+            error.kind() == ErrorKind::NotFound && folder.is_dir()
         }
     }
 }

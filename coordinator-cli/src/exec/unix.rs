@@ -21,7 +21,7 @@ use tracing::{info, warn};
 
 use super::options::Options;
 use crate::failure::Failure;
-use crate::target::Target;
+use crate::target::{Access, Target};
 
 /// Does the work of the watchdog or the launcher, if this process was started under such a name.
 pub(crate) fn run_as_helper() -> Option<anyhow::Result<ExitCode>> {
@@ -92,9 +92,7 @@ fn end_by(signal: Signal) -> ExitCode {
 }
 
 async fn join(target: &Target, options: &Options) -> anyhow::Result<Node> {
-    // Postgres passes a lease on as soon as its holder's connections close, which would race with
-    // the watchdog. If the path is declared not direct, every rival waits for the ttl instead.
-    let mut backend = target.connect(|config| config.direct(false)).await?;
+    let mut backend = target.connect(Access::Own).await?;
     if options.lock.is_some() {
         // The store remembers each member for an hour, and locks are taken in loops.
         // Without members, a node would send heartbeats to all others over the bus.
@@ -124,7 +122,7 @@ async fn join(target: &Target, options: &Options) -> anyhow::Result<Node> {
         started
     } else {
         info!(
-            "waiting to join: a new or restarted store, or a name that is in use, takes up to 30s"
+            "waiting to join: a new or restarted store, or a name that is in use, takes up to the store's max_ttl (30s by default)"
         );
         start.await
     };

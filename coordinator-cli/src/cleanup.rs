@@ -1,0 +1,85 @@
+//! Decides whether a command may delete stored messages.
+//!
+//! A fleet usually sets its retention in code, where a command can't see it. A command that applied
+//! the default would delete messages that the fleet still needs, so it cleans up only if its URL
+//! says how (U14).
+
+use coordinator_core::end_of_login;
+use coordinator_node::postgres::{self, PostgresConfig};
+use coordinator_node::redis::{self, RedisConfig};
+
+pub(crate) fn postgres_config(url: &str) -> Result<PostgresConfig, postgres::ConnectError> {
+    let config = PostgresConfig::from_url(url)?;
+    Ok(if sets_any(url, &["cleanup", "retention"]) {
+        config
+    } else {
+        config.cleanup(false)
+    })
+}
+
+pub(crate) fn redis_config(url: &str) -> Result<RedisConfig, redis::ConnectError> {
+    let config = RedisConfig::from_url(url)?;
+    Ok(if sets_any(url, &["cleanup"]) {
+        config
+    } else if !sets_any(url, &["retention", "retention_seconds"]) {
+        config.cleanup(false)
+    } else if !sets_any(url, &["log_entries"]) {
+        // The fleet may also keep more entries than the default.
+        config.log_entries(u64::MAX)
+    } else {
+        config
+    })
+}
+
+/// Whether a URL or a `key=value` connection string has one of these parameters.
+fn sets_any(url: &str, names: &[&str]) -> bool {
+    let Some((_, rest)) = url.split_once("://") else {
+        return keywords(url).any(|name| names.contains(&name));
+    };
+    let after_login = &rest[end_of_login(rest).unwrap_or(0)..];
+    let query = after_login.split_once('?').unwrap_or_default().1;
+    let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
+    pairs.any(|(name, _)| names.contains(&name))
+}
+
+/// The keys of a libpq connection string, whose values may contain quotes and escapes.
+fn keywords(mut text: &str) -> impl Iterator<Item = &str> {
+    std::iter::from_fn(move || {
+        let (key, rest) = text.split_once('=')?;
+        let rest = rest.trim_start();
+        let quoted = rest.strip_prefix('\'');
+        let mut letters = quoted.unwrap_or(rest).chars();
+        while let Some(letter) = letters.next() {
+            match letter {
+                '\\' => _ = letters.next(),
+                '\'' if quoted.is_some() => break,
+                _ if quoted.is_none() && letter.is_whitespace() => break,
+                _ => {}
+            }
+        }
+        text = letters.as_str();
+        Some(key.trim())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_parameter_is_found_only_as_a_name() {
+        for (url, is_set) in [
+            ("postgres://h/db?spill=always&retention=1h", true),
+            ("postgres://me:a?b@h/db?retention=1h", true),
+            ("host=h retention = 1h", true),
+            (r"password='a \' b' retention=1h", true),
+            ("postgres://h/db", false),
+            ("postgres://me:a?retention=1h@h/db", false),
+            ("postgres://h/db?application_name=retention=1h", false),
+            ("host=h password='a retention=1h'", false),
+            (r"host=h password=a\ retention=1h", false),
+        ] {
+            assert_eq!(sets_any(url, &["retention"]), is_set, "{url}");
+        }
+    }
+}
