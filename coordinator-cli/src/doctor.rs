@@ -1,6 +1,7 @@
 //! `coordinator doctor`: examines a store, and changes nothing in it.
 
 mod common;
+mod hosts;
 mod postgres;
 mod redis;
 mod report;
@@ -10,6 +11,7 @@ use std::io::{ErrorKind, Write as _, stdout};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use coordinator_backend_kit::LoginRefused;
 use coordinator_core::{Group, with_causes, without_passwords};
 use tokio::time::timeout;
 
@@ -34,7 +36,7 @@ const TIMEOUT: Duration = Duration::from_secs(45);
 Exit codes:
   0   processes can start and work
   1   there is a problem, or with --strict a warning
-  69  no connection to the store")]
+  69  no connection to the store, or the login was refused")]
 pub(crate) struct Doctor {
     /// Print one JSON object
     #[arg(long)]
@@ -57,6 +59,12 @@ impl Doctor {
         };
         match outcome {
             Ok(Ok(())) => {}
+            Ok(Err(error)) if LoginRefused::find(error.as_ref()).is_some() => {
+                report
+                    .problem(check, with_causes(error.as_ref()))
+                    .means("The store is up, but it refused the login. Running processes fail when they reconnect.")
+                    .fix("update the password, the password file or the client certificate");
+            }
             Ok(Err(error)) => {
                 report
                     .problem(check, with_causes(error.as_ref()))

@@ -15,6 +15,9 @@ use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer};
 
+/// The most characters that an error quotes of an overlong value.
+const MAX_QUOTED_CHARS: usize = 64;
+
 /// Logs the events that `COORDINATOR_LOG` selects, or else those that `default` selects.
 pub(crate) fn start(default: &str) {
     // An empty filter would hide even the warnings.
@@ -31,7 +34,10 @@ pub(crate) fn start(default: &str) {
 
 /// Writes a message.
 pub(crate) fn print_line(text: &str) {
-    let line = format!("coordinator: {}\n", escaped(&without_secrets(text)));
+    let line = format!(
+        "coordinator: {}\n",
+        abridged(escaped(&without_secrets(text)))
+    );
     stderr().write_all(line.as_bytes()).ok();
 }
 
@@ -43,9 +49,34 @@ pub(crate) fn without_secrets(text: &str) -> String {
     urls.fold(text.to_owned(), |text, url| {
         // Only up to the host, because the rest may have been read as the number of a shard.
         let login = url.rfind('@').map_or(&*url, |end| &url[..=end]);
-        text.replace(&url, &without_passwords(&url))
-            .replace(login, &without_passwords(login))
+        let hidden = without_passwords(&url);
+        let text = text
+            .replace(&url, &hidden)
+            .replace(login, &without_passwords(login));
+        // An error quotes only the start of an overlong name, which may end inside the password.
+        let ends = url.char_indices().take(MAX_QUOTED_CHARS + 1).skip(1);
+        let starts = ends.map(|(end, _)| &url[..end]);
+        starts
+            .filter(|start| !hidden.starts_with(start))
+            .fold(text, |text, start| {
+                text.replace(&format!("{start}…"), &hidden)
+            })
     })
+}
+
+/// Drops the middle of a huge message, which keeps what failed and what to do. This bounds input
+/// that other libraries or the store quote in full.
+pub(crate) fn abridged(text: String) -> String {
+    const MAX_BYTES: usize = 4096;
+    const KEPT_BYTES: usize = 300;
+
+    if text.len() <= MAX_BYTES {
+        return text;
+    }
+    let start = &text[..text.floor_char_boundary(KEPT_BYTES)];
+    let end = &text[text.ceil_char_boundary(text.len() - KEPT_BYTES)..];
+    let omitted = text.len() - start.len() - end.len();
+    format!("{start}… ({omitted} bytes omitted) …{end}")
 }
 
 /// Escapes control characters, because a text may hold names that others chose.

@@ -1,5 +1,7 @@
 //! The checks of a Postgres server, and of the path to it.
 
+mod vacuum;
+
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result};
@@ -12,9 +14,12 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::common::{self, Member, NO_START, list};
+use super::hosts::{self, Role};
 use super::report::{Level, Report};
 
 const CONNECTIONS_PER_PROCESS: u64 = 6;
+/// Keeps a silent host from using up the time for all checks.
+const HOST_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Result<()> {
     let config = &PostgresConfig::from_url(url)?;
@@ -26,19 +31,11 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
     };
     pooler(report, path, server);
     let is_usable = schema(report, probe, config, server).await?;
-    let waits_for_ttl = is_usable && identity(report, probe, config).await?.waits_for_ttl;
+    let waits_for_ttl = is_usable && identity(report, probe, config).await?;
     if config.trust_empty_store {
         common::trusts_empty_store(report);
     }
-    if server.lacks_standby {
-        report
-            .problem(
-                "writes",
-                "a synchronous standby is required, and none is connected",
-            )
-            .means("Every grant and renewal waits for it.")
-            .fix("start the standby, or empty `synchronous_standby_names`");
-    }
+    standbys(report, probe).await?;
     common::guarantees(report, &probe.guarantees().await?);
     common::guarantees(
         report,
@@ -52,10 +49,45 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
     .await?;
     notifications(report, server.queue_usage);
     sessions(report, probe, path).await?;
+    vacuum::examine(report, probe, server.autovacuum).await?;
     if is_usable {
         let all: Vec<GroupMember> = rows(probe, include_str!("postgres/members.sql")).await?;
         let ours = all.into_iter().filter(|it| it.group == group.as_str());
         common::members(report, group, ours.map(|it| it.member));
+    }
+    hosts::one_primary(report, roles(config).await?);
+    Ok(())
+}
+
+/// The role of each host, if the URL has several.
+async fn roles(config: &PostgresConfig) -> Result<Vec<(String, Result<Role>)>> {
+    let timeout = config.connect_timeout.min(HOST_TIMEOUT);
+    let probes = Probe::connect_each(config.clone().connect_timeout(timeout)).await?;
+    let role = async |probe: Result<Probe, ConnectError>| {
+        let Host { is_standby, run } = row(&probe?, include_str!("postgres/role.sql")).await?;
+        Ok(if is_standby {
+            Role::Standby
+        } else {
+            Role::Primary { run }
+        })
+    };
+    let mut roles = Vec::new();
+    for (host, probe) in probes {
+        roles.push((host, role(probe).await));
+    }
+    Ok(roles)
+}
+
+async fn standbys(report: &mut Report, probe: &Probe) -> Result<()> {
+    let Standbys {
+        required,
+        connected,
+    } = row(probe, include_str!("postgres/standbys.sql")).await?;
+    if connected < required {
+        report
+            .problem("writes", format!("{connected} of {required} required synchronous standbys are connected"))
+            .means("Every grant and renewal waits for them.")
+            .fix("start the standby, and check that `synchronous_standby_names` lists its `application_name`");
     }
     Ok(())
 }
@@ -175,8 +207,18 @@ async fn schema(
     Ok(missing.is_empty())
 }
 
-async fn identity(report: &mut Report, probe: &Probe, config: &PostgresConfig) -> Result<Identity> {
-    let identity: Identity = row(probe, include_str!("postgres/identity.sql")).await?;
+/// Returns whether the schema makes every process wait out the TTL of a dead holder.
+async fn identity(report: &mut Report, probe: &Probe, config: &PostgresConfig) -> Result<bool> {
+    let mut found: Vec<Identity> = rows(probe, include_str!("postgres/identity.sql")).await?;
+    let Some(identity) = found.pop() else {
+        report
+            .note(
+                "quarantine",
+                "the tables are empty, as after a schema-only restore",
+            )
+            .means("The next process initializes them, and gets no lease for max_ttl.");
+        return Ok(false);
+    };
     common::max_ttl(
         report,
         Duration::from_millis(identity.max_ttl),
@@ -198,7 +240,7 @@ async fn identity(report: &mut Report, probe: &Probe, config: &PostgresConfig) -
                 config.schema
             ));
     }
-    Ok(identity)
+    Ok(identity.waits_for_ttl)
 }
 
 /// Checked here, because a backend knows this only once it runs, and its advice names Rust APIs.
@@ -284,7 +326,7 @@ async fn row<T: DeserializeOwned>(probe: &Probe, query: &str) -> Result<T> {
     rows(probe, query)
         .await?
         .pop()
-        .context("a row of the schema was deleted: use a new schema")
+        .context("the server returned no row")
 }
 
 async fn texts(probe: &Probe, query: &str) -> Result<Vec<String>> {
@@ -304,8 +346,20 @@ struct Server {
     database: String,
     isolation: String,
     is_read_only: bool,
-    lacks_standby: bool,
+    autovacuum: bool,
     queue_usage: f64,
+}
+
+#[derive(Deserialize)]
+struct Host {
+    is_standby: bool,
+    run: String,
+}
+
+#[derive(Deserialize)]
+struct Standbys {
+    required: u64,
+    connected: u64,
 }
 
 /// Durations are in milliseconds.

@@ -2,11 +2,13 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use coordinator_core::{Group, Guarantee, with_causes};
 use coordinator_node::redis::{ConnectError, Probe, RedisConfig};
+use futures_util::future::join_all;
 
 use super::common::{self, Member, NO_START};
+use super::hosts::{self, Role};
 use super::report::Report;
 
 const CONNECTIONS_PER_PROCESS: u64 = 5;
@@ -59,7 +61,40 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
     if is_usable {
         common::members(report, group, Member::live_in(&probe.members(group).await?));
     }
+    let roles =
+        single_host_urls(&config.url).map(async |(host, url)| (host, role(config, url).await));
+    hosts::one_primary(report, join_all(roles).await);
     Ok(())
+}
+
+/// Splits a URL that lists several servers into each host and its own URL. Sentinels and clusters
+/// choose their primaries themselves, so their URLs yield nothing.
+fn single_host_urls(url: &str) -> impl Iterator<Item = (String, String)> {
+    let (scheme, rest) = url.split_once("://").unwrap_or_default();
+    let address = rest.split('?').next().unwrap_or_default();
+    let (login, rest) = rest.split_at(address.rfind('@').map_or(0, |at| at + 1));
+    let (hosts, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+    let is_list =
+        hosts.contains(',') && !scheme.ends_with("sentinel") && !scheme.ends_with("cluster");
+    let hosts = hosts.split(',').filter(move |_| is_list);
+    hosts.map(move |host| (host.to_owned(), format!("{scheme}://{login}{host}{path}")))
+}
+
+async fn role(config: &RedisConfig, url: String) -> Result<Role> {
+    let mut config = config.clone();
+    config.url = url;
+    let probe = match Probe::connect(config).await {
+        Err(ConnectError::Replica { .. }) => return Ok(Role::Standby),
+        probe => probe?,
+    };
+    let answers = probe.query(&["INFO", "server"]).await?;
+    let mut lines = answers
+        .iter()
+        .flat_map(|(_, texts)| texts)
+        .flat_map(|text| text.lines());
+    let run = lines.find_map(|line| line.strip_prefix("run_id:"));
+    let run = run.context("the server reports no run_id")?.to_owned();
+    Ok(Role::Primary { run })
 }
 
 async fn server(report: &mut Report, probe: &Probe) -> Result<()> {

@@ -140,8 +140,8 @@ impl Level {
 }
 
 fn printable(text: &str) -> String {
-    text.replace('\n', " ")
-        .replace(char::is_control, "\u{fffd}")
+    let line = text.replace('\n', " ");
+    crate::log::abridged(line.replace(char::is_control, "\u{fffd}"))
 }
 
 /// Text in backticks is never broken, so that a command can be copied.

@@ -1,9 +1,11 @@
 //! The checks of a SQLite file, and of its disk.
 
-use std::path::Path;
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use coordinator_core::trust::MIN_TTL;
 use coordinator_core::{Backend, Claim, ClaimId, ErrorKind, FencingToken, Group, Instance};
 use coordinator_node::sqlite::{SqliteConfig, sqlite_version};
@@ -11,14 +13,15 @@ use coordinator_node::sqlite::{SqliteConfig, sqlite_version};
 use super::common::{self, Member, NO_START};
 use super::report::Report;
 
+const MAX_COPIED_BYTES: u64 = 256 << 20;
+
 pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Result<()> {
     let config = SqliteConfig::from_url(url)?;
     let file = config
         .path()
         .canonicalize()
         .or_else(|_| std::path::absolute(config.path()))?;
-    let mut run = file.clone();
-    run.as_mut_os_string().push("-run");
+    let run = with_suffix(&file, "-run");
     let (path, folder) = (file.display(), file.parent().unwrap_or(Path::new("/")));
     ensure!(
         folder.is_dir(),
@@ -57,6 +60,64 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
             .means("The next process that starts creates the store.");
         return Ok(());
     }
+    if run.join("lock").exists() {
+        return open(report, config, &file, group).await;
+    }
+    // Opening the file would create its `-run` folder, with this user as the owner. No process is
+    // using the file, so a private copy gives the same answers.
+    if size.unwrap_or(0) > MAX_COPIED_BYTES {
+        report
+            .note(
+                "file",
+                format!("`{path}` was not opened: it is large, and has no `-run` folder"),
+            )
+            .fix("run `coordinator migrate` as the user of your processes, and check again");
+        return Ok(());
+    }
+    let scratch = tempfile::tempdir().context("cannot create a temporary folder: set TMPDIR")?;
+    match copy_into(scratch.path(), &file) {
+        Ok(copy) => {
+            let path = copy
+                .display()
+                .to_string()
+                .replace('%', "%25")
+                .replace('?', "%3F");
+            let query = url.find('?').map_or("", |at| &url[at..]);
+            let config = SqliteConfig::from_url(&format!("sqlite:{path}{query}"))?;
+            open(report, config, &file, group).await
+        }
+        Err(error) => {
+            report.problem(
+                "file",
+                format!("cannot read `{path}` into a temporary copy: {error}"),
+            );
+            Ok(())
+        }
+    }
+}
+
+/// Copies a database, with the files from which SQLite recovers it after a crash.
+fn copy_into(folder: &Path, file: &Path) -> io::Result<PathBuf> {
+    let copy = folder.canonicalize()?.join("copy.db");
+    for suffix in ["", "-journal", "-wal"] {
+        match File::open(with_suffix(file, suffix)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            source => _ = io::copy(&mut source?, &mut File::create(with_suffix(&copy, suffix))?)?,
+        }
+    }
+    Ok(copy)
+}
+
+fn with_suffix(file: &Path, suffix: &str) -> PathBuf {
+    let mut path = file.to_owned();
+    path.as_mut_os_string().push(suffix);
+    path
+}
+
+/// `config` names either `file` or a copy of it. Findings always name `file`.
+async fn open(report: &mut Report, config: SqliteConfig, file: &Path, group: &Group) -> Result<()> {
+    let path = file.display().to_string();
+    let opened = config.path().canonicalize().unwrap_or_else(|_| file.into());
     let started = Instant::now();
     match config.connect().await {
         Ok(backend) => {
@@ -67,7 +128,8 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
             fleet(report, backend, group).await
         }
         Err(error) => {
-            report.problem("file", error.to_string()).means(NO_START);
+            let found = error.to_string().replace(&*opened.to_string_lossy(), &path);
+            report.problem("file", found).means(NO_START);
             Ok(())
         }
     }
@@ -82,7 +144,7 @@ fn reader_of(pipe: &Path) -> Option<u32> {
         .0
         .parse()
         .ok()?;
-    let mut options = std::fs::File::options();
+    let mut options = File::options();
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::custom_flags(&mut options, nix::libc::O_NONBLOCK);
     options.write(true).open(pipe).is_ok().then_some(process)
@@ -122,19 +184,42 @@ async fn fleet(report: &mut Report, backend: Backend, group: &Group) -> Result<(
 
 #[cfg(unix)]
 fn rights(report: &mut Report, file: &Path, run: &Path, folder: &Path) {
+    use std::os::unix::fs::MetadataExt as _;
+
     use nix::unistd::{AccessFlags, access};
 
-    let mut journal = file.to_owned();
-    journal.as_mut_os_string().push("-journal");
-    let needed = [file, &journal, run, &run.join("lock"), &run.join("users")];
-    let mut denied: Vec<_> = needed.into_iter()
-        // A missing file is created, which needs the folder.
-        .map(|path| if path.exists() { path } else { folder })
-        .filter(|path| access(*path, AccessFlags::W_OK).is_err())
-        .map(|path| format!("`{}`", path.display()))
-        .collect();
-    denied.sort();
-    denied.dedup();
+    let journal = with_suffix(file, "-journal");
+    let [lock, users, max_ttl, clock] =
+        ["lock", "users", "max_ttl", "clock"].map(|it| run.join(it));
+    let needed = [file, &journal, run, &lock, &users, &max_ttl, &clock];
+    // A missing file is created, which needs the nearest folder that exists.
+    let needed = needed.map(|path| path.ancestors().find(|it| it.exists()).unwrap_or(folder));
+    let those = |is_denied: &dyn Fn(&Path) -> bool| {
+        let denied = needed.iter().filter(|path| is_denied(path));
+        let mut names: Vec<_> = denied.map(|path| format!("`{}`", path.display())).collect();
+        names.sort();
+        names.dedup();
+        names
+    };
+    let denied = those(&|path| access(path, AccessFlags::W_OK).is_err());
+    // Root may write anything, so check on behalf of the file's owner.
+    let owner = file.metadata().map_or(0, |found| found.uid());
+    let root_only = those(&|path| {
+        path.metadata()
+            .is_ok_and(|it| it.uid() == 0 && it.mode() & 0o022 == 0)
+    });
+    if denied.is_empty() && owner != 0 && !root_only.is_empty() {
+        let names = common::list(&root_only);
+        return report
+            .warning(
+                "rights",
+                format!("the file belongs to user {owner}, but only root may write {names}"),
+            )
+            .means("Processes that run as that user can't start.")
+            .fix(format!(
+                "run `chown {owner}` on these paths, and on everything in the `-run` folder"
+            ));
+    }
     if denied.is_empty() {
         return report.ok("rights", "this user may write the file, and beside it");
     }

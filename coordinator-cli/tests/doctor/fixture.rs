@@ -1,6 +1,6 @@
 //! Runs the command, and reads its findings.
 
-use std::process::Command;
+use std::process::{Child, Command};
 
 use coordinator_node::Node;
 pub(crate) use coordinator_servers::skip::found;
@@ -78,4 +78,12 @@ pub(crate) async fn seen_member(url: &str) -> Node {
         "none in group `other`",
     );
     node
+}
+
+pub(crate) struct KillOnDrop(pub(crate) Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        drop((self.0.kill(), self.0.wait()));
+    }
 }

@@ -6,4 +6,7 @@
 mod fixture;
 mod postgres;
 mod redis;
+mod replication;
+#[path = "../support/postgres.rs"]
+mod servers;
 mod sqlite;

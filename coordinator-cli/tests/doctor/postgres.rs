@@ -1,33 +1,19 @@
 //! Postgres: direct, as a standby, and behind PgBouncer.
 
 use std::io::{BufRead as _, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
-use coordinator_servers::{
-    Account, Binaries, Folder, PGBOUNCER_PLACES, Postgres, Stop, Template, find_program,
-};
+use coordinator_servers::{Account, Folder, PGBOUNCER_PLACES, Postgres, Stop, find_program};
 
-use crate::fixture::{doctor, found, run, says, seen_member};
+use crate::fixture::{KillOnDrop, doctor, found, run, says, seen_member};
+use crate::servers::{psql, start_postgres};
 
 /// A server, and the URL of its role `app`, which has no rights.
 fn server() -> Option<(Postgres, String)> {
-    let binaries = found("postgres-bin", Binaries::find())?;
-    let template = Template::of_this_run(&binaries).unwrap();
-    let template = template.unwrap_or_else(|| Template::make(binaries).unwrap());
-    let server = Postgres::start(&template, &[]).unwrap();
+    let server = start_postgres(&[])?;
     psql(&server, "create role app login password 'hunter2'");
     let url = format!("postgres://app:hunter2@{}/postgres", server.address());
     Some((server, url))
-}
-
-#[track_caller]
-fn psql(server: &Postgres, sql: &str) {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&file, sql).unwrap();
-    let mut psql = server.binaries().command("psql");
-    psql.args(["-X", "-v", "ON_ERROR_STOP=1", "-d", &server.url(), "-f"]);
-    let output = psql.arg(file.path()).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -101,6 +87,8 @@ fn the_owner_of_a_schema_migrates_it_without_a_right_on_the_database() {
         .has("ok", "settings", "600s");
     psql(&server, "select staging.restored()");
     doctor(&staging, 0).has("note", "quarantine", "no lease");
+    psql(&server, "truncate staging.identity");
+    doctor(&staging, 0).has("note", "quarantine", "tables are empty");
 }
 
 #[test]
@@ -124,14 +112,6 @@ fn a_server_that_cannot_serve_is_explained() {
         .unwrap();
     server.start_again().unwrap();
     doctor(&server.url(), 1).has("problem", "writes", "start the standby");
-}
-
-struct KillOnDrop(Child);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        drop((self.0.kill(), self.0.wait()));
-    }
 }
 
 #[test]

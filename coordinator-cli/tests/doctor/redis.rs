@@ -84,6 +84,21 @@ fn a_primary_should_need_its_replica_and_then_have_it() {
 }
 
 #[test]
+fn a_url_must_name_exactly_one_primary() {
+    let Some(primary) = server() else { return };
+    let mut replica = Redis::replica_of(&primary, primary.port(), &[]).unwrap();
+    let (first, second) = (primary.address().to_string(), replica.address());
+    let url = primary
+        .url()
+        .replace(&first, &format!("{first},{second},{first}"));
+    doctor(&url, 0).has("ok", "hosts", &format!("{first} is the only primary"));
+    replica.promote().unwrap();
+    doctor(&url, 1).has("problem", "hosts", "2 writable primaries");
+    replica.crash().unwrap();
+    doctor(&url, 0).has("warning", "hosts", &format!("cannot check {second}"));
+}
+
+#[test]
 fn each_primary_of_a_cluster_is_examined() {
     let Some(program) = found("redis-bin", RedisProgram::find()) else {
         return;

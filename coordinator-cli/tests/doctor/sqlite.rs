@@ -32,6 +32,29 @@ fn migrate_creates_the_file_and_the_doctor_does_not() {
     assert!(bytes() == before);
 }
 
+#[test]
+fn the_doctor_leaves_nothing_beside_a_restored_file() {
+    let ((original, url), (folder, restored)) = (store(), store());
+    run(&["migrate", "--backend", &url], 0);
+    let bytes = |folder: &TempDir| fs::read(folder.path().join("fleet.db")).unwrap();
+    fs::write(folder.path().join("fleet.db"), bytes(&original)).unwrap();
+    doctor(&restored, 0).has("ok", "file", restored.trim_start_matches("sqlite:"));
+    assert_eq!(folder.path().read_dir().unwrap().count(), 1);
+    assert!(bytes(&folder) == bytes(&original));
+}
+
+#[test]
+fn root_is_warned_of_a_folder_that_the_owner_of_the_file_cannot_write() {
+    let (folder, url) = store();
+    run(&["migrate", "--backend", &url], 0);
+    // Only root can give a file away. For other users the file stays their own, which is fine.
+    if std::os::unix::fs::chown(folder.path().join("fleet.db"), Some(54_321), None).is_ok() {
+        doctor(&url, 0).has("warning", "rights", "fleet.db-run");
+    } else {
+        doctor(&url, 0).has("ok", "rights", "may write");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_that_is_deleted_under_its_users_is_quarantined() {
     let (folder, url) = store();
@@ -62,7 +85,9 @@ fn a_wrong_url_is_explained() {
     doctor(url.trim_end_matches("fleet.db"), 69).has("problem", "connection", "not a file");
     doctor("mysql://me:hunter2@db", 69).has("problem", "connection", "postgres://");
     fs::write(folder.path().join("fleet.db"), "a letter".repeat(99)).unwrap();
-    doctor(&url, 1).has("problem", "file", "name another file");
+    doctor(&url, 1)
+        .has("problem", "file", "name another file")
+        .has("problem", "file", "fleet.db");
 }
 
 #[test]

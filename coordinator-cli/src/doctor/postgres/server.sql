@@ -4,5 +4,5 @@ select current_setting('server_version') as version,
     quote_ident(current_database()) as database,
     current_setting('transaction_isolation') as isolation,
     current_setting('transaction_read_only')::boolean as is_read_only,
-    current_setting('synchronous_standby_names') <> '' and not exists (select from pg_stat_replication) as lacks_standby,
+    current_setting('autovacuum')::boolean and current_setting('track_counts')::boolean as autovacuum,
     pg_notification_queue_usage() as queue_usage

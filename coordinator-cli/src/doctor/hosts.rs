@@ -1,0 +1,51 @@
+//! Checks that exactly one of the hosts in a URL is a primary.
+
+use std::collections::BTreeMap;
+
+use coordinator_core::with_causes;
+
+use super::common::list;
+use super::report::Report;
+
+pub(super) enum Role {
+    /// `run` identifies the server process, so that two names for one server count once.
+    Primary {
+        run: String,
+    },
+    Standby,
+}
+
+/// Reports nothing if `hosts` is empty, which stands for a URL with a single host.
+pub(super) fn one_primary(report: &mut Report, hosts: Vec<(String, anyhow::Result<Role>)>) {
+    let (count, mut primaries) = (hosts.len(), BTreeMap::new());
+    let mut all_answered = true;
+    for (host, role) in hosts {
+        match role {
+            Ok(Role::Primary { run }) => _ = primaries.entry(run).or_insert(host),
+            Ok(Role::Standby) => {}
+            Err(error) => {
+                all_answered = false;
+                let cause = with_causes(error.as_ref());
+                report
+                    .warning("hosts", format!("cannot check {host}: {cause}"))
+                    .means("It can't take over in a failover, and it may be a second primary.")
+                    .fix("repair that host, or remove it from the URL");
+            }
+        }
+    }
+    let mut primaries: Vec<_> = primaries.into_values().collect();
+    primaries.sort();
+    match primaries.as_slice() {
+        [_, _, ..] => {
+            let (count, names) = (primaries.len(), list(&primaries));
+            report
+                .problem("hosts", format!("{count} writable primaries: {names}"))
+                .means("Processes that connect to different primaries can hold the same lease.")
+                .fix("stop all but one primary or make them standbys, or remove them from the URL");
+        }
+        [primary] if all_answered => {
+            report.ok("hosts", format!("{primary} is the only primary of {count}"));
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,104 @@
+//! Checks that vacuum can remove the dead rows that every renewal and heartbeat leaves behind.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use coordinator_node::postgres::Probe;
+use serde::Deserialize;
+
+use super::rows;
+use crate::doctor::common::list;
+use crate::doctor::report::Report;
+
+/// An xmin that is fewer transactions old than this is harmless, if its holder is running.
+const HARMLESS_AGE: i64 = 1_000;
+/// The time between two samples. A healthy two-phase commit ends well within it.
+const PAUSE: Duration = Duration::from_secs(2);
+/// An xmin is held back if its age equals this many pauses at the current transaction rate. That
+/// is one minute; a standby reports its xmin every 10 s by default.
+const HELD_PAUSES: i64 = 30;
+
+/// Something that keeps the xmin horizon from advancing.
+#[derive(Deserialize)]
+struct Holder {
+    name: String,
+    xid: String,
+    /// In transactions.
+    age: i64,
+    /// No session is attached, so the xmin doesn't advance until an operator acts.
+    is_detached: bool,
+    remedy: String,
+}
+
+impl Holder {
+    fn is_suspect(&self) -> bool {
+        self.is_detached || self.age >= HARMLESS_AGE
+    }
+
+    /// Postgres doesn't record when an xmin was taken, so its age is compared with the number of
+    /// transactions since the `earlier` sample.
+    fn is_stuck_since(&self, earlier: &Self) -> bool {
+        (&self.name, &self.xid) == (&earlier.name, &earlier.xid)
+            && earlier.is_suspect()
+            && (self.is_detached || self.age >= (self.age - earlier.age) * HELD_PAUSES)
+    }
+}
+
+pub(super) async fn examine(report: &mut Report, probe: &Probe, autovacuum: bool) -> Result<()> {
+    if !autovacuum {
+        report
+            .warning("vacuum", "autovacuum is off")
+            .means("Dead rows accumulate, so renewals get slower.")
+            .fix("set `autovacuum = on` and `track_counts = on`");
+    }
+    let stuck = stuck_holders(probe).await?;
+    if stuck.is_empty() {
+        report.ok("xmin", "not held back");
+    }
+    for same_kind in stuck.chunk_by(|a, b| a.remedy == b.remedy) {
+        let describe = |it: &Holder| format!("{} ({} transactions old)", it.name, it.age);
+        let names: Vec<_> = same_kind.iter().map(describe).collect();
+        report
+            .warning("xmin", format!("held back by {}", list(&names)))
+            .means("Vacuum can't remove dead rows, so renewals get slower. An open write transaction also delays durable messages.")
+            .fix(&same_kind[0].remedy);
+    }
+    Ok(())
+}
+
+async fn stuck_holders(probe: &Probe) -> Result<Vec<Holder>> {
+    let sample = async || rows::<Holder>(probe, include_str!("xmin_holders.sql")).await;
+    let earlier = sample().await?;
+    if !earlier.iter().any(Holder::is_suspect) {
+        return Ok(Vec::new());
+    }
+    tokio::time::sleep(PAUSE).await;
+    let mut holders = sample().await?;
+    holders.retain(|holder| earlier.iter().any(|it| holder.is_stuck_since(it)));
+    Ok(holders)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn standby(xid: &str, age: i64) -> Holder {
+        Holder {
+            name: "standby".into(),
+            xid: xid.into(),
+            age,
+            is_detached: false,
+            remedy: String::new(),
+        }
+    }
+
+    #[test]
+    fn an_old_xmin_is_judged_by_the_transaction_rate() {
+        let earlier = standby("7", 50_000);
+        assert!(standby("7", 50_020).is_stuck_since(&earlier));
+        // At 5,000 transactions per second, this xmin is 12 s old.
+        assert!(!standby("7", 60_000).is_stuck_since(&earlier));
+        assert!(!standby("8", 50_019).is_stuck_since(&earlier));
+        assert!(!standby("7", 20).is_stuck_since(&standby("7", 20)));
+    }
+}
