@@ -12,6 +12,9 @@ use tokio::io::{AsyncReadExt as _, stdin};
 use super::fleet::part;
 use super::output::{Output, local_time, note, print_data, print_json, readable};
 
+/// The limit of Postgres, whose bus reports none unless it has `spill=never`.
+const MAX_PAYLOAD_BYTES: usize = 256 * 1024 * 1024;
+
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
     /// Print the messages of a topic as they come; into a pipe, only their payloads
@@ -51,25 +54,37 @@ impl Command {
         match self {
             Self::Tail(tail) => tail.run(operator).await,
             Self::Publish { topic, message } => {
-                let payload = payload(message).await?;
-                Ok(operator
-                    .bus()
-                    .publish(&Topic::named(topic), &payload)
-                    .await?)
+                let topic = Topic::named(topic);
+                topic.check()?;
+                let payload = match message {
+                    Some(text) => text.into(),
+                    None => read_payload(operator).await?,
+                };
+                Ok(operator.bus().publish(&topic, &payload).await?)
             }
         }
     }
 }
 
-async fn payload(argument: Option<String>) -> Result<Bytes> {
-    if let Some(text) = argument {
-        return Ok(text.into());
-    }
+/// Reads the standard input, and stops as soon as it exceeds the limit of the bus.
+async fn read_payload(operator: &Operator) -> Result<Bytes> {
+    let bus = operator.backend().bus.as_ref().context(
+        "this connection has no bus: use the server's own URL instead of a pooler, or add `spill=always`",
+    )?;
+    let limit = bus
+        .capabilities()
+        .payload_limit
+        .unwrap_or(MAX_PAYLOAD_BYTES);
     if std::io::stdin().is_terminal() {
         note("type the message, and end it with Ctrl-D");
     }
     let mut payload = Vec::new();
-    stdin().read_to_end(&mut payload).await?;
+    let mut input = stdin().take(limit as u64 + 1);
+    input.read_to_end(&mut payload).await?;
+    ensure!(
+        payload.len() <= limit,
+        "the message exceeds this store's limit of {limit} bytes: store the data elsewhere and publish a reference"
+    );
     Ok(payload.into())
 }
 

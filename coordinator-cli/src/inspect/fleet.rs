@@ -5,7 +5,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use coordinator_core::{Document, Key, Layout, Slot, Snapshot};
+use coordinator_core::{Document, Key, Layout, Slot, Snapshot, excerpt};
 use coordinator_node::Operator;
 use jiff::Timestamp;
 use serde::Serialize;
@@ -212,6 +212,7 @@ pub(super) fn unknown(
     name: &str,
     known: impl Iterator<Item = impl AsRef<str>>,
 ) -> anyhow::Error {
+    let name = excerpt(name);
     let mut known: Vec<_> = known.take(11).map(|it| readable(it.as_ref())).collect();
     if known.is_empty() {
         return anyhow!(none(operator, &format!("{what} `{name}`")));

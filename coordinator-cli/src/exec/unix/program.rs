@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::fs::{self, File, Permissions};
+use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::Duration;
@@ -24,6 +25,8 @@ use super::watchdog::Watchdog;
 
 const STATE: &str = "state";
 const ACK: &str = "ack";
+/// A revision has at most 20 digits. Reading a huge file would delay renewals.
+const MAX_ACK_BYTES: u64 = 1024;
 
 /// The exit code by which a shell reports a death by this signal.
 pub(super) fn code_of(signal: Signal) -> u8 {
@@ -135,7 +138,8 @@ impl Program {
 
     /// The revision that the program has acknowledged.
     pub(super) fn acked(&self) -> Option<u64> {
-        let text = fs::read_to_string(self.folder.path().join(ACK)).ok()?;
+        let file = File::open(self.folder.path().join(ACK)).ok()?;
+        let text = io::read_to_string(file.take(MAX_ACK_BYTES)).ok()?;
         text.trim().parse().ok()
     }
 
