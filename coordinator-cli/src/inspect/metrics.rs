@@ -13,6 +13,7 @@ impl Display for Metrics<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Overview {
             error,
+            login_refused,
             members,
             leaders,
             locks,
@@ -21,6 +22,13 @@ impl Display for Metrics<'_> {
         } = self.0;
         let up = [(vec![], u8::from(error.is_none()))];
         self.gauge(f, "up", "1 if the last read of the store succeeded.", up)?;
+        let refused = [(vec![], u8::from(*login_refused))];
+        self.gauge(
+            f,
+            "login_refused",
+            "1 if the store refused the login.",
+            refused,
+        )?;
         if error.is_some() {
             // Old values would look like a healthy fleet.
             return Ok(());

@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use coordinator_backend_kit::LoginRefused;
 use coordinator_core::with_causes;
 use coordinator_node::Operator;
 use serde::Serialize;
@@ -23,6 +24,8 @@ pub(super) struct Overview {
     pub(super) group: String,
     /// Why the last read failed. The other fields are then from the last successful read.
     pub(super) error: Option<String>,
+    /// Whether the last read failed because the store refused the login.
+    pub(super) login_refused: bool,
     pub(super) members: Vec<Member>,
     /// A small number for each member that selects its colour. It is stable as others join and
     /// leave.
@@ -50,7 +53,10 @@ pub(super) async fn start(
                     took = began.elapsed();
                     sender.send_replace(overview);
                 }
-                Err(error) => sender.send_modify(|it| it.error = Some(with_causes(error.as_ref()))),
+                Err(error) => sender.send_modify(|it| {
+                    it.error = Some(with_causes(error.as_ref()));
+                    it.login_refused = LoginRefused::find(error.as_ref()).is_some();
+                }),
             }
         }
     };
@@ -81,6 +87,7 @@ async fn read(operator: &Operator, mut marks: BTreeMap<String, usize>) -> Result
     Ok(Overview {
         group: operator.group().to_string(),
         error: None,
+        login_refused: false,
         members,
         marks,
         leaders,
