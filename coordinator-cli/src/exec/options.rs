@@ -104,7 +104,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "SPAN", value_parser = span, conflicts_with_all = jobs_but(&["every"]))]
     pub(super) skip_after: Option<Duration>,
 
-    /// How long a dead member keeps its lease: 200ms to 30s
+    /// How long a dead member keeps its lease: from 200ms to the URL's max_ttl_seconds (30s unless set)
     #[arg(long, value_name = "SPAN", value_parser = span, default_value = "10s")]
     pub(super) ttl: Duration,
     /// How long the program has from SIGTERM to SIGKILL

@@ -204,6 +204,16 @@ fn a_schedule_goes_on_after_a_failure_and_in_another_process() {
 }
 
 #[test]
+fn the_longest_ttl_is_that_of_the_store() {
+    let lab = Lab::new();
+    let exec = "exec --backend sqlite:fleet.db?max_ttl_seconds=900";
+    for job in ["--lock a", "--elect a", "--shards a --count 1", "--dense b"] {
+        lab.expect(&format!("{exec} {job} --ttl 15m sh -c exit_7"), 7, "");
+        lab.expect(&format!("{exec} {job} --ttl 16m true"), 1, "200ms to 900s");
+    }
+}
+
+#[test]
 fn mistakes_are_answered_with_advice() {
     let lab = Lab::new();
     fs::write(lab.0.path().join("job.sh"), "").unwrap();

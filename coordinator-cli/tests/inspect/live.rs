@@ -62,13 +62,13 @@ async fn watch_draws_until_q_and_restores_the_terminal() {
     );
 }
 
-struct Server {
+pub(crate) struct Server {
     address: String,
     _process: Child,
 }
 
 impl Server {
-    async fn start(fleet: &Fleet) -> Self {
+    pub(crate) async fn start(fleet: &Fleet) -> Self {
         let mut process = fleet.command("serve --listen 0").spawn().unwrap();
         let line = line_with(process.stdout.as_mut(), "http://127.0.0.1:").await;
         Self {
@@ -86,7 +86,7 @@ impl Server {
         answer
     }
 
-    async fn until(&self, request: &str, part: &str) {
+    pub(crate) async fn until(&self, request: &str, part: &str) {
         eventually(|| self.ask(request, &self.address), |it| it.contains(part)).await;
     }
 }

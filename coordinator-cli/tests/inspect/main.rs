@@ -9,6 +9,11 @@
 #[path = "../support/command.rs"]
 mod command;
 mod fixture;
+mod limits;
 mod live;
+mod logins;
 mod mistakes;
+mod retention;
+#[path = "../support/postgres.rs"]
+mod servers;
 mod stores;

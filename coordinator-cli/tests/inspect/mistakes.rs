@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::fixture::{Fleet, ODD_NAME, in_time};
 
 /// Each command, and its exit code and message in a wrong group.
-const COMMANDS: [(&str, i32, &str); 14] = [
+pub(crate) const COMMANDS: [(&str, i32, &str); 14] = [
     ("leaders", 0, "no leaders (--group"),
     ("members", 0, "no members (--group"),
     ("shards", 0, "no shards (--group"),

@@ -1,10 +1,11 @@
 //! The normal use of each command, on each store.
 
 use coordinator_core::{Checkpoint, Position, Save, ShardId, StoredCheckpoint};
-use coordinator_servers::{Binaries, Postgres, Redis, RedisProgram, Template, in_a_cluster};
+use coordinator_servers::{Redis, RedisProgram, in_a_cluster};
 use futures_util::future::join_all;
 
 use crate::fixture::{Fleet, GROUP, found, in_time, line_with};
+use crate::servers::start_postgres;
 
 #[tokio::test]
 async fn all_commands_work_on_sqlite() {
@@ -13,12 +14,9 @@ async fn all_commands_work_on_sqlite() {
 
 #[tokio::test]
 async fn all_commands_work_on_postgres() {
-    let Some(binaries) = found("postgres-bin", Binaries::find()) else {
+    let Some(server) = start_postgres(&[]) else {
         return;
     };
-    let template = Template::of_this_run(&binaries).unwrap();
-    let template = template.unwrap_or_else(|| Template::make(binaries).unwrap());
-    let server = Postgres::start(&template, &[]).unwrap();
     let fleet = Fleet::at(server.url());
     fleet
         .says("leaders", 69, "there is no schema `coordinator`")
