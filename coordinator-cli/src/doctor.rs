@@ -11,8 +11,8 @@ use std::io::{ErrorKind, Write as _, stdout};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use coordinator_backend_kit::LoginRefused;
 use coordinator_core::{Group, with_causes, without_passwords};
+use coordinator_node::LoginRefused;
 use tokio::time::timeout;
 
 use self::report::{Level, Report};

@@ -136,12 +136,13 @@ pub(super) enum OnChange {
 
 impl Options {
     pub(crate) fn log_filter(&self) -> &'static str {
-        // The node's clock warning gives advice that is meant for authors of Rust programs.
+        // The node's clock warning gives advice that is meant for authors of Rust programs, and
+        // `exec` prints the error of a failed job itself.
         if self.quiet {
-            "warn,coordinator_node::clock=off"
+            "warn,coordinator_node::clock=off,coordinator_node::failures=off"
         } else {
-            "warn,coordinator_node::clock=off,coordinator::=info,coordinator_node::schedule=info,\
-             coordinator_node::handover=info"
+            "warn,coordinator_node::clock=off,coordinator_node::failures=off,coordinator::=info,\
+             coordinator_node::schedule=info,coordinator_node::handover=info"
         }
     }
 }

@@ -12,7 +12,8 @@ use std::pin::pin;
 use std::process::{self, ExitCode};
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
+use coordinator_core::trust::{MAX_TTL, MIN_TTL};
 use coordinator_node::{Node, StartError};
 use futures_util::FutureExt as _;
 use nix::sys::signal::Signal;
@@ -93,6 +94,13 @@ fn end_by(signal: Signal) -> ExitCode {
 
 async fn join(target: &Target, options: &Options) -> anyhow::Result<Node> {
     let mut backend = target.connect(Access::Own).await?;
+    let max_ttl = backend.locks.as_ref().map_or(MAX_TTL, |it| it.ttl_limit());
+    ensure!(
+        (MIN_TTL..=max_ttl).contains(&options.ttl),
+        "--ttl is {:?}, but this store allows {MIN_TTL:?} to {max_ttl:?}; `max_ttl_seconds` in the \
+         URL sets the upper limit, and must be the same for all processes",
+        options.ttl
+    );
     if options.lock.is_some() {
         // The store remembers each member for an hour, and locks are taken in loops.
         // Without members, a node would send heartbeats to all others over the bus.
@@ -122,7 +130,7 @@ async fn join(target: &Target, options: &Options) -> anyhow::Result<Node> {
         started
     } else {
         info!(
-            "waiting to join: a new or restarted store, or a name that is in use, takes up to the store's max_ttl (30s by default)"
+            "waiting to join: a new or restarted store, or a name that is in use, takes up to {max_ttl:?}"
         );
         start.await
     };

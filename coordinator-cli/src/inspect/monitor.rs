@@ -5,9 +5,8 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use coordinator_backend_kit::LoginRefused;
 use coordinator_core::with_causes;
-use coordinator_node::Operator;
+use coordinator_node::{LoginRefused, Operator};
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
