@@ -43,7 +43,7 @@ fn work_fails_on_a_node_whose_runtime_has_ended() {
         assert_fails(a.sharding("s").run_dense(async |_| Ok(()))).await;
         assert_fails(a.shards("s")).await;
         #[cfg(feature = "schedule")]
-        assert_fails(a.schedule("s", "@daily").run(async |_| Ok(()))).await;
+        assert_fails(Box::pin(a.schedule("s", "@daily").run(async |_| Ok(())))).await;
         assert_fails(a.bus().publish(&NEWS, &String::new())).await;
         assert_fails(a.bus().subscribe(&NEWS)).await;
         assert_fails(a.lock("l").try_run(async |_| Ok(()))).await;

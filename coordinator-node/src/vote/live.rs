@@ -212,7 +212,7 @@ mod tests {
         let key = Key::from("g/election/e");
         let trust = ElectionConfig::new("e")
             .by_vote(Quorum::Live)
-            .check(Duration::from_secs(10))
+            .check(&node.inner.context)
             .expect("it is allowed");
         let config = VoteConfig {
             key: key.clone(),

@@ -18,7 +18,7 @@ const MESSAGES: &str = "select count(*) from {schema}.log";
 /// Gives the kit's next process a durable bus with these URL parameters.
 fn configure(kit: &mut Kit, parameters: &str) {
     let url = format!("{}?{parameters}", kit.schema.url());
-    let config = PostgresConfig::from_url(&url).unwrap();
+    let config = PostgresConfig::from_url(&url).expect("a valid URL");
     kit.config = config.schema(kit.schema.name()).spill(Spill::Always);
 }
 
@@ -32,12 +32,16 @@ async fn log_of_a_stopped_fleet(server: &Postgres) -> (Kit, Client) {
     publisher.publish("news", "100 hours").await;
     publisher.publish("news", "30 hours").await;
     let client = kit.client().await;
-    client.batch_execute(&kit.sql(AGE)).await.unwrap();
+    client
+        .batch_execute(&kit.sql(AGE))
+        .await
+        .expect("aged rows");
     (kit, client)
 }
 
 async fn value(kit: &Kit, client: &Client, query: &str) -> Option<i64> {
-    client.query_one(&kit.sql(query), &[]).await.unwrap().get(0)
+    let row = client.query_one(&kit.sql(query), &[]).await;
+    row.expect("one row").get(0)
 }
 
 /// Waits until the log has fewer messages than this, and returns how many.
