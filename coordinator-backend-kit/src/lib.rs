@@ -6,6 +6,7 @@ mod credentials;
 mod dial;
 mod duration;
 mod fetch_queue;
+mod home_runtime;
 mod lenient_timeout;
 mod listeners;
 mod mutex;
@@ -27,12 +28,16 @@ pub use credentials::{CredentialProvider, Credentials, LoginRefused};
 pub use dial::{Dial, DialOnce};
 pub use duration::parse_duration;
 pub use fetch_queue::FetchQueue;
+pub use home_runtime::HomeRuntime;
 pub use lenient_timeout::{TimedOut, lenient_timeout};
 pub use listeners::Listeners;
 pub use mutex::Mutex;
 pub use outage::Outage;
 #[cfg(feature = "records")]
-pub use records::{IDENTITY_RECORD, LEASE_PREFIX, Record, RecordBackend, RecordStore, USED_RECORD};
+pub use records::{
+    IDENTITY_RECORD, LEASE_PREFIX, Record, RecordBackend, RecordCleanup, RecordStore, USED_RECORD,
+    Uptime,
+};
 pub use safe_name::{MAX_SAFE_NAME_BYTES, safe_name};
 pub use store_adapter::{
     AssignmentRequests, CheckpointRequests, LeaseRequests, MemberRequests, StoreAdapter, StoreInfo,

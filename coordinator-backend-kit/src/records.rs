@@ -1,10 +1,16 @@
 //! All four traits of a store, over anything that can compare and swap a record.
 
 mod backend;
+mod identity;
+mod janitor;
 mod namespace;
 mod requests;
 mod store;
+mod stored_record;
 mod table;
+mod timestamp;
 
 pub use backend::RecordBackend;
-pub use store::{IDENTITY_RECORD, LEASE_PREFIX, Record, RecordStore, USED_RECORD};
+pub use store::{
+    IDENTITY_RECORD, LEASE_PREFIX, Record, RecordCleanup, RecordStore, USED_RECORD, Uptime,
+};

@@ -36,6 +36,7 @@ mod context;
 mod group_record;
 mod lease_record;
 mod member_record;
+mod timed_record;
 mod unknown;
 
 pub use assignment_record::AssignmentRecord;
@@ -44,4 +45,5 @@ pub use checkpoint_record::CheckpointRecord;
 pub use codec::{BadRecord, Codec};
 pub use context::{NUMBER_RETENTION, Refusal, RequestContext};
 pub use group_record::GroupRecord;
-pub use lease_record::{HAND_OVER, LeaseRecord};
+pub use lease_record::{HAND_OVER, LEASE_RETENTION, LeaseRecord};
+pub use timed_record::TimedRecord;

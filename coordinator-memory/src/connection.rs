@@ -35,6 +35,10 @@ impl Connection {
         F: FnOnce(&mut State) -> Result<T, StoreError> + Send + 'static,
         T: Send + 'static,
     {
+        let operation = |state: &mut State| {
+            state.sweep();
+            operation(state)
+        };
         let delivery = self.prepare_request().await?;
         if delivery.is_undisturbed() {
             return operation(&mut self.server.state.lock());

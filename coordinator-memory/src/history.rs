@@ -54,6 +54,13 @@ pub enum Event {
         /// The token of the grant.
         token: FencingToken,
     },
+    /// The record of a released or expired lease was deleted (K3). Only observers see it.
+    LeaseRemoved {
+        /// The key.
+        key: Key,
+        /// Its last token.
+        token: FencingToken,
+    },
     /// A member joined.
     Joined {
         /// The group.

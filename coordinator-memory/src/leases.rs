@@ -31,7 +31,7 @@ impl LeaseRequests for Connection {
         let claim = claim.clone();
         self.request(move |state| {
             let context = state.context();
-            let record = state.data.lease(&claim.key, context.now);
+            let record = state.data.lease(&claim.key);
             let renewal = record.renew(&claim, token, context)?;
             if renewal == Renewal::Renewed {
                 state.record(Event::Renewed {
@@ -55,7 +55,7 @@ impl LeaseRequests for Connection {
         let (claim, next) = (claim.clone(), next.cloned());
         self.request(move |state| {
             let now = state.now();
-            let record = state.data.lease(&claim.key, now);
+            let record = state.data.lease(&claim.key);
             // The queue reserves the lease, for `next` as for any waiter.
             let release = record.release(&claim, token, None, now);
             if release == Release::Released {
@@ -127,9 +127,10 @@ impl State {
             self.wait_queues.start_next_turn(&claim.key, context.now);
         }
         let turn = self.wait_queues.turn(&claim.key, context.now);
-        let record = self.data.lease(&claim.key, context.now);
+        let high_water = self.data.high_water;
+        let record = self.data.lease(&claim.key);
         let mut changed = record.clone();
-        let answer = changed.acquire(claim, context)?;
+        let answer = changed.acquire_above(high_water, claim, context)?;
         // A repeated claim is one grant, and one event.
         if let (Acquisition::Granted(token), None) = (&answer, before) {
             if let Some(turn) = turn.filter(|turn| !turn.admits(claim, context.now)) {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::task::{Context, Poll, Waker};
 
-use coordinator_backend_kit::Mutex;
+use coordinator_backend_kit::{HomeRuntime, Mutex};
 use coordinator_core::{Executor, Task};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -137,7 +137,9 @@ impl PauseSwitch {
 pub(crate) struct SimProcess {
     pub(crate) pause_switch: Arc<PauseSwitch>,
     tasks: Mutex<Tasks>,
-    runtime: Mutex<Option<Handle>>,
+    runtime: HomeRuntime,
+    /// For a first task that is spawned outside of any runtime.
+    connected_on: Option<Handle>,
 }
 
 /// The tasks that a crash aborts.
@@ -164,7 +166,8 @@ impl SimProcess {
         Self {
             pause_switch: Arc::new(PauseSwitch::new(paused)),
             tasks: Mutex::default(),
-            runtime: Mutex::new(Handle::try_current().ok()),
+            runtime: HomeRuntime::default(),
+            connected_on: Handle::try_current().ok(),
         }
     }
 
@@ -178,12 +181,7 @@ impl SimProcess {
     }
 
     fn runtime(&self) -> Option<Handle> {
-        let current = Handle::try_current().ok();
-        let mut known = self.runtime.lock();
-        if known.is_none() {
-            known.clone_from(&current);
-        }
-        current.or_else(|| known.clone())
+        self.runtime.handle().or_else(|| self.connected_on.clone())
     }
 }
 

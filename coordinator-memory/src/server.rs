@@ -24,7 +24,8 @@ pub(crate) struct Server {
 impl Server {
     pub(crate) fn new(mut settings: Settings) -> Self {
         let observer = settings.observer.take();
-        let state = State::new(settings.max_ttl, settings.history, observer);
+        let mut state = State::new(settings.max_ttl, settings.history, observer);
+        state.lease_retention = settings.lease_retention;
         Self {
             bus: Bus::new(settings.feed_limits),
             settings,

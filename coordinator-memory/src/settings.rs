@@ -13,6 +13,7 @@ pub(crate) struct Settings {
     pub(crate) name: StoreId,
     pub(crate) seed: u64,
     pub(crate) max_ttl: Duration,
+    pub(crate) lease_retention: Duration,
     pub(crate) trust_empty_store: bool,
     pub(crate) history: usize,
     pub(crate) observer: Option<Observer>,

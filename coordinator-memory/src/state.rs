@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coordinator_core::rules::RequestContext;
+use coordinator_core::rules::{LEASE_RETENTION, RequestContext};
 use coordinator_core::{Key, MemoryId, Moment};
 
 use crate::history::{Entry, Event, History};
@@ -20,6 +20,9 @@ const RESTART_TIME: Duration = Duration::from_millis(1);
 pub(crate) struct State {
     pub(crate) clock: WallClock,
     max_ttl: Duration,
+    pub(crate) lease_retention: Duration,
+    /// When released leases are next deleted, in true time.
+    next_sweep: Duration,
     /// The store identity, which changes with each data loss (I1).
     pub(crate) identity: MemoryId,
     identities: u64,
@@ -37,6 +40,8 @@ impl State {
         Self {
             clock: WallClock::new(),
             max_ttl,
+            lease_retention: LEASE_RETENTION,
+            next_sweep: Duration::ZERO,
             identity: identity(1),
             identities: 1,
             quarantine_ends: Duration::ZERO,
@@ -66,6 +71,34 @@ impl State {
         }
     }
 
+    /// Deletes released and expired leases, four times per retention period (K3). Requests call
+    /// this, because a background timer would keep a paused runtime from ever going idle.
+    pub(crate) fn sweep(&mut self) {
+        let elapsed = self.clock.elapsed();
+        // In quarantine, holders may still restore leases that look expired (I6).
+        if elapsed < self.next_sweep || self.quarantine().is_some() {
+            return;
+        }
+        let (now, retention) = (self.now(), self.lease_retention);
+        self.next_sweep = elapsed.saturating_add(retention / 4);
+        self.wait_queues.remove_abandoned(now);
+        let removed = self.data.remove_leases(|key, lease| {
+            lease.is_removable(now, retention) && !self.wait_queues.contains(key)
+        });
+        // A request that was denied leaves an empty record.
+        for (key, token) in removed.into_iter().filter(|(_, token)| token.get() > 0) {
+            self.observe(|| Event::LeaseRemoved { key, token });
+        }
+    }
+
+    /// Sets the wall clock back, and shortens whatever would now outlast its TTL (R3).
+    pub(crate) fn step_back(&mut self, span: Duration) {
+        let before = self.now();
+        self.clock.step_back(span);
+        self.data.clamp_to(self.now(), self.max_ttl);
+        self.wait_queues.move_turns_back(before.since(self.now()));
+    }
+
     /// Replaces the data, as after a restart without it or a fail-over. The store grants nothing
     /// for one `max_ttl`, unless `trusted` says that nobody holds a lease that was lost (I2, I5).
     pub(crate) fn replace_data(&mut self, data: StoreData, trusted: bool) {
@@ -74,6 +107,8 @@ impl State {
         self.clock.step_forward(RESTART_TIME);
         let former = std::mem::replace(&mut self.data, data);
         self.data.succeed(&former, self.now());
+        // The copy may predate a backward step of the clock.
+        self.data.clamp_to(self.now(), self.max_ttl);
         self.wait_queues.clear_turns();
         self.identities += 1;
         self.identity = identity(self.identities);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_backend_kit::StoreAdapter;
+use coordinator_core::rules::LEASE_RETENTION;
 use coordinator_core::trust::MAX_TTL;
 use coordinator_core::{Backend, Group, Key, MemberId, StoreId};
 
@@ -50,6 +51,7 @@ impl MemoryStore {
                 name: StoreId::from("memory"),
                 seed: 0,
                 max_ttl: MAX_TTL,
+                lease_retention: LEASE_RETENTION,
                 trust_empty_store: false,
                 history: 16 * 1024,
                 observer: None,
@@ -143,9 +145,10 @@ impl MemoryStore {
         self.on_clock_set();
     }
 
-    /// Sets the store's wall clock back. Leases last longer by this span, and tokens still rise.
+    /// Sets the store's wall clock back. Leases and members last longer, but at most one TTL from
+    /// now (rule R3). Tokens still rise.
     pub fn step_back(&self, span: Duration) {
-        self.server.state.lock().clock.step_back(span);
+        self.server.state.lock().step_back(span);
         self.on_clock_set();
     }
 
@@ -183,7 +186,7 @@ impl MemoryStore {
         let key = key.into();
         let mut state = self.server.state.lock();
         let now = state.now();
-        let expired = state.data.lease(&key, now).expire(now);
+        let expired = state.data.lease(&key).expire(now);
         state.wait_queues.recheck_all();
         state.notifier.notify(&Subject::Key(key));
         expired
@@ -228,6 +231,13 @@ impl MemoryStoreBuilder {
         self
     }
 
+    /// Sets how long the store remembers a released or expired lease (rule K3). Default: 2 minutes.
+    /// Tokens keep rising with any value.
+    pub fn lease_retention(mut self, retention: Duration) -> Self {
+        self.settings.lease_retention = retention;
+        self
+    }
+
     /// Grants leases at once even after a data loss. This is unsafe on purpose: a lease may have
     /// two holders then. Default: false.
     pub fn trust_empty_store(mut self, trust: bool) -> Self {
@@ -264,7 +274,7 @@ impl MemoryStoreBuilder {
 
     /// Calls `observer` at each event of the store, in their order, and before anything else
     /// happens. So a test can check what holds at that moment. The observer also sees events that
-    /// the history leaves out: heartbeats, and the loads and saves of positions.
+    /// the history leaves out: heartbeats, deleted lease records, and loads and saves of positions.
     ///
     /// The store is locked during the call. The observer must not call the store, nor wait for
     /// anything that does. [`Observed`] gives access to the state of the store.

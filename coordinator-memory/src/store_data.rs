@@ -1,22 +1,24 @@
 //! The data of the store, which a replica copies.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use coordinator_core::rules::{AssignmentRecord, CheckpointRecord, GroupRecord, LeaseRecord};
+use coordinator_core::rules::{
+    AssignmentRecord, CheckpointRecord, GroupRecord, LeaseRecord, TimedRecord,
+};
 use coordinator_core::{
-    Group, Holder, Key, Keyspace, Moment, ShardId, Snapshot, StoredDocument, Version, Versions,
+    FencingToken, Group, Holder, Key, Keyspace, Moment, ShardId, Snapshot, StoredDocument, Version,
+    Versions,
 };
 
 use crate::time::millis;
-
-/// Leases are swept when their number has doubled since the last sweep, and is at least this.
-const MIN_SWEEP: usize = 1024;
 
 /// The records of the store, which a replica copies.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StoreData {
     leases: BTreeMap<Key, LeaseRecord>,
-    sweep_at: usize,
+    /// The highest token of any deleted lease record (K3).
+    pub(crate) high_water: FencingToken,
     pub(crate) groups: BTreeMap<Group, GroupRecord>,
     /// Higher than every version that was reported before the last data loss.
     version_floor: Version,
@@ -25,12 +27,31 @@ pub(crate) struct StoreData {
 }
 
 impl StoreData {
-    pub(crate) fn lease(&mut self, key: &Key, now: Moment) -> &mut LeaseRecord {
-        if self.leases.len() >= self.sweep_at.max(MIN_SWEEP) {
-            self.leases.retain(|_, lease| !lease.is_obsolete(now));
-            self.sweep_at = self.leases.len() * 2;
-        }
+    pub(crate) fn lease(&mut self, key: &Key) -> &mut LeaseRecord {
         self.leases.entry(key.clone()).or_default()
+    }
+
+    /// Deletes the lease records that match. Returns their keys and last tokens.
+    pub(crate) fn remove_leases(
+        &mut self,
+        matches: impl Fn(&Key, &LeaseRecord) -> bool,
+    ) -> Vec<(Key, FencingToken)> {
+        let removed = self.leases.extract_if(.., |key, lease| matches(key, lease));
+        let removed: Vec<_> = removed.map(|(key, lease)| (key, lease.token())).collect();
+        for (_, token) in &removed {
+            self.high_water = self.high_water.max(*token);
+        }
+        removed
+    }
+
+    /// Shortens expiries to their TTL after the clock was set back (R3).
+    pub(crate) fn clamp_to(&mut self, now: Moment, max_ttl: Duration) {
+        for lease in self.leases.values_mut() {
+            lease.clamp_to(now, max_ttl);
+        }
+        for group in self.groups.values_mut() {
+            group.clamp_to(now, max_ttl);
+        }
     }
 
     pub(crate) fn group(&mut self, group: &Group) -> &mut GroupRecord {

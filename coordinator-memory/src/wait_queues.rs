@@ -228,6 +228,26 @@ impl WaitQueues {
         }
     }
 
+    /// Keeps the length of all turns when the clock is set back by `step`.
+    pub(crate) fn move_turns_back(&mut self, step: Duration) {
+        for turn in self.by_key.values_mut().filter_map(|it| it.turn.as_mut()) {
+            (turn.shared_from, turn.until) = (turn.shared_from - step, turn.until - step);
+        }
+    }
+
+    /// Whether a key has waiters or a reservation.
+    pub(crate) fn contains(&self, key: &Key) -> bool {
+        self.by_key.contains_key(key)
+    }
+
+    /// Removes the queues that contain only a turn that was never taken.
+    pub(crate) fn remove_abandoned(&mut self, now: Moment) {
+        self.by_key.retain(|_, queue| {
+            queue.expire_turn(now);
+            !queue.is_idle()
+        });
+    }
+
     /// Ends all turns after a data loss.
     pub(crate) fn clear_turns(&mut self) {
         for queue in self.by_key.values_mut() {
@@ -273,7 +293,6 @@ impl WaitQueue {
         let Some(turn) = &mut self.turn else {
             return;
         };
-        // The clock may have been set back, and then the turn is no longer shared.
         let is_due = now >= turn.shared_from;
         if std::mem::replace(&mut turn.shared, is_due) || !is_due {
             return;

@@ -28,6 +28,8 @@ use crate::store_error::StoreError;
 /// - A release wakes all waiters, and the fastest wins. A dead holder costs its TTL.
 /// - The clock is read before the swap. So a lease or member that a reader has just seen as expired
 ///   may still be renewed by a request under way, unless another was granted its key or shards.
+/// - Released lock names are deleted only if the store implements
+///   [`RecordCleanup`](crate::RecordCleanup).
 /// - A planner that loses a race may leave tombstones of members that were due.
 #[derive(Debug, Clone)]
 pub struct RecordBackend {

@@ -3,18 +3,21 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
-use coordinator_core::rules::{BadRecord, RequestContext};
-use coordinator_core::{Bytes, Guarantees, MemoryId, Moment, StoreId};
-use serde_json::{Value, json};
+use coordinator_core::rules::RequestContext;
+use coordinator_core::{Bytes, FencingToken, Guarantees, Moment, StoreId};
+use serde_json::Value;
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
 
+use super::identity::Identity;
 use super::store::{IDENTITY_RECORD, Record, RecordStore, USED_RECORD, read_failed, swap_failed};
+use super::timestamp::{STEP_TOLERANCE, Timestamp};
+use crate::home_runtime::HomeRuntime;
 use crate::lenient_timeout::lenient_timeout;
 use crate::mutex::Mutex;
 use crate::store_adapter::StoreInfo;
 use crate::store_error::StoreError;
 
-/// The format of the records. It changes only if older versions must not touch them.
-const FORMAT: u64 = 1;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a reading of the clock keeps the next one from beginning.
 const READING_PATIENCE: Duration = Duration::from_millis(100);
@@ -23,26 +26,13 @@ pub(super) struct Namespace {
     pub(super) store: Box<dyn RecordStore>,
     pub(super) id: StoreId,
     pub(super) max_ttl: Duration,
-    /// The identity that was read last.
-    pub(super) known: Mutex<Identity>,
+    runtime: HomeRuntime,
+    /// [`Identity::began`] of the identity that was read last.
+    pub(super) known: Mutex<u64>,
     /// How many readings of identity and clock have begun, and the last one that has ended.
     readings: AtomicU64,
-    last_reading: Mutex<(u64, (Identity, Moment))>,
+    last_reading: Mutex<(u64, (Identity, Timestamp))>,
     reader: tokio::sync::Mutex<()>,
-}
-
-/// Identifies the data of a namespace since it last began anew.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Identity {
-    /// When it began, in microseconds of the store's clock.
-    pub(super) began: u64,
-    is_trusted: bool,
-}
-
-impl Identity {
-    pub(super) fn memory(self) -> MemoryId {
-        self.began.to_string().into()
-    }
 }
 
 impl Namespace {
@@ -51,6 +41,7 @@ impl Namespace {
             store: Box::new(store),
             id,
             max_ttl,
+            runtime: HomeRuntime::default(),
             known: Mutex::default(),
             readings: AtomicU64::new(0),
             last_reading: Mutex::default(),
@@ -58,8 +49,14 @@ impl Namespace {
         }
     }
 
+    /// Spawns a task on the runtime of the first request.
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        let runtime = self.runtime.handle().unwrap_or_else(Handle::current);
+        runtime.spawn(task)
+    }
+
     /// Reads the identity and the clock. Callers share a reading that began after their calls.
-    pub(super) async fn identity_and_time(&self) -> Result<(Identity, Moment), StoreError> {
+    pub(super) async fn identity_and_time(&self) -> Result<(Identity, Timestamp), StoreError> {
         let begun_before = self.readings.load(Ordering::SeqCst);
         let turn = self.reader.lock().await;
         let (number, last) = *self.last_reading.lock();
@@ -68,7 +65,12 @@ impl Namespace {
         }
         let number = self.readings.fetch_add(1, Ordering::SeqCst) + 1;
         let mut reading = std::pin::pin!(async {
-            let reading = tokio::try_join!(self.identity(false), self.now())?;
+            let (identity, now) = tokio::try_join!(self.identity(false), self.now())?;
+            let reading = if self.is_quarantine_too_long(identity, now) {
+                self.shorten_quarantine().await?
+            } else {
+                (identity, now)
+            };
             let mut last = self.last_reading.lock();
             if number > last.0 {
                 *last = (number, reading);
@@ -85,60 +87,85 @@ impl Namespace {
 
     /// Reads the identity, and creates one if there is none.
     pub(super) async fn identity(&self, trust_empty: bool) -> Result<Identity, StoreError> {
+        Ok(self.load_identity(trust_empty).await?.0)
+    }
+
+    /// Also returns the stored form and its revision.
+    async fn load_identity(&self, trust_empty: bool) -> Result<(Identity, Value, u64), StoreError> {
         loop {
             if let Some(record) = self.load(IDENTITY_RECORD).await? {
-                let identity = self.decode(&record.value)?;
-                let is_new = *self.known.lock() != identity;
+                let value = serde_json::from_slice(&record.value).unwrap_or_default();
+                let identity = Identity::decode(&value, self.max_ttl)?;
+                let is_new = *self.known.lock() != identity.began;
                 if is_new && self.load(USED_RECORD).await?.is_none() {
                     self.swap(USED_RECORD, None, "true".into()).await?;
                 }
-                *self.known.lock() = identity;
-                return Ok(identity);
+                *self.known.lock() = identity.began;
+                return Ok((identity, value, record.revision));
             }
             let is_trusted = trust_empty && self.load(USED_RECORD).await?.is_none();
-            let value = json!({
-                "format": FORMAT,
-                "began": micros(self.now().await?.as_duration()),
-                "trusted": is_trusted,
-                "max_ttl": micros(self.max_ttl),
-            });
-            self.swap(IDENTITY_RECORD, None, value.to_string().into())
-                .await?;
+            let value = Identity::create(self.now().await?, is_trusted, self.max_ttl);
+            self.swap_identity(None, &value).await?;
         }
     }
 
-    fn decode(&self, bytes: &[u8]) -> Result<Identity, StoreError> {
-        let value: Value = serde_json::from_slice(bytes).unwrap_or_default();
-        let number = |field| {
-            value[field]
-                .as_u64()
-                .ok_or_else(|| damaged(IDENTITY_RECORD))
-        };
-        if number("format")? != FORMAT {
-            return Err(StoreError::rejected(
-                "a newer version of Coordinator has written this store: upgrade this program",
-            ));
-        }
-        // A shorter quarantine would not outlast the leases of the others (I4).
-        let (theirs, ours) = (Duration::from_micros(number("max_ttl")?), self.max_ttl);
-        if micros(theirs) != micros(ours) {
-            return Err(StoreError::rejected(format!(
-                "the store has a max_ttl of {theirs:?}, and this process {ours:?}: use {theirs:?}"
-            )));
-        }
-        Ok(Identity {
-            began: number("began")?,
-            is_trusted: value["trusted"] == true,
-        })
+    async fn swap_identity(
+        &self,
+        expected: Option<u64>,
+        value: &Value,
+    ) -> Result<bool, StoreError> {
+        self.swap(IDENTITY_RECORD, expected, value.to_string().into())
+            .await
     }
 
-    pub(super) fn context(&self, identity: Identity, now: Moment) -> RequestContext {
-        let ends = Moment::since_origin(Duration::from_micros(identity.began)) + self.max_ttl;
-        let quarantine = (!identity.is_trusted && now < ends).then(|| ends.since(now));
+    fn is_quarantine_too_long(&self, identity: Identity, now: Timestamp) -> bool {
+        identity.quarantine(now) > Some(self.max_ttl + STEP_TOLERANCE)
+    }
+
+    /// Limits the quarantine to `max_ttl` from now, after the store's clock was set back (R3).
+    async fn shorten_quarantine(&self) -> Result<(Identity, Timestamp), StoreError> {
+        loop {
+            let (identity, mut value, revision) = self.load_identity(false).await?;
+            // Read after the identity, so that the new quarantine begins after the data loss.
+            let now = self.now().await?;
+            if !self.is_quarantine_too_long(identity, now) {
+                return Ok((identity, now));
+            }
+            Identity::restart_quarantine(&mut value, now);
+            if self.swap_identity(Some(revision), &value).await? {
+                tracing::warn!(
+                    store = %self.id,
+                    "the store's clock was set back; its quarantine now ends in {:?}",
+                    self.max_ttl
+                );
+            }
+        }
+    }
+
+    /// Raises the high-water mark to `token` (K3). Returns `false` if the store has lost data since
+    /// `expected` was read.
+    pub(super) async fn raise_high_water(
+        &self,
+        expected: Identity,
+        token: FencingToken,
+    ) -> Result<bool, StoreError> {
+        loop {
+            let (identity, mut value, revision) = self.load_identity(false).await?;
+            if identity.began != expected.began {
+                return Ok(false);
+            }
+            Identity::set_high_water(&mut value, token);
+            if identity.high_water >= token || self.swap_identity(Some(revision), &value).await? {
+                return Ok(true);
+            }
+        }
+    }
+
+    pub(super) fn context(&self, identity: Identity, now: Timestamp) -> RequestContext {
         RequestContext {
-            now,
+            now: now.wall,
             max_ttl: self.max_ttl,
-            quarantine,
+            quarantine: identity.quarantine(now),
         }
     }
 
@@ -156,12 +183,13 @@ impl Namespace {
         swapped.map_err(swap_failed)
     }
 
-    pub(super) async fn now(&self) -> Result<Moment, StoreError> {
-        let now = self.store.now().await.map_err(read_failed)?;
-        let since = now.duration_since(UNIX_EPOCH);
-        since
-            .map(Moment::since_origin)
-            .map_err(|_| StoreError::unavailable("the store's clock is before 1970: set it"))
+    pub(super) async fn now(&self) -> Result<Timestamp, StoreError> {
+        let (wall, uptime) = self.store.now_and_uptime().await.map_err(read_failed)?;
+        let wall = wall
+            .duration_since(UNIX_EPOCH)
+            .map_err(|_| StoreError::unavailable("the store's clock is before 1970: set it"))?;
+        let wall = Moment::since_origin(wall);
+        Ok(Timestamp { wall, uptime })
     }
 }
 
@@ -188,14 +216,4 @@ pub(super) async fn in_time<T>(
     lenient_timeout(REQUEST_TIMEOUT, request)
         .await
         .map_err(late)?
-}
-
-pub(super) fn damaged(name: &str) -> StoreError {
-    StoreError::rejected(format!(
-        "`{name}`: {BadRecord}: delete the record `{IDENTITY_RECORD}`, and then this one"
-    ))
-}
-
-fn micros(span: Duration) -> u64 {
-    u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
 }

@@ -12,12 +12,13 @@ use coordinator_core::{
     Acquisition, Bytes, Checkpoint, Claim, Epoch, Eviction, FencingToken, Group, Heartbeat,
     HeartbeatOutcome, Holder, Incarnation, Join, Joined, Key, Keyspace, Leave, Load,
     LockCapabilities, MemberId, PlannerFence, Release, Renewal, Save, ShardId, Snapshot,
-    StoredCheckpoint, StoredDocument, Swap, Swapped, Version, Versions,
+    StoredCheckpoint, StoredDocument, Swap, Swapped, Versions,
 };
 
-use super::namespace::{Identity, Namespace};
-use super::store::LEASE_PREFIX;
-use super::table::{Attempt, Kind, Table, sleep_up_to};
+use super::janitor::Janitor;
+use super::namespace::Namespace;
+use super::stored_record::Kind;
+use super::table::{Attempt, Table, sleep_up_to};
 use crate::store_adapter::{AssignmentRequests, CheckpointRequests, LeaseRequests, MemberRequests};
 use crate::store_error::StoreError;
 
@@ -33,30 +34,7 @@ pub(super) struct Tables {
     changes: Arc<Table<GroupChange>>,
     assignments: Arc<Table<AssignmentRecord>>,
     checkpoints: Arc<Table<CheckpointRecord>>,
-}
-
-impl Kind for LeaseRecord {
-    const PREFIX: &str = LEASE_PREFIX;
-
-    fn inherit(&mut self, _: Identity) {
-        self.mark_inherited();
-    }
-}
-
-impl Kind for GroupRecord {
-    const PREFIX: &str = "group.";
-
-    fn inherit(&mut self, identity: Identity) {
-        self.raise_versions(Version::new(identity.began));
-    }
-}
-
-impl Kind for AssignmentRecord {
-    const PREFIX: &str = "assignment.";
-}
-
-impl Kind for CheckpointRecord {
-    const PREFIX: &str = "checkpoint.";
+    janitor: Janitor,
 }
 
 /// Written when the versions of a group change. Members watch this, and not the group, so that
@@ -88,6 +66,7 @@ impl Tables {
             changes: Table::new(namespace),
             assignments: Table::new(namespace),
             checkpoints: Table::new(namespace),
+            janitor: Janitor::start(namespace),
         }
     }
 
@@ -96,6 +75,7 @@ impl Tables {
         claim: &Claim,
         decide: impl Fn(&mut LeaseRecord, &Claim, Attempt) -> T + Send + 'static,
     ) -> Answer<T> {
+        self.janitor.keep_running();
         let (key, claim) = ([claim.key.as_str()], claim.clone());
         self.leases
             .apply(&key, move |lease, at| decide(lease, &claim, at))
@@ -128,11 +108,17 @@ impl Tables {
 }
 
 fn acquire(lease: &mut LeaseRecord, claim: &Claim, at: Attempt) -> Result<Acquisition, Refusal> {
-    match at.context.quarantine {
-        // Such a grant may come from a swap that arrived after the loss, and was not confirmed.
-        Some(left) if lease.is_inherited() => Err(Refusal::Quarantined(left)),
-        Some(_) | None => lease.acquire(claim, at.context),
+    // Such a grant may come from a swap that arrived after the loss, and was not confirmed.
+    if let Some(left) = at.context.quarantine.filter(|_| lease.is_inherited()) {
+        return Err(Refusal::Quarantined(left));
     }
+    let high_water = at.identity.high_water;
+    let answer = lease.acquire_above(high_water, claim, at.context)?;
+    // A repeated claim at or below the mark may come from a swap so late that a deleted record of
+    // this key had a higher token. Its grant must expire unused (K3).
+    let outranked = lease.holder(at.context.now);
+    let outranked = outranked.filter(|holder| holder.token <= high_water);
+    Ok(outranked.map_or(answer, Acquisition::HeldBy))
 }
 
 impl LeaseRequests for Tables {

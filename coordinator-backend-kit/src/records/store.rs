@@ -14,7 +14,8 @@ pub const IDENTITY_RECORD: &str = "identity";
 /// identity is a loss, also under `trust_empty_store`.
 pub const USED_RECORD: &str = "used";
 
-/// The names of leases begin with this. There is one for each key that was ever locked. The store
+/// The prefix of lease records. There is one for each key that was locked. Implement
+/// [`RecordCleanup`] to have them deleted about 2 minutes after their release. Otherwise the store
 /// may delete those that were not written for eight days, and no other records.
 pub const LEASE_PREFIX: &str = "lease.";
 
@@ -33,6 +34,16 @@ impl Record {
     pub fn random_revision() -> u64 {
         std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ()) >> 1
     }
+}
+
+/// A reading of a monotonic clock that all processes share: see [`RecordStore::now_and_uptime`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Uptime {
+    /// Identifies the clock and its origin, for example by a hash of the machine's boot ID. Only
+    /// readings with the same value are compared.
+    pub boot: u64,
+    /// The time since the origin.
+    pub elapsed: Duration,
 }
 
 /// Named records with compare-and-swap, and a clock. [`RecordBackend`](crate::RecordBackend) makes
@@ -75,6 +86,15 @@ pub trait RecordStore: Send + Sync + 'static {
     /// Reads the store's clock. `SystemTime::now()` is right only if all run on one machine.
     async fn now(&self) -> Result<SystemTime, BoxError>;
 
+    /// `async fn now_and_uptime(&self) -> Result<(SystemTime, Option<Uptime>), BoxError>`
+    ///
+    /// Reads the store's wall clock and its monotonic clock, within a millisecond of each other.
+    /// With a monotonic clock, stepping the wall clock neither shortens nor extends a lease. The
+    /// default calls [`now`](Self::now), and returns no uptime.
+    async fn now_and_uptime(&self) -> Result<(SystemTime, Option<Uptime>), BoxError> {
+        Ok((self.now().await?, None))
+    }
+
     /// `async fn watch(&self, name: &str, known: Option<u64>) -> Result<(), BoxError>`
     ///
     /// Waits until the revision may differ from `known`, and returns at once if it does. The
@@ -94,10 +114,42 @@ pub trait RecordStore: Send + Sync + 'static {
         Err(StoreError::rejected("this store does not implement `RecordStore::names`").into())
     }
 
+    /// Return `Some(self)` if the store implements [`RecordCleanup`]. With the default, `None`, the
+    /// kit deletes nothing.
+    fn record_cleanup(&self) -> Option<&dyn RecordCleanup> {
+        None
+    }
+
     /// The guarantees that the store gives, for nodes that require some.
     fn guarantees(&self) -> Guarantees {
         Guarantees::unknown()
     }
+}
+
+/// Lets the kit delete the records of released locks, so that a store doesn't grow with the number
+/// of lock names. Enable it with [`RecordStore::record_cleanup`].
+///
+/// The kit decides which records to delete, and keeps tokens rising. Each process checks every 30 s.
+#[async_trait]
+pub trait RecordCleanup: Send + Sync {
+    /// `async fn idle(&self, prefix, age, offset, limit) -> Result<Vec<(String, Record)>, BoxError>`
+    ///
+    /// Returns one page of the records whose names begin with `prefix`, in a stable order. A page
+    /// with fewer than `limit` records is the last. To save work, you may omit records that were
+    /// written less than `age` ago.
+    async fn idle(
+        &self,
+        prefix: &str,
+        age: Duration,
+        offset: usize,
+        limit: usize,
+    ) -> Result<Vec<(String, Record)>, BoxError>;
+
+    /// `async fn remove(&self, records: Vec<(String, u64)>) -> Result<(), BoxError>`
+    ///
+    /// Deletes each named record if it still has the given revision. Each comparison and deletion
+    /// must be atomic; the batch need not be.
+    async fn remove(&self, records: Vec<(String, u64)>) -> Result<(), BoxError>;
 }
 
 /// Classifies the error of a call that changes nothing, unless the store has done so.

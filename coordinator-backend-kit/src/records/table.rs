@@ -7,13 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::Moment;
-use coordinator_core::rules::{Codec, RequestContext};
-use serde_json::{Value, json};
+use coordinator_core::rules::RequestContext;
+use coordinator_core::trust::MAX_TTL;
+use serde_json::Value;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use super::namespace::{Identity, Namespace, damaged, in_time};
+use super::identity::{Identity, damaged};
+use super::namespace::{Namespace, in_time};
 use super::store::read_failed;
+use super::stored_record::{Kind, decode, encode};
+use super::timestamp::{STEP_TOLERANCE, Timestamp};
 use crate::mutex::Mutex;
 use crate::safe_name::{KEPT_BYTES, safe_name};
 use crate::store_error::StoreError;
@@ -21,21 +25,13 @@ use crate::store_error::StoreError;
 /// How long a request goes on after its callers have given up, so that the next one sees its effect.
 const ABANDONED_GRACE: Duration = Duration::from_millis(500);
 
-/// A kind of record.
-pub(super) trait Kind: Codec + Default + Clone + PartialEq + Send + 'static {
-    /// The start of its names.
-    const PREFIX: &str;
-
-    /// Adapts a record that was written before the store got this identity.
-    fn inherit(&mut self, _identity: Identity) {}
-}
-
 /// The inputs for a request, besides its record.
 #[derive(Clone, Copy)]
 pub(super) struct Attempt {
     pub(super) context: RequestContext,
     pub(super) identity: Identity,
     pub(super) revision: Option<u64>,
+    timestamp: Timestamp,
 }
 
 /// The records of one kind.
@@ -102,11 +98,11 @@ impl<R: Kind> Table<R> {
         for name in names {
             if let Some(stored) = in_time(namespace.load(&name)).await? {
                 let (key, record) =
-                    decode(&stored.value, identity).ok_or_else(|| damaged(&name))?;
+                    decode(&stored.value, identity, now).ok_or_else(|| damaged(&name))?;
                 let part = key[parent.len()]
                     .as_str()
                     .filter(|part| part.starts_with(prefix));
-                picked.extend(part.and_then(|part| pick(part, record, now)));
+                picked.extend(part.and_then(|part| pick(part, record, now.wall)));
             }
         }
         Ok(picked.into_iter().collect())
@@ -122,7 +118,7 @@ impl<R: Kind> Table<R> {
         let name = Self::name(key);
         let changed = self.namespace.store.watch(&name, known);
         // A watch may have died with its connection, so none lasts for ever.
-        let limit = limit.unwrap_or(self.namespace.max_ttl);
+        let limit = limit.unwrap_or(self.namespace.max_ttl).min(MAX_TTL);
         let changed = tokio::time::timeout(limit, changed).await;
         changed.unwrap_or(Ok(())).map_err(read_failed)
     }
@@ -142,7 +138,7 @@ impl<R: Kind> Table<R> {
             is_listed: true,
         };
         // In a task of its own, so that a caller who gives up does not fail the others.
-        drop(tokio::spawn(writer.run()));
+        drop(self.namespace.spawn(writer.run()));
     }
 }
 
@@ -150,17 +146,6 @@ impl<R: Kind> Table<R> {
 pub(super) async fn sleep_up_to(limit: Duration) {
     let random = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ());
     sleep(limit * u32::from(random.to_le_bytes()[0]) / 256).await;
-}
-
-/// Reads a record, and the key in its header.
-fn decode<R: Kind>(value: &[u8], identity: Identity) -> Option<(Value, R)> {
-    let mut lines = value.splitn(2, |byte| *byte == b'\n');
-    let mut header: Value = serde_json::from_slice(lines.next()?).ok()?;
-    let mut record = R::from_bytes(lines.next()?).ok()?;
-    if header["memory"] != identity.began {
-        record.inherit(identity);
-    }
-    Some((header.get_mut("key")?.take(), record))
 }
 
 /// Serves the queue of one record until it is empty.
@@ -210,21 +195,24 @@ impl<R: Kind> Writer<R> {
         loop {
             let began = Instant::now();
             let (mut record, attempt) = self.load().await?;
+            let was_shortened = self.shorten(&mut record, attempt.context);
             let before = record.clone();
             for decide in &mut *batch {
                 decide(&mut record, attempt);
             }
-            if record == before {
+            if record == before && !was_shortened {
                 return Ok(());
             }
-            // The key is stored, because a name may have only its hash.
-            let header = json!({ "key": self.key, "memory": attempt.identity.began }).to_string();
-            let value = [header.as_bytes(), b"\n", &record.to_bytes()].concat();
-            if namespace
-                .swap(&self.name, attempt.revision, value.into())
-                .await?
-            {
-                return self.confirm(attempt.identity).await;
+            let value = encode(&self.key, &record, attempt.identity, attempt.timestamp);
+            if namespace.swap(&self.name, attempt.revision, value).await? {
+                let high_water = self.confirm(attempt.identity).await?.high_water;
+                // If the swap was delayed for minutes, another process may have created the record
+                // and had it deleted in between. Decide again with the new mark (K3).
+                let is_outranked = record.last_token().is_some_and(|it| it <= high_water);
+                if attempt.revision.is_none() && is_outranked {
+                    continue;
+                }
+                return Ok(());
             }
             // Each lost race is another's success. Random pauses let all have one soon.
             races += 1;
@@ -236,6 +224,22 @@ impl<R: Kind> Writer<R> {
         }
     }
 
+    /// Shortens expiries after a backward step of the store's clock (R3). Returns whether the
+    /// record must be written even if the request changes nothing.
+    fn shorten(&self, record: &mut R, context: RequestContext) -> bool {
+        let times = record.times();
+        let excess = times.map(|it| it.clamp_to(context.now, context.max_ttl));
+        let Some(excess) = excess.filter(|excess| *excess > STEP_TOLERANCE) else {
+            return false;
+        };
+        tracing::warn!(
+            store = %self.table.namespace.id,
+            record = self.name,
+            "the store's clock was set back by at least {excess:.0?}; shortening expiries to their TTL"
+        );
+        true
+    }
+
     async fn load(&self) -> Result<(R, Attempt), StoreError> {
         let namespace = &self.table.namespace;
         loop {
@@ -244,29 +248,31 @@ impl<R: Kind> Writer<R> {
             // The clock is read after the record, so time never goes back from one write to the
             // next. An identity that is the same before and after is that of the record.
             let (identity, now) = namespace.identity_and_time().await?;
-            if identity == known {
+            if identity.began == known {
                 let revision = stored.as_ref().map(|stored| stored.revision);
-                let record =
-                    stored.map_or(Some(R::default()), |it| self.decode(&it.value, identity));
+                let record = stored.map_or(Some(R::default()), |it| {
+                    self.decode(&it.value, identity, now)
+                });
                 let attempt = Attempt {
                     context: namespace.context(identity, now),
                     identity,
                     revision,
+                    timestamp: now,
                 };
                 return Ok((record.ok_or_else(|| damaged(&self.name))?, attempt));
             }
         }
     }
 
-    fn decode(&self, value: &[u8], identity: Identity) -> Option<R> {
-        let (key, record) = decode(value, identity)?;
+    fn decode(&self, value: &[u8], identity: Identity, now: Timestamp) -> Option<R> {
+        let (key, record) = decode(value, identity, now)?;
         (key == self.key).then_some(record)
     }
 
     /// A swap may have succeeded only because the store forgot the write of a rival (I2).
-    async fn confirm(&self, identity: Identity) -> Result<(), StoreError> {
+    async fn confirm(&self, identity: Identity) -> Result<Identity, StoreError> {
         match self.table.namespace.identity_and_time().await {
-            Ok((found, _)) if found == identity => Ok(()),
+            Ok((found, _)) if found.began == identity.began => Ok(found),
             Ok(_) => Err(StoreError::indeterminate(
                 "the store has lost data during the request",
             )),

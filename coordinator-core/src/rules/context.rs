@@ -7,8 +7,8 @@ use crate::member::MAX_MEMBERS;
 use crate::numbers::{NUMBER_LIMIT, next_number};
 use crate::time::Moment;
 
-/// The last token of a key, or incarnation of a name, is kept for this long. After that the store's
-/// clock alone makes the next number higher (K3).
+/// How long the last incarnation of a name is kept, and the last token of a key in a store without
+/// a high-water mark. After that the store's clock alone makes the next number higher (K3).
 pub const NUMBER_RETENTION: Duration = Duration::from_hours(7 * 24);
 
 /// The time and the limits by which a store judges a request.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::codec::{json_codec, object};
 use super::context::{NUMBER_RETENTION, Refusal, RequestContext, millis};
 use super::member_record::{MemberRecord, Tombstone};
+use super::timed_record::{TimedRecord, rebase};
 use super::unknown::Unknown;
 use crate::document::MemberLife;
 use crate::member::{
@@ -229,8 +230,7 @@ impl GroupRecord {
     /// its trust from the repeated request, so it has to live for a whole TTL from now.
     fn rejoin(&mut self, join: &Join, incarnation: Incarnation, now: Moment) {
         if let Some(record) = self.members.get_mut(&(join.id.clone(), incarnation)) {
-            record.ttl = join.ttl;
-            record.expires = record.expires.max(now + join.ttl);
+            record.extend(join.ttl, now);
             // A delayed duplicate of the join must not replace the profile of a later heartbeat.
             if record.beat == 0 && record.profile.set(&join.profile) {
                 bump(&mut self.members_version);
@@ -322,6 +322,21 @@ impl GroupRecord {
         });
         let oldest = millis(now - NUMBER_RETENTION);
         self.retired.retain(|_, last| last.get() >= oldest);
+    }
+}
+
+impl TimedRecord for GroupRecord {
+    fn rebase(&mut self, from: Moment, to: Moment) {
+        rebase(&mut self.last_sweep, from, to);
+        for member in self.members.values_mut() {
+            member.rebase(from, to);
+        }
+    }
+
+    fn clamp_to(&mut self, now: Moment, _max_ttl: Duration) -> Duration {
+        self.last_sweep = self.last_sweep.min(now);
+        let corrections = self.members.values_mut().map(|it| it.clamp_to(now));
+        corrections.max().unwrap_or_default()
     }
 }
 

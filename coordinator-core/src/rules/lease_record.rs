@@ -5,6 +5,7 @@ use std::time::Duration;
 #[cfg(feature = "codec")]
 use super::codec::{json_codec, object};
 use super::context::{NUMBER_RETENTION, Refusal, RequestContext, millis};
+use super::timed_record::{TimedRecord, clamp, rebase};
 use super::unknown::Unknown;
 use crate::lock::{Acquisition, Claim, Holder, Release, Renewal};
 use crate::names::MemberId;
@@ -13,6 +14,8 @@ use crate::time::Moment;
 
 /// How long a released lease is reserved for the member to which it was handed over (P10).
 pub const HAND_OVER: Duration = Duration::from_secs(1);
+/// How long a store with a high-water mark keeps the record of a free lease (K3).
+pub const LEASE_RETENTION: Duration = Duration::from_mins(2);
 /// A token that is further ahead of the store's clock than this is not believed (K1).
 const MAX_TOKEN_LEAD: Duration = Duration::from_hours(24);
 
@@ -25,6 +28,8 @@ pub struct LeaseRecord {
     grant: Option<Grant>,
     /// The claim that was released last. It must not be granted again (L2, R1).
     released: Option<(Instance, ClaimId)>,
+    /// When it was released. Older versions don't record this.
+    released_at: Option<Moment>,
     /// The member to which the lease was handed over, and until when.
     reserved: Option<(MemberId, Moment)>,
     /// Whether the record comes from a replica, and later renewals of the grant may be lost.
@@ -39,13 +44,15 @@ struct Grant {
     instance: Instance,
     id: ClaimId,
     expires: Moment,
+    /// Older versions don't record this.
+    ttl: Option<Duration>,
     unknown: Unknown,
 }
 
 #[cfg(feature = "codec")]
-object! { LeaseRecord { token, grant, released, reserved, inherited; ..unknown } }
+object! { LeaseRecord { token, grant, released, released_at, reserved, inherited; ..unknown } }
 #[cfg(feature = "codec")]
-object! { Grant { owner, instance, id, expires; ..unknown } }
+object! { Grant { owner, instance, id, expires, ttl; ..unknown } }
 #[cfg(feature = "codec")]
 json_codec!(LeaseRecord);
 
@@ -53,6 +60,17 @@ impl LeaseRecord {
     /// Grants the lease if it is free.
     pub fn acquire(
         &mut self,
+        claim: &Claim,
+        context: RequestContext,
+    ) -> Result<Acquisition, Refusal> {
+        self.acquire_above(FencingToken::default(), claim, context)
+    }
+
+    /// Like [`acquire`](Self::acquire), for a store that deletes records. A new token exceeds
+    /// `high_water`, the highest token of any deleted record (K3).
+    pub fn acquire_above(
+        &mut self,
+        high_water: FencingToken,
         claim: &Claim,
         context: RequestContext,
     ) -> Result<Acquisition, Refusal> {
@@ -71,7 +89,8 @@ impl LeaseRecord {
         }
         // Holders may still trust leases that the store lost (I2).
         context.refuse_in_quarantine()?;
-        let token = FencingToken::new(context.next_number(Some(self.token), claim.floor)?);
+        let last = self.token.max(high_water);
+        let token = FencingToken::new(context.next_number(Some(last), claim.floor)?);
         self.grant(claim, token, now);
         Ok(Acquisition::Granted(token))
     }
@@ -96,6 +115,7 @@ impl LeaseRecord {
             && let Some(grant) = &mut self.grant
         {
             grant.expires = now + claim.ttl;
+            grant.ttl = Some(claim.ttl);
             self.inherited = false;
         } else if context.quarantine.is_some() && self.may_register(claim, token, now) {
             self.grant(claim, token, now);
@@ -118,6 +138,7 @@ impl LeaseRecord {
             return Release::NotHeld;
         }
         self.released = self.grant.take().map(|grant| (grant.instance, grant.id));
+        self.released_at = Some(now);
         self.reserved = next.map(|next| (next.clone(), now + HAND_OVER));
         Release::Released
     }
@@ -151,7 +172,21 @@ impl LeaseRecord {
         lease.map(|lease| lease.expires = now).is_some()
     }
 
-    /// Whether the record may be deleted: it is free, and its token is far below the clock (K3).
+    /// Whether a store with a high-water mark may delete the record: the lease has been free for
+    /// `retention`, normally [`LEASE_RETENTION`], and its token is that far behind the clock (K3).
+    ///
+    /// Raise the mark to [`token`](Self::token) first, and grant with
+    /// [`acquire_above`](Self::acquire_above).
+    pub fn is_removable(&self, now: Moment, retention: Duration) -> bool {
+        let cutoff = now - retention;
+        let expires = self.grant.as_ref().map(|grant| grant.expires);
+        let reserved_until = self.reserved.as_ref().map(|(_, until)| *until);
+        let free_since = expires.or(self.released_at).max(reserved_until);
+        free_since.is_none_or(|since| since <= cutoff) && self.token.get() < millis(cutoff)
+    }
+
+    /// Whether a store without a high-water mark may delete the record: the lease is free, and its
+    /// token is a week behind the clock (K3).
     pub fn is_obsolete(&self, now: Moment) -> bool {
         self.lease(now).is_none() && self.token.get() < millis(now - NUMBER_RETENTION)
     }
@@ -191,219 +226,35 @@ impl LeaseRecord {
             instance: claim.instance,
             id: claim.id,
             expires: now + claim.ttl,
+            ttl: Some(claim.ttl),
             unknown: Unknown::new(),
         });
-        (self.released, self.reserved, self.inherited) = (None, None, false);
+        (self.released, self.released_at) = (None, None);
+        (self.reserved, self.inherited) = (None, false);
+    }
+}
+
+impl TimedRecord for LeaseRecord {
+    fn rebase(&mut self, from: Moment, to: Moment) {
+        let times = [
+            self.grant.as_mut().map(|grant| &mut grant.expires),
+            self.reserved.as_mut().map(|(_, until)| until),
+            self.released_at.as_mut(),
+        ];
+        for time in times.into_iter().flatten() {
+            rebase(time, from, to);
+        }
+    }
+
+    fn clamp_to(&mut self, now: Moment, max_ttl: Duration) -> Duration {
+        self.released_at = self.released_at.map(|at| at.min(now));
+        let lease = self.grant.as_mut();
+        let lease = lease.map(|it| clamp(&mut it.expires, now + it.ttl.unwrap_or(max_ttl)));
+        let reservation = self.reserved.as_mut();
+        let reservation = reservation.map(|(_, until)| clamp(until, now + HAND_OVER));
+        lease.max(reservation).unwrap_or_default()
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::Key;
-
-    const TTL: Duration = Duration::from_secs(10);
-
-    fn context(seconds: u64) -> RequestContext {
-        RequestContext::at_second(seconds)
-    }
-
-    fn quarantined(seconds: u64) -> RequestContext {
-        RequestContext {
-            quarantine: Some(Duration::from_secs(5)),
-            ..context(seconds)
-        }
-    }
-
-    fn claim(owner: u8, id: u64) -> Claim {
-        let instance = Instance::from_bytes([owner; 16]);
-        let name = MemberId::new(format!("m{owner}"));
-        Claim::new(Key::from("k"), name, instance, ClaimId::new(id), TTL)
-    }
-
-    fn granted_token(answer: Result<Acquisition, Refusal>) -> FencingToken {
-        match answer {
-            Ok(Acquisition::Granted(token)) => token,
-            other => panic!("not granted: {other:?}"),
-        }
-    }
-
-    /// Clauses 1 and 2.
-    #[test]
-    fn a_lease_is_held_until_the_very_moment_of_its_end() {
-        let mut record = LeaseRecord::default();
-        granted_token(record.acquire(&claim(1, 1), context(0)));
-        let almost = RequestContext {
-            now: context(10).now - Duration::from_nanos(1),
-            ..context(10)
-        };
-        assert!(matches!(
-            record.acquire(&claim(2, 1), almost),
-            Ok(Acquisition::HeldBy(holder)) if holder.free_in == Some(Duration::from_nanos(1))
-        ));
-        granted_token(record.acquire(&claim(2, 1), context(10)));
-    }
-
-    /// Clause 4, W4: a repeated claim is one grant, and its expiry stays.
-    #[test]
-    fn a_claim_asked_for_twice_is_one_grant_that_ends_when_the_first_would() {
-        let mut record = LeaseRecord::default();
-        let first = granted_token(record.acquire(&claim(1, 1), context(0)));
-        let again = granted_token(record.acquire(&claim(1, 1), context(9)));
-        assert_eq!(first, again);
-        assert!(record.holder(context(10).now).is_none());
-    }
-
-    /// Clause 4, L2: the same claim id of another instance is not a retry.
-    #[test]
-    fn another_instance_with_the_same_attempt_number_is_another_claim() {
-        let mut record = LeaseRecord::default();
-        granted_token(record.acquire(&claim(1, 1), context(0)));
-        assert!(matches!(
-            record.acquire(&claim(2, 1), context(1)),
-            Ok(Acquisition::HeldBy(_))
-        ));
-    }
-
-    /// Clause 4, R1.
-    #[test]
-    fn a_released_claim_is_rejected_until_the_next_grant() {
-        let mut record = LeaseRecord::default();
-        let token = granted_token(record.acquire(&claim(1, 1), context(0)));
-        let released = record.release(&claim(1, 1), token, None, context(1).now);
-        assert_eq!(released, Release::Released);
-        let again = record.acquire(&claim(1, 1), context(1));
-        assert!(matches!(again, Err(Refusal::ClaimReleased)), "{again:?}");
-        granted_token(record.acquire(&claim(1, 2), context(1)));
-    }
-
-    /// Clause 5: an expired grant is neither renewed nor released.
-    #[test]
-    fn an_expired_grant_is_lost_and_not_held_even_if_nobody_took_it() {
-        let mut record = LeaseRecord::default();
-        let token = granted_token(record.acquire(&claim(1, 1), context(0)));
-        let renewal = record.renew(&claim(1, 1), token, context(10));
-        assert!(matches!(renewal, Ok(Renewal::Lost)));
-        let release = record.release(&claim(1, 1), token, None, context(10).now);
-        assert_eq!(release, Release::NotHeld);
-    }
-
-    /// Clause 5, L2: a release with an old token has no effect.
-    #[test]
-    fn a_release_by_a_stale_token_leaves_the_new_holder_alone() {
-        let mut record = LeaseRecord::default();
-        let old = granted_token(record.acquire(&claim(1, 1), context(0)));
-        let new = granted_token(record.acquire(&claim(1, 2), context(10)));
-        assert!(new > old);
-        let release = record.release(&claim(1, 1), old, None, context(11).now);
-        assert_eq!(release, Release::NotHeld);
-        assert_eq!(record.holder(context(11).now).unwrap().token, new);
-    }
-
-    /// K1: tokens rise even if the wall clock stands still, or was set back.
-    #[test]
-    fn tokens_rise_by_the_last_one_the_clock_and_the_floor() {
-        let mut record = LeaseRecord::default();
-        let first = granted_token(record.acquire(&claim(1, 1), context(100)));
-        assert_eq!(first.get(), millis(context(100).now));
-        record.release(&claim(1, 1), first, None, context(50).now);
-        let second = granted_token(record.acquire(&claim(1, 2), context(50)));
-        assert_eq!(second.get(), first.get() + 1);
-        record.release(&claim(1, 2), second, None, context(50).now);
-        let seen = FencingToken::new(second.get() + 1000);
-        let third = granted_token(record.acquire(&claim(1, 3).floor(Some(seen)), context(50)));
-        assert_eq!(third.get(), seen.get() + 1);
-    }
-
-    /// I2, I6: after a data loss a holder can register its token again, unless a higher one is
-    /// known.
-    #[test]
-    fn in_quarantine_a_holder_re_registers_unless_a_higher_token_is_known() {
-        let mut record = LeaseRecord::default();
-        let (low, high) = (FencingToken::new(5), FencingToken::new(7));
-        let acquire = record.acquire(&claim(3, 1), quarantined(0));
-        assert!(matches!(acquire, Err(Refusal::Quarantined(_))));
-        let renewal = record.renew(&claim(1, 1), high, quarantined(0));
-        assert!(matches!(renewal, Ok(Renewal::Renewed)));
-        let renewal = record.renew(&claim(2, 1), low, quarantined(1));
-        assert!(matches!(renewal, Ok(Renewal::Lost)));
-        let holder = record.holder(context(1).now).unwrap();
-        assert_eq!((holder.token, holder.owner.as_str()), (high, "m1"));
-    }
-
-    /// T3, I6: the grant expired before its holder received it, and another member may trust a
-    /// later one.
-    #[test]
-    fn in_quarantine_a_grant_that_nobody_trusts_is_not_renewed() {
-        let mut record = LeaseRecord::default();
-        let claim = claim(1, 1);
-        let token = granted_token(record.acquire(&claim, context(0)));
-        record.mark_inherited();
-        // At 5 s the grant has not expired yet, as by the clock of a new primary that is behind.
-        for at in [5, 12] {
-            let renewal = record.renew(&claim.clone().untrusted(), token, quarantined(at));
-            assert!(
-                matches!(renewal, Err(Refusal::Quarantined(_))),
-                "{renewal:?}"
-            );
-        }
-        let renewal = record.renew(&claim, token, quarantined(12));
-        assert!(matches!(renewal, Ok(Renewal::Renewed)), "{renewal:?}");
-    }
-
-    /// I6, R2: a grant that was registered again in quarantine, and has expired there, is over.
-    #[test]
-    fn in_quarantine_a_late_renewal_revives_no_grant_that_has_expired_since() {
-        let (mut record, claim) = (LeaseRecord::default(), claim(1, 1));
-        let token = granted_token(record.acquire(&claim, context(0)));
-        record.mark_inherited();
-        let renew =
-            |record: &mut LeaseRecord, at| record.renew(&claim, token, quarantined(at)).unwrap();
-        assert_eq!(
-            renew(&mut record, 12),
-            Renewal::Renewed,
-            "its renewals were lost"
-        );
-        assert_eq!(renew(&mut record, 21), Renewal::Renewed, "it lasts");
-        assert_eq!(renew(&mut record, 31), Renewal::Lost, "it has expired");
-    }
-
-    /// I6: a grant that the store lost can be registered again only during the quarantine.
-    #[test]
-    fn outside_of_quarantine_an_unknown_token_is_lost() {
-        let mut record = LeaseRecord::default();
-        let renewal = record.renew(&claim(1, 1), FencingToken::new(7), context(0));
-        assert!(matches!(renewal, Ok(Renewal::Lost)));
-    }
-
-    /// A late renewal does not bring a released grant back, not even in quarantine.
-    #[test]
-    fn a_released_grant_stays_released_in_quarantine() {
-        let mut record = LeaseRecord::default();
-        let token = granted_token(record.acquire(&claim(1, 1), context(0)));
-        record.release(&claim(1, 1), token, None, context(1).now);
-        let renewal = record.renew(&claim(1, 1), token, quarantined(2));
-        assert!(matches!(renewal, Ok(Renewal::Lost)));
-    }
-
-    /// P10.
-    #[test]
-    fn a_lease_that_is_handed_over_is_reserved_for_a_second() {
-        let mut record = LeaseRecord::default();
-        let token = granted_token(record.acquire(&claim(1, 1), context(0)));
-        record.release(&claim(1, 1), token, Some(&"m2".into()), context(1).now);
-        let other = record.acquire(&claim(3, 1), context(1));
-        assert!(matches!(other, Ok(Acquisition::HeldBy(by)) if by.owner.as_str() == "m2"));
-        granted_token(record.clone().acquire(&claim(2, 1), context(1)));
-        granted_token(record.acquire(&claim(3, 1), context(2)));
-    }
-
-    /// K3.
-    #[test]
-    fn a_record_is_obsolete_when_the_clock_alone_makes_the_next_token_higher() {
-        let mut record = LeaseRecord::default();
-        granted_token(record.acquire(&claim(1, 1), context(0)));
-        assert!(!record.is_obsolete(context(0).now + NUMBER_RETENTION));
-        assert!(record.is_obsolete(context(1).now + NUMBER_RETENTION));
-    }
-}
+mod tests;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 #[cfg(feature = "codec")]
 use super::codec::object;
+use super::timed_record::{clamp, rebase};
 use super::unknown::{Unknown, Verbatim};
 use crate::member::{EndReason, Heartbeat, Member, MemberState, Profile, Report};
 use crate::names::MemberId;
@@ -16,6 +17,8 @@ pub(super) struct MemberRecord {
     pub(super) instance: Instance,
     pub(super) fixed: bool,
     pub(super) ttl: Duration,
+    /// An earlier, longer TTL from which `expires` still derives after a repeated join.
+    longer_ttl: Option<Duration>,
     pub(super) beat: u64,
     pub(super) expires: Moment,
     pub(super) evicted: bool,
@@ -38,7 +41,9 @@ pub(super) struct Tombstone {
 
 #[cfg(feature = "codec")]
 object! {
-    MemberRecord { instance, fixed, ttl, beat, expires, evicted, tombstone, profile, report; ..unknown }
+    MemberRecord {
+        instance, fixed, ttl, longer_ttl, beat, expires, evicted, tombstone, profile, report; ..unknown
+    }
 }
 #[cfg(feature = "codec")]
 object! { Tombstone { ended_at, recorded_at, reason, flaps; ..unknown } }
@@ -49,6 +54,7 @@ impl MemberRecord {
             instance,
             fixed: false,
             ttl,
+            longer_ttl: None,
             beat: 0,
             expires: now + ttl,
             evicted: false,
@@ -59,9 +65,34 @@ impl MemberRecord {
         }
     }
 
+    /// Keeps the incarnation alive for at least `ttl` from now.
+    pub(super) fn extend(&mut self, ttl: Duration, now: Moment) {
+        let longest = self.longer_ttl.unwrap_or(self.ttl);
+        self.longer_ttl = (longest > ttl).then_some(longest);
+        self.ttl = ttl;
+        self.expires = self.expires.max(now + ttl);
+    }
+
+    pub(super) fn rebase(&mut self, from: Moment, to: Moment) {
+        rebase(&mut self.expires, from, to);
+        if let Some(tombstone) = &mut self.tombstone {
+            rebase(&mut tombstone.ended_at, from, to);
+            rebase(&mut tombstone.recorded_at, from, to);
+        }
+    }
+
+    /// Returns the largest correction. A tombstone in the future would prolong grace periods.
+    pub(super) fn clamp_to(&mut self, now: Moment) -> Duration {
+        match &mut self.tombstone {
+            Some(it) => clamp(&mut it.ended_at, now).max(clamp(&mut it.recorded_at, now)),
+            None => clamp(&mut self.expires, now + self.longer_ttl.unwrap_or(self.ttl)),
+        }
+    }
+
     /// Stores the newest heartbeat. Returns whether the profile and the report have changed.
     pub(super) fn apply(&mut self, beat: &Heartbeat, now: Moment) -> (bool, bool) {
         (self.beat, self.ttl, self.expires) = (beat.beat, beat.ttl, now + beat.ttl);
+        self.longer_ttl = None;
         let mut report = beat.report.clone();
         for (keyspace, said) in &mut report {
             if let Some(known) = self.report.get().get(keyspace) {

@@ -221,9 +221,9 @@ async fn no_assignment_is_swapped_in_quarantine() {
     assert!(matches!(stored, Swapped::Stored(_)));
 }
 
-/// A-STEP: leases end early when the store's clock is set forward.
+/// A-STEP, R3.
 #[tokio::test(start_paused = true)]
-async fn setting_the_stores_clock_forward_ends_leases_and_back_prolongs_them() {
+async fn setting_the_stores_clock_forward_ends_leases_and_back_extends_them_by_at_most_a_ttl() {
     let store = MemoryStore::new();
     let (a, b) = (store.connect("a"), store.connect("b"));
     let token = granted(&a, &claim("a", 1, 1)).await;
@@ -231,7 +231,6 @@ async fn setting_the_stores_clock_forward_ends_leases_and_back_prolongs_them() {
     let next = granted(&b, &claim("b", 2, 1)).await;
     assert!(next > token);
     store.step_back(seconds(60));
-    sleep(seconds(60)).await;
     let held = locks(&a).acquire(&claim("a", 1, 2)).await.unwrap();
     assert!(matches!(held, Acquisition::HeldBy(holder) if holder.free_in == Some(seconds(10))));
     sleep(seconds(10)).await;

@@ -8,6 +8,7 @@
 )]
 
 mod bus;
+mod cleanup;
 mod common;
 mod data_loss;
 mod locks;

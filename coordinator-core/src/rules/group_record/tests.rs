@@ -269,3 +269,40 @@ fn of_many_short_lived_members_the_newest_and_the_owners_of_shards_are_kept() {
     let is_kept = |name: &str| members.last_incarnation(&name.into()).is_some();
     assert_eq!(["owner", "9", "10"].map(is_kept), [true, false, true]);
 }
+
+/// R3.
+#[test]
+fn a_backward_clock_step_extends_no_membership_beyond_its_ttl() {
+    let mut members = GroupRecord::default();
+    let (dead, left) = (
+        join(&mut members, "a", 1, 7_200),
+        join(&mut members, "b", 2, 7_200),
+    );
+    members.leave(&"b".into(), left, context(7_200).now);
+    assert_eq!(members.clamp_to(context(7_200).now, TTL), Duration::ZERO);
+    assert_eq!(
+        members.clamp_to(context(0).now, TTL),
+        Duration::from_hours(2)
+    );
+    assert_eq!(
+        members.ends_in(&"a".into(), dead, context(0).now),
+        Some(TTL)
+    );
+    let ended = state(&members, "b", left, 10);
+    assert!(matches!(ended, MemberState::Ended { ago: TTL, .. }));
+}
+
+/// R3: the member still relies on the longer TTL.
+#[test]
+fn a_repeated_join_with_a_shorter_ttl_is_not_mistaken_for_a_clock_step() {
+    let mut members = GroupRecord::default();
+    let life = join(&mut members, "a", 1, 0);
+    let mut again = request("a", 1);
+    again.ttl = TTL / 10;
+    members.join(&again, &memory(), context(0)).unwrap();
+    members.clamp_to(context(0).now, TTL);
+    assert_eq!(
+        members.ends_in(&"a".into(), life, context(0).now),
+        Some(TTL)
+    );
+}

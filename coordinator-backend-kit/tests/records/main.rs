@@ -1,11 +1,16 @@
 //! The record backend over a map in virtual time, where races can be arranged.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test")]
 
+mod cleanup;
+mod clock;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use coordinator_backend_kit::{IDENTITY_RECORD, Mutex, Record, RecordBackend, RecordStore};
+use coordinator_backend_kit::{
+    IDENTITY_RECORD, Mutex, Record, RecordBackend, RecordCleanup, RecordStore, Uptime,
+};
 use coordinator_conformance::{Fault, Faults, Fixture, Skip};
 use coordinator_core::{
     Acquisition, Backend, BoxError, Bytes, Claim, ClaimId, Epoch, ErrorKind, FencingToken,
@@ -24,6 +29,12 @@ struct Data {
     revision: u64,
     began: Option<Instant>,
     clock_hangs_once: bool,
+    /// How far the wall clock was set back.
+    set_back: Duration,
+    /// If present, the store has a monotonic clock.
+    boot: Option<u64>,
+    /// Whether the store implements `RecordCleanup`.
+    can_delete: bool,
 }
 
 #[derive(Clone, Default)]
@@ -89,8 +100,62 @@ impl RecordStore for Map {
         if hangs {
             std::future::pending::<()>().await;
         }
-        let began = *self.data.lock().began.get_or_insert_with(Instant::now);
-        Ok(UNIX_EPOCH + SECOND * 1_700_000_000 + began.elapsed())
+        let mut data = self.data.lock();
+        let began = *data.began.get_or_insert_with(Instant::now);
+        Ok(UNIX_EPOCH + SECOND * 1_700_000_000 + began.elapsed() - data.set_back)
+    }
+
+    async fn now_and_uptime(&self) -> Result<(SystemTime, Option<Uptime>), BoxError> {
+        let (wall, data) = (self.now().await?, self.data.lock());
+        let elapsed = data.began.unwrap().elapsed();
+        Ok((wall, data.boot.map(|boot| Uptime { boot, elapsed })))
+    }
+
+    fn record_cleanup(&self) -> Option<&dyn RecordCleanup> {
+        self.data.lock().can_delete.then_some(self)
+    }
+}
+
+#[async_trait]
+impl RecordCleanup for Map {
+    async fn idle(
+        &self,
+        prefix: &str,
+        _: Duration,
+        offset: usize,
+        limit: usize,
+    ) -> Result<Vec<(String, Record)>, BoxError> {
+        let (namespace, data) = (format!("{}/", self.namespace), self.data.lock());
+        let records = data.records.iter().filter_map(|(name, record)| {
+            let name = name.strip_prefix(&namespace)?;
+            name.starts_with(prefix)
+                .then(|| (name.into(), record.clone()))
+        });
+        Ok(records.skip(offset).take(limit).collect())
+    }
+
+    async fn remove(&self, records: Vec<(String, u64)>) -> Result<(), BoxError> {
+        sleep(self.delay).await;
+        let mut data = self.data.lock();
+        for (name, revision) in records {
+            let name = format!("{}/{name}", self.namespace);
+            if data.records.get(&name).map(|it| it.revision) == Some(revision) {
+                data.records.remove(&name);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn claim(key: &str, owner: u128, ttl: Duration) -> Claim {
+    let instance = Instance::from_random(owner);
+    Claim::new(key.into(), "m".into(), instance, ClaimId::new(1), ttl)
+}
+
+async fn granted(backend: &Backend, claim: &Claim) -> FencingToken {
+    match backend.locks.as_ref().unwrap().acquire(claim).await {
+        Ok(Acquisition::Granted(token)) => token,
+        other => panic!("not granted: {other:?}"),
     }
 }
 
@@ -228,6 +293,35 @@ async fn a_call_that_hangs_holds_up_neither_other_keys_nor_the_retry() {
         "{hung:?} {other:?}"
     );
     assert!(matches!(read("a", SECOND).await, Ok(Ok(None))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_abandoned_on_an_idle_runtime_blocks_no_other() {
+    let map = Map::default();
+    let locks = map.connect("n", Duration::ZERO).await.locks.unwrap();
+    locks.holder(&"k".into()).await.unwrap();
+    let (worker_locks, (finish, finished)) = (locks.clone(), std::sync::mpsc::channel::<()>());
+    let (abandon, abandoned) = std::sync::mpsc::channel();
+    let worker = std::thread::spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .build()
+            .unwrap();
+        runtime.block_on(async {
+            let key = "k".into();
+            tokio::select! {
+                biased;
+                _ = worker_locks.holder(&key) => {}
+                () = async {} => {}
+            }
+        });
+        abandon.send(()).unwrap();
+        finished.recv().unwrap();
+    });
+    abandoned.recv().unwrap();
+    let read = tokio::time::timeout(SECOND, locks.holder(&"k".into())).await;
+    finish.send(()).unwrap();
+    worker.join().unwrap();
+    assert!(matches!(read, Ok(Ok(None))), "{read:?}");
 }
 
 /// Emulates nodes after each plan: all report a change, and answer each hint with a heartbeat.

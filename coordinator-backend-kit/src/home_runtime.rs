@@ -1,0 +1,55 @@
+//! Keeps background tasks off short-lived worker runtimes.
+
+use tokio::runtime::Handle;
+
+use crate::mutex::Mutex;
+
+/// The Tokio runtime on which a backend's tasks run: the first one that used it.
+///
+/// A task spawned on the caller's runtime would stall, along with everything that waits for it, if
+/// that is a worker's current-thread runtime that then goes idle.
+#[derive(Debug, Default)]
+pub struct HomeRuntime(Mutex<Option<Handle>>);
+
+impl HomeRuntime {
+    /// Returns the home runtime. The current runtime takes its place if there is none yet, or if it
+    /// has shut down. Returns `None` if no runtime is known.
+    pub fn handle(&self) -> Option<Handle> {
+        let mut home = self.0.lock();
+        if let Ok(current) = Handle::try_current()
+            && home
+                .as_ref()
+                .is_none_or(|home| home.id() != current.id() && has_shut_down(home))
+        {
+            *home = Some(current);
+        }
+        home.clone()
+    }
+}
+
+/// A runtime that has shut down cancels new tasks immediately.
+fn has_shut_down(runtime: &Handle) -> bool {
+    let probe = runtime.spawn(std::future::pending::<()>());
+    let was_canceled = probe.is_finished();
+    probe.abort();
+    was_canceled
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::runtime::Builder;
+
+    use super::*;
+
+    #[test]
+    fn the_first_runtime_stays_home_until_it_shuts_down() {
+        let [first, second] = [(); 2].map(|()| Builder::new_current_thread().build().unwrap());
+        let home = HomeRuntime::default();
+        assert!(home.handle().is_none());
+        let id = || home.handle().unwrap().id();
+        assert_eq!(first.block_on(async { id() }), first.handle().id());
+        assert_eq!(second.block_on(async { id() }), first.handle().id());
+        drop(first);
+        assert_eq!(second.block_on(async { id() }), second.handle().id());
+    }
+}

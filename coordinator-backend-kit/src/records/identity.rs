@@ -1,0 +1,100 @@
+//! The identity record: the store identity (I1), the quarantine (I2), and the high-water mark of
+//! deleted tokens (K3). Every request reads it after its own record.
+
+use std::time::Duration;
+
+use coordinator_core::rules::BadRecord;
+use coordinator_core::{FencingToken, MemoryId, Moment};
+use serde_json::{Value, json};
+
+use super::store::IDENTITY_RECORD;
+use super::timestamp::Timestamp;
+use crate::store_error::StoreError;
+
+/// The format of the records. It changes only if older versions must not touch them.
+const FORMAT: u64 = 1;
+
+/// Identifies the data of a namespace since it was created or last lost.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Identity {
+    /// When it began, in microseconds of the store's clock. Identities differ by this value.
+    pub(super) began: u64,
+    /// The highest token of any deleted lease record.
+    pub(super) high_water: FencingToken,
+    /// The end of the quarantine by the wall clock of `written`. `None` for a trusted store.
+    quarantine_ends: Option<Moment>,
+    written: Timestamp,
+}
+
+impl Identity {
+    /// The stored form of a new identity.
+    pub(super) fn create(now: Timestamp, is_trusted: bool, max_ttl: Duration) -> Value {
+        let mut value = json!({
+            "format": FORMAT,
+            "began": micros(now.wall.as_duration()),
+            "trusted": is_trusted,
+            "max_ttl": micros(max_ttl),
+        });
+        now.write_to(&mut value);
+        value
+    }
+
+    pub(super) fn decode(value: &Value, max_ttl: Duration) -> Result<Self, StoreError> {
+        let number = |field| {
+            value[field]
+                .as_u64()
+                .ok_or_else(|| damaged(IDENTITY_RECORD))
+        };
+        if number("format")? != FORMAT {
+            return Err(StoreError::rejected(
+                "a newer version of Coordinator has written this store: upgrade this program",
+            ));
+        }
+        // A shorter quarantine would not outlast the leases of the others (I4).
+        let (theirs, ours) = (Duration::from_micros(number("max_ttl")?), max_ttl);
+        if micros(theirs) != micros(ours) {
+            return Err(StoreError::rejected(format!(
+                "the store has a max_ttl of {theirs:?}, and this process {ours:?}: use {theirs:?}"
+            )));
+        }
+        let began = number("began")?;
+        let quarantine_began = value["quarantine_began"].as_u64().unwrap_or(began);
+        let ends = Moment::since_origin(Duration::from_micros(quarantine_began)) + max_ttl;
+        Ok(Self {
+            began,
+            high_water: FencingToken::new(value["high_water"].as_u64().unwrap_or(0)),
+            quarantine_ends: (value["trusted"] != true).then_some(ends),
+            written: Timestamp::read_from(value),
+        })
+    }
+
+    /// Makes the quarantine of a stored identity end `max_ttl` after `now`.
+    pub(super) fn restart_quarantine(value: &mut Value, now: Timestamp) {
+        value["quarantine_began"] = micros(now.wall.as_duration()).into();
+        now.write_to(value);
+    }
+
+    pub(super) fn set_high_water(value: &mut Value, token: FencingToken) {
+        value["high_water"] = token.get().into();
+    }
+
+    pub(super) fn memory(self) -> MemoryId {
+        self.began.to_string().into()
+    }
+
+    /// The remaining quarantine.
+    pub(super) fn quarantine(self, now: Timestamp) -> Option<Duration> {
+        let left = self.quarantine_ends?.since(self.written.wall_at(now));
+        (!left.is_zero()).then_some(left)
+    }
+}
+
+pub(super) fn damaged(name: &str) -> StoreError {
+    StoreError::rejected(format!(
+        "`{name}`: {BadRecord}: delete the record `{IDENTITY_RECORD}`, and then this one"
+    ))
+}
+
+fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,115 @@
+//! Deletes the records of released and expired leases in the background (K3).
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use coordinator_core::FencingToken;
+use coordinator_core::rules::{LEASE_RETENTION, LeaseRecord};
+use tokio::task::JoinHandle;
+
+use super::namespace::{Namespace, in_time};
+use super::store::{LEASE_PREFIX, read_failed, swap_failed};
+use super::stored_record::decode;
+use crate::mutex::Mutex;
+use crate::store_error::StoreError;
+
+const INTERVAL: Duration = Duration::from_secs(30);
+/// Records per request. Small enough that renewals don't wait long behind a page.
+const PAGE_SIZE: usize = 512;
+
+/// Owns the cleanup task, and aborts it on drop.
+pub(super) struct Janitor {
+    namespace: Arc<Namespace>,
+    /// `None` if the store can't delete records.
+    task: Option<Mutex<JoinHandle<()>>>,
+}
+
+impl Janitor {
+    /// The first sweep starts immediately, so that short-lived processes clean up too.
+    pub(super) fn start(namespace: &Arc<Namespace>) -> Self {
+        let cleanup = namespace.store.record_cleanup();
+        let task = cleanup.map(|_| Mutex::new(tokio::spawn(run(Arc::downgrade(namespace)))));
+        let namespace = namespace.clone();
+        Self { namespace, task }
+    }
+
+    /// Restarts the task if its runtime has shut down. A backend may outlive that runtime.
+    pub(super) fn keep_running(&self) {
+        let task = self.task.as_ref().map(Mutex::lock);
+        if let Some(mut task) = task.filter(|task| task.is_finished()) {
+            *task = self.namespace.spawn(run(Arc::downgrade(&self.namespace)));
+        }
+    }
+}
+
+impl Drop for Janitor {
+    fn drop(&mut self) {
+        if let Some(task) = &self.task {
+            task.lock().abort();
+        }
+    }
+}
+
+async fn run(namespace: Weak<Namespace>) {
+    let mut page_size = PAGE_SIZE;
+    while let Some(namespace) = namespace.upgrade() {
+        page_size = match sweep(&namespace, page_size).await {
+            Ok(()) => PAGE_SIZE,
+            Err(error) => {
+                tracing::warn!(store = %namespace.id, %error, "cannot delete released lock names; will retry");
+                // A full disk or a slow store may still manage a smaller page.
+                (page_size / 8).max(1)
+            }
+        };
+        drop(namespace);
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+async fn sweep(namespace: &Namespace, page_size: usize) -> Result<(), StoreError> {
+    let mut offset = 0;
+    while let Some(kept) = in_time(sweep_page(namespace, offset, page_size)).await? {
+        offset += kept;
+    }
+    Ok(())
+}
+
+/// Returns how many records of the page remain, or `None` if the sweep is over.
+async fn sweep_page(
+    namespace: &Namespace,
+    offset: usize,
+    page_size: usize,
+) -> Result<Option<usize>, StoreError> {
+    let Some(cleanup) = namespace.store.record_cleanup() else {
+        return Ok(None);
+    };
+    let page = cleanup.idle(LEASE_PREFIX, LEASE_RETENTION, offset, page_size);
+    let page = page.await.map_err(read_failed)?;
+    if page.is_empty() {
+        return Ok(None);
+    }
+    // Not the shared reading: requests must never wait for this task, whose runtime may be idle.
+    let (identity, now) = tokio::try_join!(namespace.identity(false), namespace.now())?;
+    // Holders may still restore leases that look expired (I6).
+    if identity.quarantine(now).is_some() {
+        return Ok(None);
+    }
+    let (found, mut removable, mut highest) = (page.len(), Vec::new(), FencingToken::default());
+    for (name, stored) in page {
+        if let Some((_, lease)) = decode::<LeaseRecord>(&stored.value, identity, now)
+            && lease.is_removable(now.wall, LEASE_RETENTION)
+        {
+            highest = highest.max(lease.token());
+            removable.push((name, stored.revision));
+        }
+    }
+    let kept = found - removable.len();
+    if !removable.is_empty() {
+        // Raise the mark first: a request that finds no record reads the mark afterwards.
+        if !namespace.raise_high_water(identity, highest).await? {
+            return Ok(None);
+        }
+        cleanup.remove(removable).await.map_err(swap_failed)?;
+    }
+    Ok((found >= page_size).then_some(kept))
+}

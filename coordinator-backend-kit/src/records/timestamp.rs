@@ -1,0 +1,57 @@
+//! A reading of the store's clocks, stored with each write.
+//!
+//! Times in records are wall-clock times, because older versions read them as such. If the store
+//! has a monotonic clock, the timestamp lets a reader convert them to its own wall clock, however
+//! far the two differ (R3). Older versions drop the timestamp when they rewrite a record.
+
+use std::time::Duration;
+
+use coordinator_core::Moment;
+use serde_json::{Value, json};
+
+use super::store::Uptime;
+
+/// Smaller backward steps are clock jitter, and not worth a write or a warning.
+pub(super) const STEP_TOLERANCE: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Timestamp {
+    pub(super) wall: Moment,
+    pub(super) uptime: Option<Uptime>,
+}
+
+impl Timestamp {
+    /// What the wall clock of `self` reads at `now`, assuming that it was never stepped. Without a
+    /// common monotonic clock, for example after a reboot, this is the current wall clock.
+    pub(super) fn wall_at(self, now: Self) -> Moment {
+        match self.uptime.zip(now.uptime) {
+            Some((then, now)) if then.boot == now.boot => self.wall + now.elapsed - then.elapsed,
+            Some(_) | None => now.wall,
+        }
+    }
+
+    /// Stores the timestamp in a JSON object. It is useless without an uptime.
+    pub(super) fn write_to(self, object: &mut Value) {
+        if let Some(Uptime { boot, elapsed }) = self.uptime {
+            object["clock"] = json!([nanos(self.wall.as_duration()), boot, nanos(elapsed)]);
+        } else if let Some(object) = object.as_object_mut() {
+            object.remove("clock");
+        }
+    }
+
+    pub(super) fn read_from(object: &Value) -> Self {
+        let part = |index: usize| object["clock"][index].as_u64();
+        let read = || {
+            let (boot, elapsed) = (part(1)?, Duration::from_nanos(part(2)?));
+            Some(Self {
+                wall: Moment::since_origin(Duration::from_nanos(part(0)?)),
+                uptime: Some(Uptime { boot, elapsed }),
+            })
+        };
+        read().unwrap_or_default()
+    }
+}
+
+fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}

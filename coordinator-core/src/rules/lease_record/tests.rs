@@ -1,0 +1,257 @@
+use super::*;
+use crate::Key;
+
+const TTL: Duration = Duration::from_secs(10);
+
+fn context(seconds: u64) -> RequestContext {
+    RequestContext::at_second(seconds)
+}
+
+fn quarantined(seconds: u64) -> RequestContext {
+    RequestContext {
+        quarantine: Some(Duration::from_secs(5)),
+        ..context(seconds)
+    }
+}
+
+fn claim(owner: u8, id: u64) -> Claim {
+    let instance = Instance::from_bytes([owner; 16]);
+    let name = MemberId::new(format!("m{owner}"));
+    Claim::new(Key::from("k"), name, instance, ClaimId::new(id), TTL)
+}
+
+fn granted_token(answer: Result<Acquisition, Refusal>) -> FencingToken {
+    match answer {
+        Ok(Acquisition::Granted(token)) => token,
+        other => panic!("not granted: {other:?}"),
+    }
+}
+
+/// Clauses 1 and 2.
+#[test]
+fn a_lease_is_held_until_the_very_moment_of_its_end() {
+    let mut record = LeaseRecord::default();
+    granted_token(record.acquire(&claim(1, 1), context(0)));
+    let almost = RequestContext {
+        now: context(10).now - Duration::from_nanos(1),
+        ..context(10)
+    };
+    assert!(matches!(
+        record.acquire(&claim(2, 1), almost),
+        Ok(Acquisition::HeldBy(holder)) if holder.free_in == Some(Duration::from_nanos(1))
+    ));
+    granted_token(record.acquire(&claim(2, 1), context(10)));
+}
+
+/// Clause 4, W4: a repeated claim is one grant, and its expiry stays.
+#[test]
+fn a_claim_asked_for_twice_is_one_grant_that_ends_when_the_first_would() {
+    let mut record = LeaseRecord::default();
+    let first = granted_token(record.acquire(&claim(1, 1), context(0)));
+    let again = granted_token(record.acquire(&claim(1, 1), context(9)));
+    assert_eq!(first, again);
+    assert!(record.holder(context(10).now).is_none());
+}
+
+/// Clause 4, L2: the same claim id of another instance is not a retry.
+#[test]
+fn another_instance_with_the_same_attempt_number_is_another_claim() {
+    let mut record = LeaseRecord::default();
+    granted_token(record.acquire(&claim(1, 1), context(0)));
+    assert!(matches!(
+        record.acquire(&claim(2, 1), context(1)),
+        Ok(Acquisition::HeldBy(_))
+    ));
+}
+
+/// Clause 4, R1.
+#[test]
+fn a_released_claim_is_rejected_until_the_next_grant() {
+    let mut record = LeaseRecord::default();
+    let token = granted_token(record.acquire(&claim(1, 1), context(0)));
+    let released = record.release(&claim(1, 1), token, None, context(1).now);
+    assert_eq!(released, Release::Released);
+    let again = record.acquire(&claim(1, 1), context(1));
+    assert!(matches!(again, Err(Refusal::ClaimReleased)), "{again:?}");
+    granted_token(record.acquire(&claim(1, 2), context(1)));
+}
+
+/// Clause 5: an expired grant is neither renewed nor released.
+#[test]
+fn an_expired_grant_is_lost_and_not_held_even_if_nobody_took_it() {
+    let mut record = LeaseRecord::default();
+    let token = granted_token(record.acquire(&claim(1, 1), context(0)));
+    let renewal = record.renew(&claim(1, 1), token, context(10));
+    assert!(matches!(renewal, Ok(Renewal::Lost)));
+    let release = record.release(&claim(1, 1), token, None, context(10).now);
+    assert_eq!(release, Release::NotHeld);
+}
+
+/// Clause 5, L2: a release with an old token has no effect.
+#[test]
+fn a_release_by_a_stale_token_leaves_the_new_holder_alone() {
+    let mut record = LeaseRecord::default();
+    let old = granted_token(record.acquire(&claim(1, 1), context(0)));
+    let new = granted_token(record.acquire(&claim(1, 2), context(10)));
+    assert!(new > old);
+    let release = record.release(&claim(1, 1), old, None, context(11).now);
+    assert_eq!(release, Release::NotHeld);
+    assert_eq!(record.holder(context(11).now).unwrap().token, new);
+}
+
+/// K1: tokens rise even if the wall clock stands still, or was set back.
+#[test]
+fn tokens_rise_by_the_last_one_the_clock_and_the_floor() {
+    let mut record = LeaseRecord::default();
+    let first = granted_token(record.acquire(&claim(1, 1), context(100)));
+    assert_eq!(first.get(), millis(context(100).now));
+    record.release(&claim(1, 1), first, None, context(50).now);
+    let second = granted_token(record.acquire(&claim(1, 2), context(50)));
+    assert_eq!(second.get(), first.get() + 1);
+    record.release(&claim(1, 2), second, None, context(50).now);
+    let seen = FencingToken::new(second.get() + 1000);
+    let third = granted_token(record.acquire(&claim(1, 3).floor(Some(seen)), context(50)));
+    assert_eq!(third.get(), seen.get() + 1);
+}
+
+/// I2, I6: after a data loss a holder can register its token again, unless a higher one is
+/// known.
+#[test]
+fn in_quarantine_a_holder_re_registers_unless_a_higher_token_is_known() {
+    let mut record = LeaseRecord::default();
+    let (low, high) = (FencingToken::new(5), FencingToken::new(7));
+    let acquire = record.acquire(&claim(3, 1), quarantined(0));
+    assert!(matches!(acquire, Err(Refusal::Quarantined(_))));
+    let renewal = record.renew(&claim(1, 1), high, quarantined(0));
+    assert!(matches!(renewal, Ok(Renewal::Renewed)));
+    let renewal = record.renew(&claim(2, 1), low, quarantined(1));
+    assert!(matches!(renewal, Ok(Renewal::Lost)));
+    let holder = record.holder(context(1).now).unwrap();
+    assert_eq!((holder.token, holder.owner.as_str()), (high, "m1"));
+}
+
+/// T3, I6: the grant expired before its holder received it, and another member may trust a
+/// later one.
+#[test]
+fn in_quarantine_a_grant_that_nobody_trusts_is_not_renewed() {
+    let mut record = LeaseRecord::default();
+    let claim = claim(1, 1);
+    let token = granted_token(record.acquire(&claim, context(0)));
+    record.mark_inherited();
+    // At 5 s the grant has not expired yet, as by the clock of a new primary that is behind.
+    for at in [5, 12] {
+        let renewal = record.renew(&claim.clone().untrusted(), token, quarantined(at));
+        assert!(
+            matches!(renewal, Err(Refusal::Quarantined(_))),
+            "{renewal:?}"
+        );
+    }
+    let renewal = record.renew(&claim, token, quarantined(12));
+    assert!(matches!(renewal, Ok(Renewal::Renewed)), "{renewal:?}");
+}
+
+/// I6, R2: a grant that was registered again in quarantine, and has expired there, is over.
+#[test]
+fn in_quarantine_a_late_renewal_revives_no_grant_that_has_expired_since() {
+    let (mut record, claim) = (LeaseRecord::default(), claim(1, 1));
+    let token = granted_token(record.acquire(&claim, context(0)));
+    record.mark_inherited();
+    let renew =
+        |record: &mut LeaseRecord, at| record.renew(&claim, token, quarantined(at)).unwrap();
+    assert_eq!(
+        renew(&mut record, 12),
+        Renewal::Renewed,
+        "its renewals were lost"
+    );
+    assert_eq!(renew(&mut record, 21), Renewal::Renewed, "it lasts");
+    assert_eq!(renew(&mut record, 31), Renewal::Lost, "it has expired");
+}
+
+/// I6: a grant that the store lost can be registered again only during the quarantine.
+#[test]
+fn outside_of_quarantine_an_unknown_token_is_lost() {
+    let mut record = LeaseRecord::default();
+    let renewal = record.renew(&claim(1, 1), FencingToken::new(7), context(0));
+    assert!(matches!(renewal, Ok(Renewal::Lost)));
+}
+
+/// A late renewal does not bring a released grant back, not even in quarantine.
+#[test]
+fn a_released_grant_stays_released_in_quarantine() {
+    let mut record = LeaseRecord::default();
+    let token = granted_token(record.acquire(&claim(1, 1), context(0)));
+    record.release(&claim(1, 1), token, None, context(1).now);
+    let renewal = record.renew(&claim(1, 1), token, quarantined(2));
+    assert!(matches!(renewal, Ok(Renewal::Lost)));
+}
+
+/// P10.
+#[test]
+fn a_lease_that_is_handed_over_is_reserved_for_a_second() {
+    let mut record = LeaseRecord::default();
+    let token = granted_token(record.acquire(&claim(1, 1), context(0)));
+    record.release(&claim(1, 1), token, Some(&"m2".into()), context(1).now);
+    let other = record.acquire(&claim(3, 1), context(1));
+    assert!(matches!(other, Ok(Acquisition::HeldBy(by)) if by.owner.as_str() == "m2"));
+    granted_token(record.clone().acquire(&claim(2, 1), context(1)));
+    granted_token(record.acquire(&claim(3, 1), context(2)));
+}
+
+/// K3.
+#[test]
+fn a_record_is_obsolete_when_the_clock_alone_makes_the_next_token_higher() {
+    let mut record = LeaseRecord::default();
+    granted_token(record.acquire(&claim(1, 1), context(0)));
+    assert!(!record.is_obsolete(context(0).now + NUMBER_RETENTION));
+    assert!(record.is_obsolete(context(1).now + NUMBER_RETENTION));
+}
+
+/// K3.
+#[test]
+fn retention_counts_from_the_release_or_expiry() {
+    let removable_at = |record: &LeaseRecord| {
+        (0..1_000).find(|at| record.is_removable(context(*at).now, LEASE_RETENTION))
+    };
+    let mut record = LeaseRecord::default();
+    let token = granted_token(record.acquire(&claim(1, 1), context(0)));
+    assert_eq!(removable_at(&record), Some(130));
+    record.release(&claim(1, 1), token, None, context(5).now);
+    assert_eq!(removable_at(&record), Some(125));
+
+    let ahead = FencingToken::new(millis(context(300).now));
+    granted_token(record.acquire(&claim(1, 2).floor(Some(ahead)), context(6)));
+    assert_eq!(removable_at(&record), Some(421));
+}
+
+/// K3.
+#[test]
+fn a_new_token_exceeds_the_high_water_mark_even_if_the_clock_is_days_behind() {
+    let mark = FencingToken::new(millis(context(1_000_000).now));
+    let granted = LeaseRecord::default().acquire_above(mark, &claim(1, 1), context(0));
+    assert!(granted_token(granted) > mark);
+}
+
+/// R3.
+#[test]
+fn a_backward_clock_step_extends_neither_a_lease_nor_a_reservation_beyond_its_ttl() {
+    let (before, after, max_ttl) = (context(7_200), context(0), TTL * 3);
+    let mut record = LeaseRecord::default();
+    let token = granted_token(record.acquire(&claim(1, 1), before));
+    assert_eq!(record.clamp_to(before.now, max_ttl), Duration::ZERO);
+
+    let mut handed_over = record.clone();
+    handed_over.release(&claim(1, 1), token, Some(&"m3".into()), before.now);
+    let mut without_ttl = record.clone();
+    without_ttl.grant.as_mut().unwrap().ttl = None;
+
+    for (mut record, left) in [
+        (record, TTL),
+        (handed_over, HAND_OVER),
+        (without_ttl, max_ttl),
+    ] {
+        assert!(record.clamp_to(after.now, max_ttl) > Duration::from_hours(1));
+        let held = record.acquire(&claim(2, 1), after);
+        assert!(matches!(held, Ok(Acquisition::HeldBy(by)) if by.free_in == Some(left)));
+        assert!(granted_token(record.acquire(&claim(2, 1), context(left.as_secs()))) > token);
+    }
+}
