@@ -31,10 +31,11 @@ impl ClusterBus for Database {
         let frames = batch.to_vec();
         let published = self.run(move |it| {
             it.next_revision(ANY_TOPIC);
+            let now = it.message_clock.seconds();
             for frame in frames {
                 let topic = frame.topic.name();
-                let row = (it.next_revision(topic), topic, &*frame.to_bytes());
-                it.prepare("INSERT INTO message VALUES (?, unixepoch(), ?, ?)")?
+                let row = (it.next_revision(topic), now, topic, &*frame.to_bytes());
+                it.prepare("INSERT INTO message VALUES (?, ?, ?, ?)")?
                     .execute(row)?;
             }
             Ok(())

@@ -1,15 +1,15 @@
 //! Which file to use, and how to open it.
 
-use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use coordinator_backend_kit::{RecordBackend, StoreError};
 use coordinator_core::trust::MAX_TTL;
-use coordinator_core::{Backend, ErrorKind, percent_decoded};
+use coordinator_core::{Backend, ErrorKind, excerpt, percent_decoded};
 
 use crate::database::Database;
+use crate::ownership::{create_database, sibling};
 
 /// The settings of a SQLite backend. The [crate's page](crate) has an example.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub enum ConnectError {
     #[error("{0}")]
     BadUrl(&'static str),
     /// The file cannot be created or found.
-    #[error("cannot open `{}`: {source}: name a file in a folder that exists and is writable", path.display())]
+    #[error("cannot open `{}`: {source}: name a file in a folder that exists and is writable", excerpt(&path.to_string_lossy()))]
     BadPath {
         /// The path as it was given.
         path: PathBuf,
@@ -58,14 +58,19 @@ impl SqliteConfig {
     pub fn from_url(url: &str) -> Result<Self, ConnectError> {
         use ConnectError::BadUrl;
         let rest = url.strip_prefix("sqlite:").unwrap_or_default();
+        let has_authority = rest.starts_with("//");
         let rest = rest.strip_prefix("//").unwrap_or(rest);
         let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
-        if matches!(path, "" | ":memory:") {
+        if matches!(path, "" | ":memory:" | "/:memory:") {
             return Err(BadUrl(
                 "name a file, as in `sqlite:fleet.db`, or use `memory:`",
             ));
         }
         let path = percent_decoded(path).ok_or(BadUrl("write `%` in a path as `%25`"))?;
+        let path = match path.strip_prefix('/') {
+            Some(relative) if has_authority && is_dotted(relative) => dotted_path(&path, relative)?,
+            Some(_) | None => &path,
+        };
         let mut config = Self::new(path);
         for parameter in query.split_terminator('&') {
             let seconds = parameter
@@ -96,17 +101,44 @@ impl SqliteConfig {
         let path = real_path(&path).map_err(|source| ConnectError::BadPath { path, source })?;
         let records = RecordBackend::new(format!("sqlite:{}", path.display())).max_ttl(max_ttl);
         let database = Database::open(path, max_ttl).map_err(StoreError::unavailable)?;
-        let is_trusted = database.run(|it| Ok(it.began_unused)).await?;
+        let is_trusted = database.run(|it| Ok(it.is_new())).await?;
         let records = records.trust_empty_store(is_trusted);
         Ok(records.connect(database.clone()).await?.with_bus(database))
     }
 }
 
+fn is_dotted(path: &str) -> bool {
+    path.starts_with("./") || path.starts_with("../")
+}
+
+/// `sqlite:///./fleet.db` is relative, as in SQLAlchemy. Older versions read it as `/fleet.db`, so
+/// a store that exists there stays in use: otherwise an upgrade would split the fleet in two.
+fn dotted_path<'a>(absolute: &'a str, relative: &'a str) -> Result<&'a str, ConnectError> {
+    let store_at = |path: &str| {
+        let path = Path::new(path).canonicalize().ok()?;
+        sibling(&path, "-run").is_dir().then_some(path)
+    };
+    match (store_at(absolute), store_at(relative)) {
+        (None, _) => Ok(relative),
+        (Some(one), Some(other)) if one == other => Ok(relative),
+        (Some(_), Some(_)) => Err(ConnectError::BadUrl(
+            "`sqlite:///./FILE` is ambiguous, because there is a store both in `/` and in the working \
+             directory: write `sqlite:/FILE` or `sqlite:FILE`",
+        )),
+        (Some(path), None) => {
+            let path = path.display();
+            tracing::warn!(
+                "using `{path}`, which an older version created for this URL; write `sqlite:{path}` \
+                 to keep it, or `sqlite:{relative}` for a file in the working directory"
+            );
+            Ok(absolute)
+        }
+    }
+}
+
 /// Follows links, so that all processes find the same folder beside the file.
 fn real_path(path: &Path) -> io::Result<PathBuf> {
-    if !path.exists() {
-        File::options().append(true).create(true).open(path)?;
-    }
+    create_database(path)?;
     if !path.is_file() {
         return Err(io::Error::other("it is not a file"));
     }

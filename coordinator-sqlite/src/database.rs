@@ -10,13 +10,18 @@ use coordinator_core::BoxError;
 use rusqlite::{Connection, ErrorCode};
 use tokio::sync::oneshot;
 
+use crate::cleanup::{delete_old_messages, shrink};
 use crate::notifier::{SharedWaiters, channel};
+use crate::ownership::{create_database, find_unwritable};
+use crate::presence::{highest_revision, publish_revision};
 use crate::run_folder::{Mark, RunFolder, file_id, has_other_users, last_user};
-use crate::transaction::{Transaction, clean, set_up};
+use crate::schema;
+use crate::transaction::Transaction;
 
 /// Shorter than the kit's limit, so that the error can name the cause.
 const TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_BATCH: usize = 1024;
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(20);
 
 type Statements = Box<dyn FnOnce(&mut Transaction<'_>) -> rusqlite::Result<()> + Send>;
 type Request = (Statements, oneshot::Sender<Result<(), StoreError>>);
@@ -41,6 +46,7 @@ impl Database {
             last: None,
             max_ttl,
             clean_at: Instant::now(),
+            has_warned_of_wal: false,
         };
         let thread = thread::Builder::new().name("coordinator-sqlite".into());
         thread.spawn(move || worker.serve(&queue))?;
@@ -97,6 +103,7 @@ struct Worker {
     last: Option<Mark>,
     max_ttl: Duration,
     clean_at: Instant,
+    has_warned_of_wal: bool,
 }
 
 impl Worker {
@@ -109,8 +116,8 @@ impl Worker {
             );
             let batch = iter::once(first).chain(queue.try_iter().take(MAX_BATCH));
             let (statements, callers): (Vec<_>, Vec<_>) = batch.unzip();
-            let outcome = folder.map_err(BoxError::from).and_then(|folder| {
-                let outcome = self.transact(&folder, statements);
+            let outcome = folder.map_err(BoxError::from).and_then(|mut folder| {
+                let outcome = self.transact(&mut folder, statements);
                 self.folder = folder.unlock().is_ok().then_some(folder);
                 outcome
             });
@@ -121,39 +128,28 @@ impl Worker {
         }
     }
 
-    fn transact(&mut self, folder: &RunFolder, batch: Vec<Statements>) -> Result<(), BoxError> {
-        let (generation, revision) = folder.mark()?;
-        folder.set_mark((generation, revision))?;
+    fn transact(&mut self, folder: &mut RunFolder, batch: Vec<Statements>) -> Result<(), BoxError> {
+        let mark = folder.mark()?;
+        folder.set_mark(mark)?;
         // After an error the connection is not put back, so the next request opens the file anew.
         let id = file_id(self.path.metadata());
         let mut connection = match self.connection.take() {
             Some((connection, opened)) if opened == id && id.is_some() => connection,
-            Some(_) | None => {
-                let connection = Connection::open(&self.path)?;
-                set_up(&connection)?;
-                connection
+            stale => {
+                drop(stale);
+                create_database(&self.path)?;
+                schema::open(&self.path, mark.0 != 0 || self.last.is_some())?
             }
         };
         // SQLite trusts its cached pages by a count of commits, which a restored copy can reach again.
         connection.release_memory()?;
-        if Instant::now() >= self.clean_at && !clean(&connection) {
-            self.clean_at = Instant::now() + Duration::from_secs(20);
+        let is_cleaned = Instant::now() >= self.clean_at
+            && !delete_old_messages(&connection, folder.message_clock);
+        if is_cleaned {
+            self.clean_at = Instant::now() + CLEANUP_INTERVAL;
         }
-        let mut it = Transaction::begin(&mut connection)?;
-        // The mark may have been restored together with the file.
-        let revision = self.last.map_or(revision, |ours| revision.max(ours.1));
-        let is_replaced = it.is_replaced((generation, revision));
-        // The folder was deleted, too, and a new process has taken itself for the first.
-        let is_overlooked =
-            it.began_unused && self.last.is_some_and(|ours| ours.0 != it.generation);
-        if is_replaced || is_overlooked {
-            let is_used = self.last.is_some() || has_other_users(&folder.users)?;
-            if is_used {
-                let path = self.path.display();
-                tracing::warn!(%path, "the file was replaced: nothing is granted for max_ttl");
-            }
-            it.begin_generation(revision, !is_used)?;
-        }
+        let mut it = Transaction::begin(&mut connection, folder.message_clock)?;
+        self.detect_replacement(&mut it, folder, mark)?;
         for statements in batch {
             statements(&mut it)?;
         }
@@ -161,21 +157,80 @@ impl Worker {
         if !it.changed.is_empty() {
             folder.notifier.notify(&it.changed)?;
         }
-        let mark = (it.generation, it.revision);
+        let (mark, may_shrink) = (
+            (it.generation, it.revision),
+            is_cleaned || it.has_freed_space,
+        );
         it.commit()?;
         folder.set_mark(mark)?;
+        folder.has_displaced_users = false;
+        publish_revision(&folder.users, mark.1);
         if self.last.replace(mark).is_none_or(|last| last.0 != mark.0) {
             self.waiters.lock().notify_all();
         }
-        self.connection = Some((connection, id));
+        if may_shrink {
+            shrink(&connection);
+        }
+        self.keep(connection, id);
         Ok(())
     }
 
+    /// Starts a new generation if the file may have lost writes (I1).
+    fn detect_replacement(
+        &self,
+        it: &mut Transaction<'_>,
+        folder: &RunFolder,
+        (generation, revision): Mark,
+    ) -> Result<(), BoxError> {
+        // The mark may have been restored together with the file.
+        let revision = self.last.map_or(revision, |ours| revision.max(ours.1));
+        let revision = highest_revision(&folder.users, revision);
+        // The folder was deleted, too, and a new process has taken itself for the first.
+        let is_overlooked =
+            it.began_unused && self.last.is_some_and(|ours| ours.0 != it.generation);
+        if !(it.is_replaced((generation, revision)) || is_overlooked || folder.has_displaced_users)
+        {
+            return Ok(());
+        }
+        let is_used =
+            self.last.is_some() || folder.has_displaced_users || has_other_users(&folder.users)?;
+        if is_used {
+            let path = self.path.display();
+            tracing::warn!(%path, "the file was replaced: nothing is granted for max_ttl");
+        } else if let Some(theirs) = it.stored_max_ttl()?
+            && theirs.as_micros() != self.max_ttl.as_micros()
+        {
+            // A tool that opens a restored file first must not record its own default (I4).
+            let ours = self.max_ttl;
+            Err(format!(
+                "the store has a max_ttl of {theirs:?}, and this process {ours:?}: use {theirs:?}"
+            ))?;
+        }
+        Ok(it.begin_generation(revision, !is_used)?)
+    }
+
+    /// Keeps the connection for the next transaction, except in WAL mode: there, an open connection
+    /// would stop every process from switching back.
+    fn keep(&mut self, connection: Connection, id: Option<u64>) {
+        if schema::is_wal(&connection) != Ok(true) {
+            self.connection = Some((connection, id));
+        } else if !std::mem::replace(&mut self.has_warned_of_wal, true) {
+            tracing::warn!(
+                path = %self.path.display(),
+                "another program switched the file to WAL mode; switching back once it closes the file"
+            );
+        }
+    }
+
     fn classify(&self, error: &BoxError) -> StoreError {
-        let text = format!("cannot use `{}`: {error}", self.path.display());
         let code = error
             .downcast_ref()
             .and_then(rusqlite::Error::sqlite_error_code);
+        let unwritable = matches!(code, Some(ErrorCode::CannotOpen | ErrorCode::ReadOnly))
+            .then(|| find_unwritable(&self.path));
+        let cause = unwritable.flatten().map(|it| it.to_string());
+        let cause = cause.unwrap_or_else(|| error.to_string());
+        let text = format!("cannot use `{}`: {cause}", self.path.display());
         let is_full = error.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::StorageFull);
         if is_full || code == Some(ErrorCode::DiskFull) {
             StoreError::indeterminate(format!("{text}: make room on its disk"))

@@ -1,11 +1,12 @@
 //! Records with compare-and-swap. The kit makes leases, members, assignments and checkpoints of them.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use coordinator_backend_kit::{Record, RecordStore};
+use coordinator_backend_kit::{Record, RecordCleanup, RecordStore, Uptime};
 use coordinator_core::{BoxError, Bytes, Guarantee, Guarantees, async_trait};
 use rusqlite::OptionalExtension as _;
 
+use crate::clock;
 use crate::database::Database;
 use crate::transaction::Transaction;
 
@@ -53,6 +54,10 @@ impl RecordStore for Database {
         Ok(SystemTime::now())
     }
 
+    async fn now_and_uptime(&self) -> Result<(SystemTime, Option<Uptime>), BoxError> {
+        Ok(clock::now())
+    }
+
     async fn watch(&self, name: &str, known: Option<u64>) -> Result<(), BoxError> {
         let (mut waiter, name) = (self.waiter(name), name.to_owned());
         if self.run(move |it| revision(it, &name)).await? == known {
@@ -70,6 +75,10 @@ impl RecordStore for Database {
         Ok(names.await?)
     }
 
+    fn record_cleanup(&self) -> Option<&dyn RecordCleanup> {
+        Some(self)
+    }
+
     fn guarantees(&self) -> Guarantees {
         let remedy = "use Postgres";
         Guarantees::unknown()
@@ -77,5 +86,45 @@ impl RecordStore for Database {
             .given(Guarantee::NeverEvicts, "no lease is removed to make room")
             .missing(Guarantee::SurvivesFailover, "there is one file", remedy)
             .missing(Guarantee::SeesDeadHolders, "leases end by ttl", remedy)
+    }
+}
+
+#[async_trait]
+impl RecordCleanup for Database {
+    async fn idle(
+        &self,
+        prefix: &str,
+        age: Duration,
+        offset: usize,
+        limit: usize,
+    ) -> Result<Vec<(String, Record)>, BoxError> {
+        let (pattern, age) = (format!("{prefix}*"), u64::try_from(age.as_micros())?);
+        // A revision is the time of the write, unless a wrong clock has pushed it into the future.
+        // Insertion order puts old records first, and deleting in that order frees whole pages.
+        let sql = "SELECT name, revision, value FROM record NOT INDEXED \
+                   WHERE revision NOT BETWEEN ? AND ? AND name GLOB ? \
+                   ORDER BY rowid LIMIT ? OFFSET ?";
+        let page = self.run(move |it| {
+            let now = clock::wall_micros();
+            let parameters = (now.saturating_sub(age), now + age, pattern, limit, offset);
+            let mut select = it.prepare(sql)?;
+            let rows = select.query_map(parameters, |row| {
+                let (name, revision, value) = <(String, u64, Vec<u8>)>::try_from(row)?;
+                let value = value.into();
+                Ok((name, Record { revision, value }))
+            });
+            rows?.collect()
+        });
+        Ok(page.await?)
+    }
+
+    async fn remove(&self, records: Vec<(String, u64)>) -> Result<(), BoxError> {
+        let removed = self.run(move |it| {
+            it.has_freed_space = true;
+            let mut delete = it.prepare("DELETE FROM record WHERE name = ? AND revision = ?")?;
+            let mut records = records.into_iter();
+            records.try_for_each(|record| delete.execute(record).map(drop))
+        });
+        Ok(removed.await?)
     }
 }

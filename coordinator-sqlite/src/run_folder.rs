@@ -1,12 +1,15 @@
-//! The folder beside the file. It knows what the file cannot know of itself: whether anybody uses
-//! it, and how far it had come before it was replaced.
+//! A sidecar directory that records who uses the database, and detects its replacement.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read as _, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::clock::MessageClock;
 use crate::notifier::{Notifier, SharedWaiters};
+use crate::ownership::{create_database, create_folder, explain, open_file, sibling};
+use crate::presence::Presence;
+use crate::schema::{FOREIGN, is_foreign};
 
 /// The generation and the revision of the last commit.
 pub(crate) type Mark = (u64, u64);
@@ -18,6 +21,10 @@ pub(crate) struct RunFolder {
     lock_path: PathBuf,
     /// Each process shares a lock on this file.
     pub(crate) users: File,
+    /// Whether this folder replaced one that a running process still uses.
+    pub(crate) has_displaced_users: bool,
+    _presence: Presence,
+    pub(crate) message_clock: MessageClock,
     pub(crate) notifier: Notifier,
 }
 
@@ -29,27 +36,47 @@ impl RunFolder {
         waiters: &SharedWaiters,
     ) -> io::Result<Self> {
         let folder = folder_of(database);
-        fs::create_dir(&folder).or_else(|error| folder.is_dir().then_some(()).ok_or(error))?;
-        let mut options = File::options();
-        options.read(true).write(true).create(true);
-        let lock_path = folder.join("lock");
-        let (lock, users) = (
-            options.open(&lock_path)?,
-            options.open(folder.join("users"))?,
-        );
-        lock.lock()?;
-        // The file has it, too, but may be lost while leases of this length are held (I4).
-        let (path, ours) = (folder.join("max_ttl"), format!("{max_ttl:?}"));
-        match (fs::read_to_string(&path), has_other_users(&users)?) {
-            (Ok(theirs), _) if theirs == ours => {}
-            (Ok(theirs), true) => Err(io::Error::other(format!("others use {theirs} as max_ttl")))?,
-            _ => fs::write(path, ours)?,
+        create_database(database)?;
+        // Leave nothing behind next to another program's database. Check for the folder again,
+        // because another process may have just created both.
+        if !folder.exists() && is_foreign(database) && !folder.exists() {
+            return Err(io::Error::other(FOREIGN));
         }
+        create_folder(&folder, database)?;
+        let open = |name| open_file(&folder.join(name), database);
+        let (lock, users) = (open("lock")?, open("users")?);
+        lock.lock()?;
+        let is_shared = has_other_users(&users)?;
+
+        // The file has it, too, but may be lost while leases of this length are held (I4).
+        let (file, ours) = (open("max_ttl")?, format!("{max_ttl:?}"));
+        match io::read_to_string(&file)? {
+            theirs if theirs == ours => {}
+            theirs if is_shared && !theirs.is_empty() => {
+                return Err(io::Error::other(format!("others use {theirs} as max_ttl")));
+            }
+            _ => overwrite(&file, &ours)?,
+        }
+
+        let file = open("clock")?;
+        let stored = io::read_to_string(&file).ok().filter(|_| is_shared);
+        let message_clock = MessageClock::resume(stored.as_deref().unwrap_or_default());
+        if let Some(text) = message_clock.stored() {
+            // On a full disk, later processes anchor a clock of their own.
+            overwrite(&file, &text).ok();
+        }
+
+        let presence = Presence::announce(database, file_id(users.metadata()).unwrap_or(0));
+        let notifier = Notifier::start(folder.clone(), waiters.clone());
         Ok(Self {
             lock,
-            lock_path,
+            lock_path: folder.join("lock"),
             users,
-            notifier: Notifier::start(folder, waiters.clone())?,
+            // Only the first user of a folder needs to check.
+            has_displaced_users: !is_shared && presence.has_displaced_users(),
+            _presence: presence,
+            message_clock,
+            notifier: notifier.map_err(|error| explain("create a pipe in", &folder, &error))?,
         })
     }
 
@@ -82,6 +109,12 @@ pub(crate) fn has_other_users(users: &File) -> io::Result<bool> {
     users.lock_shared().map(|()| !is_alone)
 }
 
+fn overwrite(mut file: &File, text: &str) -> io::Result<()> {
+    file.rewind()?;
+    file.write_all(text.as_bytes())?;
+    file.set_len(text.len() as u64)
+}
+
 fn read_mark(mut lock: &File) -> io::Result<Mark> {
     let mut text = [0; 64];
     lock.rewind()?;
@@ -92,9 +125,7 @@ fn read_mark(mut lock: &File) -> io::Result<Mark> {
 }
 
 fn folder_of(database: &Path) -> PathBuf {
-    let mut name = database.to_owned();
-    name.as_mut_os_string().push("-run");
-    name
+    sibling(database, "-run")
 }
 
 /// The id of the last process that began a transaction.

@@ -1,89 +1,14 @@
-//! The tables, and one transaction on them.
+//! One transaction on the tables.
 
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::io;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
-use coordinator_backend_kit::{IDENTITY_RECORD, LEASE_PREFIX, USED_RECORD};
-use coordinator_core::BoxError;
-use rusqlite::{CachedStatement, Connection};
+use coordinator_backend_kit::{IDENTITY_RECORD, USED_RECORD};
+use rusqlite::{CachedStatement, Connection, OptionalExtension as _};
 
+use crate::clock::{MessageClock, wall_micros};
 use crate::notifier::channel;
 use crate::run_folder::Mark;
-
-/// "Cord", in the header of the file.
-const APPLICATION_ID: i64 = 0x436f_7264;
-const SCHEMA: &str = "
-    PRAGMA user_version = 1;
-    CREATE TABLE state (generation INTEGER, revision INTEGER, began_unused INTEGER, deleted INTEGER) STRICT;
-    CREATE TABLE record (name TEXT PRIMARY KEY, revision INTEGER, value BLOB) STRICT;
-    CREATE TABLE message (revision INTEGER PRIMARY KEY, written INTEGER, topic TEXT, frame BLOB) STRICT;
-    CREATE TRIGGER deleted AFTER DELETE ON message
-        BEGIN UPDATE state SET deleted = max(deleted, old.revision); END;
-    INSERT INTO state VALUES (0, 0, 0, 0);";
-const JOURNAL_RESERVE: u64 = 256 * 1024;
-const LEASE_RETENTION_MICROS: u64 = 8 * 24 * 3600 * 1_000_000;
-
-/// Whether the file has no tables yet. Fails unless it is empty or ours.
-fn is_empty(connection: &Connection) -> Result<bool, BoxError> {
-    let sql = "SELECT *, (SELECT count(*) FROM sqlite_schema) \
-               FROM pragma_application_id, pragma_user_version";
-    match connection.query_row(sql, (), |row| <(i64, i64, i64)>::try_from(row))? {
-        (APPLICATION_ID, 1, _) => Ok(false),
-        (0, 0, 0) => Ok(true),
-        (APPLICATION_ID, ..) => Err("a newer Coordinator has written it: upgrade this program")?,
-        _ => Err("it is the database of another program: give Coordinator a file of its own")?,
-    }
-}
-
-/// Checks that the file is ours, and creates the tables if it is empty.
-pub(crate) fn set_up(connection: &Connection) -> Result<(), BoxError> {
-    // Only other programs make SQLite wait.
-    connection.busy_timeout(Duration::from_secs(1))?;
-    let is_empty = is_empty(connection)?;
-    connection.execute_batch(
-        "PRAGMA journal_mode = PERSIST; PRAGMA journal_size_limit = 4194304;
-         PRAGMA synchronous = FULL",
-    )?;
-    if is_empty {
-        let sql = format!("BEGIN; PRAGMA application_id = {APPLICATION_ID}; {SCHEMA} COMMIT");
-        connection.execute_batch(&sql)?;
-    }
-    Ok(())
-}
-
-/// The journal keeps its space, so with this reserve renewals and cleaning go on when the disk is full.
-fn reserve_journal(connection: &Connection) -> Option<u64> {
-    let path = format!("{}-journal", connection.path()?);
-    let mut journal = File::options().append(true).open(path).ok()?;
-    let missing = JOURNAL_RESERVE.checked_sub(journal.metadata().ok()?.len())?;
-    io::copy(&mut io::Read::take(io::repeat(0), missing), &mut journal).ok()
-}
-
-/// Deletes some old rows, and returns whether there may be more. It needs room for its journal, so
-/// on a full disk it takes fewer at a time.
-pub(crate) fn clean(connection: &Connection) -> bool {
-    reserve_journal(connection);
-    let leases = "DELETE FROM record WHERE name GLOB ? || '*' AND revision < ?";
-    // Not by revisions: they stay ahead for as long as the clock once was, and the disk would fill.
-    let messages = "DELETE FROM message WHERE abs(unixepoch() - written) > 60 \
-                    AND revision IN (SELECT revision FROM message ORDER BY revision LIMIT ?)";
-    for limit in [4096, 256, 16, 1] {
-        match connection.execute(messages, [limit]) {
-            Ok(count) if count == limit => return true,
-            Err(error) if error.sqlite_error_code() == Some(rusqlite::ErrorCode::DiskFull) => {}
-            Ok(_) | Err(_) => break,
-        }
-    }
-    let oldest = now().saturating_sub(LEASE_RETENTION_MICROS);
-    drop(connection.execute(leases, (LEASE_PREFIX, oldest)));
-    false
-}
-
-fn now() -> u64 {
-    u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_micros()).unwrap_or(0)
-}
 
 pub(crate) struct Transaction<'a> {
     sql: rusqlite::Transaction<'a>,
@@ -98,10 +23,16 @@ pub(crate) struct Transaction<'a> {
     pub(crate) deleted: u64,
     /// The channels whose waiters must be woken.
     pub(crate) changed: BTreeSet<u64>,
+    /// Whether records were deleted, so that the file may be able to shrink.
+    pub(crate) has_freed_space: bool,
+    pub(crate) message_clock: MessageClock,
 }
 
 impl<'a> Transaction<'a> {
-    pub(crate) fn begin(connection: &'a mut Connection) -> rusqlite::Result<Self> {
+    pub(crate) fn begin(
+        connection: &'a mut Connection,
+        message_clock: MessageClock,
+    ) -> rusqlite::Result<Self> {
         let sql = connection.transaction()?;
         let (generation, revision, began_unused, deleted) = sql
             .prepare_cached("SELECT * FROM state")?
@@ -114,6 +45,8 @@ impl<'a> Transaction<'a> {
             stored_revision: revision,
             deleted,
             changed: BTreeSet::new(),
+            has_freed_space: false,
+            message_clock,
         })
     }
 
@@ -126,10 +59,25 @@ impl<'a> Transaction<'a> {
         generation == 0 || self.generation != generation || self.revision < revision
     }
 
+    /// Whether no process can hold a lease that the file has lost, if it has no identity (I5).
+    /// After the first write, a missing identity means that the table was emptied.
+    pub(crate) fn is_new(&self) -> bool {
+        self.began_unused && self.revision == self.generation
+    }
+
+    /// The `max_ttl` in the identity record.
+    pub(crate) fn stored_max_ttl(&self) -> rusqlite::Result<Option<Duration>> {
+        let sql = "SELECT CAST(value AS TEXT) ->> 'max_ttl' FROM record \
+                   WHERE name = ? AND json_valid(CAST(value AS TEXT))";
+        let read = |row: &rusqlite::Row<'_>| Ok(row.get(0).ok().map(Duration::from_micros));
+        let stored = self.sql.query_row(sql, [IDENTITY_RECORD], read);
+        Ok(stored.optional()?.flatten())
+    }
+
     /// Numbers a write to a record or topic.
     pub(crate) fn next_revision(&mut self, name: &str) -> u64 {
         self.changed.insert(channel(name));
-        self.revision = (self.revision + 1).max(now());
+        self.revision = (self.revision + 1).max(wall_micros());
         self.revision
     }
 

@@ -2,10 +2,15 @@
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test")]
 
+mod cleanup;
+mod clock;
+mod other_programs;
+mod replacement;
+
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use coordinator_core::{
     Acquisition, Backend, Checkpoint, Claim, ClaimId, FeedEvent, FencingToken, Frame, GapCause,
@@ -13,6 +18,7 @@ use coordinator_core::{
 };
 use coordinator_sqlite::SqliteConfig;
 use rusqlite::Connection;
+use rusqlite::types::FromSql;
 use tempfile::TempDir;
 
 fn new_folder() -> TempDir {
@@ -48,6 +54,71 @@ fn shell(folder: &Path, line: &str) {
         .current_dir(folder)
         .status();
     assert!(status.unwrap().success(), "{line}");
+}
+
+/// Runs SQL between the transactions of Coordinator's processes.
+fn execute(folder: &Path, sql: &str) {
+    let _lock = lock(folder);
+    let connection = Connection::open(folder.join("db")).unwrap();
+    connection.execute_batch(sql).unwrap();
+}
+
+fn query<T: FromSql>(folder: &Path, sql: &str) -> T {
+    let _lock = lock(folder);
+    let connection = Connection::open(folder.join("db")).unwrap();
+    connection.query_row(sql, (), |row| row.get(0)).unwrap()
+}
+
+fn lock(folder: &Path) -> Option<File> {
+    let lock = File::open(folder.join("db-run/lock")).ok();
+    lock.inspect(|lock| lock.lock().unwrap())
+}
+
+/// Waits for the background cleanup, which sends no notification.
+async fn until(mut condition: impl FnMut() -> bool) {
+    let polled = async {
+        while !condition() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let limit = Duration::from_mins(4);
+    tokio::time::timeout(limit, polled).await.unwrap();
+}
+
+/// Moves the wall-clock times in all records by `seconds`, as if their writer's wall clock had
+/// differed by that much. `is_older_version` also removes the monotonic timestamp.
+fn shift_records(folder: &Path, seconds: i64, is_older_version: bool) {
+    let _lock = lock(folder);
+    let connection = Connection::open(folder.join("db")).unwrap();
+    let sql = "SELECT name, CAST(value AS TEXT) FROM record WHERE name GLOB '*.*'";
+    let mut select = connection.prepare(sql).unwrap();
+    let rows = select.query_map((), |row| <(String, String)>::try_from(row));
+    let rows: Vec<_> = rows.unwrap().map(Result::unwrap).collect();
+    let now = i64::try_from(UNIX_EPOCH.elapsed().unwrap().as_secs()).unwrap();
+    let shift = |digits: &str| {
+        let time: i64 = digits.parse().ok()?;
+        // Tokens are in milliseconds, and expiries in nanoseconds.
+        let units = [1_000, 1_000_000_000];
+        let unit = units
+            .into_iter()
+            .find(|it| (time / it - now).abs() < 3_600)?;
+        Some((time + seconds * unit).to_string())
+    };
+    for (name, value) in rows {
+        let value = if is_older_version {
+            value.replace("\"clock\"", "\"none\"")
+        } else {
+            value
+        };
+        let runs = value
+            .as_bytes()
+            .chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit());
+        let runs = runs.map(|run| str::from_utf8(run).unwrap());
+        let value: String = runs.map(|run| shift(run).unwrap_or(run.into())).collect();
+        let sql = "UPDATE record SET value = ?, revision = revision + ? WHERE name = ?";
+        let row = (value.into_bytes(), seconds * 1_000_000, name);
+        connection.execute(sql, row).unwrap();
+    }
 }
 
 /// I1, I2, I6: the newcomer comes first, so it cannot learn of the loss from the holder.
@@ -191,15 +262,14 @@ async fn a_file_that_stays_locked_is_an_error_that_names_the_process() {
     take(&backend).await;
 }
 
-/// K3.
 #[tokio::test]
-async fn old_messages_and_leases_are_deleted_and_nothing_else() {
+async fn old_messages_are_deleted_and_nothing_else() {
     let folder = new_folder();
     let backend = open(folder.path()).await;
     take(&backend).await;
     let sql = Connection::open(folder.path().join("db")).unwrap();
     sql.execute_batch(
-        "INSERT INTO record VALUES ('lease.old', 1, x''), ('checkpoint.old', 1, x'');
+        "INSERT INTO record VALUES ('checkpoint.old', 1, x'');
          INSERT INTO message VALUES (1, 0, 'old', x''), (1 << 62, 1 << 40, 'of a wrong clock', x'');",
     )
     .unwrap();
@@ -229,6 +299,7 @@ async fn a_wrong_url_or_file_is_refused_with_what_to_do() {
     for (url, advice) in [
         ("", "name a file"),
         (":memory:", "use `memory:`"),
+        ("///:memory:", "use `memory:`"),
         ("~", "not a file"),
         ("~/no/db", "folder that exists"),
         ("~/100%", "`%25`"),

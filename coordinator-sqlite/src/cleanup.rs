@@ -1,0 +1,52 @@
+//! Deletes old messages, and returns free space to the file system.
+
+use std::fs::File;
+use std::io;
+
+use rusqlite::{Connection, ErrorCode};
+
+use crate::clock::MessageClock;
+
+const JOURNAL_RESERVE: u64 = 256 * 1024;
+/// Less free space than this is left for reuse.
+const MIN_FREE_BYTES: u64 = 1024 * 1024;
+/// `VACUUM` rewrites all live data while other processes wait, so it only runs on this much.
+const MAX_LIVE_BYTES: u64 = 16 * 1024 * 1024;
+
+/// Deletes some old messages, and returns whether there may be more. It needs room for its journal,
+/// so on a full disk it takes fewer at a time.
+pub(crate) fn delete_old_messages(connection: &Connection, clock: MessageClock) -> bool {
+    reserve_journal(connection);
+    // A message must be old by both clocks, because older versions stamp it with the wall clock.
+    let sql = "DELETE FROM message WHERE min(abs(? - written), abs(unixepoch() - written)) > 60 \
+               AND revision IN (SELECT revision FROM message ORDER BY revision LIMIT ?)";
+    for limit in [4096, 256, 16, 1] {
+        match connection.execute(sql, (clock.seconds(), limit)) {
+            Ok(count) if count == limit => return true,
+            Err(error) if error.sqlite_error_code() == Some(ErrorCode::DiskFull) => {}
+            Ok(_) | Err(_) => break,
+        }
+    }
+    false
+}
+
+/// Shrinks the file if at least half of it is free. If that fails, the next cleanup tries again.
+pub(crate) fn shrink(connection: &Connection) {
+    let sql = "SELECT freelist_count * page_size, (page_count - freelist_count) * page_size \
+               FROM pragma_freelist_count, pragma_page_count, pragma_page_size";
+    if let Ok((free, live)) = connection.query_row(sql, (), |row| <(u64, u64)>::try_from(row))
+        && free >= live.max(MIN_FREE_BYTES)
+        && live <= MAX_LIVE_BYTES
+        && let Err(error) = connection.execute_batch("VACUUM")
+    {
+        tracing::debug!(%error, "cannot shrink the database file");
+    }
+}
+
+/// The journal keeps its space, so with this reserve renewals and cleanup continue on a full disk.
+fn reserve_journal(connection: &Connection) -> Option<u64> {
+    let path = format!("{}-journal", connection.path()?);
+    let mut journal = File::options().append(true).open(path).ok()?;
+    let missing = JOURNAL_RESERVE.checked_sub(journal.metadata().ok()?.len())?;
+    io::copy(&mut io::Read::take(io::repeat(0), missing), &mut journal).ok()
+}

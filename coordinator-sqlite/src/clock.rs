@@ -1,0 +1,137 @@
+//! The monotonic clock that all processes of a machine share (R3).
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use coordinator_backend_kit::Uptime;
+
+/// The longest acceptable time between reading the two clocks.
+const MAX_GAP: Duration = Duration::from_millis(1);
+const ATTEMPTS: usize = 16;
+
+/// Reads the wall clock, and the time since boot if the platform has a shared one.
+pub(crate) fn now() -> (SystemTime, Option<Uptime>) {
+    let Some((boot, read)) = platform::boot_clock() else {
+        return (SystemTime::now(), None);
+    };
+    let mut attempts = 1;
+    loop {
+        let (elapsed, wall) = (read(), SystemTime::now());
+        // Retry if the thread was preempted between the two readings.
+        if read().saturating_sub(elapsed) <= MAX_GAP || attempts == ATTEMPTS {
+            return (wall, Some(Uptime { boot, elapsed }));
+        }
+        attempts += 1;
+    }
+}
+
+/// This process's wall clock, in microseconds since 1970.
+pub(crate) fn wall_micros() -> u64 {
+    u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_micros()).unwrap_or(0)
+}
+
+/// The clock by which messages age: seconds since 1970, unaffected by steps of the wall clock. The
+/// first user of the file anchors it, and later ones read the anchor from the run folder.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct MessageClock {
+    /// A boot ID, and the time of that boot.
+    anchor: Option<(u64, u64)>,
+}
+
+impl MessageClock {
+    /// Continues the `stored` clock if it is from this boot, or else starts at the wall clock.
+    pub(crate) fn resume(stored: &str) -> Self {
+        let mut numbers = stored.split_whitespace().flat_map(str::parse);
+        let stored = numbers.next().zip(numbers.next());
+        let anchor = now().1.map(|Uptime { boot, elapsed }| {
+            let booted = (wall_micros() / 1_000_000).saturating_sub(elapsed.as_secs());
+            stored.filter(|it| it.0 == boot).unwrap_or((boot, booted))
+        });
+        Self { anchor }
+    }
+
+    pub(crate) fn stored(self) -> Option<String> {
+        let (boot, booted) = self.anchor?;
+        Some(format!("{boot} {booted}\n"))
+    }
+
+    pub(crate) fn seconds(self) -> u64 {
+        match self.anchor.zip(now().1) {
+            Some(((boot, booted), uptime)) if boot == uptime.boot => {
+                booted.saturating_add(uptime.elapsed.as_secs())
+            }
+            Some(_) | None => wall_micros() / 1_000_000,
+        }
+    }
+}
+
+#[cfg(any(target_os = "linux", target_os = "android"))]
+mod platform {
+    use std::time::Duration;
+    use std::{fs, io};
+
+    use rustix::time::{ClockId, Timespec, clock_gettime};
+    use xxhash_rust::xxh3::xxh3_64;
+
+    /// The boot ID and `CLOCK_BOOTTIME` of the host, which includes suspension. Nothing is cached,
+    /// because a process can be checkpointed and restored elsewhere.
+    pub(super) fn boot_clock() -> Option<(u64, impl Fn() -> Duration)> {
+        let boot = xxh3_64(&fs::read("/proc/sys/kernel/random/boot_id").ok()?);
+        let offset = namespace_offset()?;
+        let read = move || {
+            let host = clock_gettime(ClockId::Boottime).checked_sub(offset);
+            host.and_then(|it| it.try_into().ok()).unwrap_or_default()
+        };
+        Some((boot, read))
+    }
+
+    /// How far the time namespace of this process is ahead of the host.
+    fn namespace_offset() -> Option<Timespec> {
+        let offsets = match fs::read_to_string("/proc/self/timens_offsets") {
+            // The kernel has no time namespaces.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Some(Timespec::default());
+            }
+            offsets => offsets.ok()?,
+        };
+        // The file describes the namespace of future children, which may not be our own.
+        let namespace = |name| fs::read_link(format!("/proc/self/ns/{name}")).ok();
+        if namespace("time") != namespace("time_for_children") {
+            return None;
+        }
+        let mut boottime = offsets.lines().nth(1)?.split_whitespace().skip(1);
+        Some(Timespec {
+            tv_sec: boottime.next()?.parse().ok()?,
+            tv_nsec: boottime.next()?.parse().ok()?,
+        })
+    }
+}
+
+#[cfg(target_os = "macos")]
+mod platform {
+    use std::process::Command;
+    use std::sync::LazyLock;
+    use std::time::Duration;
+
+    use rustix::time::{ClockId, clock_gettime};
+    use xxhash_rust::xxh3::xxh3_64;
+
+    /// Calling `sysctlbyname` directly would need `unsafe`.
+    static BOOT: LazyLock<Option<u64>> = LazyLock::new(|| {
+        let mut sysctl = Command::new("/usr/sbin/sysctl");
+        let output = sysctl.args(["-n", "kern.bootsessionuuid"]).output().ok()?;
+        output.status.success().then(|| xxh3_64(&output.stdout))
+    });
+
+    /// The boot ID and `CLOCK_MONOTONIC`, which includes sleep on macOS.
+    pub(super) fn boot_clock() -> Option<(u64, impl Fn() -> Duration)> {
+        let read = || Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default();
+        Some(((*BOOT)?, read))
+    }
+}
+
+#[cfg(not(any(target_os = "linux", target_os = "android", target_os = "macos")))]
+mod platform {
+    pub(super) fn boot_clock() -> Option<(u64, fn() -> std::time::Duration)> {
+        None
+    }
+}

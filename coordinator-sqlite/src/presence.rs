@@ -1,0 +1,118 @@
+//! Evidence of running processes that survives deleting or restoring the run folder (I1, I5).
+//!
+//! The evidence consists of byte-range read locks, which live in the kernel and end with their
+//! process. They block nothing, because no process takes a write lock.
+
+use std::fs::File;
+use std::path::Path;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Each database path maps to a slot of this many bytes in each directory above it.
+const SLOT: u64 = 1 << 24;
+const SLOTS: u64 = 1 << 38;
+
+/// Holds a lock on each directory above the database. Its offset encodes the database's path and
+/// the identity of the run folder.
+pub(crate) struct Presence {
+    /// Each directory, and the start of our slot in it.
+    directories: Vec<(File, u64)>,
+    /// Our offset within a slot. Never the first or the last.
+    position: u64,
+}
+
+impl Presence {
+    /// Skips directories that can't be read or locked.
+    pub(crate) fn announce(database: &Path, folder_id: u64) -> Self {
+        let position = 1 + xxh3_64(&folder_id.to_le_bytes()) % (SLOT - 2);
+        let lock = |directory: &Path| {
+            let name = database.strip_prefix(directory).ok()?.as_os_str();
+            let slot = xxh3_64(name.as_encoded_bytes()) % SLOTS * SLOT;
+            let directory = File::open(directory).ok()?;
+            range_lock::share(&directory, slot + position, 1)?;
+            Some((directory, slot))
+        };
+        Self {
+            directories: database.ancestors().skip(1).filter_map(lock).collect(),
+            position,
+        }
+    }
+
+    /// Whether a process still uses an earlier run folder of the same path.
+    pub(crate) fn has_displaced_users(&self) -> bool {
+        let after = self.position + 1;
+        self.directories.iter().any(|(directory, slot)| {
+            range_lock::find(directory, *slot, self.position).is_some()
+                || range_lock::find(directory, slot + after, SLOT - after).is_some()
+        })
+    }
+}
+
+/// Shows other processes that this one has seen `revision`, for as long as `users` stays open.
+pub(crate) fn publish_revision(users: &File, revision: u64) {
+    if revision > 0 {
+        range_lock::share(users, 0, revision);
+    }
+}
+
+/// The highest revision that another running process has seen, or `at_least`.
+pub(crate) fn highest_revision(users: &File, at_least: u64) -> u64 {
+    let mut highest = at_least;
+    while let Some(end) = range_lock::find(users, highest, 0).filter(|end| *end > highest) {
+        highest = end;
+    }
+    highest
+}
+
+/// Open file description locks. Unlike POSIX locks, they also conflict within one process.
+#[cfg(all(
+    target_os = "linux",
+    any(target_arch = "x86_64", target_arch = "aarch64")
+))]
+mod range_lock {
+    use std::fs::File;
+
+    use nix::fcntl::{FcntlArg, fcntl};
+    use nix::libc;
+
+    pub(super) fn share(file: &File, start: u64, length: u64) -> Option<()> {
+        let lock = range(libc::F_RDLCK, start, length)?;
+        fcntl(file, FcntlArg::F_OFD_SETLK(&lock)).ok().map(drop)
+    }
+
+    /// The end of a lock that another user holds in the range. A length of 0 means unbounded.
+    pub(super) fn find(file: &File, start: u64, length: u64) -> Option<u64> {
+        let mut lock = range(libc::F_WRLCK, start, length)?;
+        fcntl(file, FcntlArg::F_OFD_GETLK(&mut lock)).ok()?;
+        // A lock without an end belongs to another program.
+        let is_ours = i32::from(lock.l_type) == libc::F_RDLCK && lock.l_len > 0;
+        is_ours.then(|| lock.l_start.unsigned_abs() + lock.l_len.unsigned_abs())
+    }
+
+    fn range(kind: i32, start: u64, length: u64) -> Option<libc::flock> {
+        Some(libc::flock {
+            l_type: kind.try_into().ok()?,
+            l_whence: libc::SEEK_SET.try_into().ok()?,
+            l_start: start.try_into().ok()?,
+            l_len: length.try_into().ok()?,
+            l_pid: 0,
+        })
+    }
+}
+
+/// On other platforms only the run folder detects a replaced file.
+#[cfg(not(all(
+    target_os = "linux",
+    any(target_arch = "x86_64", target_arch = "aarch64")
+)))]
+mod range_lock {
+    use std::fs::File;
+
+    pub(super) fn share(_: &File, _: u64, _: u64) -> Option<()> {
+        None
+    }
+
+    pub(super) fn find(_: &File, _: u64, _: u64) -> Option<u64> {
+        None
+    }
+}

@@ -1,0 +1,133 @@
+//! Opens a connection: checks that the file is ours, sets it up, and creates missing tables.
+
+use std::path::Path;
+use std::time::Duration;
+
+use coordinator_core::BoxError;
+use rusqlite::{Connection, ErrorCode};
+
+/// "Cord", in the header of the file.
+const APPLICATION_ID: i64 = 0x436f_7264;
+/// A generation of 0 marks the file as new or replaced.
+const SCHEMA: &str = "
+    PRAGMA user_version = 1;
+    CREATE TABLE IF NOT EXISTS state (generation INTEGER, revision INTEGER, began_unused INTEGER, deleted INTEGER) STRICT;
+    CREATE TABLE IF NOT EXISTS record (name TEXT PRIMARY KEY, revision INTEGER, value BLOB) STRICT;
+    CREATE TABLE IF NOT EXISTS message (revision INTEGER PRIMARY KEY, written INTEGER, topic TEXT, frame BLOB) STRICT;
+    CREATE TRIGGER IF NOT EXISTS deleted AFTER DELETE ON message
+        BEGIN UPDATE state SET deleted = max(deleted, old.revision); END;
+    INSERT INTO state SELECT 0, 0, 0, 0 WHERE NOT EXISTS (SELECT * FROM state);
+    UPDATE state SET generation = 0;";
+const OBJECTS: u32 = 4;
+const INSPECT: &str = "
+    SELECT application_id, user_version, page_count,
+        (SELECT count(*) FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'),
+        (SELECT count(*) FROM sqlite_schema WHERE name IN ('state', 'record', 'message', 'deleted')),
+        EXISTS (SELECT * FROM sqlite_schema WHERE name = 'state' AND sql LIKE '%began_unused%')
+    FROM pragma_application_id, pragma_user_version, pragma_page_count";
+/// On macOS, a plain `fsync` leaves data in the drive's cache.
+const SETTINGS: &str = "
+    PRAGMA journal_size_limit = 1048576; PRAGMA synchronous = FULL; PRAGMA temp_store = MEMORY;
+    PRAGMA fullfsync = ON; PRAGMA checkpoint_fullfsync = ON";
+/// Only other programs make SQLite wait.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const FOREIGN: &str =
+    "it is the database of another program: give Coordinator a file of its own";
+
+#[derive(Debug, PartialEq, Eq)]
+enum Contents {
+    Complete,
+    /// A file of 0 bytes, a restored SQL dump, or our file with tables dropped or emptied.
+    Incomplete,
+    /// Another program has initialized the file, but has not created any tables.
+    NoTables,
+    Foreign,
+    Newer,
+}
+
+fn inspect(connection: &Connection) -> rusqlite::Result<Contents> {
+    type Row = (i64, i64, u32, u32, u32, bool);
+    let found = connection.query_row(INSPECT, (), |row| Row::try_from(row))?;
+    let has_state = || connection.prepare("SELECT * FROM state")?.exists(());
+    Ok(match found {
+        (APPLICATION_ID, 1, _, _, OBJECTS, _) if has_state()? => Contents::Complete,
+        // A dump omits the application ID and the version.
+        (APPLICATION_ID, 1, ..) | (0, 0, 0, ..) | (0, 0, _, OBJECTS, OBJECTS, true) => {
+            Contents::Incomplete
+        }
+        (APPLICATION_ID, ..) => Contents::Newer,
+        (0, 0, _, 0, ..) => Contents::NoTables,
+        _ => Contents::Foreign,
+    })
+}
+
+/// Whether the file certainly belongs to another program.
+pub(crate) fn is_foreign(path: &Path) -> bool {
+    let contents = connect(path).and_then(|connection| inspect(&connection));
+    matches!(contents, Ok(Contents::NoTables | Contents::Foreign))
+}
+
+/// `was_ours` says that Coordinator has used this path before. Only then is a database without
+/// tables taken for a replacement, rather than for an application's new database.
+pub(crate) fn open(path: &Path, was_ours: bool) -> Result<Connection, BoxError> {
+    let connection = connect(path)?;
+    let is_complete = match inspect(&connection)? {
+        Contents::Complete => true,
+        Contents::Incomplete => false,
+        Contents::NoTables if was_ours => false,
+        Contents::NoTables | Contents::Foreign => Err(FOREIGN)?,
+        Contents::Newer => Err("a newer Coordinator has written it: upgrade this program")?,
+    };
+    connection.execute_batch(SETTINGS)?;
+    use_rollback_journal(&connection)?;
+    if !is_complete {
+        let sql = format!("BEGIN; PRAGMA application_id = {APPLICATION_ID}; {SCHEMA} COMMIT");
+        connection.execute_batch(&sql)?;
+    }
+    Ok(connection)
+}
+
+fn connect(path: &Path) -> rusqlite::Result<Connection> {
+    let connection = Connection::open(path)?;
+    connection.busy_timeout(BUSY_TIMEOUT)?;
+    Ok(connection)
+}
+
+/// Leaving WAL mode fails while any other connection is open. The file then stays in WAL mode.
+fn use_rollback_journal(connection: &Connection) -> rusqlite::Result<()> {
+    let is_wal = is_wal(connection)?;
+    if is_wal {
+        connection.busy_timeout(Duration::ZERO)?;
+    }
+    match connection.execute_batch("PRAGMA journal_mode = PERSIST") {
+        Err(error) if is_wal && error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy) => {}
+        switched => switched?,
+    }
+    connection.busy_timeout(BUSY_TIMEOUT)
+}
+
+/// Whether the file was in WAL mode when this connection last read it.
+pub(crate) fn is_wal(connection: &Connection) -> rusqlite::Result<bool> {
+    connection.query_row("PRAGMA journal_mode", (), |row| {
+        Ok(row.get_ref(0)?.as_str()? == "wal")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commits_flush_the_drive_cache() {
+        let folder = tempfile::tempdir().unwrap();
+        let connection = open(&folder.path().join("db"), false).unwrap();
+        for (pragma, expected) in [
+            ("synchronous", 2),
+            ("fullfsync", 1),
+            ("checkpoint_fullfsync", 1),
+        ] {
+            let value = connection.pragma_query_value(None, pragma, |row| row.get(0));
+            assert_eq!(value, Ok(expected), "{pragma}");
+        }
+    }
+}

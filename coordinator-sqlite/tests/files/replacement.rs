@@ -1,0 +1,83 @@
+//! Ways to replace the data with an empty or older copy, other than replacing the file alone.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use coordinator_core::{Backend, FencingToken, LockError, Renewal};
+use coordinator_sqlite::SqliteConfig;
+
+use crate::{acquire, claim, execute, new_folder, open, shell, take};
+
+/// The newcomer comes first, so it cannot learn of the loss from the holder.
+async fn assert_detected(folder: &Path, holder: Backend, token: FencingToken, loss: &str) {
+    let answer = acquire(&open(folder).await, 2).await;
+    assert!(
+        matches!(answer, Err(LockError::Quarantined { .. })),
+        "{loss}: {answer:?}"
+    );
+    let renewal = holder.locks.unwrap().renew(&claim(1), token).await;
+    assert_eq!(renewal.unwrap(), Renewal::Renewed, "{loss}");
+}
+
+/// I1, I5.
+#[cfg(all(
+    target_os = "linux",
+    any(target_arch = "x86_64", target_arch = "aarch64")
+))]
+#[tokio::test]
+async fn replacing_the_run_folder_too_starts_a_quarantine() {
+    for loss in [
+        "rm -r app/db*",
+        "rm -r app; mkdir app",
+        "mv app broken; mv backup app",
+        "cp backup/db app; cp backup/db-run/lock app/db-run",
+    ] {
+        let root = new_folder();
+        let folder = root.path().join("app");
+        fs::create_dir(&folder).unwrap();
+        let holder = open(&folder).await;
+        let backup = "mkdir -p backup/db-run; cp app/db backup; cp app/db-run/lock backup/db-run";
+        shell(root.path(), backup);
+        let token = take(&holder).await;
+        shell(root.path(), loss);
+        assert_detected(&folder, holder, token, loss).await;
+    }
+}
+
+/// I1, I5.
+#[tokio::test]
+async fn emptying_or_dropping_the_tables_starts_a_quarantine() {
+    for loss in [
+        "DELETE FROM record",
+        "DELETE FROM record; DELETE FROM message; DELETE FROM state",
+        "DROP TABLE record",
+        "DROP TABLE record; DROP TABLE message; DROP TABLE state",
+        // What a restored SQL dump, a schema-only dump and a new database look like.
+        "DELETE FROM record WHERE name = 'lease.k'; PRAGMA application_id = 0; PRAGMA user_version = 0",
+        "DELETE FROM record; DELETE FROM state; PRAGMA application_id = 0; PRAGMA user_version = 0",
+        "DROP TABLE record; DROP TABLE message; DROP TABLE state;
+         PRAGMA application_id = 0; PRAGMA user_version = 0",
+    ] {
+        let folder = new_folder();
+        let holder = open(folder.path()).await;
+        let token = take(&holder).await;
+        execute(folder.path(), loss);
+        assert_detected(folder.path(), holder, token, loss).await;
+    }
+}
+
+/// I4.
+#[tokio::test]
+async fn a_tool_does_not_record_its_default_max_ttl_in_a_restored_file() {
+    let folder = new_folder();
+    let config = |name| SqliteConfig::new(folder.path().join(name));
+    let service = |name| config(name).max_ttl(Duration::from_secs(10)).connect();
+    service("db").await.unwrap();
+    fs::copy(folder.path().join("db"), folder.path().join("restored")).unwrap();
+    let error = config("restored").connect().await.unwrap_err();
+    assert!(error.to_string().contains("use 10s"), "{error}");
+    // A copy, because the tool's process may still count as a user of this file.
+    shell(folder.path(), "cp restored again");
+    service("again").await.unwrap();
+}
