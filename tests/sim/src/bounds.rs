@@ -4,6 +4,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use coordinator_node::core::rules::LEASE_RETENTION;
 use coordinator_node::core::trust::{LeaseTiming, RATE};
 
 /// The interval at which the state of the world is sampled.
@@ -34,6 +35,8 @@ pub struct Timing {
     pub ttl: Duration,
     /// The longest ttl in the namespace, and the length of the quarantine after data loss.
     pub max_ttl: Duration,
+    /// How long the store keeps the record of a free lease.
+    pub retention: Duration,
     /// How long work has to finish.
     pub drain: Duration,
     /// How long the shards of a static name are kept for its return.
@@ -67,6 +70,7 @@ impl Default for Timing {
         Self {
             ttl: Duration::from_secs(10),
             max_ttl: Duration::from_secs(30),
+            retention: LEASE_RETENTION,
             drain: Duration::from_secs(5),
             grace: Duration::ZERO,
             stall: None,
@@ -231,6 +235,15 @@ impl Timing {
             .and("renewals without an answer", self.ttl)
             .and("until the last renewal", self.ttl)
             .and("a request in flight", self.request + self.delay * 2)
+    }
+
+    /// From the end of a lease until its record is deleted (K3).
+    pub fn removed_within(&self) -> Bound {
+        Bound::new()
+            .and("retention", self.retention)
+            .and("the sweep interval", self.retention / 4)
+            .and("a token ahead of the clock", self.set_back)
+            .and("unused reservations", self.ttl)
     }
 
     /// From the last message until its loss must have been reported.

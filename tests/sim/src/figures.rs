@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coordinator_node::core::Slot;
+use coordinator_memory::Event;
+use coordinator_node::core::{Key, Slot};
 
 use super::faults::Class;
 use super::observation::Observation;
@@ -26,6 +27,12 @@ pub struct Figures {
     pub received: u64,
     /// Gaps that were reported to subscribers.
     pub gaps: u64,
+    /// Records of free leases that the store deleted.
+    pub removed: u64,
+    /// Grants of a key whose record had been deleted.
+    pub regranted: u64,
+    /// Writes under the token of a deleted record that the resource refused.
+    pub stale_writes: u64,
     /// The number of invariant checks.
     pub checks: u64,
     /// The simulated time.
@@ -38,6 +45,8 @@ pub struct Figures {
     pub settled_within: Duration,
     idle: BTreeMap<HeldName, Duration>,
     ever: BTreeSet<HeldName>,
+    /// The last token of each deleted record, and whether its key is still without a record.
+    deleted: BTreeMap<Key, (u64, bool)>,
 }
 
 /// The longest of some durations, overall and after the last fault.
@@ -70,6 +79,23 @@ impl Figures {
                 let hold = &state.holds[*id];
                 let leads = matches!(hold.kind, HoldKind::Lease(_) | HoldKind::Vote);
                 self.elections += u64::from(leads);
+            }
+            Observation::Store(Event::LeaseRemoved { key, token }) => {
+                self.removed += 1;
+                self.deleted.insert(key.clone(), (token.get(), true));
+            }
+            Observation::Store(Event::Granted { key, .. }) => {
+                if let Some((_, is_absent)) = self.deleted.get_mut(key) {
+                    self.regranted += u64::from(std::mem::take(is_absent));
+                }
+            }
+            Observation::Acts { hold, highest, .. } => {
+                let hold = &state.holds[*hold];
+                if let HoldKind::Lease(key) = &hold.kind
+                    && let Some((deleted, _)) = self.deleted.get(key)
+                {
+                    self.stale_writes += u64::from(hold.token <= *deleted && hold.token < *highest);
+                }
             }
             Observation::Handles(..) => self.handled += 1,
             Observation::Receives(..) => self.received += 1,
@@ -133,6 +159,9 @@ impl Figures {
         self.handled += other.handled;
         self.received += other.received;
         self.gaps += other.gaps;
+        self.removed += other.removed;
+        self.regranted += other.regranted;
+        self.stale_writes += other.stale_writes;
         self.checks += other.checks;
         self.simulated += other.simulated;
         self.leaderless.add(other.leaderless);

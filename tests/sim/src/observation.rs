@@ -233,6 +233,7 @@ fn write_event(f: &mut fmt::Formatter<'_>, event: &Event) -> fmt::Result {
         } => write!(f, "store: {key} granted to {owner} #{token}"),
         Event::Renewed { key, token, .. } => write!(f, "store: {key} #{token} renewed"),
         Event::Released { key, token, .. } => write!(f, "store: {key} #{token} released"),
+        Event::LeaseRemoved { key, token } => write!(f, "store: {key} #{token} deleted"),
         Event::Joined {
             id, incarnation, ..
         } => write!(f, "store: {id} {incarnation} joined"),

@@ -42,6 +42,11 @@ impl fmt::Display for Summary<'_> {
         writeln!(f, "events handled exactly once: {}", figures.handled)?;
         let (received, gaps) = (figures.received, figures.gaps);
         writeln!(f, "messages received: {received}, gaps reported: {gaps}")?;
+        writeln!(
+            f,
+            "lock names deleted: {}, granted again: {}, stale writes refused afterwards: {}",
+            figures.removed, figures.regranted, figures.stale_writes
+        )?;
         write_longest(f, "leaderless", figures.leaderless)?;
         write_longest(f, "unowned", figures.unowned)?;
         let settled = figures.settled_within;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::observation::Observation;
-use super::observer::{HoldReporter, Observer};
-use super::state::HeldName;
+use super::observer::Observer;
+use super::state::{HeldName, HoldId};
 
 /// All resources of a world, by what is held. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -36,7 +36,7 @@ pub struct Actor<'a> {
     /// The observer of the run.
     pub observer: &'a Observer,
     /// The hold under which it writes.
-    pub reporter: &'a HoldReporter,
+    pub hold: HoldId,
     /// The resource that it writes to.
     pub what: &'a HeldName,
     /// The token it acts with.
@@ -63,7 +63,7 @@ impl Resources {
             (highest, row.handled)
         };
         actor.observer.see(Observation::Acts {
-            hold: actor.reporter.hold(),
+            hold: actor.hold,
             trusted: actor.trusted,
             highest,
         });
@@ -84,7 +84,7 @@ impl Resources {
         }
         actor
             .observer
-            .see(Observation::Handles(actor.reporter.hold(), event, known));
+            .see(Observation::Handles(actor.hold, event, known));
         Ok(())
     }
 }

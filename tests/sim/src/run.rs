@@ -177,6 +177,7 @@ impl Stage {
         let store = MemoryStore::builder()
             .seed(plan.seed)
             .max_ttl(timing.max_ttl)
+            .lease_retention(timing.retention)
             .request_timeout(timing.request)
             .history(0)
             .observer(move |observed| store_observer.observe(observed))

@@ -227,6 +227,12 @@ impl WorldState {
         }
     }
 
+    /// Applies a backward step of the store's clock to an expiry: the store shortens it to at most
+    /// `ttl` from now (R3).
+    pub fn shorten(&self, expires: &mut Duration, ttl: Duration) {
+        *expires = (*expires).min(self.wall() + ttl);
+    }
+
     /// For how long after a moment a process has run without being frozen.
     pub fn awake_since(&self, process: Process, moment: Duration) -> Duration {
         let host = &self.hosts[process.host];

@@ -5,6 +5,7 @@
 mod bus;
 mod draw;
 mod leases;
+mod orders;
 mod shards;
 mod votes;
 mod weights;

@@ -132,6 +132,13 @@ pub(crate) fn renewed(host: usize, token: u64) -> Observation {
     })
 }
 
+pub(crate) fn removed(token: u64) -> Observation {
+    Observation::Store(Event::LeaseRemoved {
+        key: "g/leader".into(),
+        token: FencingToken::new(token),
+    })
+}
+
 pub(crate) fn joined(host: usize, incarnation: u64) -> Observation {
     Observation::Store(Event::Joined {
         group: "g".into(),

@@ -22,6 +22,7 @@ pub struct LostToSomebody {
 struct Lease {
     token: u64,
     ends: Duration,
+    ttl: Duration,
 }
 
 impl Invariant for LostToSomebody {
@@ -42,6 +43,7 @@ impl Invariant for LostToSomebody {
                 let lease = Lease {
                     token: token.get(),
                     ends: state.wall() + *ttl,
+                    ttl: *ttl,
                 };
                 self.leases.insert(key.clone(), lease);
                 Ok(())
@@ -61,6 +63,12 @@ impl Invariant for LostToSomebody {
                     let (process, token) = (hold.process, hold.token);
                     format!("{process} has lost {key} #{token}, although nobody else holds it")
                 })
+            }
+            Observation::WallSet(..0) => {
+                for lease in self.leases.values_mut() {
+                    state.shorten(&mut lease.ends, lease.ttl);
+                }
+                Ok(())
             }
             _ => Ok(()),
         }

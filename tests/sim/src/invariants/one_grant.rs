@@ -23,6 +23,7 @@ pub struct OneGrant {
 struct Lease {
     token: u64,
     ends: Duration,
+    ttl: Duration,
 }
 
 impl Invariant for OneGrant {
@@ -39,6 +40,7 @@ impl Invariant for OneGrant {
                 let lease = Lease {
                     token: token.get(),
                     ends: now + *ttl,
+                    ttl: *ttl,
                 };
                 let last = self.leases.insert(key.clone(), lease);
                 let held = last.filter(|last| last.ends > now);
@@ -53,6 +55,7 @@ impl Invariant for OneGrant {
                 let lease = Lease {
                     token: token.get(),
                     ends: now + *ttl,
+                    ttl: *ttl,
                 };
                 let last = self.leases.insert(key.clone(), lease);
                 // A request that an older holder sent before it gave up may arrive first, and must
@@ -72,6 +75,12 @@ impl Invariant for OneGrant {
             }
             Observation::Store(Event::MemoryLost { .. }) => {
                 self.leases.clear();
+                Ok(())
+            }
+            Observation::WallSet(..0) => {
+                for lease in self.leases.values_mut() {
+                    state.shorten(&mut lease.ends, lease.ttl);
+                }
                 Ok(())
             }
             _ => Ok(()),

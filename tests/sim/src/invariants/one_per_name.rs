@@ -82,6 +82,12 @@ impl Invariant for OnePerName {
                 self.incarnations.clear();
                 Ok(())
             }
+            Observation::WallSet(..0) => {
+                for (_, expires) in self.incarnations.values_mut() {
+                    state.shorten(expires, state.timing.ttl);
+                }
+                Ok(())
+            }
             _ => Ok(()),
         }
     }

@@ -121,6 +121,11 @@ impl Invariant for OutageGrace {
             Observation::Fault(Class::ClockJump, Some(host)) => {
                 self.jumped.insert(*host, state.now);
             }
+            Observation::WallSet(..0) => {
+                for (_, expires) in self.incarnations.values_mut() {
+                    state.shorten(expires, state.timing.ttl);
+                }
+            }
             Observation::Store(event) => self.take(state, event),
             Observation::Swapped(swap) => return self.swapped(state, swap),
             _ => {}

@@ -16,7 +16,8 @@ use crate::observation::Observation;
 /// loss in the store does not change this.
 #[derive(Debug, Default)]
 pub struct TrustWithinLease {
-    leases: BTreeMap<(Key, u64), Duration>,
+    /// The expiry and the TTL of each grant.
+    leases: BTreeMap<(Key, u64), (Duration, Duration)>,
     members: BTreeMap<MemberId, Duration>,
     /// The expiry times that the store had promised when it lost its data. It may have recorded
     /// earlier ones since, but its quarantine outlasts these (I2).
@@ -26,7 +27,7 @@ pub struct TrustWithinLease {
 impl TrustWithinLease {
     fn end_of(&self, state: &WorldState, hold: &Hold) -> Option<Duration> {
         match &hold.kind {
-            HoldKind::Lease(key) => self.leases.get(&(key.clone(), hold.token)).copied(),
+            HoldKind::Lease(key) => self.leases.get(&(key.clone(), hold.token)).map(|it| it.0),
             HoldKind::Shard { .. } | HoldKind::Part { .. } => {
                 let process = hold.process;
                 let name = state.hosts[process.host].names.get(&process.generation)?;
@@ -66,7 +67,7 @@ impl Invariant for TrustWithinLease {
                 },
             ) => {
                 let place = (key.clone(), token.get());
-                self.leases.insert(place, state.wall() + *ttl);
+                self.leases.insert(place, (state.wall() + *ttl, *ttl));
                 Ok(())
             }
             Observation::Store(Event::Joined { id, .. }) => {
@@ -83,6 +84,15 @@ impl Invariant for TrustWithinLease {
                 for (id, ends) in &self.members {
                     let promised = self.forgotten.entry(id.clone()).or_default();
                     *promised = (*promised).max(*ends);
+                }
+                Ok(())
+            }
+            Observation::WallSet(..0) => {
+                for (ends, ttl) in self.leases.values_mut() {
+                    state.shorten(ends, *ttl);
+                }
+                for ends in self.members.values_mut() {
+                    state.shorten(ends, state.timing.ttl);
                 }
                 Ok(())
             }

@@ -19,6 +19,7 @@ use super::super::faults::Class;
 use super::super::resource::{Actor, Resources};
 use super::super::state::{HeldName, HoldKind, WorldState};
 use super::draw::{ANY, BUS, Draw, WORK};
+use super::orders::lock_orders;
 use super::{HostPlan, ON_PURPOSE, ProcessContext, ProcessTask, World};
 
 /// The timeout of a transfer request.
@@ -35,6 +36,8 @@ pub(super) struct Leases {
     reserves: usize,
     priorities: bool,
     locks: bool,
+    /// Whether members also take short locks on many names.
+    orders: bool,
     resources: Resources,
 }
 
@@ -47,9 +50,16 @@ impl Leases {
         timing.members = members + reserves;
         timing.stall = draw.chance(0.6).then(|| timing.ttl / 2 + PERIOD * 2);
         timing.restless = priorities;
+        let (latency, locks, orders) = (draw.latency(), draw.chance(0.6), draw.chance(0.5));
+        if orders {
+            // Far below the default, so that deletions meet faults, and the clock can be set back
+            // past a deleted token.
+            timing.retention = [Duration::ZERO, timing.ttl / 20, timing.ttl][draw.number(0..3)];
+        }
         Self {
-            latency: draw.latency(),
-            locks: draw.chance(0.6),
+            latency,
+            locks,
+            orders,
             timing,
             members,
             reserves,
@@ -92,7 +102,13 @@ impl World for Leases {
                     lock(locker, &world).await;
                 }
             };
-            tokio::join!(lead, lock, hand_over(context, world.election(0)));
+            let clerk = context.fork();
+            let orders = async {
+                if world.orders {
+                    lock_orders(clerk, world.timing.ttl, &world.resources).await;
+                }
+            };
+            tokio::join!(lead, lock, orders, hand_over(context, world.election(0)));
         })
     }
 
@@ -184,7 +200,7 @@ async fn leading(mut context: ProcessContext, term: Leadership, world: impl Lead
         }
         world.resources().write(Actor {
             observer: &context.observer,
-            reporter: &reporter,
+            hold: reporter.hold(),
             what: &what,
             token,
             trusted: view.token().is_ok(),
@@ -253,7 +269,7 @@ async fn hold(context: &mut ProcessContext, guard: LockGuard, world: &Leases) {
     let held = guard.until_drain(sleep(span)).await;
     let actor = Actor {
         observer: &context.observer,
-        reporter: &reporter,
+        hold: reporter.hold(),
         what: &what,
         token: token.get(),
         trusted: view.token().is_ok(),

@@ -334,7 +334,7 @@ async fn owning(mut context: ProcessContext, shard: OwnedShard, world: Shards) -
     let observer = context.observer.clone();
     let actor = || Actor {
         observer: &observer,
-        reporter: &reporter,
+        hold: reporter.hold(),
         what: &what,
         token: token.get(),
         trusted: view.token().is_ok(),

@@ -33,6 +33,38 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
     },
     Mutant {
+        name: "high-water-mark-ignored",
+        world: "leases",
+        rules: &["K3"],
+        does: "A new token ignores the tokens of deleted records.",
+        caught_by: &["CLEANUP-SAFE", "TOKENS-RISE"],
+        edits: &[expression(
+            LOCKS,
+            "self.token.max(high_water)",
+            "self.token",
+        )],
+    },
+    Mutant {
+        name: "held-lease-deleted",
+        world: "leases",
+        rules: &["K3"],
+        does: "A record with an old token is deleted even if its lease is held.",
+        caught_by: &["CLEANUP-SAFE"],
+        edits: &[expression(
+            LOCKS,
+            "free_since.is_none_or(|since| since <= cutoff)",
+            "true",
+        )],
+    },
+    Mutant {
+        name: "released-names-kept",
+        world: "leases",
+        rules: &["K3"],
+        does: "The records of released leases are never deleted.",
+        caught_by: &["NAMES-REMOVED"],
+        edits: &[expression(STATE, "elapsed < self.next_sweep", "true")],
+    },
+    Mutant {
         name: "memory-without-identity",
         world: "dense",
         rules: &["I1"],
