@@ -7,7 +7,7 @@ use coordinator_memory::Event;
 use coordinator_node::core::{Key, Slot};
 
 use super::faults::Class;
-use super::observation::Observation;
+use super::observation::{Call, Observation};
 use super::state::{HeldName, HoldKind, Phase, WorldState};
 
 /// The statistics of one run or of many.
@@ -33,6 +33,12 @@ pub struct Figures {
     pub regranted: u64,
     /// Writes under the token of a deleted record that the resource refused.
     pub stale_writes: u64,
+    /// Locks that were acquired during a shutdown.
+    pub locked_in_drain: u64,
+    /// Messages that were published during a shutdown.
+    pub published_in_drain: u64,
+    /// Shutdowns that returned while the application still held a drain guard.
+    pub guards_cut_short: u64,
     /// The number of invariant checks.
     pub checks: u64,
     /// The simulated time.
@@ -96,6 +102,17 @@ impl Figures {
                 {
                     self.stale_writes += u64::from(hold.token <= *deleted && hold.token < *highest);
                 }
+            }
+            Observation::DrainCall {
+                call,
+                rejected: false,
+                ..
+            } => match call {
+                Call::Lock => self.locked_in_drain += 1,
+                Call::Publish => self.published_in_drain += 1,
+            },
+            Observation::ShutDown(process, _) => {
+                self.guards_cut_short += u64::from(state.drain_guards.contains(process));
             }
             Observation::Handles(..) => self.handled += 1,
             Observation::Receives(..) => self.received += 1,
@@ -162,6 +179,9 @@ impl Figures {
         self.removed += other.removed;
         self.regranted += other.regranted;
         self.stale_writes += other.stale_writes;
+        self.locked_in_drain += other.locked_in_drain;
+        self.published_in_drain += other.published_in_drain;
+        self.guards_cut_short += other.guards_cut_short;
         self.checks += other.checks;
         self.simulated += other.simulated;
         self.leaderless.add(other.leaderless);

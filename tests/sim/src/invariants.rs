@@ -25,6 +25,7 @@ invariants! {
     bounded::Bounded,
     cleanup_safe::CleanupSafe,
     drain_bounded::DrainBounded,
+    drain_stays_open::DrainStaysOpen,
     ended_stays_ended::EndedStaysEnded,
     exactly_once::ExactlyOnce,
     fenced::Fenced,

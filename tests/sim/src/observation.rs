@@ -21,6 +21,17 @@ pub enum Observation {
     Asked(Process),
     /// The shutdown has returned. The flag is whether all work had ended.
     ShutDown(Process, bool),
+    /// The application takes (`true`) or drops a guard that keeps the drain open.
+    HoldsDrain(Process, bool),
+    /// A call made during a shutdown has returned, and its caller still keeps the drain open.
+    DrainCall {
+        /// The caller.
+        process: Process,
+        /// What it called.
+        call: Call,
+        /// Whether the call failed because of the shutdown.
+        rejected: bool,
+    },
     /// The process has exited.
     Ended(Process),
     /// The process was killed.
@@ -103,6 +114,15 @@ pub enum Observation {
     Sample,
 }
 
+/// A call that must work until draining ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Call {
+    /// Acquiring a lock.
+    Lock,
+    /// Publishing a message.
+    Publish,
+}
+
 /// The outcome of publishing a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
@@ -166,6 +186,18 @@ impl fmt::Display for Line<'_> {
             Observation::ShutDown(process, true) => write!(f, "{process} has shut down"),
             Observation::ShutDown(process, false) => {
                 write!(f, "{process} has shut down, and left work behind")
+            }
+            Observation::HoldsDrain(process, true) => write!(f, "{process} holds the drain open"),
+            Observation::HoldsDrain(process, false) => write!(f, "{process} drops its drain guard"),
+            Observation::DrainCall {
+                process,
+                call,
+                rejected,
+            } => {
+                write!(
+                    f,
+                    "{process} calls {call:?} while draining, rejected {rejected}"
+                )
             }
             Observation::Ended(process) => write!(f, "{process} has ended"),
             Observation::Crashed(process) => write!(f, "{process} is killed"),

@@ -402,6 +402,12 @@ impl WorldState {
                 host.names.insert(process.generation, id.clone());
             }
             Observation::Ended(process) | Observation::Crashed(process) => self.ends(*process),
+            Observation::HoldsDrain(process, true) => {
+                self.drain_guards.insert(*process);
+            }
+            Observation::HoldsDrain(process, false) => {
+                self.drain_guards.remove(process);
+            }
             Observation::Frozen(host) => self.hosts[*host].frozen = true,
             Observation::Thawed(host) => {
                 self.hosts[*host].frozen = false;

@@ -47,6 +47,11 @@ impl fmt::Display for Summary<'_> {
             "lock names deleted: {}, granted again: {}, stale writes refused afterwards: {}",
             figures.removed, figures.regranted, figures.stale_writes
         )?;
+        writeln!(
+            f,
+            "while draining: {} locks acquired, {} messages published, {} drain guards cut short",
+            figures.locked_in_drain, figures.published_in_drain, figures.guards_cut_short
+        )?;
         write_longest(f, "leaderless", figures.leaderless)?;
         write_longest(f, "unowned", figures.unowned)?;
         let settled = figures.settled_within;

@@ -159,6 +159,8 @@ pub struct WorldState {
     pub hosts: Vec<HostState>,
     /// The elections and shards that must have a holder in a healthy fleet.
     pub wanted: BTreeSet<HeldName>,
+    /// The processes whose application holds a drain guard.
+    pub drain_guards: BTreeSet<Process>,
     /// By how much the store's wall clock is ahead of true time, in milliseconds.
     pub wall_ahead: i64,
     /// When the store last lost its data, or a part of it.
@@ -178,6 +180,7 @@ impl WorldState {
             open: Vec::new(),
             hosts: vec![HostState::default(); hosts],
             wanted,
+            drain_guards: BTreeSet::new(),
             wall_ahead: 0,
             memory_lost: None,
         }

@@ -3,6 +3,7 @@
 //! To add a kind, implement [`World`] and add a variant to [`Kind`].
 
 mod bus;
+mod drain;
 mod draw;
 mod leases;
 mod orders;

@@ -40,6 +40,30 @@ fn elections_and_locks_keep_their_promises() {
     clean(Kind::Leases, 0..2);
 }
 
+/// K3, W8: the invariants about cleanup and draining have something to check.
+#[test]
+fn runs_delete_lock_names_and_work_while_draining() {
+    let job = Job {
+        seeds: 0..12,
+        limit: None,
+        only: Some(Kind::Leases),
+        jobs: 1,
+        sample: 100,
+    };
+    let result = run_all(&job, &Progress::default()).unwrap();
+    assert_eq!(result.failure, None);
+    let figures = result.figures;
+    let counts = [
+        figures.removed,
+        figures.regranted,
+        figures.stale_writes,
+        figures.locked_in_drain,
+        figures.published_in_drain,
+        figures.guards_cut_short,
+    ];
+    assert!(!counts.contains(&0), "{counts:?}");
+}
+
 /// H1, H2, H3, H4, H5, H8, H9, H10, H12, H14, H15, M3, M5.
 #[test]
 fn fixed_shards_keep_their_promises() {

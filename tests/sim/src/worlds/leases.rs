@@ -18,6 +18,7 @@ use super::super::bounds::Timing;
 use super::super::faults::Class;
 use super::super::resource::{Actor, Resources};
 use super::super::state::{HeldName, HoldKind, WorldState};
+use super::drain::{finish_job, last_request};
 use super::draw::{ANY, BUS, Draw, WORK};
 use super::orders::lock_orders;
 use super::{HostPlan, ON_PURPOSE, ProcessContext, ProcessTask, World};
@@ -108,7 +109,14 @@ impl World for Leases {
                     lock_orders(clerk, world.timing.ttl, &world.resources).await;
                 }
             };
-            tokio::join!(lead, lock, orders, hand_over(context, world.election(0)));
+            let request = last_request(context.fork(), &world.timing, &world.resources);
+            tokio::join!(
+                lead,
+                lock,
+                orders,
+                request,
+                hand_over(context, world.election(0))
+            );
         })
     }
 
@@ -266,7 +274,12 @@ async fn hold(context: &mut ProcessContext, guard: LockGuard, world: &Leases) {
     // Only this function drops the guard.
     reporter.keeps_guard();
     let span = context.span(world.timing.ttl * 2);
+    let predates_shutdown = !context.node.health().draining;
     let held = guard.until_drain(sleep(span)).await;
+    if predates_shutdown && context.node.health().draining {
+        let is_held = || guard.token().is_ok();
+        finish_job(context, world.timing.drain / 4, &world.resources, is_held).await;
+    }
     let actor = Actor {
         observer: &context.observer,
         hold: reporter.hold(),

@@ -54,4 +54,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
             ),
         ],
     },
+    Mutant {
+        name: "no-locks-while-draining",
+        world: "leases",
+        rules: &["W8"],
+        does: "Locks are rejected as soon as a shutdown begins.",
+        caught_by: &["DRAIN-STAYS-OPEN"],
+        edits: &[expression(
+            "coordinator-node/src/context.rs",
+            "self.work.closed()",
+            "&self.draining",
+        )],
+    },
 ];
