@@ -103,6 +103,12 @@ impl Plan {
                 classes.push((*class, WEIGHT));
             }
         }
+        // A-SKEW forbids large backward steps in a store that loses data.
+        let loses_data = only.contains(&Class::StoreDataLoss) || only.contains(&Class::FailOver);
+        let timing = world.timing();
+        if loses_data && timing.set_back > timing.max_ttl {
+            classes.retain(|(class, _)| *class != Class::WallBack);
+        }
         classes
     }
 }

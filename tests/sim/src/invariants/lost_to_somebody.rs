@@ -48,7 +48,8 @@ impl Invariant for LostToSomebody {
                 self.leases.insert(key.clone(), lease);
                 Ok(())
             }
-            Observation::Store(Event::Released { key, .. }) => {
+            // A deleted lease stays ended even if the clock is set back.
+            Observation::Store(Event::Released { key, .. } | Event::LeaseRemoved { key, .. }) => {
                 self.leases.remove(key);
                 Ok(())
             }

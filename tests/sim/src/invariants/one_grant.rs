@@ -69,7 +69,8 @@ impl Invariant for OneGrant {
                     format!("{key} #{token} is renewed after the end of #{last}")
                 })
             }
-            Observation::Store(Event::Released { key, .. }) => {
+            // A deleted lease stays ended even if the clock is set back.
+            Observation::Store(Event::Released { key, .. } | Event::LeaseRemoved { key, .. }) => {
                 self.leases.remove(key);
                 Ok(())
             }

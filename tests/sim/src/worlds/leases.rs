@@ -39,6 +39,9 @@ pub(super) struct Leases {
     locks: bool,
     /// Whether members also take short locks on many names.
     orders: bool,
+    /// Whether the store's clock is set back far beyond a TTL. Such a store never loses data,
+    /// because that would violate A-SKEW.
+    large_steps: bool,
     resources: Resources,
 }
 
@@ -57,7 +60,12 @@ impl Leases {
             // past a deleted token.
             timing.retention = [Duration::ZERO, timing.ttl / 20, timing.ttl][draw.number(0..3)];
         }
+        let large_steps = orders && draw.chance(0.4);
+        if large_steps {
+            timing.set_back = Duration::from_mins(1);
+        }
         Self {
+            large_steps,
             latency,
             locks,
             orders,
@@ -86,7 +94,13 @@ impl World for Leases {
 
     fn faults(&self) -> Vec<(Class, u32)> {
         let own = [(Class::Transfer, 6)];
-        [&ANY[..], &WORK, &BUS, &own].concat()
+        let mut faults = [&ANY[..], &WORK, &BUS, &own].concat();
+        if self.large_steps {
+            let replaced = [Class::StoreDataLoss, Class::FailOver, Class::WallBack];
+            faults.retain(|(class, _)| !replaced.contains(class));
+            faults.push((Class::WallBack, 8));
+        }
+        faults
     }
 
     fn latency(&self) -> Duration {
