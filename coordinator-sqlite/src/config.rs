@@ -116,7 +116,9 @@ fn is_dotted(path: &str) -> bool {
 fn dotted_path<'a>(absolute: &'a str, relative: &'a str) -> Result<&'a str, ConnectError> {
     let store_at = |path: &str| {
         let path = Path::new(path).canonicalize().ok()?;
-        sibling(&path, "-run").is_dir().then_some(path)
+        // A restored backup has no run folder.
+        let has_data = path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0);
+        (has_data || sibling(&path, "-run").is_dir()).then_some(path)
     };
     match (store_at(absolute), store_at(relative)) {
         (None, _) => Ok(relative),

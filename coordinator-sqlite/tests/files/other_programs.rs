@@ -121,7 +121,10 @@ fn three_slashes_before_a_dot_name_a_relative_path() {
 async fn a_store_that_an_older_version_created_for_such_a_url_stays_in_use() {
     let folder = new_folder();
     open(folder.path()).await;
-    let url = format!("sqlite:///.{}/db", folder.path().display());
-    let config = SqliteConfig::from_url(&url).unwrap();
-    assert_eq!(config.path(), folder.path().join("db"));
+    shell(folder.path(), "cp db restored");
+    for name in ["db", "restored"] {
+        let url = format!("sqlite:///.{}/{name}", folder.path().display());
+        let config = SqliteConfig::from_url(&url).unwrap();
+        assert_eq!(config.path(), folder.path().join(name));
+    }
 }
