@@ -15,8 +15,10 @@ pub(crate) use own::{ACQUIRE_TIMEOUT, MAX_SESSIONS};
 /// How long a read may take: a server may hang while its sockets stay open.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Set explicitly, because the role or the application's pool may have other defaults.
-const BEGIN: &str = "begin isolation level read committed read write";
+/// The mode is explicit, because the role or the application's pool may have other defaults. The
+/// timeout equals [`ANSWER_TIMEOUT`], and releases our locks if this process freezes before it commits.
+const BEGIN: &str = "begin isolation level read committed read write; \
+    set local idle_in_transaction_session_timeout = '10s'";
 
 /// Runs bulk reads. Liveness never depends on it: an application may have used up its pool.
 #[derive(Debug)]

@@ -3,6 +3,8 @@
 -- No lease or member is ever valid for more than `max_ttl`, so a later expiry proves a step. Shortening it to
 -- `max_ttl` from now is safe, because its holder's trust began earlier. Locked rows are skipped: they are being
 -- rewritten, or the next call finds them.
+--
+-- After a loss of data, the recorded `max_ttl` may be lower than a holder's. Its own TTL is then the limit.
 
 -- Times up to this one don't count as being in the future. The margin keeps small corrections out of the logs.
 create function {schema}.near_future() returns timestamptz language sql volatile as $$
@@ -23,11 +25,16 @@ declare
 begin
     changed := array(
         select r.id from {schema}.row_lease as r
-        where r.id = any (ids) and coalesce(r.released_at, r.expires_at) - longest > {schema}.near_future()
+        -- Only the fence has the TTL. Until it is raised, the result is null and the lease is left alone.
+        where r.id = any (ids) and coalesce(r.released_at - longest, r.expires_at - (
+            select greatest(longest, f.ttl * interval '1 millisecond') from {schema}.fence as f where (f.id, f.token) = (r.id, r.token)
+        )) > {schema}.near_future()
         order by r.id for no key update skip locked
     );
     update {schema}.row_lease as r set
-        expires_at = least(r.expires_at, clock_timestamp() + longest),
+        expires_at = least(r.expires_at, clock_timestamp() + greatest(
+            longest, (select f.ttl * interval '1 millisecond' from {schema}.fence as f where f.id = r.id)
+        )),
         released_at = case when r.released then clock_timestamp() end
     where r.id = any (changed);
     -- Programs of schema version 1 keep the same times in two other tables.
@@ -58,15 +65,16 @@ begin
     update {schema}.session_marker set at = clock_timestamp() where at > {schema}.near_future();
     for the_group in
         select g.id from {schema}.member_group as g where g.id in (
-            select m.group_id from {schema}.member as m where coalesce(m.ended_at, m.expires_at - longest) > {schema}.near_future()
+            select m.group_id from {schema}.member as m
+            where coalesce(m.ended_at, m.expires_at - greatest(longest, {schema}.span_of(m.ttl))) > {schema}.near_future()
         ) order by g.id for update skip locked
     loop
         with ahead as materialized (
             select m.member_id, m.incarnation from {schema}.member as m
-            where m.group_id = the_group and coalesce(m.ended_at, m.expires_at - longest) > {schema}.near_future()
+            where m.group_id = the_group and coalesce(m.ended_at, m.expires_at - greatest(longest, {schema}.span_of(m.ttl))) > {schema}.near_future()
             order by m.member_id, m.incarnation for no key update skip locked
         ) update {schema}.member as m set
-            expires_at = least(m.expires_at, clock_timestamp() + longest),
+            expires_at = least(m.expires_at, clock_timestamp() + greatest(longest, {schema}.span_of(m.ttl))),
             ended_at = case when m.ended_at is not null then clock_timestamp() end,
             buried_at = case when m.ended_at is not null then clock_timestamp() end
         from ahead where (m.group_id, m.member_id, m.incarnation) = (the_group, ahead.member_id, ahead.incarnation);

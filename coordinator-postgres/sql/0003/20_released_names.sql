@@ -4,7 +4,9 @@
 -- At most one row.
 create table {schema}.deleted_token (
     one boolean primary key default true check (one),
-    highest bigint not null
+    highest bigint not null,
+    -- True from a loss of leases until the end of its quarantine: a missing row then doesn't mean that it was deleted here.
+    leases_lost boolean not null default false
 );
 
 -- The next number of a sequence that rises through crashes, restarts and failovers (K1). A floor more than a
@@ -58,6 +60,13 @@ create or replace function {schema}.is_spent(the_id uuid, old bigint, before tim
     from {schema}.fence as f where f.id = the_id
 $$;
 
+-- Makes the server end this session if its client freezes before the commit. Behind a pooler or with an application's
+-- pool, the commit is a separate round trip, and until then other processes wait for this transaction's locks.
+create function {schema}.require_prompt_commit() returns void language plpgsql volatile as $$
+begin
+    perform pg_catalog.set_config('idle_in_transaction_session_timeout', '500ms', true);
+end $$;
+
 -- Deletes the rows of free names between two positions of each table, at most `most` per table, and returns
 -- their number. Locked rows are in use, and are skipped. The caller holds the janitor's advisory lock.
 create function {schema}.delete_free_names(first tid, last tid, most integer) returns bigint language plpgsql volatile
@@ -74,6 +83,7 @@ declare
     part bigint;
     gone bigint := 0;
 begin
+    perform {schema}.require_prompt_commit();
     delete from {schema}.lease_waiter as w where w.ctid = any (array(
         select w.ctid from {schema}.lease_waiter as w where w.ctid >= first and w.ctid < last and w.until < before
         limit most for update skip locked
@@ -114,6 +124,7 @@ begin
     insert into {schema}.deleted_token as d (highest)
         select max(token) from unnest(tokens) as token having max(token) > known
         on conflict (one) do update set highest = greatest(d.highest, excluded.highest);
+    update {schema}.deleted_token set leases_lost = false where leases_lost and {schema}.quarantine() = 0;
 
     delete from {schema}.beat as b where b.id = any (array(
         select b.id from {schema}.beat as b
@@ -149,8 +160,8 @@ create table {schema}.name_sweep (
     started_at timestamptz not null default clock_timestamp(),
     -- Null: the last round is complete.
     next_page bigint,
-    -- The last transaction that deleted rows.
-    deleted_by xid8
+    -- The transaction of the last part. A snapshot that began after it sees none of the row versions that were dead by then.
+    swept_by xid8
 );
 
 -- Runs the next part of a round over those tables, if one is due: all processes together start one round every
@@ -171,6 +182,7 @@ begin
     if not pg_catalog.pg_try_advisory_xact_lock(alone) then
         return;
     end if;
+    perform {schema}.require_prompt_commit();
     -- If a crash loses this transaction, the next round repeats it.
     perform pg_catalog.set_config('synchronous_commit', 'off', true);
     perform pg_catalog.set_config('lock_timeout', '1s', true);
@@ -204,7 +216,7 @@ begin
     update {schema}.name_sweep as s set
         started_at = case when page = 0 then clock_timestamp() else s.started_at end,
         next_page = case when more then page + pages end,
-        deleted_by = case when gone > 0 then pg_catalog.pg_current_xact_id() else s.deleted_by end;
+        swept_by = pg_catalog.pg_current_xact_id();
     if not more then
         large := array(select t::text from {schema}.name_tables() as t where pg_catalog.pg_total_relation_size(t) > 524288);
     end if;
@@ -221,17 +233,19 @@ declare
     most_rows constant integer := 10000;
     most_bytes constant bigint := 256 * 1024 * 1024;
     the_table constant regclass := (select t from {schema}.name_tables() as t where t = to_regclass(name));
-    deleted_by constant xid8 := (select s.deleted_by from {schema}.name_sweep as s);
+    swept_by constant xid8 := (select s.swept_by from {schema}.name_sweep as s);
     live_rows bigint;
     live_bytes bigint;
     scan_began timestamptz;
     scan_took interval;
 begin
+    perform {schema}.require_prompt_commit();
     if the_table is null or pg_relation_size(the_table) > most_bytes then
         return false;
     end if;
-    -- Deleted rows that some snapshot can still see would be copied. A restored row may name a future transaction.
-    if deleted_by < pg_snapshot_xmax(pg_current_snapshot()) and age(deleted_by::xid) <= greatest(
+    -- The rewrite would copy every version that was deleted or renewed since the oldest snapshot. A restored row may
+    -- name a future transaction.
+    if swept_by < pg_snapshot_xmax(pg_current_snapshot()) and age(swept_by::xid) <= greatest(
         (select max(age(a.backend_xmin)) from pg_stat_activity as a where a.datname is null or a.datname = current_database()),
         (select max(age(s.xmin)) from pg_replication_slots as s)
     ) then

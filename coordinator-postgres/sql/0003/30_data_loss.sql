@@ -76,7 +76,8 @@ begin
 end $$;
 
 -- How long running processes need to reconnect to a server that has replaced theirs: three times their longest
--- pause between attempts.
+-- pause between attempts. If the server rejects their logins at first, they pause for up to 5 s and may be too late;
+-- only `quarantine_new_schema` covers that.
 create function {schema}.reconnect_grace() returns interval language sql stable as $$
     select least(
         coalesce(nullif(pg_catalog.current_setting('coordinator.reconnect_grace', true), '')::interval, interval '1.5 seconds'),
@@ -152,6 +153,7 @@ begin
         if (covered = '-infinity' or covered < known_at) and is_trusted is not true then
             loss := 'this process has seen other data at this address';
             update {schema}.identity set since = clock_timestamp();
+            update {schema}.deleted_token set leases_lost = true;
         end if;
         update {schema}.provenance as p set former_clusters = p.former_clusters || known_cluster
             where known_cluster <> all (p.former_clusters || pg_catalog.split_part(present_memory, '/', 1));
@@ -159,7 +161,8 @@ begin
         loss := 'the write-ahead log is shorter than before';
         perform {schema}.restored();
     elsif grant_token is not null then
-        -- A token is only ever replaced by a higher one, or recorded as deleted (K3).
+        -- A token is only ever replaced by a higher one, or recorded as deleted (K3). So a lost row goes unnoticed once
+        -- cleanup has deleted a later token of any key.
         if grant_token > greatest(
             (select r.token from {schema}.row_lease as r where r.id = grant_id), (select d.highest from {schema}.deleted_token as d), 0
         ) then
@@ -205,6 +208,7 @@ begin
         insert into {schema}.identity (memory, since, max_ttl, leases) values ('restored', moment, its_max_ttl, its_leases)
             on conflict (one) do nothing;
         was_empty := found;
+        update {schema}.deleted_token set leases_lost = true where was_empty;
     end if;
     shortened := (select count(*) from {schema}.identity as i where i.since > {schema}.near_future());
     select * into found_by_check from {schema}.check_continuity(known_memory, known_position, moment - {schema}.span_of(known_age), grant_id, grant_token);
@@ -213,6 +217,12 @@ begin
         update {schema}.identity set since = '-infinity';
         update {schema}.provenance set trusted_until = moment + interval '1 minute';
         loss := null;
+    end if;
+    -- Another process may have recorded a shorter `max_ttl` in the new data. The quarantine must outlast the caller's
+    -- leases, and it follows this value (I4).
+    if known_memory <> found_by_check.present_memory then
+        update {schema}.identity set max_ttl = its_max_ttl
+            where max_ttl < its_max_ttl and not exists (select from {schema}.provenance as p where p.trusted_until > moment);
     end if;
     present_memory := found_by_check.present_memory;
     present_position := found_by_check.present_position;
@@ -266,6 +276,9 @@ end $$;
 create function {schema}.note_truncation() returns trigger language plpgsql as $$
 begin
     update {schema}.identity set birth = pg_catalog.gen_random_uuid(), memory = 'restored';
+    if tg_table_name = 'row_lease' then
+        update {schema}.deleted_token set leases_lost = true;
+    end if;
     return null;
 end $$;
 

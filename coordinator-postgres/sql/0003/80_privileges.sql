@@ -22,7 +22,8 @@ begin
             and added.proname in (
                 'schema_version_3', 'near_future', 'max_ttl', 'shorten_leases', 'shorten_members', 'lease_view', 'delete_free_names',
                 'name_tables', 'sweep_names', 'compact_table', 'database_id', 'refuse_empty', 'reconnect_grace', 'start_grace',
-                'check_database', 'check_continuity', 'check_data', 'note_truncation', 'note_load'
+                'check_database', 'check_continuity', 'check_data', 'note_truncation', 'note_load', 'require_prompt_commit',
+                'may_be_superseded'
             )
             and (added.proacl is not null or p.proacl is not null)
     loop

@@ -22,7 +22,7 @@ const COMPACT: &str = "select {schema}.compact_table($1)";
 /// Rounds per `clean_every`: one every 30 s by default.
 const ROUNDS: u32 = 20;
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
-/// The pause between deleting and compacting, in which the snapshots that see the deleted rows end.
+/// The pause between sweeping and compacting, in which the snapshots from before the sweep end.
 const SETTLE: Duration = Duration::from_secs(1);
 
 /// Starts the cleanup task. Dropping the handle stops it.
@@ -70,9 +70,9 @@ async fn round(connections: &Connections, interval: Duration) -> Result<(), Stor
     let large: String = row.try_get(3)?;
     if gone > 0 {
         debug!(rows = gone, "deleted released lock names");
-        if !large.is_empty() {
-            sleep(SETTLE).await;
-        }
+    }
+    if !large.is_empty() {
+        sleep(SETTLE).await;
     }
     // One table per transaction, so that holding its lock cannot cause a deadlock.
     for table in large.split_whitespace().map(str::to_owned) {

@@ -124,3 +124,37 @@ async fn a_quarantine_lasts_no_longer_than_max_ttl_after_a_step() {
     store.run(STEP_BACK).await;
     assert!(quarantine(&locks).await <= LONG_TTL);
 }
+
+/// A released program restores its leases and members without raising a `max_ttl` that another process recorded.
+#[tokio::test]
+async fn a_ttl_above_the_recorded_max_ttl_is_not_mistaken_for_a_step() {
+    let Some(store) = Store::shared().await else {
+        return;
+    };
+    let mut held = claim("k", "holder");
+    held.ttl = Duration::from_mins(15);
+    let backend = backend(store.config().max_ttl(held.ttl)).await;
+    granted(&backend.locks.expect("locks"), &held).await;
+    let members = backend.members.expect("members");
+    let join = Join::new(Group::from("g"), held.owner, held.instance, held.ttl);
+    members.join(&join).await.expect("an answer");
+    store
+        .run("update {schema}.identity set max_ttl = 30000")
+        .await;
+    let shorten = "select {schema}.shorten_leases(array(select id from {schema}.row_lease)), {schema}.shorten_members()";
+    let intact = "select array_agg(expires_at - clock_timestamp() between '1 minute' and '15 minutes') \
+        from (select expires_at from {schema}.row_lease union all select expires_at from {schema}.member) as both_kinds";
+    for before in [
+        "select",
+        STEP_BACK,
+        // A restored lease whose fence isn't raised yet.
+        "delete from {schema}.fence",
+    ] {
+        store.run(&format!("{before}; {shorten}")).await;
+        assert_eq!(
+            store.ask::<Vec<bool>>(intact).await,
+            [true, true],
+            "{before}"
+        );
+    }
+}

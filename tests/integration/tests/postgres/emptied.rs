@@ -1,5 +1,7 @@
 //! Schemas whose tables are empty, as test setups leave them: a schema-only dump, `truncate` or `delete`.
 
+use std::time::Duration;
+
 use coordinator_core::{ErrorKind, Renewal};
 use coordinator_harness::{Postgres, Schema};
 use coordinator_integration::postgres::client;
@@ -114,6 +116,26 @@ async fn a_running_holder_reinitializes_emptied_tables_and_keeps_its_lease() {
     };
     until("the holder has restored its lease", renewed).await;
     quarantine(&holder).await;
+}
+
+/// I4, I5: a command with the default `max_ttl` reinitializes the tables before the fleet does.
+#[tokio::test]
+async fn a_returning_holder_restores_its_longer_max_ttl() {
+    let Some(store) = Store::shared().await else {
+        return;
+    };
+    let mut held = claim("k", "holder");
+    held.ttl = Duration::from_mins(15);
+    let fleet = store.config().max_ttl(held.ttl);
+    let holder = locks(fleet.clone()).await;
+    let token = granted(&holder, &held).await;
+    // One transaction, so that the holder cannot be first.
+    let command =
+        "select {schema}.check_data(30000, 'advisory', false, null, null, null, null, null, null)";
+    store.run(&format!("{TRUNCATE}; {command}")).await;
+    let renewed = async || matches!(holder.renew(&held, token).await, Ok(Renewal::Renewed));
+    until("the holder has restored its lease", renewed).await;
+    assert!(quarantine(&locks(fleet).await).await > Duration::from_secs(30));
 }
 
 /// I1: the store identity survives these, and no running process is left to notice.

@@ -9,6 +9,7 @@
 mod batches;
 mod bus;
 mod clock_steps;
+mod compaction;
 mod deaths;
 mod dropped;
 mod emptied;

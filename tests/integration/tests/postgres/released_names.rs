@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use coordinator_core::FencingToken;
+use coordinator_core::{FencingToken, Renewal};
 
 use crate::store::{Locks, Store, claim, granted, locks};
-use crate::waits::until_rows;
+use crate::waits::{until, until_rows};
 
 /// Makes three minutes pass for all leases.
 const AGE: &str = "
@@ -98,6 +98,73 @@ async fn tokens_exceed_the_deleted_ones_after_the_clock_steps_back() {
     until_rows(&store.client, &ahead, 0).await;
 }
 
+/// Deletes the free names as if three minutes had passed. Unlike [`AGE`], this leaves their tokens unchanged.
+async fn delete_free_names(store: &Store) {
+    store
+        .run(
+            "create or replace function {schema}.long_free() returns timestamptz language sql
+                as $$ select clock_timestamp() + interval '1 second' $$;
+             select {schema}.sweep_lease_rows(100)",
+        )
+        .await;
+}
+
+/// I6: also for programs of schema version 1, which don't say whether they still trust a lease.
+#[tokio::test]
+async fn a_stale_lease_is_not_restored_after_its_successor_was_deleted() {
+    let Some(store) = Store::shared().await else {
+        return;
+    };
+    let locks = store.locks().await;
+    let stalled = claim("k", "stalled");
+    let stale = granted(&locks, &stalled).await;
+    store
+        .run("update {schema}.row_lease set expires_at = clock_timestamp()")
+        .await;
+    acquire_and_release(&locks, "k").await;
+    delete_free_names(&store).await;
+    until_rows(&store.client, &store.sql(ROWS), 0).await;
+    store.run("select {schema}.restored()").await;
+
+    let renewal = locks.renew(&stalled, stale).await;
+    assert_eq!(renewal.expect("an answer"), Renewal::Lost);
+    let register = format!(
+        "select {{schema}}.lease_register(gen_random_uuid(), 'k', 1, {stale}, 'old', gen_random_uuid(), 1, 1000, false, false)"
+    );
+    assert!(!store.ask::<bool>(&register).await);
+    assert_eq!(fence_error(&store, "k", stale).await, "CO003");
+}
+
+/// I6: a long-lived leader's token is usually below the highest deleted one.
+#[tokio::test]
+async fn a_leader_older_than_the_deleted_names_restores_its_lease_after_data_loss() {
+    for loss in [
+        "truncate {schema}.row_lease, {schema}.fence",
+        "delete from {schema}.identity; delete from {schema}.row_lease; delete from {schema}.fence",
+        "delete from {schema}.row_lease; select {schema}.restored()",
+        // The address now leads to another server's schema.
+        "delete from {schema}.row_lease; delete from {schema}.fence;
+         update {schema}.identity set birth = gen_random_uuid()",
+    ] {
+        let Some(store) = Store::shared().await else {
+            return;
+        };
+        let locks = store.locks().await;
+        let held = claim("leader", "a");
+        let token = granted(&locks, &held).await;
+        acquire_and_release(&locks, "later").await;
+        delete_free_names(&store).await;
+        let highest = "select highest from {schema}.deleted_token";
+        assert!(store.ask::<i64>(highest).await >= i64::from(token));
+        store.run(loss).await;
+        let renewed = async || matches!(locks.renew(&held, token).await, Ok(Renewal::Renewed));
+        until(&format!("the lease is restored after `{loss}`"), renewed).await;
+        store
+            .run(&format!("select {{schema}}.fence('leader', {token})"))
+            .await;
+    }
+}
+
 /// A fleet may consist only of commands that run for a moment.
 #[tokio::test]
 async fn a_process_cleans_up_when_it_starts() {
@@ -122,7 +189,6 @@ async fn a_process_cleans_up_when_it_starts() {
 }
 
 mod load {
-    use coordinator_core::Renewal;
     use coordinator_harness::{Postgres, Schema};
     use coordinator_postgres::role_sql;
     use tokio::time::{sleep, timeout};
