@@ -121,10 +121,28 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.verify_with_v1_key(message, certificate, signature)
-            .unwrap_or_else(|| {
-                verify_tls12_signature(message, certificate, signature, &self.algorithms)
-            })
+        let Some(fields) = version_1(certificate) else {
+            return verify_tls12_signature(message, certificate, signature, &self.algorithms);
+        };
+        let (key_algorithm, key) = fields
+            .public_key_parts()
+            .ok_or(CertificateError::BadEncoding)?;
+        // In TLS 1.2 a scheme doesn't fix the curve, so it maps to several algorithms.
+        let schemes = self
+            .algorithms
+            .mapping
+            .iter()
+            .filter(|(scheme, _)| *scheme == signature.scheme);
+        let is_valid = schemes
+            .flat_map(|(_, algorithms)| algorithms.iter())
+            .filter(|algorithm| *algorithm.public_key_alg_id() == *key_algorithm)
+            .any(|algorithm| {
+                algorithm
+                    .verify_signature(key, message, signature.signature())
+                    .is_ok()
+            });
+        let valid = is_valid.then(HandshakeSignatureValid::assertion);
+        valid.ok_or(CertificateError::BadSignature.into())
     }
 
     fn verify_tls13_signature(
@@ -133,10 +151,11 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.verify_with_v1_key(message, certificate, signature)
-            .unwrap_or_else(|| {
-                verify_tls13_signature(message, certificate, signature, &self.algorithms)
-            })
+        let Some(fields) = version_1(certificate) else {
+            return verify_tls13_signature(message, certificate, signature, &self.algorithms);
+        };
+        let key = fields.public_key.into();
+        verify_tls13_signature_with_raw_key(message, &key, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -144,22 +163,7 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-impl Verifier {
-    /// Verifies a handshake signature with the key of an X.509 v1 certificate, which rustls can't
-    /// parse. Returns `None` for other certificates.
-    fn verify_with_v1_key(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Option<Result<HandshakeSignatureValid, Error>> {
-        let fields = CertificateFields::parse(certificate).filter(|fields| fields.is_v1)?;
-        let key = fields.public_key.into();
-        Some(verify_tls13_signature_with_raw_key(
-            message,
-            &key,
-            signature,
-            &self.algorithms,
-        ))
-    }
+/// The fields of an X.509 v1 certificate, which rustls can't parse. `None` for other certificates.
+fn version_1(certificate: &[u8]) -> Option<CertificateFields<'_>> {
+    CertificateFields::parse(certificate).filter(|fields| fields.is_v1)
 }

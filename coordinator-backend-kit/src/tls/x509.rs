@@ -3,6 +3,7 @@
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
 
+const BIT_STRING: u8 = 0x03;
 const OID: u8 = 0x06;
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
@@ -44,6 +45,17 @@ impl<'a> CertificateFields<'a> {
             public_key,
             has_alternative_names,
         })
+    }
+
+    /// The identifier of the public key's algorithm, and the key itself.
+    pub(super) fn public_key_parts(&self) -> Option<(&'a [u8], &'a [u8])> {
+        let mut parts = Elements(self.public_key).next()?.children(SEQUENCE)?;
+        let (algorithm, key) = (
+            parts.next()?,
+            parts.next().filter(|key| key.tag == BIT_STRING)?,
+        );
+        // The first byte of a bit string counts its unused bits.
+        Some((algorithm.content, key.content.strip_prefix(&[0])?))
     }
 
     pub(super) fn check_validity(&self, now: UnixTime) -> Result<(), CertificateError> {
