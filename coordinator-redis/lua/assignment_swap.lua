@@ -36,5 +36,6 @@ end
 bump_versions(group_channel, #due > 0, false, due)
 redis.call('HSET', ROW, 'planner', token, 'epoch', stamp, 'document', document, 'changed', number(now))
 redis.call('HSET', NAMED, keyspace, named)
+count_write()
 redis.call('PUBLISH', group_channel, 'a' .. stamp .. ' ' .. keyspace)
 return { 'stored', stamp }

@@ -5,12 +5,13 @@ if quarantine == 0 then
   local known = redis.call('HMGET', KEYS[2], 'token', 'released', 'instance', 'attempt', 'kept_until', 'fence')
   local same = known[3] == instance and known[4] == attempt
   if known[2] == '1' and not same and not known[5] and redis.call('ZCARD', KEYS[3]) == 0 then
-    local token = next_number(higher(known[1], known[6]), floor)
+    local token = next_number(higher(higher(known[1], known[6]), deleted_token), floor)
     if not token then
       return { 'numbers' }
     end
     redis.call('HSET', KEYS[2], 'owner', owner, 'instance', instance, 'attempt', attempt, 'token', token,
-      'expires', number(now + ttl), 'released', '0', 'memory', memory)
+      'expires', number(now + ttl), 'released', '0', 'memory', memory, 'ttl', args[6] .. ' ' .. token)
+    count_write()
     redis.call('PUBLISH', group_channel, 'l' .. token .. ' ' .. key)
     return { 'granted', token }
   end

@@ -1,13 +1,14 @@
 -- The lease of one key, and the queue of its waiters (D1, D2).
 --
 -- LEASE: hash {owner, instance, attempt, token, expires, released, kept_owner, kept_ticket, kept_until, shared_from,
--- last, memory, fence}. The key does not expire, because the token outlives the lease (K3). `fence`: a higher token
--- that was seen, of a grant that a fail-over has lost. Times are microseconds of this server's clock.
+-- last, memory, fence, ttl}. The key does not expire, because the token outlives the lease (K3). `fence`: a higher
+-- token that was seen, of a grant that a fail-over has lost. Times are microseconds of this server's clock.
 --
 -- QUEUE: sorted set of tickets, `instance/attempt/n`, in order. WAITERS: hash ticket -> "deadline patience channel
 -- owner".
 local LEASE, QUEUE, WAITERS = KEYS[2], KEYS[3], KEYS[4]
-local FIELDS = { 'owner', 'instance', 'attempt', 'token', 'expires', 'released', 'kept_owner', 'kept_ticket', 'kept_until', 'shared_from', 'last', 'fence' }
+local FIELDS = { 'owner', 'instance', 'attempt', 'token', 'expires', 'released', 'kept_owner', 'kept_ticket', 'kept_until', 'shared_from', 'last', 'fence', 'ttl' }
+-- No reservation is longer.
 local HAND_OVER = 1000000
 
 local function read_lease()
@@ -18,6 +19,15 @@ local function read_lease()
   lease.expires = tonumber(lease.expires or 0)
   lease.kept_until = tonumber(lease.kept_until or 0)
   lease.shared_from = tonumber(lease.shared_from or 0)
+  if lease.released == '0' then
+    lease.expires = lease_expiry(LEASE, lease.token, lease.expires, lease.ttl)
+  end
+  -- R3: a reservation that begins in the future. Its midpoint shows that, or its end if an older version wrote it.
+  local is_ahead = lease.shared_from == 0 or lease.shared_from > now + HAND_OVER / 2
+  if is_ahead and lease.kept_until > now + HAND_OVER then
+    lease.kept_until, lease.shared_from = shortened(lease.kept_until, HAND_OVER), now + HAND_OVER / 2
+    redis.call('HSET', LEASE, 'kept_until', number(lease.kept_until), 'shared_from', number(lease.shared_from))
+  end
   return lease
 end
 

@@ -5,9 +5,10 @@ local page, held = redis.call('ZSCAN', KEYS[2], cursor, 'COUNT', 200), {}
 for place = 1, #page[2], 2 do
   local key = page[2][place]
   if string.sub(key, 1, #prefix) == prefix then
-    local lease = redis.call('HMGET', lease_prefix .. key, 'token', 'owner', 'instance', 'expires', 'released')
-    if lease[5] == '0' and tonumber(lease[4]) > now then
-      held[#held + 1] = { key, lease[1], lease[2], lease[3], number(lease[4] - now) }
+    local lease = redis.call('HMGET', lease_prefix .. key, 'token', 'owner', 'instance', 'expires', 'released', 'ttl')
+    local expires = lease[5] == '0' and lease_expiry(lease_prefix .. key, lease[1], tonumber(lease[4]), lease[6]) or 0
+    if expires > now then
+      held[#held + 1] = { key, lease[1], lease[2], lease[3], number(expires - now) }
     end
   end
 end

@@ -1,7 +1,8 @@
 -- The members of one group (docs/protocols.md, section 5). An incarnation of a member has the id `incarnation:id`.
 --
 -- GROUP: hash {members, reports: the two versions; swept: the time of the last sweep; noted: the sum of the versions
--- when CHANGES was last brought up to date; since: the sum from which CHANGES is complete}. RECORDS: hash incarnation
+-- when CHANGES was last brought up to date; since: the sum from which CHANGES is complete; rejoined: the latest expiry
+-- that a repeated join kept although it exceeds that join's TTL}. RECORDS: hash incarnation
 -- id -> "instance fixed evicted beat ttl ended reason flaps". EXPIRY: sorted set of the incarnations that have not
 -- ended, by the end of their TTL. TOMBSTONES: sorted set of the tombstones, by the time when the end was found. NAMES:
 -- hash id -> "last number number …", the numbers of its incarnations; the last one outlives their records (K1).
@@ -96,6 +97,30 @@ local function bump_versions(channel, members, reports, changed)
     redis.call('ZADD', CHANGES, number(sum + 1), incarnation_id)
   end
   redis.call('PUBLISH', channel, 'm')
+end
+
+-- The expiry of an incarnation, shortened if the clock stepped back.
+local function member_expiry(incarnation_id, expires)
+  local record = read_record(incarnation_id)
+  if record and expires <= now + record.ttl then
+    return expires
+  end
+  local is_bound_by_ttl = record and expires > tonumber(redis.call('HGET', GROUP, 'rejoined') or 0)
+  return shortened(expires, is_bound_by_ttl and tonumber(record.ttl))
+end
+
+-- R3: shortens the expiries of all members if the last of them shows that the clock stepped back.
+local function repair_expiries()
+  local last = redis.call('ZRANGE', EXPIRY, -1, -1, 'WITHSCORES')
+  if not last[1] or member_expiry(last[1], tonumber(last[2])) == tonumber(last[2]) then
+    return
+  end
+  local live, changed = redis.call('ZRANGEBYSCORE', EXPIRY, number(now), '+inf', 'WITHSCORES'), {}
+  for place = 1, #live, 2 do
+    redis.call('ZADD', EXPIRY, number(member_expiry(live[place], tonumber(live[place + 1]))), live[place])
+    changed[#changed + 1] = live[place]
+  end
+  bump_versions(string.sub(GROUP, 1, -#'group:' - 1) .. 'bell', true, false, changed)
 end
 
 -- Makes a tombstone of an incarnation that ended at this time.

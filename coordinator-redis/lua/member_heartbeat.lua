@@ -18,6 +18,9 @@ end
 if not record.is_live then
   return { 'expired' }
 end
+if record.expires > now + record.ttl then
+  repair_expiries()
+end
 
 -- A report has three fields for each keyspace: its name, the epoch seen, and the draining shards. The epoch never goes
 -- back (S3).
@@ -40,6 +43,7 @@ if is_below(record.beat, beat) then
   record.beat, record.ttl = beat, ttl
   write_record(incarnation_id, record)
   redis.call('ZADD', EXPIRY, number(now + tonumber(ttl)), incarnation_id)
+  count_write()
   local old = redis.call('HGET', REPORTS, incarnation_id) or ''
   local new = merged(old)
   if new ~= old then

@@ -1,6 +1,7 @@
 -- Begins an incarnation, or finds the one that the same instance has begun before.
 local group_channel, id, instance, fixed, ttl, floor, profile = args[1], args[2], args[3], args[4], args[5], args[6], args[7]
 local known_memory, known_members, known_reports = args[8], args[9], args[10]
+repair_expiries()
 local last, incarnations = read_name(id)
 local newest = incarnations[#incarnations]
 local record = newest and read_record(incarnation_id_of(id, newest))
@@ -14,6 +15,11 @@ if record and record.is_live then
   record.ttl = ttl
   write_record(incarnation_id, record)
   redis.call('ZADD', EXPIRY, number(math.max(record.expires, now + tonumber(ttl))), incarnation_id)
+  if record.expires > now + tonumber(ttl) then
+    local rejoined = tonumber(redis.call('HGET', GROUP, 'rejoined') or 0)
+    redis.call('HSET', GROUP, 'rejoined', number(math.max(rejoined, record.expires)))
+  end
+  count_write()
   -- After the first heartbeat, the profile of a delayed request is outdated.
   if record.beat == '0' and redis.call('HGET', PROFILES, incarnation_id) ~= profile then
     redis.call('HSET', PROFILES, incarnation_id, profile)
@@ -52,6 +58,7 @@ write_record(incarnation_id, {
   instance = instance, fixed = fixed, evicted = '0', beat = '0', ttl = ttl, ended = '0', reason = '-', flaps = '0',
 })
 redis.call('ZADD', EXPIRY, number(now + tonumber(ttl)), incarnation_id)
+count_write()
 redis.call('HSET', PROFILES, incarnation_id, profile)
 -- Empty, but heartbeats need the key to exist.
 redis.call('HSET', REPORTS, incarnation_id, '')

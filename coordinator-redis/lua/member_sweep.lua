@@ -4,6 +4,7 @@ local group_channel = args[1]
 if quarantine > 0 then
   return { 'quarantined' }
 end
+repair_expiries()
 local tombstones = sweep_group(quarantine)
 bump_versions(group_channel, #tombstones > 0, false, tombstones)
 local old = number(now / 1000 - 604800000)

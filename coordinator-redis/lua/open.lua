@@ -1,22 +1,22 @@
 -- The query that a process sends when it connects, and repeats later: the store's name, its identity,
--- and how messages spread in a cluster (U18). The first argument becomes that decision if there is none; it is empty
--- outside of a cluster.
+-- and how messages spread in a cluster (U18). The first argument is the mode to use if there is no decision; it is
+-- empty outside of a cluster. The second says whether to record it as the decision.
 --
 -- With more arguments, also finds the rights that the user lacks, of those that any script needs: on KEYS[2], which
 -- is deleted afterwards, and on the channels that the arguments name. The first of these has the hash tag of KEYS[2].
 local missing, known_missing = {}, {}
-local wanted = table.remove(args, 1)
+local wanted, decides = table.remove(args, 1), table.remove(args, 1)
 local pubsub, age = wanted, 0
 if wanted ~= '' then
   -- The decision may have been changed by hand. Its age counts from the first query that finds the change.
   local decided = redis.call('HMGET', KEYS[1], 'pubsub', 'pubsub_seen', 'pubsub_since')
   pubsub = decided[1] or wanted
-  if not decided[1] then
+  if not decided[1] and decides == '1' then
     redis.call('HSET', KEYS[1], 'pubsub', pubsub)
   end
   local since = pubsub == decided[2] and tonumber(decided[3] or '')
-  if since then
-    age = math.max(0, now - since)
+  if since and since <= now then
+    age = now - since
   else
     redis.call('HSET', KEYS[1], 'pubsub_seen', pubsub, 'pubsub_since', number(now))
   end
@@ -69,4 +69,4 @@ if #args > 0 then
     try('SPUBLISH', args[1], '')
   end
 end
-return { store, memory, quarantine, missing, pubsub, math.floor(age / 1000) }
+return { store, memory, quarantine, missing, pubsub, math.floor(age / 1000), max_ttl }

@@ -3,6 +3,10 @@ local args = ARGV
 local time = redis.call('TIME')
 local now = time[1] * 1000000 + time[2]
 
+-- Every reply reports these (see `epilogue.lua`): how far the clock was found to have stepped back, in microseconds,
+-- and the version of the data, if the script checks the store identity.
+local clock_step, data_birth, data_writes = 0, 0, 0
+
 local function number(value)
   return string.format('%.0f', value)
 end

@@ -20,6 +20,9 @@ use crate::server_monitor;
 /// Cheap to clone. Its connections close when the last clone, and every part made from it, is
 /// dropped.
 ///
+/// All connections and background tasks run on the tokio runtime that called `connect`, so keep that
+/// runtime running. You can use the backend from any other runtime.
+///
 /// ```no_run
 /// use coordinator_node::Node;
 /// use coordinator_node::redis::RedisBackend;
@@ -106,6 +109,10 @@ impl RedisBackend {
     fn start(connections: Arc<Connections>) -> Self {
         let clean_every = connections.config.clean_every;
         tokio::spawn(janitor::run(Arc::downgrade(&connections), clean_every));
+        tokio::spawn(janitor::sweep_leases(
+            Arc::downgrade(&connections),
+            clean_every,
+        ));
         let reconnects = connections.notifier.reconnects();
         let monitor = server_monitor::run(Arc::downgrade(&connections), reconnects);
         tokio::spawn(monitor);

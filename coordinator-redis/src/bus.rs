@@ -84,11 +84,11 @@ impl RedisBus {
         let durable_log = connections.config.durable.then(|| log.clone());
         Self {
             publisher: Publisher::new(connections.clone(), durable_log),
+            pubsub: DialOnce::on(connections.runtime.clone()),
+            channels: Channels::new(connections.runtime.clone()),
             connections,
             routers,
             log,
-            pubsub: DialOnce::default(),
-            channels: Channels::default(),
         }
     }
 

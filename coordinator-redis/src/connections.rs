@@ -10,6 +10,7 @@ use bytes::Bytes;
 use coordinator_backend_kit::{DialOnce, Mutex, StoreError, StoreInfo};
 use coordinator_core::{Guarantees, KnownMembers, StoreId};
 use futures_util::future::BoxFuture;
+use tokio::runtime::Handle;
 use tokio::sync::watch::Sender;
 
 use crate::client::{self, Client, ClientFactory, Listener, PubSubMode, StoreClient};
@@ -17,6 +18,8 @@ use crate::config::RedisConfig;
 use crate::endpoint::Endpoint;
 use crate::error::ConnectError;
 use crate::guarantees::{self, Settings};
+use crate::identity::IdentityCheck;
+use crate::janitor::ActiveTags;
 use crate::names::{Names, Tag};
 use crate::notifier::Notifier;
 use crate::pubsub_mode;
@@ -48,8 +51,10 @@ pub(crate) struct Connections {
     pub(crate) store: StoreId,
     /// The number of the database. The server's channels span all databases (U19).
     pub(crate) database: i64,
-    /// The name that the store gave itself.
-    store_name: String,
+    /// The runtime that connected. It runs every shared socket and background task, whichever
+    /// runtime a call comes from.
+    pub(crate) runtime: Handle,
+    identity_check: IdentityCheck,
     pub(crate) client: StoreClient,
     /// A second client for large requests, so that a renewal does not wait behind one. Opened on
     /// first use.
@@ -63,6 +68,7 @@ pub(crate) struct Connections {
     facts: Mutex<ServerFacts>,
     /// Tags that this process has entered in the janitor's index.
     indexed_tags: Mutex<BTreeSet<Tag>>,
+    pub(crate) active_tags: ActiveTags,
 }
 
 /// The server's state when it was last queried.
@@ -116,8 +122,13 @@ impl Connections {
         let client = StoreClient::new(client, names.rights(user).into());
         let settings = guarantees::probe(&client, &config).await?;
         let own_channel = names.own_channel(rand::random());
-        let info =
-            server_info::handshake(&client, &names, &config, &settings, &own_channel).await?;
+        let identity_check = IdentityCheck::new(&config, settings.lag());
+        let channels = [names.own_tag().channel(), own_channel.clone()];
+        let mode = pubsub_mode::preferred(&client, &config, &settings);
+        let info = server_info::query(&client, (&names, &config), &identity_check, mode, &channels);
+        let info = server_info::check(info.await, &client, &config)?;
+        identity_check.set_store(&info.store);
+        identity_check.set_limits(info.max_ttl, settings.lag());
         pubsub_mode::check(info.pubsub_mode, &settings, &config)?;
         let listener = listen(&client, &names, &own_channel).await?;
         let notifier = Notifier::start(listener, own_channel);
@@ -129,7 +140,8 @@ impl Connections {
             names,
             store,
             database,
-            store_name: info.store,
+            runtime: Handle::current(),
+            identity_check,
             client,
             bulk_client: DialOnce::default(),
             open_client,
@@ -143,6 +155,7 @@ impl Connections {
                 is_settled,
             }),
             indexed_tags: Mutex::default(),
+            active_tags: ActiveTags::default(),
         }))
     }
 
@@ -167,9 +180,10 @@ impl Connections {
         let refusal: Option<Arc<str>> = refusal.map(|error| error.to_string().into());
         let now = *self.pubsub_mode.borrow();
         let wanted = client.is_cluster().then_some(now);
-        let identity_args = self.identity_args();
-        let info = server_info::query(client, &self.names, wanted, identity_args, &[]).await;
+        let (namespace, identity) = ((&self.names, &self.config), &self.identity_check);
+        let info = server_info::query(client, namespace, identity, wanted, &[]).await;
         let info = info.map_err(|error| unusable(&host, error))?;
+        identity.set_limits(info.max_ttl, settings.lag());
         if let Err(error) = pubsub_mode::check(info.pubsub_mode, &settings, &self.config) {
             tracing::error!(%error, "the store's pub/sub mode does not suit this process");
         }
@@ -250,18 +264,14 @@ impl Connections {
         script: &'static Script,
         tag: &Tag,
         keys: &[Bytes],
-        mut args: Vec<Bytes>,
+        args: Vec<Bytes>,
     ) -> Result<Value, StoreError> {
-        let keys = [self.identity(tag)].into_iter().chain(keys.iter().cloned());
-        if script.checks_identity() {
-            self.index_tag(tag);
-            args.extend(self.identity_args());
+        let keys = [&[self.identity(tag)], keys].concat();
+        if !script.checks_identity() {
+            return Ok(client.eval(script, keys, args).await?.value);
         }
-        client.eval(script, keys.collect(), args).await
-    }
-
-    fn identity_args(&self) -> [Bytes; 4] {
-        server_info::identity_args(&self.config, &self.settings(), &self.store_name)
+        self.index_tag(tag);
+        self.identity_check.eval(client, script, keys, args).await
     }
 
     /// Enters a tag in the janitor's index, once per process. Does not wait for the answer: if it
@@ -280,7 +290,7 @@ impl Connections {
         let (index, tag) = (self.names.tags_key(), tag.to_string().into());
         let words = vec!["ZADD".into(), index, "NX".into(), "0".into(), tag];
         let client = self.client.clone();
-        tokio::spawn(async move {
+        self.runtime.spawn(async move {
             if let Err(error) = client.command(words).await {
                 tracing::debug!(?error, "a hash tag is not in the janitor's index");
             }
@@ -305,7 +315,7 @@ impl StoreInfo for Connections {
     }
 
     fn max_ttl(&self) -> Duration {
-        self.config.max_ttl
+        self.identity_check.max_ttl()
     }
 }
 

@@ -5,14 +5,18 @@
 //! there. A number may be forgotten once it is more than seven days behind the store's clock: the
 //! next one comes from the clock and is higher in any case (K1). Checkpoints are the user's data
 //! and stay.
+//!
+//! Leases go after two minutes, because applications may use millions of lock names. Each process
+//! also sweeps the leases of the groups that it uses, more often than the janitor runs.
 
+use std::collections::BTreeMap;
 use std::sync::Weak;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator_backend_kit::StoreError;
+use coordinator_backend_kit::{Mutex, StoreError};
 use rand::RngExt as _;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::assignments::assignment_key;
 use crate::checkpoints::checkpoints_key;
@@ -26,14 +30,48 @@ use crate::script::{Script, script};
 /// Bounds of the interval between two cleanups.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_INTERVAL: Duration = Duration::from_hours(30 * 24);
-/// How many leases one call returns.
-const BATCH: usize = 100;
+/// The longest interval between two sweeps of a group's leases.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
+/// How long a process keeps sweeping a group after it last used it.
+const ACTIVE_FOR: Duration = Duration::from_mins(10);
 
 static TAGS_DUE: Script = script!(without_identity_check, [], "tags_due");
 static TAG_SWEEP: Script = script!(with_identity_check, [], "tag_sweep");
-static CANDIDATES: Script = script!(without_identity_check, [], "lock_candidates");
 static MEMBER_SWEEP: Script = script!(with_identity_check, [MEMBER_COMMON], "member_sweep");
 static ASSIGNMENT_SWEEP: Script = script!(with_identity_check, [MEMBER_COMMON], "assignment_sweep");
+
+/// The hash tags in which this process has recently acquired a lease or sent a heartbeat.
+#[derive(Debug, Default)]
+pub(crate) struct ActiveTags(Mutex<BTreeMap<Tag, Instant>>);
+
+impl ActiveTags {
+    pub(crate) fn touch(&self, tag: &Tag) {
+        self.0.lock().insert(tag.clone(), Instant::now());
+    }
+
+    fn recent(&self) -> Vec<Tag> {
+        let mut tags = self.0.lock();
+        tags.retain(|_, used| used.elapsed() < ACTIVE_FOR);
+        tags.keys().cloned().collect()
+    }
+}
+
+/// Deletes unused leases in the active tags until the backend is dropped.
+pub(crate) async fn sweep_leases(connections: Weak<Connections>, interval: Duration) {
+    let interval = interval.clamp(MIN_INTERVAL, SWEEP_INTERVAL);
+    loop {
+        let pause = interval.mul_f64(rand::random_range(0.5..1.0));
+        sleep(pause).await;
+        let Some(connections) = connections.upgrade() else {
+            return;
+        };
+        for tag in connections.active_tags.recent() {
+            if let Err(error) = locks::sweep(&connections, &tag).await {
+                tracing::debug!(?error, %tag, "cannot delete unused leases");
+            }
+        }
+    }
+}
 
 /// Cleans until the backend is dropped.
 pub(crate) async fn run(connections: Weak<Connections>, interval: Duration) {
@@ -85,7 +123,7 @@ async fn clean(connections: &Connections, tag: &Tag) -> Result<bool, StoreError>
             clean_keyspace(connections, tag, keyspace.text()?).await?;
         }
     }
-    clean_leases(connections, tag).await?;
+    locks::sweep(connections, tag).await?;
     let must_be_gone: Vec<Bytes> = keys.into_iter().chain([locks::index_key(tag)]).collect();
     // The namespace's own tag holds the store's name in its identity, which must stay.
     let is_own = connections.has_identity_per_tag() && *tag != connections.names.own_tag();
@@ -109,22 +147,4 @@ async fn clean_keyspace(
     let args = vec![keyspace.to_owned().into()];
     connections.run(&ASSIGNMENT_SWEEP, tag, &keys, args).await?;
     Ok(())
-}
-
-async fn clean_leases(connections: &Connections, tag: &Tag) -> Result<(), StoreError> {
-    let index = [locks::index_key(tag)];
-    let mut after = Bytes::from_static(b"-1");
-    loop {
-        let found = connections
-            .run(&CANDIDATES, tag, &index, vec![after.clone()])
-            .await?;
-        let found = found.pairs()?;
-        for [key, token] in found {
-            locks::sweep(connections, &key.text()?.into()).await?;
-            after = token.bytes()?.clone();
-        }
-        if found.len() < BATCH {
-            return Ok(());
-        }
-    }
 }

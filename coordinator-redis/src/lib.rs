@@ -14,6 +14,7 @@ mod endpoint;
 mod error;
 mod fence;
 mod guarantees;
+mod identity;
 mod janitor;
 mod locks;
 mod members;
@@ -40,6 +41,7 @@ pub use redis;
 
 pub use backend::RedisBackend;
 pub use config::{ClientKind, RedisConfig};
+pub use coordinator_backend_kit::{CredentialProvider, Credentials, LoginRefused};
 pub use error::ConnectError;
 pub use fence::{FenceError, FencedWrites};
 #[doc(hidden)]

@@ -22,26 +22,31 @@ use crate::scan::scan;
 use crate::script::{Script, lua, script};
 use wait_queue::WaiterGuard;
 
+const EXPIRY: &str = concat!(lua!("clock_step"), lua!("lock_expiry"));
 const COMMON: &str = lua!("lock_common");
+const DELETE: &str = lua!("lock_delete");
 static ACQUIRE: Script = script!(
-    with_identity_check,
-    [lua!("lock_acquire_fast"), COMMON],
+    granting,
+    [lua!("lock_acquire_fast"), EXPIRY, COMMON, DELETE],
     "lock_acquire"
 );
 static RELEASE: Script = script!(
     without_identity_check,
-    [lua!("lock_release_fast"), COMMON],
+    [lua!("lock_release_fast"), EXPIRY, COMMON],
     "lock_release"
 );
-static HOLDER: Script = script!(without_identity_check, [COMMON], "lock_holder");
-static LIST: Script = script!(without_identity_check, [], "lock_list");
-static WAIT: Script = script!(with_identity_check, [COMMON], "lock_wait");
-static LEAVE: Script = script!(without_identity_check, [COMMON], "lock_leave");
-static SWEEP: Script = script!(with_identity_check, [COMMON], "lock_sweep");
-static RENEW: Script = script!(with_identity_check, [], "lock_renew");
+static HOLDER: Script = script!(without_identity_check, [EXPIRY, COMMON], "lock_holder");
+static LIST: Script = script!(without_identity_check, [EXPIRY], "lock_list");
+static WAIT: Script = script!(with_identity_check, [EXPIRY, COMMON], "lock_wait");
+static LEAVE: Script = script!(without_identity_check, [EXPIRY, COMMON], "lock_leave");
+static SWEEP: Script = script!(with_identity_check, [DELETE], "lock_sweep");
+static RENEW: Script = script!(granting, [], "lock_renew");
 
 /// How often to poll, because notifications are only hints.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How many leases one script checks for deletion. It blocks the server for about a millisecond.
+const SWEEP_BATCH: u64 = 100;
 
 /// The keys of a lease, in the order in which the scripts name them.
 #[derive(Clone)]
@@ -52,7 +57,10 @@ struct LeaseKeys {
 
 impl LeaseKeys {
     fn of(connections: &Connections, key: &Key) -> Self {
-        let tag = connections.names.tag(&group_of(key));
+        Self::in_tag(connections.names.tag(&group_of(key)), key)
+    }
+
+    fn in_tag(tag: Tag, key: &Key) -> Self {
         let keys = vec![
             lease_key(&tag, key),
             tag.key("line", key.as_str()),
@@ -82,11 +90,15 @@ pub(crate) fn index_key(tag: &Tag) -> Bytes {
     tag.key("leases", "")
 }
 
-/// Forgets the lease of a key, if it is obsolete (K3).
-pub(crate) async fn sweep(connections: &Connections, key: &Key) -> Result<(), StoreError> {
-    let lease_keys = LeaseKeys::of(connections, key);
-    let args = vec![key.as_str().to_owned().into()];
-    lease_keys.run(connections, &SWEEP, args).await.map(drop)
+/// Deletes the leases of a tag that are no longer in use (K3).
+pub(crate) async fn sweep(connections: &Connections, tag: &Tag) -> Result<(), StoreError> {
+    let no_lease = LeaseKeys::in_tag(tag.clone(), &"".into());
+    loop {
+        let args = vec![SWEEP_BATCH.to_string().into()];
+        if no_lease.run(connections, &SWEEP, args).await?.number()? < SWEEP_BATCH {
+            return Ok(());
+        }
+    }
 }
 
 /// The group whose hash tag a key gets: the part before the first `/`, as [`Key::scoped`] writes
@@ -108,6 +120,7 @@ impl LeaseRequests for Requests {
     async fn acquire(&self, claim: &Claim) -> Result<Acquisition, StoreError> {
         self.connections.check_may_grant()?;
         let lease_keys = LeaseKeys::of(&self.connections, &claim.key);
+        self.connections.active_tags.touch(&lease_keys.tag);
         let mut args = grant_args(claim, &lease_keys.tag);
         args.push(or_empty(claim.floor).into());
         let answer = lease_keys.run(&self.connections, &ACQUIRE, args).await?;

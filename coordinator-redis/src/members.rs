@@ -16,7 +16,8 @@ use crate::requests::Requests;
 use crate::script::{Script, lua, script};
 
 /// The functions that all scripts on members share.
-pub(crate) const MEMBER_COMMON: &str = concat!(lua!("fields"), lua!("member_common"));
+pub(crate) const MEMBER_COMMON: &str =
+    concat!(lua!("fields"), lua!("clock_step"), lua!("member_common"));
 static JOIN: Script = script!(with_identity_check, [MEMBER_COMMON], "member_join");
 static HEARTBEAT: Script = script!(with_identity_check, [MEMBER_COMMON], "member_heartbeat");
 static LEAVE: Script = script!(without_identity_check, [MEMBER_COMMON], "member_leave");
@@ -137,6 +138,7 @@ impl MemberRequests for Requests {
         let profile = beat.profile.as_ref().map(encoding::encode_profile);
         let since = self.connections.known_members.since(&beat.group);
         let tag = self.tag(&beat.group);
+        self.connections.active_tags.touch(&tag);
         let mut args = vec![
             tag.channel(),
             text(beat.id.as_str()),

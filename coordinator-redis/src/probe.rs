@@ -11,6 +11,7 @@ use crate::config::RedisConfig;
 use crate::endpoint::Endpoint;
 use crate::error::ConnectError;
 use crate::guarantees::{self, Settings};
+use crate::identity::IdentityCheck;
 use crate::members::{MEMBER_COMMON, encoding, known_args, member_keys};
 use crate::names::{Names, Tag};
 use crate::script::{IDENTITY, Script, lua, script};
@@ -82,13 +83,16 @@ impl Probe {
         let mode = pubsub_mode::preferred(&self.client, &self.config, &self.settings);
         let mode = mode.map(PubSubMode::name).unwrap_or_default().into();
         let mut info = self
-            .open(&tag, vec![mode, tag.channel(), own_channel.clone()])
+            .open(
+                &tag,
+                vec![mode, "1".into(), tag.channel(), own_channel.clone()],
+            )
             .await?;
         pubsub_mode::check(info.pubsub_mode, &self.settings, &self.config)?;
         connections::listen(&self.client, &self.names, &own_channel).await?;
         if self.settings.is_cluster() {
             info = self
-                .open(&self.names.tag(group.as_str()), vec![Bytes::new()])
+                .open(&self.names.tag(group.as_str()), vec![Bytes::new(); 2])
                 .await?;
         }
         Ok(info.quarantine)
@@ -110,7 +114,7 @@ impl Probe {
             .client
             .eval(&SNAPSHOT, keys, known_args(None).into())
             .await;
-        let news = answer.and_then(|answer| encoding::read_news(&answer));
+        let news = answer.and_then(|answer| encoding::read_news(&answer.value));
         let news = news.map_err(|error| self.unusable(error))?;
         Ok(KnownMembers::default()
             .learn(group, None, news)
@@ -134,10 +138,11 @@ impl Probe {
     }
 
     async fn open(&self, tag: &Tag, mut args: Vec<Bytes>) -> Result<ServerInfo, ConnectError> {
-        args.extend(server_info::identity_args(&self.config, &self.settings, ""));
+        let identity = IdentityCheck::new(&self.config, self.settings.lag());
+        args.extend(identity.args(&tag.identity(), true));
         let keys = vec![tag.identity(), tag.key("rights", "")];
         let answer = self.client.eval(&OPEN, keys, args).await;
-        let info = answer.and_then(|answer| server_info::parse(&answer));
+        let info = answer.and_then(|answer| server_info::parse(&answer.value));
         server_info::check(info, &self.client, &self.config)
     }
 

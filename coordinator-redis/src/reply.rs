@@ -89,6 +89,42 @@ impl Value {
     }
 }
 
+/// How far a store's data has advanced. It only rises, unless the data is replaced (I7).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct DataVersion {
+    /// When the store identity was recorded, in microseconds.
+    pub(crate) birth: u64,
+    /// The number of grants, renewals and heartbeats.
+    pub(crate) writes: u64,
+}
+
+/// A script's own reply, and what `epilogue.lua` adds to it.
+#[derive(Debug)]
+pub(crate) struct ScriptReply {
+    pub(crate) value: Value,
+    /// Zero if the script doesn't check the store identity.
+    pub(crate) version: DataVersion,
+    /// How far the script found the server's clock to have stepped back.
+    pub(crate) clock_step: Duration,
+}
+
+impl ScriptReply {
+    pub(crate) fn parse(reply: Value) -> Result<Self, StoreError> {
+        let Value::Array(mut parts) = reply else {
+            return Err(unexpected("a list", &reply));
+        };
+        let value = parts.pop().unwrap_or(Value::Nil);
+        Ok(Self {
+            value,
+            clock_step: part(&parts, 0)?.span()?,
+            version: DataVersion {
+                birth: part(&parts, 1)?.number()?,
+                writes: part(&parts, 2)?.number()?,
+            },
+        })
+    }
+}
+
 fn unexpected(wanted: &str, found: &Value) -> StoreError {
     let found: String = format!("{found:?}").chars().take(120).collect();
     StoreError::unreadable(&format!("{found}, where {wanted} was expected"))

@@ -25,7 +25,8 @@ macro_rules! lua {
 }
 
 /// A script of the texts in brackets, and then the file in `lua/` that names it. `$new` is the
-/// constructor: [`Script::with_identity_check`] or [`Script::without_identity_check`].
+/// constructor: [`Script::granting`], [`Script::with_identity_check`] or
+/// [`Script::without_identity_check`].
 macro_rules! script {
     ($new:ident, [$($before:expr),*], $name:literal) => {
         $crate::script::Script::$new($name, &[$($before,)* $crate::script::lua!($name)])
@@ -35,6 +36,8 @@ pub(crate) use {lua, script};
 
 /// The clock and helper functions, which precede every script.
 const PREAMBLE: &str = lua!("preamble");
+/// Wraps the reply of every script: see [`crate::reply::ScriptReply`].
+const EPILOGUE: &str = lua!("epilogue");
 /// The check of the store identity, for the scripts that need it.
 pub(crate) const IDENTITY: &str = lua!("identity");
 
@@ -46,27 +49,38 @@ type Texts = &'static [&'static str];
 pub(crate) struct Script {
     name: &'static str,
     body: Texts,
-    checks_identity: bool,
+    kind: Kind,
     sha: OnceLock<String>,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Unchecked,
+    ChecksIdentity,
+    Grants,
+}
+
 impl Script {
-    /// A script that grants something or draws conclusions, and so checks the store
-    /// identity first.
+    /// A script that checks the store identity, and then grants or renews a lease.
+    pub(crate) const fn granting(name: &'static str, body: Texts) -> Self {
+        Self::of(name, body, Kind::Grants)
+    }
+
+    /// A script that draws conclusions from the data, and so checks the store identity first.
     pub(crate) const fn with_identity_check(name: &'static str, body: Texts) -> Self {
-        Self::of(name, body, true)
+        Self::of(name, body, Kind::ChecksIdentity)
     }
 
     /// A script that is correct even if the store has lost its data.
     pub(crate) const fn without_identity_check(name: &'static str, body: Texts) -> Self {
-        Self::of(name, body, false)
+        Self::of(name, body, Kind::Unchecked)
     }
 
-    const fn of(name: &'static str, body: Texts, checks_identity: bool) -> Self {
+    const fn of(name: &'static str, body: Texts, kind: Kind) -> Self {
         Self {
             name,
             body,
-            checks_identity,
+            kind,
             sha: OnceLock::new(),
         }
     }
@@ -78,7 +92,12 @@ impl Script {
 
     /// Whether the script checks the identity. Then its last arguments are the identity's.
     pub(crate) fn checks_identity(&self) -> bool {
-        self.checks_identity
+        self.kind != Kind::Unchecked
+    }
+
+    /// Whether the script may grant or renew a lease.
+    pub(crate) fn grants(&self) -> bool {
+        self.kind == Kind::Grants
     }
 
     /// The command that runs the script by its SHA-1 hash, if the server knows it.
@@ -98,8 +117,9 @@ impl Script {
     }
 
     fn text(&self) -> String {
-        let identity = if self.checks_identity { IDENTITY } else { "" };
-        [PREAMBLE, identity, &self.body.concat()].concat()
+        let identity = if self.checks_identity() { IDENTITY } else { "" };
+        let body = self.body.concat();
+        format!("{PREAMBLE}local function main()\n{identity}{body}end\n{EPILOGUE}")
     }
 }
 

@@ -9,7 +9,7 @@ use coordinator_backend_kit::StoreError;
 use crate::client::{PubSubMode, StoreClient};
 use crate::config::RedisConfig;
 use crate::error::ConnectError;
-use crate::guarantees::Settings;
+use crate::identity::IdentityCheck;
 use crate::names::Names;
 use crate::pubsub_mode;
 use crate::reply::{Value, part};
@@ -17,6 +17,10 @@ use crate::script::{Script, script};
 use crate::store_error::{OtherMaxTtl, denied, unusable, with_acl_hint};
 
 static OPEN: Script = script!(with_identity_check, [], "open");
+
+/// Without `INFO`, a script can't tell a promoted replica from the primary that it replaced (I7).
+const NO_INFO_IN_SCRIPTS: &str = "it doesn't let scripts call `INFO`, which Coordinator needs to detect a failover before it grants a lease; \
+     Redis Cloud and Redis Software aren't supported, so use Redis Open Source, Valkey or Postgres";
 
 /// The store's answer.
 #[derive(Debug)]
@@ -27,6 +31,8 @@ pub(crate) struct ServerInfo {
     pub(crate) memory: String,
     /// For how long the store grants nothing.
     pub(crate) quarantine: Duration,
+    /// The namespace's longest TTL.
+    pub(crate) max_ttl: Duration,
     /// How bus messages spread, and the age of that decision (U18).
     pub(crate) pubsub_mode: PubSubMode,
     pub(crate) pubsub_mode_age: Duration,
@@ -34,51 +40,26 @@ pub(crate) struct ServerInfo {
     missing: Vec<String>,
 }
 
-/// The last arguments of all scripts that check the store identity. `identity.lua` reads them from
-/// the last to the first. `store` is the name that the store gets if it has none.
-pub(crate) fn identity_args(config: &RedisConfig, settings: &Settings, store: &str) -> [Bytes; 4] {
-    let milliseconds = |span: Duration| Bytes::from(span.as_millis().to_string());
-    let trusts: &'static [u8] = if config.trust_empty_store { b"1" } else { b"0" };
-    [
-        milliseconds(config.max_ttl),
-        milliseconds(settings.lag()),
-        Bytes::from_static(trusts),
-        store.to_owned().into(),
-    ]
-}
-
-/// Queries the store. `preferred` is the pub/sub mode that becomes the decision if there is none;
-/// `None` where there is no choice.
+/// Queries the store. `preferred` is the pub/sub mode to use if there is no decision; `None` where
+/// there is no choice. With `channels`, also checks the user's privileges.
 pub(crate) async fn query(
     client: &StoreClient,
-    names: &Names,
+    (names, config): (&Names, &RedisConfig),
+    identity: &IdentityCheck,
     preferred: Option<PubSubMode>,
-    identity_args: [Bytes; 4],
     channels: &[Bytes],
 ) -> Result<ServerInfo, StoreError> {
     let tag = names.own_tag();
     let keys = vec![tag.identity(), tag.key("rights", "")];
     let preferred = Bytes::from(preferred.map(PubSubMode::name).unwrap_or_default());
-    let args = std::iter::once(preferred).chain(channels.iter().cloned());
-    let args = args.chain(identity_args).collect();
-    parse(&client.eval(&OPEN, keys, args).await?)
-}
-
-/// The first query, which also checks the user's rights. `own_channel` is the channel of this
-/// process.
-pub(crate) async fn handshake(
-    client: &StoreClient,
-    names: &Names,
-    config: &RedisConfig,
-    settings: &Settings,
-    own_channel: &Bytes,
-) -> Result<ServerInfo, ConnectError> {
-    let name = format!("{:016x}", rand::random::<u64>());
-    let channels = [names.own_tag().channel(), own_channel.clone()];
-    let identity_args = identity_args(config, settings, &name);
-    let preferred = pubsub_mode::preferred(client, config, settings);
-    let answer = query(client, names, preferred, identity_args, &channels).await;
-    check(answer, client, config)
+    // A tool's default must not decide for the fleet.
+    let decides = if config.cleanup || !config.sharded {
+        "1"
+    } else {
+        "0"
+    };
+    let args = [&[preferred, decides.into()], channels].concat();
+    parse(&identity.eval(client, &OPEN, keys, args).await?)
 }
 
 /// Refuses another `max_ttl`, and a user who lacks rights.
@@ -92,6 +73,11 @@ pub(crate) fn check(
             namespace: config.namespace.clone(),
             stored: Duration::from_millis(stored.parse().unwrap_or_default()),
             ours: config.max_ttl,
+        },
+        None if error.to_string().contains("not allowed from script") => ConnectError::Declined {
+            host: client.address(),
+            answer: error.to_string(),
+            advice: NO_INFO_IN_SCRIPTS,
         },
         None => unusable(&client.address(), error),
     })?;
@@ -114,5 +100,6 @@ pub(crate) fn parse(answer: &Value) -> Result<ServerInfo, StoreError> {
         missing: missing.into_iter().map(str::to_owned).collect(),
         pubsub_mode: pubsub_mode::parse(part(parts, 4)?.text()?)?,
         pubsub_mode_age: Duration::from_millis(part(parts, 5)?.number()?),
+        max_ttl: Duration::from_millis(part(parts, 6)?.number()?),
     })
 }

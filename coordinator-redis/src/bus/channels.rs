@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use coordinator_backend_kit::{DialOnce, SharedSubscribers, StoreError};
 use coordinator_core::{BusError, Feed, Frame, FrameKind, Topic};
+use tokio::runtime::Handle;
 
 use super::live_feed::LiveFeed;
 use super::pubsub_connection::{MessageHandler, PubSubConnection};
@@ -13,7 +14,6 @@ use crate::connections::Connections;
 
 /// Receives raw channels. They have a connection of their own, because in a Cluster the bus may use
 /// sharded channels.
-#[derive(Default)]
 pub(super) struct Channels {
     pubsub: DialOnce<PubSubConnection, StoreError>,
     queues: Arc<Queues>,
@@ -40,6 +40,13 @@ impl MessageHandler for Queues {
 }
 
 impl Channels {
+    pub(super) fn new(runtime: Handle) -> Self {
+        Self {
+            pubsub: DialOnce::on(runtime),
+            queues: Arc::default(),
+        }
+    }
+
     /// The subscription is active when this returns.
     pub(super) async fn subscribe(
         &self,

@@ -2,14 +2,18 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator_backend_kit::StoreError;
 
 use super::{Client, Listener, PubSubMode, PubSubModeReceiver, ServerReply};
-use crate::reply::Value;
+use crate::reply::{ScriptReply, Value};
 use crate::script::Script;
 use crate::store_error::with_acl_hint;
+
+/// Smaller backward steps of the server's clock are repaired without a warning.
+const NOTABLE_CLOCK_STEP: Duration = Duration::from_secs(1);
 
 /// A client of the whole store. Its methods are those of [`Client`].
 #[derive(Clone)]
@@ -37,8 +41,17 @@ impl StoreClient {
         script: &'static Script,
         keys: Vec<Bytes>,
         args: Vec<Bytes>,
-    ) -> Result<Value, StoreError> {
-        self.with_hint(self.client.eval(script, keys, args).await)
+    ) -> Result<ScriptReply, StoreError> {
+        let reply = self.with_hint(self.client.eval(script, keys, args).await)?;
+        let reply = ScriptReply::parse(reply)?;
+        if reply.clock_step >= NOTABLE_CLOCK_STEP {
+            tracing::warn!(
+                host = self.address(),
+                at_least = ?reply.clock_step,
+                "the Redis server's clock stepped back; expiries that were too far ahead have been shortened to their TTL"
+            );
+        }
+        Ok(reply)
     }
 
     pub(crate) async fn command(&self, words: Vec<Bytes>) -> Result<Value, StoreError> {

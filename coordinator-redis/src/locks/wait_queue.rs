@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use coordinator_backend_kit::StoreError;
 use coordinator_core::{Claim, ErrorKind};
-use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use super::{LEAVE, LeaseKeys, WAIT};
@@ -116,13 +115,13 @@ impl WaiterGuard {
 
 impl Drop for WaiterGuard {
     fn drop(&mut self) {
-        // Without a runtime, the store removes the waiter at its deadline.
-        let Some(runtime) = Handle::try_current().ok().filter(|_| !self.left) else {
+        if self.left {
             return;
-        };
+        }
         let (connections, ticket) = (self.connections.clone(), self.ticket.clone());
         let lease_keys = self.lease_keys.clone();
-        runtime.spawn(async move {
+        // If the runtime has shut down, the store removes the waiter at its deadline.
+        self.connections.runtime.spawn(async move {
             if let Err(error) = lease_keys.run(&connections, &LEAVE, vec![ticket]).await {
                 tracing::debug!(?error, "a place in line is not left, and lapses");
             }

@@ -3,73 +3,16 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use coordinator_core::{
-    Acquisition, Backend, Bytes, Claim, ClaimId, FencingToken, Group, Instance, Join, Joined, Key,
-    MemberId, ShardId, Swap,
+    Backend, Bytes, FencingToken, Group, Instance, Join, Joined, MemberId, ShardId, Swap,
 };
 use coordinator_harness::redis::{Space, fresh_space};
 use coordinator_redis::{RedisBackend, RedisConfig};
 use coordinator_servers::RedisConnection;
 use tokio::time::sleep;
 
-use coordinator_integration::redis::CLIENTS;
-
 use crate::{FAR, LONG};
 
-const TTL: Duration = Duration::from_secs(2);
 const DAY: Duration = Duration::from_hours(24);
-
-async fn take(backend: &Backend, name: &str) {
-    let instance = Instance::from_bytes([7; 16]);
-    let claim = Claim::new(Key::from(name), "m".into(), instance, ClaimId::new(1), TTL);
-    let locks = backend.locks.as_ref().expect("locks");
-    let Acquisition::Granted(token) = locks.acquire(&claim).await.expect("an answer") else {
-        panic!("it is free");
-    };
-    let released = locks.release(&claim, token, None).await;
-    released.expect("an answer");
-}
-
-/// Backdates the grant of a lease by this duration.
-fn age(space: &Space, connection: &mut RedisConnection, name: &str, by: Duration) {
-    let now = SystemTime::UNIX_EPOCH.elapsed().expect("a clock");
-    let at = now.checked_sub(by).expect("an old clock").as_millis();
-    let (token, expires) = (at.to_string(), format!("{at}000"));
-    let tag = format!("{{{}:g}}", space.name());
-    let lease = format!("{tag}:lock:{name}");
-    connection
-        .ask(&["HSET", &lease, "token", &token, "expires", &expires])
-        .expect("an answer");
-    connection
-        .ask(&["ZADD", &format!("{tag}:leases:"), &token, name])
-        .expect("an answer");
-}
-
-/// K3: a free lease that is older than seven days is deleted. A younger one is kept, because its token is still needed.
-#[tokio::test]
-async fn only_leases_are_forgotten_whose_tokens_the_clock_alone_exceeds() {
-    for client in CLIENTS {
-        let Some(space) = fresh_space() else { return };
-        let config = RedisConfig::new(space.url()).namespace(space.name());
-        let config = config.clean_every(Duration::from_millis(100));
-        let backend = RedisBackend::connect(client(config.trust_empty_store(true))).await;
-        let backend = Backend::from(backend.expect("a server that runs takes connections"));
-        let mut connection = RedisConnection::to(space.url()).expect("a connection");
-        take(&backend, "g/lock/old").await;
-        take(&backend, "g/lock/young").await;
-        age(&space, &mut connection, "g/lock/young", DAY * 6);
-        age(&space, &mut connection, "g/lock/old", DAY * 8);
-        let began = Instant::now();
-        let has = |name: &str| {
-            let keys = space.keys().expect("keys");
-            keys.iter().any(|key| key.ends_with(name))
-        };
-        while has(":lock:g/lock/old") {
-            assert!(began.elapsed() < LONG, "it is kept");
-            sleep(Duration::from_millis(20)).await;
-        }
-        assert!(has(":lock:g/lock/young"), "its token is needed");
-    }
-}
 
 /// What a group leaves behind.
 struct Leftovers<'a> {

@@ -7,12 +7,18 @@
 )]
 
 mod bus;
+mod clock_steps;
 mod fences;
+mod fixture;
 mod identity;
 mod janitor;
+mod load;
+mod lock_names;
 mod locks;
 mod members;
 mod other_languages;
+mod replaced_data;
+mod tools;
 
 use std::time::Duration;
 

@@ -1,0 +1,121 @@
+//! A namespace with direct access to its keys, for tests that age, shift or replace stored data.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_core::{Acquisition, Backend, Claim, ClaimId, FencingToken, Instance, LockBackend};
+use coordinator_harness::redis::Space;
+use coordinator_redis::{RedisBackend, RedisConfig};
+use coordinator_servers::RedisConnection;
+use tokio::time::{sleep, timeout};
+
+use crate::LONG;
+
+pub(crate) type Locks = Arc<dyn LockBackend>;
+
+/// The configuration of a namespace, with these URL parameters.
+pub(crate) fn config(space: &Space, parameters: &str) -> RedisConfig {
+    let config = RedisConfig::from_url(&format!("{}?{parameters}", space.url()));
+    config.expect("a valid URL").namespace(space.name())
+}
+
+/// The configuration of a namespace that starts without a quarantine.
+pub(crate) fn trusting(space: &Space) -> RedisConfig {
+    config(space, "trust_empty_store=true")
+}
+
+pub(crate) async fn backend(config: RedisConfig) -> Backend {
+    RedisBackend::connect(config)
+        .await
+        .expect("a connection")
+        .into()
+}
+
+pub(crate) async fn locks(config: RedisConfig) -> Locks {
+    backend(config).await.locks.expect("locks")
+}
+
+/// A claim on a lock of group `g`, by the process with this number.
+pub(crate) fn claim(name: &str, process: u8, ttl: Duration) -> Claim {
+    let (key, owner) = (format!("g/lock/{name}"), format!("m{process}"));
+    let instance = Instance::from_bytes([process; 16]);
+    Claim::new(
+        key.as_str().into(),
+        owner.as_str().into(),
+        instance,
+        ClaimId::new(1),
+        ttl,
+    )
+}
+
+pub(crate) async fn grant(locks: &Locks, claim: &Claim) -> FencingToken {
+    match locks.acquire(claim).await {
+        Ok(Acquisition::Granted(token)) => token,
+        other => panic!("expected a grant, got {other:?}"),
+    }
+}
+
+pub(crate) async fn acquire_and_release(locks: &Locks, name: &str) -> FencingToken {
+    let claim = claim(name, 1, LONG);
+    let token = grant(locks, &claim).await;
+    locks.release(&claim, token, None).await.expect("a release");
+    token
+}
+
+/// A key of group `g`.
+pub(crate) fn key(space: &Space, rest: &str) -> String {
+    format!("{{{}:g}}:{rest}", space.name())
+}
+
+pub(crate) fn lease_key(space: &Space, name: &str) -> String {
+    key(space, &format!("lock:g/lock/{name}"))
+}
+
+pub(crate) fn identity_key(space: &Space) -> String {
+    format!("{{{}:}}:identity:", space.name())
+}
+
+/// Runs a command, and returns its reply as text.
+pub(crate) fn ask(space: &Space, command: &[&str]) -> String {
+    let mut connection = RedisConnection::to(space.url()).expect("a connection");
+    connection.ask(command).expect("a reply").text()
+}
+
+pub(crate) fn exists(space: &Space, key: &str) -> bool {
+    ask(space, &["EXISTS", key]) == "1"
+}
+
+/// Makes all leases of group `g` look as they would after this much time.
+pub(crate) fn age_leases(space: &Space, by: Duration) {
+    const AGE: &str = "
+        for _, name in ipairs(redis.call('ZRANGE', KEYS[1], 0, -1)) do
+          redis.call('HINCRBY', ARGV[1] .. name, 'token', ARGV[2])
+          redis.call('HINCRBY', ARGV[1] .. name, 'expires', ARGV[2] .. '000')
+          redis.call('ZINCRBY', KEYS[1], ARGV[2], name)
+        end";
+    let (index, prefix) = (key(space, "leases:"), key(space, "lock:"));
+    ask(
+        space,
+        &[
+            "EVAL",
+            AGE,
+            "1",
+            &index,
+            &prefix,
+            &format!("-{}", by.as_millis()),
+        ],
+    );
+}
+
+/// Polls a condition until the hang deadline.
+pub(crate) async fn until(what: &str, holds: impl AsyncFn() -> bool) {
+    let poll = async {
+        while !holds().await {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    assert!(
+        timeout(LONG, poll).await.is_ok(),
+        "timed out waiting until {what}"
+    );
+}

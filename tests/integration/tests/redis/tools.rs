@@ -1,0 +1,109 @@
+//! A process with `cleanup=false` deletes no messages and records no defaults: U14, I4.
+
+use std::time::Duration;
+
+use coordinator_core::{Bytes, ClusterBus, Frame, Instance, LockError, Start, Topic};
+use coordinator_harness::redis::{Space, fresh_space};
+use coordinator_redis::{ConnectError, RedisBackend};
+
+use crate::LONG;
+use crate::fixture::{ask, backend, claim, config, grant, locks};
+
+const TOPIC: Topic = Topic::new("news");
+const FLEET: &str = "durable=true&retention=72h";
+const TOOL: &str = "durable=true&cleanup=false&retention=1s&log_entries=1";
+
+fn log_key(space: &Space, kind: &str) -> String {
+    format!("{{{}:news}}:{kind}:", space.name())
+}
+
+async fn publish(bus: &dyn ClusterBus) {
+    let frame = Frame::new(
+        TOPIC,
+        "a".into(),
+        Instance::from_bytes([1; 16]),
+        Bytes::new(),
+    );
+    bus.publish(&[frame]).await.expect("a stored message");
+}
+
+fn hours_left(space: &Space, kind: &str) -> i64 {
+    let seconds = ask(space, &["TTL", &log_key(space, kind)]);
+    seconds.parse::<i64>().expect("a number").div_euclid(3_600)
+}
+
+/// U14
+#[tokio::test]
+async fn a_tool_neither_trims_the_log_nor_lets_it_expire_early() {
+    let Some(space) = fresh_space() else { return };
+    let (log, meta) = (log_key(&space, "log"), log_key(&space, "log-meta"));
+    // The server trims only whole blocks of 100 entries. These are 30 hours old.
+    let fill = "local old = redis.call('TIME')[1] - 108000
+        for n = 1, 500 do redis.call('XADD', KEYS[1], old .. '000-' .. n, 'n', n, 'p', '') end";
+    ask(&space, &["EVAL", fill, "1", &log]);
+    publish(&*backend(config(&space, FLEET)).await.bus.expect("a bus")).await;
+    // The topic has been silent for almost twice the retention.
+    ask(&space, &["HSET", &meta, "tidy", "0"]);
+    ask(&space, &["EXPIRE", &log, "3600"]);
+    let tool = backend(config(&space, TOOL)).await.bus.expect("a bus");
+    let _feed = tool.subscribe(&[TOPIC], Start::Now).await.expect("a feed");
+    assert!(hours_left(&space, "log-meta") > 144);
+    publish(&*tool).await;
+    assert_eq!(ask(&space, &["XLEN", &log]), "502");
+    assert!(hours_left(&space, "log") > 72 && hours_left(&space, "log-meta") > 144);
+    let recorded = ["kept", "entries"].map(|field| ask(&space, &["HGET", &meta, field]));
+    assert_eq!(recorded, ["259200000", "100000"]);
+}
+
+/// U14
+#[tokio::test]
+async fn messages_of_a_tool_stay_until_the_fleet_sets_a_retention() {
+    let Some(space) = fresh_space() else { return };
+    let tool = backend(config(&space, "durable=true&cleanup=false"))
+        .await
+        .bus
+        .expect("a bus");
+    for _ in 0..2 {
+        let _feed = tool.subscribe(&[TOPIC], Start::Now).await.expect("a feed");
+        publish(&*tool).await;
+    }
+    assert_eq!(
+        ["log", "log-meta"].map(|kind| hours_left(&space, kind)),
+        [-1, -1]
+    );
+    publish(&*backend(config(&space, FLEET)).await.bus.expect("a bus")).await;
+    assert!((72..=144).contains(&hours_left(&space, "log")));
+}
+
+/// I4
+#[tokio::test]
+async fn a_tool_leaves_max_ttl_to_the_fleet_and_then_honors_it() {
+    let Some(space) = fresh_space() else { return };
+    let tool = || config(&space, "cleanup=false&trust_empty_store=true");
+    let (early, limit) = (locks(tool()).await, Duration::from_mins(15));
+    assert_eq!(early.holders(&"g/".into()).await.expect("a list").len(), 0);
+    let fleet = locks(config(&space, "max_ttl_seconds=900")).await;
+    for (name, locks) in [("fleet", fleet), ("tool", locks(tool()).await)] {
+        let too_long = locks
+            .acquire(&claim(name, 1, limit + Duration::from_secs(1)))
+            .await;
+        assert!(
+            matches!(too_long, Err(LockError::Rejected { .. })),
+            "{too_long:?}"
+        );
+        grant(&locks, &claim(name, 1, limit)).await;
+    }
+}
+
+/// I4: a shorter quarantine would not cover the tool's lease.
+#[tokio::test]
+async fn a_tool_that_acquires_a_lease_records_max_ttl() {
+    let Some(space) = fresh_space() else { return };
+    let tool = locks(config(&space, "cleanup=false&trust_empty_store=true")).await;
+    grant(&tool, &claim("x", 1, LONG)).await;
+    let fleet = RedisBackend::connect(config(&space, "max_ttl_seconds=5")).await;
+    assert!(
+        matches!(fleet, Err(ConnectError::OtherMaxTtl { .. })),
+        "{fleet:?}"
+    );
+}
