@@ -74,8 +74,9 @@ impl RedisBackend {
         let user = login.username().unwrap_or_default().to_owned();
         let database = login.db();
         let (theirs, limits) = (client, config.clone());
+        let context = client::DialContext::new(None, &config);
         let open_client = Box::new(move || {
-            let client = client::from_application(theirs.clone(), &limits);
+            let client = client::from_application(theirs.clone(), &limits, context.clone());
             Box::pin(async move { Ok(client) }) as BoxFuture<'static, _>
         });
         let connections = Connections::connect_with(open_client, &user, database, config).await?;

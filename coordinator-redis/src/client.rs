@@ -5,17 +5,21 @@
 //! all libraries.
 
 mod cluster;
+mod dialer;
 mod error_codes;
 mod event_queue;
 #[cfg(feature = "client-fred")]
 mod fred;
+mod gather;
 mod library;
 mod listener_command;
 mod listener_task;
+mod login_backoff;
 mod primary;
 mod pubsub;
 mod redis;
 mod refresher;
+mod secrets;
 mod sentinel;
 mod server;
 mod store_client;
@@ -37,6 +41,7 @@ use crate::error::ConnectError;
 use crate::reply::Value;
 use crate::script::Script;
 
+pub(crate) use dialer::DialContext;
 pub(crate) use event_queue::{EventReceiver, EventSender, event_queue};
 pub(crate) use listener_command::{Confirmation, SubscriptionControl, has_failed};
 pub(crate) use pubsub::{PubSubMode, PubSubModeReceiver};
@@ -44,7 +49,7 @@ pub(crate) use store_client::StoreClient;
 
 /// The factory for the configured client library.
 #[cfg_attr(
-    feature = "client-fred",
+    all(feature = "client-fred", feature = "tls"),
     allow(clippy::unnecessary_wraps, reason = "a client may be left out")
 )]
 pub(crate) fn factory(
@@ -59,9 +64,9 @@ pub(crate) fn factory(
         });
     }
     match config.client {
-        ClientKind::Redis => Ok(Arc::new(redis::RedisClientFactory::new(endpoint, config)?)),
+        ClientKind::Redis => Ok(Arc::new(redis::RedisClientFactory::new(endpoint, config))),
         #[cfg(feature = "client-fred")]
-        ClientKind::Fred => Ok(Arc::new(FredClientFactory::new(endpoint, config)?)),
+        ClientKind::Fred => Ok(Arc::new(FredClientFactory::new(endpoint, config))),
         #[cfg(not(feature = "client-fred"))]
         ClientKind::Fred => Err(ConnectError::MissingFeature {
             wanted: "client=fred",

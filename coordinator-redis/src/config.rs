@@ -3,7 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use coordinator_backend_kit::parse_duration;
+use coordinator_backend_kit::{CredentialProvider, Credentials, parse_duration};
+use coordinator_core::BoxError;
 use coordinator_core::trust::MAX_TTL;
 
 use crate::endpoint;
@@ -49,6 +50,7 @@ impl std::str::FromStr for ClientKind {
 /// [`RedisBackend::connect`]: crate::RedisBackend::connect
 #[derive(Clone)]
 #[non_exhaustive]
+#[allow(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct RedisConfig {
     /// `redis://user:password@host:port/database`, where everything but the host is optional. Of
     /// several hosts, separated by commas, the one that is a primary is used.
@@ -59,7 +61,11 @@ pub struct RedisConfig {
     ///
     /// `rediss` instead of `redis` means TLS. Then `?ca=` names a file of trusted certificates,
     /// which replace those of the system, and `cert` and `key` name the files of a client
+    /// certificate. `tls_verify=ca` skips the host name check, and `tls_verify=none` accepts any
     /// certificate. TLS needs the feature `tls`, which is on by default.
+    ///
+    /// `password_file` and `sentinel_password_file` name files that hold the passwords. All files
+    /// are read again for each new connection.
     pub url: String,
     /// The client library that speaks to the server.
     pub client: ClientKind,
@@ -70,8 +76,9 @@ pub struct RedisConfig {
     /// value. After a loss of data the store grants nothing for this long.
     pub max_ttl: Duration,
     /// Whether to treat an empty store as new. Redis cannot tell a new server from a flushed one
-    /// (I5), so without this setting a first start waits for `max_ttl`. **Unsafe**: after a flush,
-    /// a lease may be granted that another holder still trusts. For tests and development.
+    /// (I5), so without this setting a first start waits for `max_ttl`. A process that used the
+    /// store before a flush still detects it. **Unsafe**: a process that starts after the flush may
+    /// be granted a lease that another holder still trusts. For tests and development.
     pub trust_empty_store: bool,
     /// A `maxmemory-policy` to accept although it evicts keys, and with them leases. **Unsafe**: an
     /// evicted lease is granted twice.
@@ -105,12 +112,14 @@ pub struct RedisConfig {
     /// default; each subscriber's queue has its own limit of 8 MiB.
     pub listen_bytes: usize,
     /// How often obsolete data is cleaned up, by all processes together. Ten minutes by default.
+    /// Released locks are checked at least every 30 s.
     pub clean_every: Duration,
     /// The timeout of each attempt to connect. 5 s by default.
     pub connect_timeout: Duration,
     /// How long the server may take to answer a call before the connection counts as lost. 10 s by
     /// default.
     pub response_timeout: Duration,
+    pub(crate) credentials: Option<CredentialProvider>,
 }
 
 /// Omits the URL, because it may contain a password.
@@ -154,6 +163,7 @@ impl RedisConfig {
             clean_every: Duration::from_mins(10),
             connect_timeout: Duration::from_secs(5),
             response_timeout: Duration::from_secs(10),
+            credentials: None,
         }
     }
 
@@ -216,6 +226,30 @@ impl RedisConfig {
             }
         }
         Ok(config)
+    }
+
+    /// Sets an async function that supplies the login for each new connection, for example an IAM
+    /// token or a user from Vault. It replaces the login in the URL, `password_file`, or that of a
+    /// client that you pass in. It isn't used for Sentinels.
+    ///
+    /// The function should cache credentials that are expensive to obtain. If it fails, panics or
+    /// exceeds `connect_timeout`, the attempt fails with the retryable
+    /// [`ConnectError::NoCredentials`].
+    ///
+    /// ```
+    /// use coordinator_node::redis::{Credentials, RedisConfig};
+    ///
+    /// # async fn iam_token() -> std::io::Result<String> { Ok(String::new()) }
+    /// let config = RedisConfig::new("rediss://billing@cache.example.com")
+    ///     .credentials(|| async { iam_token().await.map(Credentials::password) });
+    /// ```
+    pub fn credentials<F, E>(mut self, provide: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Credentials, E>> + Send + 'static,
+        E: Into<BoxError>,
+    {
+        self.credentials = Some(CredentialProvider::new(provide));
+        self
     }
 
     /// Sets the client library.

@@ -8,8 +8,9 @@
 //! | `redis-cluster://host:port,host:port` | a cluster, of which some nodes are named |
 //!
 //! `rediss` instead of `redis` means TLS: `ca` names a file of trusted certificates, which replace
-//! those of the system; `cert` and `key` name the files of a client certificate. User and password
-//! of the servers come before the hosts, as in `redis://user:password@host`.
+//! those of the system; `cert` and `key` name the files of a client certificate; `tls_verify`
+//! relaxes the checks. User and password of the servers come before the hosts, as in
+//! `redis://user:password@host`, or the password is in `password_file`.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -23,9 +24,12 @@ const SERVER_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;
 
 /// URL parameters that belong to the endpoint.
-pub(crate) const PARAMETERS: [&str; 9] = [
+pub(crate) const PARAMETERS: [&str; 12] = [
     "sentinel_user",
     "sentinel_password",
+    "sentinel_password_file",
+    "password_file",
+    "tls_verify",
     "user",
     "pass",
     "db",
@@ -40,12 +44,20 @@ pub(crate) const PARAMETERS: [&str; 9] = [
 pub(crate) struct Endpoint {
     pub(crate) topology: Topology,
     /// How to encrypt the connections; `None` for plain ones.
-    pub(crate) tls: Option<TlsFiles>,
+    pub(crate) tls: Option<TlsOptions>,
     /// At least one server, Sentinel or cluster node.
     pub(crate) hosts: Vec<Host>,
     /// The login for the servers.
     pub(crate) login: Login,
+    pub(crate) password_files: PasswordFiles,
     pub(crate) database: i64,
+}
+
+/// Files whose contents replace the passwords in the URL.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct PasswordFiles {
+    pub(crate) server: Option<PathBuf>,
+    pub(crate) sentinel: Option<PathBuf>,
 }
 
 /// How the servers relate to each other.
@@ -81,17 +93,27 @@ impl fmt::Display for Host {
     }
 }
 
-/// The PEM files for TLS.
+/// The TLS settings of a URL.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[cfg_attr(
     not(feature = "tls"),
     allow(dead_code, reason = "nothing is encrypted")
 )]
-pub(crate) struct TlsFiles {
+pub(crate) struct TlsOptions {
     /// The trusted certificate authorities. `None`: those that the system trusts.
     pub(crate) ca: Option<PathBuf>,
     /// The client certificate and its key.
     pub(crate) client_certificate: Option<(PathBuf, PathBuf)>,
+    pub(crate) verify: Verify,
+}
+
+/// The values of `tls_verify`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Verify {
+    #[default]
+    Full,
+    Ca,
+    None,
 }
 
 /// A user and its password. `Debug` omits the password.
@@ -167,9 +189,10 @@ impl Endpoint {
         }
         Ok(Self {
             topology,
-            tls: query.tls_files(tls)?,
+            tls: query.tls_options(tls)?,
             hosts: hosts?,
             login,
+            password_files: query.password_files(),
             database,
         })
     }
@@ -177,9 +200,10 @@ impl Endpoint {
     fn socket(path: &str, login: Login, query: &Query<'_>) -> Result<Self, ConnectError> {
         Ok(Self {
             topology: Topology::Server,
-            tls: query.tls_files(false)?,
+            tls: query.tls_options(false)?,
             hosts: vec![Host::Unix(PathBuf::from(format!("/{path}")))],
             login,
+            password_files: query.password_files(),
             database: number(query.get("db").unwrap_or_default())?,
         })
     }
@@ -237,7 +261,14 @@ impl<'a> Query<'a> {
         )
     }
 
-    fn tls_files(&self, tls: bool) -> Result<Option<TlsFiles>, ConnectError> {
+    fn password_files(&self) -> PasswordFiles {
+        PasswordFiles {
+            server: self.get("password_file").map(PathBuf::from),
+            sentinel: self.get("sentinel_password_file").map(PathBuf::from),
+        }
+    }
+
+    fn tls_options(&self, tls: bool) -> Result<Option<TlsOptions>, ConnectError> {
         let file = |name| self.get(name).map(PathBuf::from);
         let client_certificate = match (file("cert"), file("key")) {
             (Some(certificate), Some(key)) => Some((certificate, key)),
@@ -245,14 +276,34 @@ impl<'a> Query<'a> {
             _ => return Err(bad("`cert` and `key` come together")),
         };
         let ca = file("ca");
+        let verify = match self.get("tls_verify") {
+            None | Some("full") => Verify::Full,
+            Some("ca") => Verify::Ca,
+            Some("none") => Verify::None,
+            Some(other) => {
+                return Err(ConnectError::bad_setting(
+                    "tls_verify",
+                    other,
+                    "`full`, `ca` or `none`",
+                ));
+            }
+        };
+        // Anyone can get a certificate for some name from a public CA.
+        if tls && verify == Verify::Ca && ca.is_none() {
+            return Err(bad(
+                "`tls_verify=ca` needs `ca=`, the file with your CA's certificate",
+            ));
+        }
+        let options = TlsOptions {
+            ca,
+            client_certificate,
+            verify,
+        };
         match tls {
-            true => Ok(Some(TlsFiles {
-                ca,
-                client_certificate,
-            })),
-            false if ca.is_none() && client_certificate.is_none() => Ok(None),
+            true => Ok(Some(options)),
+            false if options == TlsOptions::default() => Ok(None),
             false => Err(bad(
-                "`ca`, `cert` and `key` are of TLS: write `rediss` for `redis`, or leave them out",
+                "`ca`, `cert`, `key` and `tls_verify` need TLS: write `rediss` for `redis`, or leave them out",
             )),
         }
     }
@@ -273,6 +324,7 @@ pub(crate) fn unknown(name: &str, follows_password: bool) -> ConnectError {
     let instead = match name {
         "username" => ": write `user`",
         "password" => ": write `pass`",
+        "insecure" | "skip_verify" | "ssl_cert_reqs" => ": write `tls_verify=none`",
         _ => "",
     };
     bad(&format!("there is no parameter `{name}`{instead}"))
@@ -350,182 +402,4 @@ fn decoded(text: &str) -> Result<String, ConnectError> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::config::RedisConfig;
-
-    fn tcp(name: &str, port: u16) -> Host {
-        Host::Tcp(name.to_owned(), port)
-    }
-
-    fn login(user: Option<&str>, password: Option<&str>) -> Login {
-        let (user, password) = (user.map(str::to_owned), password.map(str::to_owned));
-        Login { user, password }
-    }
-
-    #[test]
-    fn a_server_has_a_host_and_perhaps_more() {
-        let parsed = Endpoint::parse("redis://h").unwrap();
-        let plain = Endpoint {
-            topology: Topology::Server,
-            tls: None,
-            hosts: vec![tcp("h", 6379)],
-            login: Login::default(),
-            database: 0,
-        };
-        assert_eq!(parsed, plain);
-        let parsed = Endpoint::parse("rediss://me:a%40b%3A@[::1]:7,h2,h3:1/5").unwrap();
-        let full = Endpoint {
-            tls: Some(TlsFiles::default()),
-            hosts: vec![tcp("::1", 7), tcp("h2", 6379), tcp("h3", 1)],
-            login: login(Some("me"), Some("a@b:")),
-            database: 5,
-            ..plain.clone()
-        };
-        assert_eq!(parsed, full);
-        assert_eq!(parsed.hosts[0].to_string(), "[::1]:7");
-        let parsed = Endpoint::parse("redis+unix:///run/redis.sock?db=3&pass=x").unwrap();
-        let socket = Endpoint {
-            hosts: vec![Host::Unix("/run/redis.sock".into())],
-            login: login(None, Some("x")),
-            database: 3,
-            ..plain
-        };
-        assert_eq!(parsed, socket);
-    }
-
-    #[test]
-    fn a_user_without_a_password_is_a_user() {
-        for url in ["redis://me@h", "redis://h?user=me"] {
-            assert_eq!(
-                Endpoint::parse(url).unwrap().login,
-                login(Some("me"), Some(""))
-            );
-        }
-    }
-
-    #[test]
-    fn parameters_supply_what_the_login_leaves_out() {
-        for url in [
-            "redis://me@h?pass=x",
-            "redis://:x@h?user=me",
-            "redis://me:x@h?user=other&pass=y",
-        ] {
-            let parsed = Endpoint::parse(url).unwrap();
-            assert_eq!(parsed.login, login(Some("me"), Some("x")), "{url}");
-        }
-    }
-
-    #[test]
-    fn files_say_whom_to_trust_and_as_whom_to_come() {
-        let parsed = Endpoint::parse("rediss://h?ca=/a%20b&cert=c&key=k").unwrap();
-        let files = TlsFiles {
-            ca: Some("/a b".into()),
-            client_certificate: Some(("c".into(), "k".into())),
-        };
-        assert_eq!(parsed.tls, Some(files));
-        for wrong in [
-            "redis://h?ca=a",
-            "rediss://h?cert=c",
-            "rediss://h?key=k",
-            "redis+unix:///s?ca=a",
-        ] {
-            assert!(Endpoint::parse(wrong).is_err(), "{wrong}");
-        }
-    }
-
-    #[test]
-    fn sentinels_have_a_name_for_the_primary_and_a_password_of_their_own() {
-        let url = "redis-sentinel://:s@a,b:1/main/2?sentinel_user=u&sentinel_password=%20";
-        let parsed = Endpoint::parse(url).unwrap();
-        let topology = Topology::Sentinel {
-            name: "main".to_owned(),
-            login: login(Some("u"), Some(" ")),
-        };
-        assert_eq!(parsed.topology, topology);
-        assert_eq!(parsed.hosts, [tcp("a", 26379), tcp("b", 1)]);
-        assert_eq!((parsed.login, parsed.database), (login(None, Some("s")), 2));
-        let cluster = Endpoint::parse("redis-cluster://a,b:1/").unwrap();
-        assert_eq!(cluster.topology, Topology::Cluster);
-        assert_eq!(cluster.hosts, [tcp("a", 6379), tcp("b", 1)]);
-    }
-
-    #[test]
-    fn the_schemes_of_other_clients_and_of_valkey_are_known() {
-        for (theirs, ours) in [
-            ("valkey://h/1", "redis://h/1"),
-            ("valkeys://h", "rediss://h"),
-            ("redis+tls://h", "rediss://h"),
-            ("valkey+tls://h", "rediss://h"),
-            ("unix:///run/s", "redis+unix:///run/s"),
-            ("valkey+unix:///run/s", "redis+unix:///run/s"),
-            ("redis+sentinel://h/main", "redis-sentinel://h/main"),
-            ("rediss+cluster://h", "rediss-cluster://h"),
-        ] {
-            let (theirs, ours) = (Endpoint::parse(theirs), Endpoint::parse(ours));
-            assert_eq!(theirs.unwrap(), ours.unwrap());
-        }
-    }
-
-    #[test]
-    fn what_is_no_url_is_told_without_its_password() {
-        for url in [
-            "h:1",
-            "redis://",
-            "redis://:secret@",
-            "redis://:secret@h:port",
-            "redis://:secret@h/one",
-            "redis://:secret%@h",
-            "redis://:s?secret@h",
-            "redis://:secret@h,",
-            "redis://:secret@h?nonsense=1",
-            "redis-sentinel://:secret@h",
-            "redis-cluster://:secret@h/1",
-            "http://:secret@h",
-        ] {
-            let error = Endpoint::parse(url).expect_err(url).to_string();
-            assert!(!error.contains("secret"), "{error}");
-        }
-        let shown = format!("{:?}", Endpoint::parse("redis://:secret@h"));
-        assert!(!shown.contains("secret"), "{shown}");
-    }
-
-    #[test]
-    fn a_connection_string_of_azure_is_refused_without_a_part_of_its_password() {
-        for rest in [
-            "h:6379,password=secret,ssl=False",
-            "h:6379,ssl=False,Password=secret",
-            "h:6379, password = secret",
-            "h:6379;password=secret",
-            "h:6379,password=a/secret=,ssl=True",
-            "h:6379,password=a@secret",
-            "h:6379,password=a?secret,ssl=True",
-            "h:6379,password=a?b@secret",
-            "h:6379,pass=secret",
-            "h:6379,password%3Dsecret",
-            "h:6379/0,password=secret",
-            "h secret",
-        ] {
-            for scheme in ["redis", "rediss", "redis-sentinel", "redis-cluster"] {
-                let url = format!("{scheme}://{rest}");
-                let parsed = Endpoint::parse(&url).map(drop);
-                let configured = RedisConfig::from_url(&url).map(drop);
-                for refused in [parsed, configured] {
-                    let error = refused.expect_err(&url);
-                    assert!(matches!(error, ConnectError::BadUrl { .. }), "{error:?}");
-                    let text = error.to_string();
-                    assert!(!text.contains("secret"), "{text}");
-                    assert!(text.contains("rediss://:PASSWORD@HOST:6380"), "{text}");
-                }
-            }
-        }
-        for sound in [
-            "redis://:a=b;c,d@h_1.x-y:1,[fe80::1%25eth0]:2",
-            "redis://bücher.example",
-            "redis://h?pass=a=b;c",
-            "redis+unix:///run/a=b;c",
-        ] {
-            assert!(Endpoint::parse(sound).is_ok(), "{sound}");
-        }
-    }
-}
+mod tests;

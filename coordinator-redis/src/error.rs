@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use coordinator_backend_kit::LoginRefused;
 use coordinator_core::{BoxError, excerpt, with_causes};
 
 /// Why no connection to the store could be made. Messages contain no password.
@@ -72,6 +73,14 @@ pub enum ConnectError {
         /// The host and port, or socket.
         host: String,
         /// The server's answer.
+        source: BoxError,
+    },
+    /// The credential provider failed, panicked or timed out.
+    #[error("cannot get the credentials for Redis at {host}")]
+    NoCredentials {
+        /// The host and port, or socket.
+        host: String,
+        /// The provider's error.
         source: BoxError,
     },
     /// A Sentinel refused the user.
@@ -249,6 +258,7 @@ impl ConnectError {
             Self::Unreachable { .. }
             | Self::BrokenOff { .. }
             | Self::Unusable { .. }
+            | Self::NoCredentials { .. }
             | Self::Replica { .. }
             | Self::NoPrimary { .. }
             | Self::ClusterDown { .. } => true,
@@ -271,14 +281,20 @@ impl ConnectError {
 }
 
 /// The error to report for several failed attempts: the first one if none of them is transient,
-/// otherwise all of them.
+/// otherwise all of them. A refused login stays recognizable.
 pub(crate) fn combined_error(
     mut errors: Vec<ConnectError>,
-    all: impl FnOnce(String) -> ConnectError,
+    all: impl FnOnce(BoxError) -> ConnectError,
 ) -> ConnectError {
     if !errors.iter().any(ConnectError::is_transient) && !errors.is_empty() {
         return errors.swap_remove(0);
     }
     let texts: Vec<String> = errors.iter().map(|error| with_causes(error)).collect();
-    all(texts.join("; "))
+    if errors
+        .iter()
+        .any(|error| LoginRefused::find(error).is_some())
+    {
+        return all(LoginRefused::new(texts.join("; ")).into());
+    }
+    all(texts.join("; ").into())
 }

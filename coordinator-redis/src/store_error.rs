@@ -1,7 +1,7 @@
 //! The causes of a [`StoreError`] that this crate must recognize again.
 
 use bytes::Bytes;
-use coordinator_backend_kit::StoreError;
+use coordinator_backend_kit::{LoginRefused, StoreError};
 use coordinator_core::ErrorKind;
 
 use crate::endpoint::Host;
@@ -84,6 +84,10 @@ pub(crate) fn unusable(host: &str, error: StoreError) -> ConnectError {
     let host = host.to_owned();
     if error.cause_as::<Redirect>().is_some() {
         return ConnectError::cluster_node(host);
+    }
+    if LoginRefused::find(&error).is_some() {
+        let source = error.into_cause();
+        return ConnectError::Refused { host, source };
     }
     let (is_denied, kind) = (is_denied(&error), error.kind());
     let source = error.into_cause();

@@ -20,6 +20,7 @@ use futures_util::future::{join_all, try_join_all};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::gather::gather;
 use super::refresher::Refresher;
 use super::subscription_router::{self, ChannelRoutes};
 use super::{
@@ -37,6 +38,10 @@ use slots::slot;
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a node may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same for the first query, which must also fetch credentials and connect.
+const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(7);
+/// How long to wait for other nodes once one has reported a current slot map.
+const GRACE: Duration = Duration::from_millis(200);
 /// How many nodes to ask in one refresh.
 const MAX_ASKED: usize = 5;
 /// How many redirects to follow.
@@ -71,7 +76,9 @@ impl Cluster {
             refresher: Refresher::default(),
             listen_bytes,
         });
-        cluster.refresh().await?;
+        cluster
+            .read_slots(cluster.seeds.clone(), FIRST_ANSWER_TIMEOUT)
+            .await?;
         let refresh = |cluster: Arc<Self>| async move {
             if let Err(error) = cluster.refresh().await {
                 tracing::debug!(%error, "the cluster does not say who has which slots");
@@ -163,22 +170,32 @@ impl Cluster {
         answers
     }
 
-    /// Asks several nodes for the slot map, and takes the latest one from a node that is in contact
-    /// with the majority.
     async fn refresh(&self) -> Result<(), ConnectError> {
         let hosts = self.map.lock().some_hosts(&self.seeds, MAX_ASKED);
+        self.read_slots(hosts, ANSWER_TIMEOUT).await
+    }
+
+    /// Asks nodes for the slot map, and takes the latest one from a node that is in contact with the
+    /// majority.
+    async fn read_slots(&self, hosts: Vec<Host>, limit: Duration) -> Result<(), ConnectError> {
         let asked = hosts.into_iter().map(async |host| {
             let node = self.map.lock().client(&host)?;
             let silent = |_| ConnectError::Unreachable {
                 host: host.to_string(),
                 source: "no answer came in time".into(),
             };
-            timeout(ANSWER_TIMEOUT, ClusterView::of(&host, node.as_ref()))
+            timeout(limit, ClusterView::of(&host, node.as_ref()))
                 .await
                 .map_err(silent)?
         });
+        let known_epoch = self.map.lock().epoch;
+        let grace = |views: &[Option<Result<ClusterView, ConnectError>>]| {
+            let mut views = views.iter().flatten().flatten();
+            let is_current = views.any(|view| view.is_healthy && view.epoch >= known_epoch);
+            is_current.then_some(GRACE)
+        };
         let (mut views, mut errors) = (Vec::new(), Vec::new());
-        for view in join_all(asked).await {
+        for view in gather(asked.collect(), grace).await.into_iter().flatten() {
             match view {
                 Ok(view) => views.push(view),
                 Err(error) => errors.push(error),
@@ -198,9 +215,9 @@ impl Cluster {
                 host: self.address.clone(),
                 source: unhealthy.summary.clone().into(),
             }),
-            (None, None) => Err(combined_error(errors, |text| ConnectError::Unreachable {
+            (None, None) => Err(combined_error(errors, |source| ConnectError::Unreachable {
                 host: self.address.clone(),
-                source: text.into(),
+                source,
             })),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use coordinator_backend_kit::StoreError;
+use coordinator_backend_kit::{LoginRefused, StoreError};
 use coordinator_core::{BoxError, ErrorKind};
 
 use crate::endpoint::Host;
@@ -74,6 +74,13 @@ pub(super) fn classify(
         let stored = OtherMaxTtl(detail.to_owned());
         return Some((StoreError::rejected(stored), false));
     }
+    // A service may end a session whose token has expired. The next connection logs in again.
+    if matches!(code, "WRONGPASS" | "NOAUTH") {
+        return Some((
+            StoreError::unavailable(LoginRefused::new(whole.to_string())),
+            true,
+        ));
+    }
     if is_denial(code, detail) {
         return Some((denied(whole.to_string()), false));
     }
@@ -135,14 +142,14 @@ pub(super) fn connect_error(
     detail: &str,
     source: BoxError,
 ) -> ConnectError {
+    if is_refusal(code) {
+        return ConnectError::Refused { host, source };
+    }
     if let Some((error, _)) = classify(code, detail, &source)
         && error.kind() == ErrorKind::Unavailable
     {
         let source = error.into_cause();
         return ConnectError::Unusable { host, source };
-    }
-    if is_refusal(code) {
-        return ConnectError::Refused { host, source };
     }
     if !code.is_empty() {
         return declined(host, code, detail);

@@ -7,11 +7,12 @@ mod value;
 
 use std::sync::Arc;
 
-use coordinator_backend_kit::StoreError;
 use fred::interfaces::ClientLike as _;
 use fred::types::config::Config;
 
+use super::dialer::{DialContext, Dialer};
 use super::library::{Connector, Limits};
+use super::secrets::Secrets;
 use super::server::ServerClient;
 use super::{Client, ClientFactory, PubSubMode, ServerKind};
 use crate::config::RedisConfig;
@@ -26,30 +27,22 @@ const NO_MESSAGES: usize = 8;
 
 /// Makes clients that use the `fred` crate.
 pub(crate) struct FredClientFactory {
-    /// The settings that all servers share: the application's, or those of TLS alone.
+    /// The settings that all servers share: the application's, or the defaults.
     template: Config,
     /// The endpoint of a URL, which has the logins. `None`: the template has them.
     endpoint: Option<Endpoint>,
     limits: Limits,
+    context: Arc<DialContext>,
 }
 
 impl FredClientFactory {
-    #[cfg_attr(
-        not(feature = "tls"),
-        allow(clippy::unnecessary_wraps, reason = "files are read for TLS alone")
-    )]
-    pub(crate) fn new(endpoint: &Endpoint, config: &RedisConfig) -> Result<Self, ConnectError> {
-        #[cfg(feature = "tls")]
-        let tls = endpoint.tls.as_ref().map(super::tls::config).transpose()?;
-        Ok(Self {
-            template: Config {
-                #[cfg(feature = "tls")]
-                tls: tls.map(|tls| tokio_rustls::TlsConnector::from(tls).into()),
-                ..Config::default()
-            },
+    pub(crate) fn new(endpoint: &Endpoint, config: &RedisConfig) -> Self {
+        Self {
+            template: Config::default(),
             endpoint: Some(endpoint.clone()),
             limits: config.into(),
-        })
+            context: DialContext::new(Some(endpoint), config),
+        }
     }
 
     /// Takes the options from a client of the application. Also returns where that client connects.
@@ -60,6 +53,7 @@ impl FredClientFactory {
         let factory = Self {
             template: client.client_config(),
             endpoint: None,
+            context: DialContext::new(None, config),
             limits: config.into(),
         };
         Ok((connect_options::endpoint(&factory.template)?, factory))
@@ -77,7 +71,8 @@ impl ClientFactory for FredClientFactory {
             host: at.clone(),
             limits: self.limits,
         };
-        Ok(Arc::new(ServerClient::new(options, kind)))
+        let dialer = Dialer::new(options, kind, self.context.clone());
+        Ok(Arc::new(ServerClient::new(dialer)))
     }
 }
 
@@ -94,6 +89,21 @@ impl Connector for ConnectOptions {
         self.limits
     }
 
+    fn with_secrets(&self, secrets: Secrets) -> Result<Self, ConnectError> {
+        let mut options = self.clone();
+        if let Some(credentials) = secrets.credentials {
+            options.config.password = Some(connect_options::quoted(&credentials.password));
+            if let Some(user) = credentials.user {
+                options.config.username = Some(connect_options::quoted(&user));
+            }
+        }
+        #[cfg(feature = "tls")]
+        if let Some(tls) = secrets.tls {
+            options.config.tls = Some(tokio_rustls::TlsConnector::from(tls).into());
+        }
+        Ok(options)
+    }
+
     async fn connect(&self, kind: ServerKind) -> Result<Connection, ConnectError> {
         let failed = |error| connect_options::connect_error(&self.host, error);
         let opened = Connection::connect(self, self.limits.answer, NO_MESSAGES);
@@ -107,7 +117,7 @@ impl Connector for ConnectOptions {
         Ok(connection)
     }
 
-    async fn listen(&self, mode: PubSubMode) -> Result<(Sink, Stream), StoreError> {
+    async fn listen(&self, mode: PubSubMode) -> Result<(Sink, Stream), ConnectError> {
         listen_connection::connect(self, mode).await
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use coordinator_backend_kit::StoreError;
 
+use super::secrets::Secrets;
 use super::{Answers, EventSender, PubSubMode, ServerKind};
 use crate::config::RedisConfig;
 use crate::error::ConnectError;
@@ -43,6 +44,9 @@ pub(super) trait Connector: Clone + Send + Sync + 'static {
 
     fn limits(&self) -> Limits;
 
+    /// A copy that connects with these secrets.
+    fn with_secrets(&self, secrets: Secrets) -> Result<Self, ConnectError>;
+
     /// Opens a connection for calls. Fails if a primary is expected and the server is a replica.
     fn connect(
         &self,
@@ -53,7 +57,7 @@ pub(super) trait Connector: Clone + Send + Sync + 'static {
     fn listen(
         &self,
         mode: PubSubMode,
-    ) -> impl Future<Output = Result<(Self::Sink, Self::Stream), StoreError>> + Send;
+    ) -> impl Future<Output = Result<(Self::Sink, Self::Stream), ConnectError>> + Send;
 }
 
 /// A connection that many calls use at once. Dropping it closes it.

@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator_backend_kit::{Outage, StoreError, lenient_timeout};
-use coordinator_core::Backoff;
+use coordinator_core::{Backoff, with_causes};
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
 
+use super::dialer::Dialer;
 use super::library::{Connector, MessageStream as _, SubscribeError, SubscriptionSink};
 use super::listener_command::{ListenerCommand, command_queue};
 use super::{EventSender, ListenEvent, Listener, PubSubMode, event_queue};
@@ -26,15 +27,15 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
 /// Connects, and receives messages until the listener is dropped.
-pub(super) async fn open(
-    connector: impl Connector,
+pub(super) async fn open<C: Connector>(
+    dialer: Dialer<C>,
     mode: PubSubMode,
 ) -> Result<Listener, StoreError> {
-    let connection = connector.listen(mode).await?;
-    let (event_sender, events) = event_queue(connector.limits().listen_bytes);
+    let connection = dialer.listen(mode).await?;
+    let (event_sender, events) = event_queue(dialer.limits().listen_bytes);
     let (control, commands) = command_queue();
     let task = ListenerTask {
-        connector,
+        dialer,
         mode,
         channels: BTreeSet::new(),
         denied: BTreeSet::new(),
@@ -46,7 +47,7 @@ pub(super) async fn open(
 }
 
 struct ListenerTask<C> {
-    connector: C,
+    dialer: Dialer<C>,
     mode: PubSubMode,
     /// The channels that are subscribed, or will be after reconnecting.
     channels: BTreeSet<Bytes>,
@@ -91,11 +92,11 @@ impl<C: Connector> ListenerTask<C> {
     /// Reports the disconnection, and returns when all channels are subscribed again. `None`: the
     /// listener was dropped.
     async fn reconnect(&mut self, mut error: StoreError) -> Option<Connection<C>> {
-        let host = self.connector.address();
+        let host = self.dialer.address();
         let (mut outage, mut attempts) = (Outage::begin(BACKOFF), 0_u64);
         loop {
             attempts += 1;
-            let why = error.to_string();
+            let why = with_causes(&error);
             if outage.should_report(&why) {
                 tracing::warn!(host, why, attempts, since = ?outage.elapsed(), "the subscriber connection to Redis is lost: reconnecting until it works");
             }
@@ -118,7 +119,7 @@ impl<C: Connector> ListenerTask<C> {
     /// Opens a connection, and subscribes to all channels that the user may receive. Forwards no
     /// messages yet, because they must follow the report of the reconnection.
     async fn connect(&mut self) -> Result<Connection<C>, StoreError> {
-        let (mut sink, stream) = self.connector.listen(self.mode).await?;
+        let (mut sink, stream) = self.dialer.listen(self.mode).await?;
         for channel in self.channels.clone() {
             match self.in_time(sink.set_subscribed(&channel, true)).await {
                 Ok(()) => {}
@@ -241,7 +242,7 @@ impl<C: Connector> ListenerTask<C> {
         &self,
         request: impl Future<Output = Result<(), SubscribeError>>,
     ) -> Result<(), SubscribeError> {
-        let answer = lenient_timeout(self.connector.limits().connect, request).await;
+        let answer = lenient_timeout(self.dialer.limits().connect, request).await;
         let late = || StoreError::unavailable("the server did not answer in time");
         answer.map_err(|_| SubscribeError::Broken(late()))?
     }

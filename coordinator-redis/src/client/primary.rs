@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use coordinator_backend_kit::{Mutex, StoreError};
+use coordinator_backend_kit::{LoginRefused, Mutex, StoreError, lenient_timeout};
 use tokio::sync::watch;
 
+use super::gather::gather;
 use super::refresher::Refresher;
 use super::sentinel::Sentinels;
 use super::subscription_router::{self, ChannelRoutes};
@@ -24,6 +25,13 @@ use crate::script::Script;
 
 /// How often to check the primary if nothing has failed.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the primary may take to report its role before other servers are tried.
+const ROLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same with Sentinels, whose next query waits for it.
+const ROLE_TIMEOUT_WITH_SENTINELS: Duration = Duration::from_millis(500);
+/// How long to wait for servers that come earlier in the URL than a primary. If there are two
+/// primaries by mistake, all processes should choose the first.
+const GRACE: Duration = Duration::from_millis(500);
 
 /// The servers, and the primary among them.
 pub(super) struct PrimaryClient {
@@ -32,6 +40,8 @@ pub(super) struct PrimaryClient {
     address: String,
     discovery: PrimaryDiscovery,
     current: Mutex<Option<Primary>>,
+    /// Set if the last search for a primary failed at a login.
+    refusal: Mutex<Option<LoginRefused>>,
     /// Counts the changes of `current`, under its lock.
     changed: watch::Sender<u64>,
     refresher: Refresher,
@@ -57,7 +67,10 @@ struct Primary {
 enum Role {
     Primary,
     Replica,
+    /// The query failed.
     Unknown,
+    /// The query timed out.
+    Silent,
 }
 
 impl PrimaryClient {
@@ -82,11 +95,12 @@ impl PrimaryClient {
             address: hosts.join(","),
             discovery,
             current: Mutex::default(),
+            refusal: Mutex::default(),
             changed: watch::Sender::new(0),
             refresher: Refresher::default(),
             listen_bytes,
         });
-        client.set_primary(client.find_primary().await?);
+        client.set_primary(client.find_primary(None).await?);
         client
             .refresher
             .start(&client, REFRESH_INTERVAL, Self::refresh);
@@ -99,7 +113,10 @@ impl PrimaryClient {
 
     fn primary(&self) -> Result<Arc<dyn Client>, StoreError> {
         let known = self.current_primary().map(|primary| primary.client);
-        known.ok_or_else(|| StoreError::unavailable("no primary is known now"))
+        known.ok_or_else(|| match self.refusal.lock().clone() {
+            Some(refusal) => StoreError::unavailable(refusal),
+            None => StoreError::unavailable("no primary is known now"),
+        })
     }
 
     fn set_primary(&self, primary: Primary) {
@@ -119,8 +136,8 @@ impl PrimaryClient {
         self.changed.send_modify(|number| *number += 1);
     }
 
-    /// Finds the primary and connects to it.
-    async fn find_primary(&self) -> Result<Primary, ConnectError> {
+    /// Finds the primary and connects to it. Doesn't wait for a server that was just found `silent`.
+    async fn find_primary(&self, silent: Option<&Host>) -> Result<Primary, ConnectError> {
         match &self.discovery {
             PrimaryDiscovery::Sentinels(sentinels) => {
                 let host = sentinels.primary(&self.address).await?;
@@ -134,14 +151,18 @@ impl PrimaryClient {
                 })
             }
             PrimaryDiscovery::Servers(hosts) => {
+                let mut attempts = Vec::new();
+                for host in hosts.iter().filter(|host| Some(*host) != silent) {
+                    attempts.push(self.connect_to(host));
+                }
                 let mut errors = Vec::new();
-                for host in hosts {
-                    match self.connect_to(host).await {
+                for attempt in gather(attempts, grace).await.into_iter().flatten() {
+                    match attempt {
                         Ok(primary) => return Ok(primary),
                         Err(error) => errors.push(error),
                     }
                 }
-                Err(combined_error(errors, |text| self.no_primary(text)))
+                Err(combined_error(errors, |source| self.no_primary(source)))
             }
         }
     }
@@ -162,44 +183,67 @@ impl PrimaryClient {
 
     /// Checks that the known primary still is one, and finds the new one if not.
     async fn refresh(self: Arc<Self>) {
-        let known = self.current_primary();
-        let role = match &known {
-            Some(primary) => role(primary.client.as_ref()).await,
-            None => Role::Unknown,
-        };
-        if let Some(primary) = known.as_ref().filter(|_| role == Role::Replica) {
-            self.clear_primary(primary);
-        }
-        if let PrimaryDiscovery::Sentinels(sentinels) = &self.discovery {
-            match (sentinels.primary(&self.address).await, &known) {
-                // The client reconnects by itself.
-                (Ok(host), Some(primary)) if primary.host == host && role != Role::Replica => {
-                    return;
-                }
-                // Deposed: what it grants from now on does not count (I8).
-                (Ok(_), Some(primary)) if role != Role::Replica => self.clear_primary(primary),
-                (Ok(_), _) => {}
-                (Err(error), _) => {
-                    tracing::debug!(%error, "Sentinels do not say who the primary is");
-                    return;
-                }
-            }
-        } else if role == Role::Primary {
-            return;
-        }
-        match self.find_primary().await {
-            Ok(primary)
-                if known.is_some_and(|known| known.host == primary.host)
-                    && self.current_primary().is_some() => {}
-            Ok(primary) => self.set_primary(primary),
+        let found = self.find_successor().await;
+        let refusal = found
+            .as_ref()
+            .err()
+            .and_then(|error| LoginRefused::find(error));
+        *self.refusal.lock() = refusal.cloned();
+        let known = self.current_primary().map(|primary| primary.host);
+        match found {
+            Ok(Some(primary)) if known.as_ref() != Some(&primary.host) => self.set_primary(primary),
+            // The known primary's client reconnects by itself.
+            Ok(_) => {}
             Err(error) => tracing::debug!(%error, "there is no primary"),
         }
     }
+
+    /// Searches for the primary, unless the known one is confirmed. Forgets one that was deposed.
+    async fn find_successor(&self) -> Result<Option<Primary>, ConnectError> {
+        let Some(known) = self.current_primary() else {
+            return self.find_primary(None).await.map(Some);
+        };
+        let role = match &self.discovery {
+            PrimaryDiscovery::Servers(_) => role(known.client.as_ref(), ROLE_TIMEOUT).await,
+            PrimaryDiscovery::Sentinels(sentinels) => {
+                match sentinels.primary(&self.address).await {
+                    // Deposed: what it grants from now on does not count (I8).
+                    Ok(host) if host != known.host => Role::Replica,
+                    Ok(_) | Err(_) => {
+                        match role(known.client.as_ref(), ROLE_TIMEOUT_WITH_SENTINELS).await {
+                            Role::Replica => Role::Replica,
+                            Role::Primary | Role::Unknown | Role::Silent => Role::Primary,
+                        }
+                    }
+                }
+            }
+        };
+        match role {
+            Role::Primary => return Ok(None),
+            Role::Replica => self.clear_primary(&known),
+            Role::Unknown | Role::Silent => {}
+        }
+        let silent = (role == Role::Silent).then_some(&known.host);
+        self.find_primary(silent).await.map(Some)
+    }
 }
 
-async fn role(client: &dyn Client) -> Role {
+/// How much longer to wait for attempts to connect: not at all, if no server before the first
+/// primary is still pending.
+fn grace(attempts: &[Option<Result<Primary, ConnectError>>]) -> Option<Duration> {
+    let first = attempts
+        .iter()
+        .position(|attempt| matches!(attempt, Some(Ok(_))))?;
+    let is_decided = attempts.iter().take(first).all(Option::is_some);
+    Some(if is_decided { Duration::ZERO } else { GRACE })
+}
+
+async fn role(client: &dyn Client, limit: Duration) -> Role {
     let question = vec!["INFO".into(), "replication".into()];
-    match client.command(question).await.as_ref().map(Value::text) {
+    let Ok(answer) = lenient_timeout(limit, client.command(question)).await else {
+        return Role::Silent;
+    };
+    match answer.as_ref().map(Value::text) {
         Ok(Ok(info)) if is_replica(info) => Role::Replica,
         Ok(Ok(_)) => Role::Primary,
         Ok(Err(_)) | Err(_) => Role::Unknown,

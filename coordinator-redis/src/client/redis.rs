@@ -11,13 +11,10 @@ use std::sync::Arc;
 
 use redis::io::tcp::TcpSettings;
 use redis::{ConnectionAddr, IntoConnectionInfo as _, ProtocolVersion, RedisConnectionInfo};
-#[cfg(feature = "tls")]
-use rustls::ClientConfig;
 
+use super::dialer::{DialContext, Dialer};
 use super::library::Limits;
 use super::server::ServerClient;
-#[cfg(feature = "tls")]
-use super::tls;
 use super::{Client, ClientFactory, ServerKind};
 use crate::config::RedisConfig;
 use crate::endpoint::{Endpoint, Host};
@@ -34,34 +31,33 @@ const USER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 pub(crate) struct RedisClientFactory {
     endpoint: Endpoint,
     limits: Limits,
-    #[cfg(feature = "tls")]
-    tls: Option<Arc<ClientConfig>>,
+    context: Arc<DialContext>,
 }
 
 impl RedisClientFactory {
-    #[cfg_attr(
-        not(feature = "tls"),
-        allow(clippy::unnecessary_wraps, reason = "files are read for TLS alone")
-    )]
-    pub(crate) fn new(endpoint: &Endpoint, config: &RedisConfig) -> Result<Self, ConnectError> {
-        Ok(Self {
+    pub(crate) fn new(endpoint: &Endpoint, config: &RedisConfig) -> Self {
+        Self {
             endpoint: endpoint.clone(),
             limits: config.into(),
-            #[cfg(feature = "tls")]
-            tls: endpoint.tls.as_ref().map(tls::config).transpose()?,
-        })
+            context: DialContext::new(Some(endpoint), config),
+        }
     }
 }
 
 /// Wraps a client of the application, for a single server.
-pub(crate) fn from_application(client: redis::Client, config: &RedisConfig) -> Arc<dyn Client> {
+pub(crate) fn from_application(
+    client: redis::Client,
+    config: &RedisConfig,
+    context: Arc<DialContext>,
+) -> Arc<dyn Client> {
     let connector = RedisConnector {
         client,
         limits: config.into(),
         #[cfg(feature = "tls")]
         tls: None,
     };
-    Arc::new(ServerClient::new(connector, ServerKind::Primary))
+    let dialer = Dialer::new(connector, ServerKind::Primary, context);
+    Arc::new(ServerClient::new(dialer))
 }
 
 impl ClientFactory for RedisClientFactory {
@@ -90,8 +86,9 @@ impl ClientFactory for RedisClientFactory {
             client: redis::Client::open(info).map_err(bad)?,
             limits: self.limits,
             #[cfg(feature = "tls")]
-            tls: self.tls.clone(),
+            tls: None,
         };
-        Ok(Arc::new(ServerClient::new(connector, kind)))
+        let dialer = Dialer::new(connector, kind, self.context.clone());
+        Ok(Arc::new(ServerClient::new(dialer)))
     }
 }

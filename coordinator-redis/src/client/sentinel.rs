@@ -1,13 +1,14 @@
 //! Asks Sentinels for the primary.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use coordinator_backend_kit::StoreError;
-use futures_util::future::join_all;
+use coordinator_core::BoxError;
 use tokio::time::timeout;
 
+use super::gather::gather;
 use super::{Client, ClientFactory, ServerKind};
 use crate::endpoint::Host;
 use crate::error::{ConnectError, combined_error};
@@ -16,12 +17,16 @@ use crate::store_error::unusable;
 
 /// How long a Sentinel may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for the other Sentinels once enough have answered.
+const GRACE: Duration = Duration::from_millis(100);
 
 /// The Sentinels that watch one primary.
 pub(super) struct Sentinels {
     /// The Sentinels' name for the primary.
     name: String,
     all: Vec<Arc<dyn Client>>,
+    /// Whether each Sentinel failed to answer the last query.
+    was_silent: Vec<AtomicBool>,
     /// The number of the latest known promotion.
     latest_epoch: AtomicU64,
 }
@@ -46,6 +51,7 @@ impl Sentinels {
         Ok(Self {
             name: name.to_owned(),
             all: sentinels.collect::<Result<_, _>>()?,
+            was_silent: hosts.iter().map(|_| AtomicBool::new(false)).collect(),
             latest_epoch: AtomicU64::new(0),
         })
     }
@@ -54,16 +60,22 @@ impl Sentinels {
     /// that was replaced, so the answer with the latest promotion counts.
     pub(super) async fn primary(&self, address: &str) -> Result<Host, ConnectError> {
         let asked = self.all.iter().map(|sentinel| self.ask(sentinel.as_ref()));
+        let replies = gather(asked.collect(), |replies| {
+            self.is_enough(replies).then_some(GRACE)
+        })
+        .await;
         let (mut answers, mut errors) = (Vec::new(), Vec::new());
-        for answer in join_all(asked).await {
-            match answer {
-                Ok(answer) => answers.push(answer),
-                Err(error) => errors.push(error),
+        for (reply, was_silent) in replies.into_iter().zip(&self.was_silent) {
+            was_silent.store(!matches!(reply, Some(Ok(_))), Ordering::Relaxed);
+            match reply {
+                Some(Ok(answer)) => answers.push(answer),
+                Some(Err(error)) => errors.push(error),
+                None => {}
             }
         }
-        let no_primary = |why: String| ConnectError::NoPrimary {
+        let no_primary = |source: BoxError| ConnectError::NoPrimary {
             host: address.to_owned(),
-            source: why.into(),
+            source,
         };
         let latest_epoch = self.latest_epoch.load(Ordering::Relaxed);
         match latest(&answers, latest_epoch, self.all.len()) {
@@ -73,9 +85,21 @@ impl Sentinels {
             }
             None if answers.is_empty() => Err(combined_error(errors, no_primary)),
             None => Err(no_primary(
-                "those that answer have not heard of the latest promotion".to_owned(),
+                "those that answer have not heard of the latest promotion".into(),
             )),
         }
+    }
+
+    /// Whether most Sentinels have answered, or all that did last time and one of them is up to date.
+    fn is_enough(&self, replies: &[Option<Result<SentinelAnswer, ConnectError>>]) -> bool {
+        let answers = || replies.iter().flatten().flatten();
+        let latest_epoch = self.latest_epoch.load(Ordering::Relaxed);
+        let mut each = replies.iter().zip(&self.was_silent);
+        answers().count() * 2 > replies.len()
+            || answers().any(|answer| answer.epoch >= latest_epoch)
+                && each.all(|(reply, was_silent)| {
+                    reply.is_some() || was_silent.load(Ordering::Relaxed)
+                })
     }
 
     async fn ask(&self, sentinel: &dyn Client) -> Result<SentinelAnswer, ConnectError> {

@@ -108,8 +108,10 @@ pub(super) struct SlotMap {
     last_number: u64,
     /// Whether the last refresh reached a node that is in contact with the majority.
     pub(super) is_healthy: bool,
-    /// Where the next refresh begins to ask.
-    next_asked: usize,
+    /// The epoch of the view that the map comes from.
+    pub(super) epoch: u64,
+    /// Counts the refreshes, so that each asks other hosts.
+    refreshes: usize,
 }
 
 impl SlotMap {
@@ -120,7 +122,8 @@ impl SlotMap {
             nodes: BTreeMap::new(),
             last_number: 0,
             is_healthy: false,
-            next_asked: 0,
+            epoch: 0,
+            refreshes: 0,
         }
     }
 
@@ -165,15 +168,29 @@ impl SlotMap {
         clients.collect()
     }
 
-    /// Some of the known nodes and the seeds; others on each call.
+    /// Up to `max_count` hosts to ask for the map; others on each call. Most have slots, so that dead
+    /// seeds can't crowd them out.
     pub(super) fn some_hosts(&mut self, seeds: &[Host], max_count: usize) -> Vec<Host> {
-        let mut hosts: Vec<Host> = self.nodes.keys().chain(seeds).cloned().collect();
-        hosts.sort();
-        hosts.dedup();
-        self.next_asked += max_count;
-        let next_asked = self.next_asked % hosts.len().max(1);
-        hosts.rotate_left(next_asked);
-        hosts.truncate(max_count);
+        self.refreshes += 1;
+        let in_turn = |hosts: BTreeSet<&Host>, count: usize| -> Vec<Host> {
+            let first = self.refreshes * count % hosts.len().max(1);
+            let rotated = hosts
+                .iter()
+                .cycle()
+                .skip(first)
+                .take(count.min(hosts.len()));
+            rotated.map(|&host| host.clone()).collect()
+        };
+        let ranges = self.owners.chunk_by(|one, next| one == next);
+        let owners = ranges.filter_map(|range| range.first()?.as_ref());
+        let mut hosts = in_turn(owners.collect(), max_count.div_ceil(2));
+        let others = self
+            .nodes
+            .keys()
+            .chain(seeds)
+            .filter(|host| !hosts.contains(host));
+        let others = in_turn(others.collect(), max_count - hosts.len());
+        hosts.extend(others);
         hosts
     }
 
@@ -193,7 +210,7 @@ impl SlotMap {
             }
         }
         let has_changed = owners != self.owners || !was_healthy;
-        self.owners = owners;
+        (self.owners, self.epoch) = (owners, view.epoch);
         let used = &view.ranges;
         self.nodes
             .retain(|host, _| used.iter().any(|(_, _, known)| known == host));

@@ -11,7 +11,7 @@ use fred::types::config::{Config, ConnectionConfig, Server, ServerConfig, TcpCon
 use super::value::code_of;
 use crate::client::library::Limits;
 use crate::client::{ServerKind, error_codes};
-use crate::endpoint::{Endpoint, Host, Login, Topology};
+use crate::endpoint::{Endpoint, Host, Login, PasswordFiles, Topology};
 use crate::error::ConnectError;
 
 /// After this time without a packet, the operating system probes the other end.
@@ -137,6 +137,7 @@ pub(super) fn endpoint(theirs: &Config) -> Result<Endpoint, ConnectError> {
             user: theirs.username.clone(),
             password: theirs.password.clone(),
         },
+        password_files: PasswordFiles::default(),
         database: theirs.database.unwrap_or_default().into(),
     })
 }
@@ -157,7 +158,7 @@ fn server(at: &Host) -> Result<ServerConfig, ConnectError> {
 
 /// Quotes a word of the login if necessary: the library sends the login as a line of words without
 /// quoting them, and servers accept quoted words in such a line.
-fn quoted(word: &str) -> String {
+pub(super) fn quoted(word: &str) -> String {
     let is_plain = |byte: u8| byte > b' ' && !matches!(byte, b'"' | b'\'' | 0x7f);
     if !word.is_empty() && word.bytes().all(is_plain) {
         return word.to_owned();

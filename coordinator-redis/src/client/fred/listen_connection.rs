@@ -21,11 +21,12 @@ use coordinator_core::ErrorKind;
 use fred::types::{Message, Resp3Frame as Frame, Value};
 use tokio::sync::broadcast::{self, error::RecvError};
 
-use super::connect_options::ConnectOptions;
+use super::connect_options::{ConnectOptions, connect_error};
 use super::connection::Connection;
 use super::value::{error_text, read, server_error};
 use crate::client::library::{MessageStream, PROBE_INTERVAL, SubscribeError, SubscriptionSink};
 use crate::client::{EventSender, ListenEvent, PubSubMode};
+use crate::error::ConnectError;
 use crate::store_error::{Redirect, is_denied};
 
 /// How long it may take to notice that the server has dropped a sharded channel.
@@ -51,9 +52,9 @@ pub(super) struct Stream {
 pub(super) async fn connect(
     options: &ConnectOptions,
     mode: PubSubMode,
-) -> Result<(Sink, Stream), StoreError> {
+) -> Result<(Sink, Stream), ConnectError> {
     let opened = Connection::connect(options, options.limits.connect, MAX_BUFFERED).await;
-    let connection = Arc::new(opened.map_err(StoreError::unavailable)?);
+    let connection = Arc::new(opened.map_err(|error| connect_error(&options.host, error))?);
     let stream = Stream {
         connection: connection.clone(),
         messages: connection.messages(),

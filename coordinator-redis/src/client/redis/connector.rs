@@ -3,17 +3,18 @@
 use std::io;
 use std::time::Duration;
 
-use coordinator_backend_kit::{StoreError, lenient_timeout};
+use coordinator_backend_kit::lenient_timeout;
 use redis::aio::{MultiplexedConnection, PubSub};
 use redis::{AsyncConnectionConfig, Client, RedisError};
 use tokio::sync::mpsc::unbounded_channel;
 
 use super::connection::Connection;
-use super::errors::{connect_error, connect_failed, is_broken_off, without_arguments};
+use super::errors::{connect_error, is_broken_off, without_arguments};
 use super::listen_connection::{PendingUnsubscribes, Sink, Stream};
 #[cfg(feature = "tls")]
 use super::tls_connector;
 use crate::client::library::{Connector, Limits};
+use crate::client::secrets::Secrets;
 #[cfg(feature = "tls")]
 use crate::client::tls::TIMEOUT_MESSAGE;
 use crate::client::{PubSubMode, ServerKind};
@@ -128,6 +129,28 @@ impl Connector for RedisConnector {
         self.limits
     }
 
+    fn with_secrets(&self, secrets: Secrets) -> Result<Self, ConnectError> {
+        let mut client = self.client.clone();
+        if let Some(credentials) = secrets.credentials {
+            let info = client.get_connection_info().clone();
+            let mut login = info
+                .redis_settings()
+                .clone()
+                .set_password(credentials.password);
+            if let Some(user) = credentials.user {
+                login = login.set_username(user);
+            }
+            let opened = Client::open(info.set_redis_settings(login));
+            client = opened.map_err(|error| connect_error(&self.address(), error))?;
+        }
+        Ok(Self {
+            client,
+            limits: self.limits,
+            #[cfg(feature = "tls")]
+            tls: secrets.tls,
+        })
+    }
+
     async fn connect(&self, kind: ServerKind) -> Result<Connection, ConnectError> {
         let host = self.address();
         let failed = |error| connect_error(&host, error);
@@ -142,10 +165,10 @@ impl Connector for RedisConnector {
         Ok(connection)
     }
 
-    async fn listen(&self, mode: PubSubMode) -> Result<(Sink, Stream), StoreError> {
+    async fn listen(&self, mode: PubSubMode) -> Result<(Sink, Stream), ConnectError> {
         match self.open_listening(mode).await {
             Ok(halves) => Ok(halves),
-            Err(error) => Err(connect_failed(self.explain(error).await)),
+            Err(error) => Err(connect_error(&self.address(), self.explain(error).await)),
         }
     }
 }

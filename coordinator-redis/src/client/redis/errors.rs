@@ -23,7 +23,7 @@ pub(super) fn failed(error: RedisError) -> (StoreError, bool) {
     }
 }
 
-/// Classifies the error of an attempt to connect: nothing was sent.
+/// Classifies the error of a request that has no effect on the data.
 pub(super) fn connect_failed(error: RedisError) -> StoreError {
     match failed(error).0 {
         error if is_denied(&error) => error,

@@ -5,11 +5,12 @@
 use std::io;
 use std::sync::Arc;
 
+use futures_util::future::select_ok;
 use redis::aio::{MultiplexedConnection, PubSub};
 use redis::{AsyncConnectionConfig, ConnectionAddr, ConnectionInfo, RedisError};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
@@ -38,7 +39,13 @@ async fn stream(to: &ConnectionInfo, tls: &Arc<ClientConfig>) -> io::Result<TlsS
     let ConnectionAddr::Tcp(name, port) = to.addr() else {
         return Err(io::ErrorKind::Unsupported.into());
     };
-    let stream = TcpStream::connect((name.as_str(), *port)).await?;
+    // Race the addresses, as the library does without TLS: a dead one would use up the timeout.
+    let addresses = lookup_host((name.as_str(), *port)).await?;
+    let attempts: Vec<_> = addresses.map(TcpStream::connect).map(Box::pin).collect();
+    if attempts.is_empty() {
+        return Err(io::Error::other("the host name has no address"));
+    }
+    let (stream, _) = select_ok(attempts).await?;
     stream.set_nodelay(true)?;
     #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
     socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(super::USER_TIMEOUT))?;

@@ -18,6 +18,7 @@ mod locks;
 mod members;
 mod other_languages;
 mod replaced_data;
+mod runtimes;
 mod tools;
 
 use std::time::Duration;

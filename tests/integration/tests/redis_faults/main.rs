@@ -14,6 +14,8 @@ mod bus;
 mod clusters;
 #[path = "../common_faults/mod.rs"]
 mod common;
+mod credentials;
+mod dead_hosts;
 mod differences;
 mod elections;
 mod errors;
@@ -21,5 +23,6 @@ mod kit;
 mod locks;
 #[path = "../common_faults/on_servers/mod.rs"]
 mod on_servers;
+mod self_signed;
 mod shards;
 mod tls;

@@ -16,7 +16,7 @@ const NEWS: Topic<String> = Topic::new("news");
 
 /// A server that also speaks TLS.
 pub(crate) struct Server {
-    redis: Redis,
+    pub(crate) redis: Redis,
     port: u16,
 }
 
@@ -50,7 +50,7 @@ impl Server {
     }
 
     /// Its URL on the TLS port, with any scheme.
-    fn url(&self, scheme: &str, host: &str, parameters: &str) -> String {
+    pub(crate) fn url(&self, scheme: &str, host: &str, parameters: &str) -> String {
         let (password, port) = (self.redis.password(), self.port);
         format!("{scheme}://:{password}@{host}:{port}{parameters}")
     }

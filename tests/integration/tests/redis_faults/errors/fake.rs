@@ -108,6 +108,7 @@ fn answer(words: &[String], version: &str) -> String {
         ),
         "INFO" => format!("${}\r\n{info}\r\n", info.len()),
         "ROLE" => "*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n".to_owned(),
+        "EVALSHA" => "-ERR This Redis command is not allowed from script\r\n".to_owned(),
         "PING" => "+PONG\r\n".to_owned(),
         "CLIENT" | "SELECT" | "AUTH" => "+OK\r\n".to_owned(),
         other => format!("-ERR unknown command '{other}'\r\n"),

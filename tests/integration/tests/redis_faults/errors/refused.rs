@@ -44,6 +44,20 @@ async fn a_server_of_version_6_0_is_too_old() -> Tested {
     Ok(())
 }
 
+/// I7: Redis Cloud and Redis Software don't let scripts call `INFO`.
+#[tokio::test]
+async fn a_server_that_forbids_info_in_scripts_is_refused_with_the_reason() -> Tested {
+    let fake = Fake::of_version("7.4.0").await?;
+    let url = with_client(&fake.url(), wanted_client());
+    let (error, text) = refusal(RedisConfig::from_url(&url)?).await;
+    assert!(!error.is_transient(), "{error:?}");
+    assert!(
+        text.contains("`INFO`") && text.contains("Redis Cloud"),
+        "{text}"
+    );
+    Ok(())
+}
+
 /// A server that is loading its data tells every client so, and the error says to try again.
 #[tokio::test]
 async fn a_server_that_is_loading_is_transient_and_says_so() -> Tested {

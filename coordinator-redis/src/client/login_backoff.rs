@@ -1,0 +1,161 @@
+//! Spaces out the logins of all connections to a server while they fail.
+//!
+//! Each server has its own state, because ACLs are not replicated: one cluster node may refuse a
+//! password that the others accept.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coordinator_backend_kit::{LoginRefused, Mutex};
+use coordinator_core::with_causes;
+use tokio::time::Instant;
+
+use crate::error::ConnectError;
+
+/// The pause doubles between these bounds. The upper one lets a leader with the default TTL keep
+/// its lease if the credentials are fixed promptly.
+const FIRST_PAUSE: Duration = Duration::from_millis(250);
+const LONGEST_PAUSE: Duration = Duration::from_secs(4);
+
+/// The servers whose last login failed, by address.
+#[derive(Debug, Default)]
+pub(super) struct LoginBackoff(Mutex<BTreeMap<String, Waiting>>);
+
+#[derive(Debug)]
+struct Waiting {
+    failure: Failure,
+    pause: Duration,
+    until: Instant,
+}
+
+/// A failed login, in a form that can be reported more than once.
+#[derive(Debug)]
+enum Failure {
+    Password(LoginRefused),
+    #[cfg(feature = "tls")]
+    Certificate(LoginRefused, &'static str),
+    Provider(String),
+}
+
+impl LoginBackoff {
+    /// Lets one attempt through per pause. The others get the last error.
+    pub(super) fn admit(&self, host: &str) -> Result<(), ConnectError> {
+        match self.0.lock().get_mut(host) {
+            Some(waiting) if Instant::now() < waiting.until => Err(waiting.failure.error(host)),
+            Some(waiting) => {
+                waiting.until = after(waiting.pause);
+                Ok(())
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Records the outcome of an attempt. If the login was refused, adds [`LoginRefused`] as the
+    /// error's cause.
+    pub(super) fn record<T>(
+        &self,
+        host: &str,
+        outcome: Result<T, ConnectError>,
+    ) -> Result<T, ConnectError> {
+        let mut servers = self.0.lock();
+        let Some(failure) = outcome.as_ref().err().and_then(Failure::of) else {
+            // A server that rejects a certificate may reset the connection before its alert is read.
+            if !matches!(outcome, Err(ConnectError::BrokenOff { .. })) {
+                servers.remove(host);
+            }
+            return outcome;
+        };
+        let last = servers.get(host).map(|waiting| waiting.pause);
+        let pause = last.map_or(FIRST_PAUSE, |last| LONGEST_PAUSE.min(last * 2));
+        let outcome = match failure {
+            // Keep the provider's own error type.
+            Failure::Provider(_) => outcome,
+            ref refusal => Err(refusal.error(host)),
+        };
+        let until = after(pause);
+        servers.insert(
+            host.to_owned(),
+            Waiting {
+                failure,
+                pause,
+                until,
+            },
+        );
+        outcome
+    }
+}
+
+/// The end of a pause, with jitter so that the processes of a fleet drift apart.
+fn after(pause: Duration) -> Instant {
+    Instant::now() + pause.mul_f64(rand::random_range(0.75..1.0))
+}
+
+impl Failure {
+    fn of(error: &ConnectError) -> Option<Self> {
+        match error {
+            ConnectError::Refused { source, .. } => {
+                Some(Self::Password(LoginRefused::new(source.to_string())))
+            }
+            #[cfg(feature = "tls")]
+            ConnectError::Tls { source, advice, .. } if super::tls::rejects_client(advice) => Some(
+                Self::Certificate(LoginRefused::new(source.to_string()), advice),
+            ),
+            ConnectError::NoCredentials { source, .. } => {
+                Some(Self::Provider(with_causes(&**source)))
+            }
+            _ => None,
+        }
+    }
+
+    fn error(&self, host: &str) -> ConnectError {
+        let host = host.to_owned();
+        match self {
+            Self::Password(refused) => ConnectError::Refused {
+                host,
+                source: refused.clone().into(),
+            },
+            #[cfg(feature = "tls")]
+            Self::Certificate(refused, advice) => ConnectError::Tls {
+                host,
+                advice,
+                source: refused.clone().into(),
+            },
+            Self::Provider(reason) => ConnectError::NoCredentials {
+                host,
+                source: reason.clone().into(),
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    fn refusal() -> Result<(), ConnectError> {
+        let (host, source) = ("a".to_owned(), "WRONGPASS".into());
+        Err(ConnectError::Refused { host, source })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn refused_logins_slow_down_per_server_until_one_succeeds() {
+        let (backoff, mut attempts) = (LoginBackoff::default(), 0);
+        for _ in 0..6_000 {
+            let outcome = backoff.admit("a").and_then(|()| {
+                attempts += 1;
+                backoff.record("a", refusal())
+            });
+            assert!(LoginRefused::find(&outcome.unwrap_err()).is_some());
+            advance(Duration::from_millis(10)).await;
+        }
+        assert!((15..=25).contains(&attempts), "{attempts} in a minute");
+        assert!(backoff.admit("b").is_ok());
+        advance(LONGEST_PAUSE).await;
+        assert!(backoff.admit("a").is_ok());
+        assert!(backoff.admit("a").is_err(), "one attempt at a time");
+        backoff.record("a", Ok(())).unwrap();
+        assert!(backoff.admit("a").is_ok());
+    }
+}

@@ -1,0 +1,131 @@
+//! Loads the password and the TLS files for each new connection, so that they can be rotated.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::panic::AssertUnwindSafe;
+use std::path::{Path, PathBuf};
+#[cfg(feature = "tls")]
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_backend_kit::{CredentialProvider, Credentials, lenient_timeout};
+use coordinator_core::BoxError;
+use futures_util::FutureExt as _;
+use tokio::task::spawn_blocking;
+
+use super::ServerKind;
+#[cfg(feature = "tls")]
+use super::tls::TlsSource;
+use crate::config::RedisConfig;
+use crate::endpoint::Endpoint;
+use crate::error::ConnectError;
+
+/// The size limit of a password file. IAM tokens take a few kilobytes.
+const MAX_PASSWORD_BYTES: usize = 64 * 1024;
+
+/// The secrets of one connection.
+pub(super) struct Secrets {
+    /// Replaces the login of the URL or of the application's client.
+    pub(super) credentials: Option<Credentials>,
+    /// Replaces the TLS configuration of the client library.
+    #[cfg(feature = "tls")]
+    pub(super) tls: Option<Arc<rustls::ClientConfig>>,
+}
+
+/// Where a backend's secrets come from.
+pub(super) struct SecretSources {
+    provider: Option<CredentialProvider>,
+    password_file: Option<PathBuf>,
+    sentinel_password_file: Option<PathBuf>,
+    #[cfg(feature = "tls")]
+    tls: Option<Arc<TlsSource>>,
+    timeout: Duration,
+}
+
+impl SecretSources {
+    /// `endpoint` is `None` for a client of the application, which has its own TLS settings.
+    pub(super) fn new(endpoint: Option<&Endpoint>, config: &RedisConfig) -> Self {
+        let files = endpoint.map(|endpoint| endpoint.password_files.clone());
+        let files = files.unwrap_or_default();
+        Self {
+            provider: config.credentials.clone(),
+            password_file: files.server,
+            sentinel_password_file: files.sentinel,
+            #[cfg(feature = "tls")]
+            tls: endpoint
+                .and_then(|endpoint| endpoint.tls.clone())
+                .map(|options| Arc::new(TlsSource::new(options))),
+            timeout: config.connect_timeout,
+        }
+    }
+
+    /// Loads the current secrets for a connection to `host`.
+    pub(super) async fn load(&self, host: &str, kind: ServerKind) -> Result<Secrets, ConnectError> {
+        let load = async {
+            Ok(Secrets {
+                credentials: self.credentials(host, kind).await?,
+                #[cfg(feature = "tls")]
+                tls: match self.tls.clone() {
+                    Some(source) => Some(blocking(host, move || source.load()).await?),
+                    None => None,
+                },
+            })
+        };
+        let late = |_| unavailable(host, format!("timed out after {:?}", self.timeout));
+        lenient_timeout(self.timeout, load).await.map_err(late)?
+    }
+
+    async fn credentials(
+        &self,
+        host: &str,
+        kind: ServerKind,
+    ) -> Result<Option<Credentials>, ConnectError> {
+        let (setting, path) = match (kind, &self.provider) {
+            (ServerKind::Sentinel, _) => ("sentinel_password_file", &self.sentinel_password_file),
+            (ServerKind::Primary | ServerKind::Node, None) => {
+                ("password_file", &self.password_file)
+            }
+            (ServerKind::Primary | ServerKind::Node, Some(provider)) => {
+                let provided = AssertUnwindSafe(provider.get()).catch_unwind().await;
+                let provided = provided.unwrap_or_else(|_| Err("the provider panicked".into()));
+                return provided.map(Some).map_err(|error| unavailable(host, error));
+            }
+        };
+        let Some(path) = path.clone() else {
+            return Ok(None);
+        };
+        let read = move || {
+            read_password(&path)
+                .map_err(|error| ConnectError::bad_setting(setting, path.display(), error))
+        };
+        Ok(Some(Credentials::password(blocking(host, read).await?)))
+    }
+}
+
+/// Reads a file that holds only a password, and perhaps a line ending.
+fn read_password(path: &Path) -> Result<String, BoxError> {
+    let mut text = String::new();
+    let mut file = File::open(path)?.take(MAX_PASSWORD_BYTES as u64 + 1);
+    if file.read_to_string(&mut text)? > MAX_PASSWORD_BYTES {
+        return Err(format!("the file exceeds the limit of {MAX_PASSWORD_BYTES} bytes").into());
+    }
+    match text.trim_end_matches(['\r', '\n']) {
+        "" => Err("the file is empty".into()),
+        password => Ok(password.to_owned()),
+    }
+}
+
+async fn blocking<T: Send + 'static>(
+    host: &str,
+    read: impl FnOnce() -> Result<T, ConnectError> + Send + 'static,
+) -> Result<T, ConnectError> {
+    let read = spawn_blocking(read).await;
+    read.map_err(|error| unavailable(host, error))?
+}
+
+fn unavailable(host: &str, source: impl Into<BoxError>) -> ConnectError {
+    ConnectError::NoCredentials {
+        host: host.to_owned(),
+        source: source.into(),
+    }
+}
