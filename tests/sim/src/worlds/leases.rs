@@ -30,6 +30,7 @@ pub(super) const PERIOD: Duration = Duration::from_secs(1);
 
 /// An election, and perhaps a lock.
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "drawn independently")]
 pub(super) struct Leases {
     timing: Timing,
     latency: Duration,
