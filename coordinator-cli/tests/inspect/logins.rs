@@ -3,7 +3,9 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 
-use crate::fixture::Fleet;
+use coordinator_servers::{Redis, RedisProgram};
+
+use crate::fixture::{Fleet, found};
 use crate::live::Server;
 use crate::servers::{psql, start_postgres};
 
@@ -69,5 +71,24 @@ async fn serve_picks_up_a_new_postgres_password_from_its_file() {
     );
     reports_a_refused_login(&server).await;
     write("second");
+    recovers(&server).await;
+}
+
+#[tokio::test]
+async fn serve_outlives_a_refused_redis_login() {
+    let Some(program) = found("redis-bin", RedisProgram::find()) else {
+        return;
+    };
+    let redis = Redis::start(&program, &[]).unwrap();
+    let ask = |command: &str| redis.ask(&command.split(' ').collect::<Vec<_>>()).unwrap();
+    let url = format!("redis://app:hunter2@{}", redis.address());
+    every_command_exits_with_69(url.clone()).await;
+
+    ask("ACL SETUSER app on >hunter2 ~* &* +@all");
+    let server = Server::start(&Fleet::at(url)).await;
+    ask("ACL SETUSER app resetpass >other");
+    ask("CLIENT KILL USER app");
+    reports_a_refused_login(&server).await;
+    ask("ACL SETUSER app >hunter2");
     recovers(&server).await;
 }

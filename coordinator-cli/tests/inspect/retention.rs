@@ -137,6 +137,21 @@ async fn redis_keeps_its_messages_unless_the_url_sets_a_retention() {
 }
 
 #[tokio::test]
+async fn a_tool_does_not_choose_the_longest_ttl_of_a_new_redis_namespace() {
+    let Some(program) = found("redis-bin", RedisProgram::find()) else {
+        return;
+    };
+    let server = Redis::start(&program, &[]).unwrap();
+    let tool = Fleet::at(server.url() + "?trust_empty_store=true");
+    tool.says("members", 0, "no members").await;
+    let _serve = Server::start(&tool).await;
+    let fleet = Fleet::at(format!("{}&max_ttl_seconds=900", tool.url));
+    fleet
+        .says("exec --lock job --ttl 15m -- /bin/sh -c :", 0, "")
+        .await;
+}
+
+#[tokio::test]
 async fn inspecting_a_missing_file_does_not_create_it() {
     let fleet = Fleet::new();
     for (line, code, _) in COMMANDS {
