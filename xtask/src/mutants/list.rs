@@ -104,6 +104,8 @@ pub(crate) const EXCEPTIONS: &[(&str, &str)] = &[
         "R1",
         "an abandoned grant expires after a ttl, within the allowed time without a leader; a conformance check covers the rule",
     ),
+    ("R3", "tests of clock steps on each store cover the rule"),
+    ("U14", "the memory backend keeps no log of messages"),
     (
         "G6",
         "it affects only the member list, never leaders or owners, so no simulated invariant depends on it",
