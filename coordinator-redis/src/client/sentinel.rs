@@ -25,7 +25,8 @@ pub(super) struct Sentinels {
     /// The Sentinels' name for the primary.
     name: String,
     all: Vec<Arc<dyn Client>>,
-    /// Whether each Sentinel failed to answer the last query.
+    /// Whether the last query to each Sentinel failed or timed out. One that was only abandoned
+    /// doesn't count, or a slow Sentinel would never be waited for again.
     was_silent: Vec<AtomicBool>,
     /// The number of the latest known promotion.
     latest_epoch: AtomicU64,
@@ -66,7 +67,7 @@ impl Sentinels {
         .await;
         let (mut answers, mut errors) = (Vec::new(), Vec::new());
         for (reply, was_silent) in replies.into_iter().zip(&self.was_silent) {
-            was_silent.store(!matches!(reply, Some(Ok(_))), Ordering::Relaxed);
+            was_silent.store(matches!(reply, Some(Err(_))), Ordering::Relaxed);
             match reply {
                 Some(Ok(answer)) => answers.push(answer),
                 Some(Err(error)) => errors.push(error),
@@ -170,11 +171,89 @@ fn latest(answers: &[SentinelAnswer], latest_epoch: u64, of: usize) -> Option<&S
 
 #[cfg(test)]
 mod tests {
+    use async_trait::async_trait;
+    use bytes::Bytes;
+    use coordinator_backend_kit::Mutex;
+    use tokio::time::sleep;
+
     use super::*;
+    use crate::client::{Answers, Listener, PubSubMode, PubSubModeReceiver};
+    use crate::script::Script;
 
     fn answer(epoch: u64) -> SentinelAnswer {
         let primary = Host::Tcp("h".to_owned(), 1);
         SentinelAnswer { epoch, primary }
+    }
+
+    /// A Sentinel that replies after a delay, or is unreachable if it has none.
+    struct Fake(Arc<Mutex<(Option<Duration>, i64)>>);
+
+    #[async_trait]
+    impl Client for Fake {
+        fn address(&self) -> String {
+            String::new()
+        }
+
+        async fn ensure_connected(&self) -> Result<(), ConnectError> {
+            Ok(())
+        }
+
+        async fn eval(
+            &self,
+            _: &'static Script,
+            _: Vec<Bytes>,
+            _: Vec<Bytes>,
+        ) -> Result<Value, StoreError> {
+            Err(StoreError::rejected("a Sentinel runs no scripts"))
+        }
+
+        async fn publish(
+            &self,
+            _: PubSubMode,
+            _: Vec<(Bytes, Bytes)>,
+        ) -> Vec<Result<(), StoreError>> {
+            Vec::new()
+        }
+
+        /// Names the primary whose port is the epoch.
+        async fn pipeline(&self, _: Vec<Vec<Bytes>>) -> Answers<Value> {
+            let (delay, epoch) = *self.0.lock();
+            sleep(delay.ok_or_else(|| StoreError::unavailable("unreachable"))?).await;
+            let pair = |name: &'static str| {
+                Ok(Value::Array(vec![
+                    Value::Bytes(name.into()),
+                    Value::Int(epoch),
+                ]))
+            };
+            Ok(vec![pair("h"), pair("config-epoch")])
+        }
+
+        async fn listen(self: Arc<Self>, _: PubSubModeReceiver) -> Result<Listener, StoreError> {
+            Err(StoreError::rejected("not needed"))
+        }
+    }
+
+    /// I8: the nearby Sentinel is cut off together with the deposed primary.
+    #[tokio::test(start_paused = true)]
+    async fn slow_sentinels_are_heard_again_after_a_failure() {
+        let near = Arc::new(Mutex::new((Some(Duration::ZERO), 1)));
+        let far = Arc::new(Mutex::new((None, 1)));
+        let all = [&near, &far, &far].map(|state| Arc::new(Fake(state.clone())) as Arc<dyn Client>);
+        let sentinels = Sentinels {
+            name: "main".to_owned(),
+            was_silent: all.iter().map(|_| AtomicBool::new(false)).collect(),
+            all: all.into(),
+            latest_epoch: AtomicU64::new(0),
+        };
+        assert_eq!(sentinels.primary("").await.unwrap(), answer(1).primary);
+        *far.lock() = (Some(GRACE * 3), 2);
+        sentinels.primary("").await.unwrap();
+        for _ in 0..3 {
+            assert_eq!(
+                sentinels.primary("").await.unwrap(),
+                Host::Tcp("h".to_owned(), 2)
+            );
+        }
     }
 
     #[test]
