@@ -36,6 +36,15 @@ elseif known[4] then
 elseif is_binding then
   redis.call('HSET', KEYS[1], 'max_ttl', number(max_ttl))
 end
+-- Older versions record `max_ttl` only along with a new run id, so the run id is marked until `max_ttl` is recorded.
+local provisional_run = run_id .. '?'
+local stored_run = (known[4] or is_binding) and run_id or provisional_run
+if known[1] == provisional_run then
+  known[1] = run_id
+  if is_binding then
+    redis.call('HSET', KEYS[1], 'run_id', run_id)
+  end
+end
 if known[5] then
   store = known[5]
 else
@@ -50,7 +59,7 @@ local is_wrongly_trusted = known[3] == '-' and seen_birth > 0 and data_birth ~= 
 if known[1] ~= run_id or has_followed or is_older or is_wrongly_trusted then
   local is_new = not known[1] and trusts == '1' and seen_birth == 0
   data_birth, known[3] = math.max(now, data_birth + 1, seen_birth + 1), is_new and '-' or number(now)
-  redis.call('HSET', KEYS[1], 'run_id', run_id, 'followed', followed, 'birth', number(data_birth), 'since', known[3])
+  redis.call('HSET', KEYS[1], 'run_id', stored_run, 'followed', followed, 'birth', number(data_birth), 'since', known[3])
 elseif not is_noted then
   redis.call('HSET', KEYS[1], 'followed', followed)
 end

@@ -7,7 +7,7 @@ use coordinator_harness::redis::{Space, fresh_space};
 use coordinator_redis::{ConnectError, RedisBackend};
 
 use crate::LONG;
-use crate::fixture::{ask, backend, claim, config, grant, locks};
+use crate::fixture::{ask, backend, claim, config, grant, identity_key, locks};
 
 const TOPIC: Topic = Topic::new("news");
 const FLEET: &str = "durable=true&retention=72h";
@@ -106,4 +106,19 @@ async fn a_tool_that_acquires_a_lease_records_max_ttl() {
         matches!(fleet, Err(ConnectError::OtherMaxTtl { .. })),
         "{fleet:?}"
     );
+}
+
+/// I4: a released version records its `max_ttl` only if it finds another run id.
+#[tokio::test]
+async fn a_tool_leaves_the_run_id_open_until_max_ttl_is_recorded() {
+    let Some(space) = fresh_space() else { return };
+    let field = |name| ask(&space, &["HGET", &identity_key(&space), name]);
+    let is_current = || ask(&space, &["INFO", "server"]).contains(&field("run_id"));
+    let _tool = locks(config(&space, "cleanup=false")).await;
+    let birth = field("birth");
+    let _other_tool = locks(config(&space, "cleanup=false")).await;
+    assert!(!is_current());
+    let _fleet = locks(config(&space, "max_ttl_seconds=10")).await;
+    assert!(is_current());
+    assert_eq!([field("max_ttl"), field("birth")], ["10000", &birth]);
 }
