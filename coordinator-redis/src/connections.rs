@@ -13,13 +13,13 @@ use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::watch::Sender;
 
+use crate::active_tags::ActiveTags;
 use crate::client::{self, Client, ClientFactory, Listener, PubSubMode, StoreClient};
 use crate::config::RedisConfig;
 use crate::endpoint::Endpoint;
 use crate::error::ConnectError;
 use crate::guarantees::{self, Settings};
 use crate::identity::IdentityCheck;
-use crate::janitor::ActiveTags;
 use crate::names::{Names, Tag};
 use crate::notifier::Notifier;
 use crate::pubsub_mode;

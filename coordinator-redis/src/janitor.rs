@@ -9,14 +9,13 @@
 //! Leases go after two minutes, because applications may use millions of lock names. Each process
 //! also sweeps the leases of the groups that it uses, more often than the janitor runs.
 
-use std::collections::BTreeMap;
 use std::sync::Weak;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator_backend_kit::{Mutex, StoreError};
+use coordinator_backend_kit::StoreError;
 use rand::RngExt as _;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::assignments::assignment_key;
 use crate::checkpoints::checkpoints_key;
@@ -32,29 +31,11 @@ const MIN_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_INTERVAL: Duration = Duration::from_hours(30 * 24);
 /// The longest interval between two sweeps of a group's leases.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
-/// How long a process keeps sweeping a group after it last used it.
-const ACTIVE_FOR: Duration = Duration::from_mins(10);
 
 static TAGS_DUE: Script = script!(without_identity_check, [], "tags_due");
 static TAG_SWEEP: Script = script!(with_identity_check, [], "tag_sweep");
 static MEMBER_SWEEP: Script = script!(with_identity_check, [MEMBER_COMMON], "member_sweep");
 static ASSIGNMENT_SWEEP: Script = script!(with_identity_check, [MEMBER_COMMON], "assignment_sweep");
-
-/// The hash tags in which this process has recently acquired a lease or sent a heartbeat.
-#[derive(Debug, Default)]
-pub(crate) struct ActiveTags(Mutex<BTreeMap<Tag, Instant>>);
-
-impl ActiveTags {
-    pub(crate) fn touch(&self, tag: &Tag) {
-        self.0.lock().insert(tag.clone(), Instant::now());
-    }
-
-    fn recent(&self) -> Vec<Tag> {
-        let mut tags = self.0.lock();
-        tags.retain(|_, used| used.elapsed() < ACTIVE_FOR);
-        tags.keys().cloned().collect()
-    }
-}
 
 /// Deletes unused leases in the active tags until the backend is dropped.
 pub(crate) async fn sweep_leases(connections: Weak<Connections>, interval: Duration) {

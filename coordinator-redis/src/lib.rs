@@ -3,6 +3,7 @@
 
 // Comments cite rules by their ids, as T1. docs/protocols.md defines them.
 
+mod active_tags;
 mod assignments;
 mod backend;
 mod bus;
