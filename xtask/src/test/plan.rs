@@ -87,9 +87,12 @@ fn job(
 ) -> Job {
     // Fault tests wait out short TTLs, so they get the CPU first. The quick tier keeps its normal
     // priority, or it would starve on a busy machine.
-    let command = match (tier, lane) {
-        (Tier::Slow, Lane::Compute) => background::with_niceness(10, &artifact.executable),
-        _ => Command::new(&artifact.executable),
+    let (command, limits) = match (tier, lane) {
+        (Tier::Slow, Lane::Compute) => (
+            background::with_niceness(10, &artifact.executable),
+            limits.at_low_priority(),
+        ),
+        _ => (Command::new(&artifact.executable), limits),
     };
     let mut command = in_package(command, artifact);
     command.args([SHOW_OUTPUT, "--exact"]).args(tests);

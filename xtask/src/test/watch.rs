@@ -52,6 +52,15 @@ impl Limits {
         Ok(limits)
     }
 
+    /// For a program that runs at low priority. It gets little CPU until the other programs have
+    /// finished, so a long run doesn't mean that it hangs.
+    pub(super) fn at_low_priority(self) -> Self {
+        Self {
+            timeout: self.timeout * 4,
+            ..self
+        }
+    }
+
     pub(super) fn for_cargo(self) -> Self {
         Self {
             compiles: true,
