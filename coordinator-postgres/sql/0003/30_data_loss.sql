@@ -194,7 +194,9 @@ create function {schema}.check_data(
     grant_id uuid, grant_token bigint, earliest_clock bigint,
     out is_standby boolean, out loss text, out present_memory text, out present_position bigint, out is_quarantined boolean,
     out clock bigint, out clock_step bigint, out shortened bigint, out grace bigint
-) language plpgsql volatile as $$
+) language plpgsql volatile
+-- The planner overestimates joins of one-row tables that were never analyzed, and would spend 300 ms compiling them.
+set jit = off as $$
 declare
     moment constant timestamptz := clock_timestamp();
     was_empty boolean := false;

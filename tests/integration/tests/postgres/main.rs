@@ -16,6 +16,7 @@ mod emptied;
 mod fences;
 mod guests;
 mod janitor;
+mod jit;
 mod locks;
 mod long_ttls;
 mod members;
