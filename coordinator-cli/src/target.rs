@@ -62,7 +62,8 @@ impl Target {
     }
 
     async fn open_file(&self, url: &str, access: Access) -> anyhow::Result<Backend> {
-        let config = SqliteConfig::from_url(url)?;
+        let config = SqliteConfig::from_url(url)
+            .with_context(|| format!("invalid URL `{}`", without_passwords(url)))?;
         let path = config.path();
         let is_missing = path.try_exists().is_ok_and(|exists| !exists);
         // Creating the file would fix its owner and its `max_ttl` before the fleet has chosen them.
