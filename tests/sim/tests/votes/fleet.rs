@@ -145,6 +145,8 @@ impl Fleet {
 
     /// Kills a member's process.
     pub(crate) async fn kill(&mut self, name: &str) {
+        // A process that was just started must attach to its link first, or it would miss the crash.
+        tokio::task::yield_now().await;
         self.store.link(name).crash();
         self.ended(name).await;
     }
