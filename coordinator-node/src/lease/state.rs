@@ -357,6 +357,11 @@ impl LeaseState {
                 if self.is_paused() {
                     return Poll::Ready(None);
                 }
+                // Another thread ended the lease after the caller checked. That wakes the caller,
+                // which drops `f`.
+                if matches!(self.cause.get(), Some(cause) if *cause != LostCause::Released) {
+                    return Poll::Pending;
+                }
                 f.as_mut().poll(context).map(Some)
             });
             if let Some(output) = polled.await {
@@ -413,7 +418,8 @@ impl LeaseState {
     /// The end of trust, or the reason why no work may be done under the lease now.
     fn usable_until(&self) -> Result<Moment, Lost> {
         let until = self.trusted_until()?;
-        if self.is_paused() {
+        // Not `is_paused`: it turns false if another thread has just ended the lease (P17).
+        if self.paused.load(Ordering::Acquire) {
             return Err(self.lost_by(LostCause::Unconfirmed));
         }
         Ok(until)
@@ -477,3 +483,6 @@ impl Drop for Waiting<'_> {
 fn nanos(moment: Moment) -> u64 {
     u64::try_from(moment.as_duration().as_nanos()).unwrap_or(u64::MAX)
 }
+
+#[cfg(test)]
+mod tests;
