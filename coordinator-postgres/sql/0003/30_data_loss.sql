@@ -26,10 +26,18 @@ create table {schema}.provenance (
 
 -- Returns an ID that differs between a database and its copies (`create database ... template`, or
 -- a Neon branch).
-create function {schema}.database_id() returns text language sql stable as $$
-    select pg_catalog.concat_ws('/', d.oid, pg_catalog.current_setting('neon.timeline_id', true))
-    from pg_catalog.pg_database as d where d.datname = pg_catalog.current_database()
-$$;
+create function {schema}.database_id() returns text language plpgsql stable as $$
+declare
+    -- Cache the OID, because every lease request needs it and it can't change during a session.
+    database text := nullif(pg_catalog.current_setting('coordinator.database', true), '');
+begin
+    if database is null then
+        select pg_catalog.set_config('coordinator.database', d.oid::text, false) into database
+            from pg_catalog.pg_database as d where d.datname = pg_catalog.current_database();
+    end if;
+    return pg_catalog.concat_ws('/', database,
+        pg_catalog.current_setting('neon.timeline_id', true));
+end $$;
 
 -- Raises a retryable error for a schema whose tables were emptied.
 create function {schema}.raise_empty_schema() returns void language plpgsql volatile as $$

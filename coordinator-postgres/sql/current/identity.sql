@@ -20,9 +20,21 @@ end $$;
 -- if the identity has changed (I2).
 create function {schema}.terms(out memory text, out quarantine bigint)
 language plpgsql volatile as $$
+declare
+    present constant text := {schema}.memory();
+    database constant text := {schema}.database_id();
 begin
-    quarantine := {schema}.quarantine();
-    select known.memory || '/' || known.birth into strict memory from {schema}.identity as known;
+    -- Every lease request calls this, so check for the common case in a single statement.
+    select known.memory || '/' || known.birth, 0 into memory, quarantine
+        from {schema}.identity as known
+        where known.memory = present
+            and known.since < clock_timestamp() - known.max_ttl * interval '1 millisecond'
+            and (select p.database_id from {schema}.provenance as p) = database;
+    if not found then
+        quarantine := {schema}.quarantine();
+        select known.memory || '/' || known.birth into strict memory
+            from {schema}.identity as known;
+    end if;
 end $$;
 
 -- Returns the remaining quarantine in milliseconds, or 0 if there is none (I2). Starts a quarantine
@@ -304,10 +316,18 @@ end $$;
 
 -- Returns an ID that differs between a database and its copies (`create database ... template`, or
 -- a Neon branch).
-create function {schema}.database_id() returns text language sql stable as $$
-    select pg_catalog.concat_ws('/', d.oid, pg_catalog.current_setting('neon.timeline_id', true))
-    from pg_catalog.pg_database as d where d.datname = pg_catalog.current_database()
-$$;
+create function {schema}.database_id() returns text language plpgsql stable as $$
+declare
+    -- Cache the OID, because every lease request needs it and it can't change during a session.
+    database text := nullif(pg_catalog.current_setting('coordinator.database', true), '');
+begin
+    if database is null then
+        select pg_catalog.set_config('coordinator.database', d.oid::text, false) into database
+            from pg_catalog.pg_database as d where d.datname = pg_catalog.current_database();
+    end if;
+    return pg_catalog.concat_ws('/', database,
+        pg_catalog.current_setting('neon.timeline_id', true));
+end $$;
 
 -- Briefly blocks new leases in a store that is probably new but may have replaced an existing
 -- store. If a process that used the old store reconnects in that time, the grace period becomes a

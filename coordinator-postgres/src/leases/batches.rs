@@ -33,8 +33,11 @@ const BATCH_DELAY_DIVISOR: u32 = 10;
 
 const ACQUIRE: &str =
     "select * from {schema}.acquire_leases($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)";
+const ACQUIRE_ONE: &str =
+    "select 1::bigint, * from {schema}.acquire_lease($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)";
 const RENEW: &str = "select place, verdict from {schema}.renew_leases($1, $2, $3, $4, $5)";
 const RELEASE: &str = "select * from {schema}.release_leases($1, $2, $3, $4)";
+const RELEASE_ONE: &str = "select 1::bigint, {schema}.release_lease($1, $2, $3, $4)";
 const WAIT: &str = "select a.place, l.* from unnest($1, $2, $3, $4, $5, $6, $7, $8) \
     with ordinality as a (id, key, owner, instance, attempt, notification, ttl, old_lock, place), \
     lateral {schema}.wait_for_lease(\
@@ -274,7 +277,12 @@ async fn send_batch(
     operation: Operation,
     batch: &[(Request, Option<Reply>)],
 ) -> Result<Vec<Option<LeaseResult>>, StoreError> {
-    let rows = execute(connections, operation, batch).await?;
+    // A lone acquisition or release has a much cheaper function with the same effects (P25).
+    let rows = match (operation, batch) {
+        (Operation::Acquire, [(request, _)]) => acquire_one(connections, request).await?,
+        (Operation::Release, [(request, _)]) => release_one(connections, request).await?,
+        _ => execute(connections, operation, batch).await?,
+    };
     let mut responses = vec![None; batch.len()];
     for row in &rows {
         let index: i64 = row.read(0)?;
@@ -287,6 +295,32 @@ async fn send_batch(
         }
     }
     Ok(responses)
+}
+
+async fn acquire_one(connections: &Connections, request: &Request) -> Result<Vec<Row>, StoreError> {
+    let parameters: [&dyn Param; _] = [
+        &request.id,
+        &request.key,
+        &request.owner,
+        &request.instance,
+        &request.attempt,
+        &request.ttl_micros,
+        &request.token,
+        &request.old_lock,
+        &connections.waits_for_ttl(),
+        &connections.can_prove_liveness().await?,
+    ];
+    connections.call(ACQUIRE_ONE, &parameters).await
+}
+
+async fn release_one(connections: &Connections, request: &Request) -> Result<Vec<Row>, StoreError> {
+    let parameters: [&dyn Param; _] = [
+        &request.id,
+        &request.instance,
+        &request.token,
+        &request.successor,
+    ];
+    connections.call(RELEASE_ONE, &parameters).await
 }
 
 /// Runs the operation's statement, passing one array for each request field that it uses.

@@ -93,6 +93,7 @@ impl Scope {
     fn takeover(model: takeover::Takeover) -> Self {
         let name = match (model.policy, model.writes) {
             (takeover::Policy::WaitOut, _) => "takeover by waiting",
+            _ if model.batched => "takeover in batches",
             (_, None) => "takeover by evidence",
             (_, Some(_)) => "takeover from writers",
         };
@@ -152,6 +153,7 @@ fn takeovers() -> Vec<Scope> {
         three.faults(none.exits(1).closes(1).freezes(1)),
         two.writes(1).faults(none.freezes(1).delays(1)),
         two.writes(4).faults(none.closes(1).delays(1)),
+        two.batched().writes(1).faults(none.kills(1).delays(1)),
         waits.faults(none.double_closes(1).closes(1).delays(1).kills(1)),
     ];
     models.into_iter().map(Scope::takeover).collect()

@@ -383,3 +383,38 @@ fn detects_a_renewal_timed_from_its_reply() {
     let model = with_defect(takeover::Defect::TrustFromReply, NO_FAULTS.delays(1));
     assert_violates(&model, "ONE-LEADER", 12);
 }
+
+/// P25: the other tests try the single-claim path first, so this one skips it.
+#[test]
+fn batched_claims_also_produce_exactly_one_leader() {
+    let batched = Takeover::of(2).batched();
+    assert_holds(&batched.faults(NO_FAULTS.closes(1).delays(1)));
+    assert_holds(&batched.writes(1).faults(NO_FAULTS.kills(1).resigns(1)));
+}
+
+/// P25, F1.
+#[test]
+fn detects_a_single_claim_that_skips_the_fence_lock() {
+    let model = with_defect(
+        takeover::Defect::SingleClaimSkipsFence,
+        NO_FAULTS.resigns(1),
+    );
+    assert_violates(&model.writes(1), "FENCED", 16);
+}
+
+/// P25, P15.
+#[test]
+fn detects_a_single_claim_that_ignores_the_wait_out_policy() {
+    let faults = NO_FAULTS.double_closes(1);
+    let model = with_defect(takeover::Defect::SingleClaimIgnoresPolicy, faults);
+    let waits = model.policy(Policy::WaitOut, Closes::Any);
+    assert_violates(&waits, "ONE-LEADER", 8);
+}
+
+/// P25, P19.
+#[test]
+fn detects_a_single_release_that_reads_the_queue_before_locking() {
+    let faults = NO_FAULTS.kills(1).resigns(1);
+    let model = with_defect(takeover::Defect::SingleReleaseReadsQueueFirst, faults);
+    assert_violates(&model, "IDLE", 12);
+}

@@ -86,6 +86,7 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("durable/writers", |bench| Box::pin(durable::writers(bench))),
     ("host", |bench| Box::pin(host::measure(bench))),
     ("leases/free", |bench| Box::pin(locks::free(bench))),
+    ("leases/new", |bench| Box::pin(locks::new_names(bench))),
     ("leases/different", |bench| {
         Box::pin(locks::different(bench))
     }),

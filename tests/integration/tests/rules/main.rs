@@ -27,6 +27,23 @@ async fn the_sql_follows_the_rules() {
     }
 }
 
+/// P25: the comparisons send one request at a time, so this test redirects every request to the
+/// batch functions.
+#[tokio::test]
+async fn the_batch_sql_follows_the_rules() {
+    if let Some(store) = Store::postgres_in_batches().await {
+        requests::compare(&store).await;
+    }
+}
+
+/// P2, P10, P25.
+#[tokio::test]
+async fn the_batch_sql_reserves_a_released_lease_for_the_right_waiter() {
+    if let Some(store) = Store::postgres_in_batches().await {
+        waiters::compare(&store).await;
+    }
+}
+
 /// I2, I6: Redis matches the rules before, during and after a quarantine.
 #[tokio::test]
 async fn the_lua_follows_the_rules() {

@@ -42,3 +42,25 @@ async fn serving_the_newest_waiter_first_is_caught() {
         assert_caught(waiters::compare(&store), "right: Err((").await;
     }
 }
+
+/// P25.
+#[tokio::test]
+async fn a_single_claim_that_ignores_the_quarantine_is_caught() {
+    if let Some(store) = Store::postgres().await {
+        store
+            .edit_function("acquire_lease", "store.quarantine > 0", "false")
+            .await;
+        assert_caught(requests::compare(&store), "right: Err(Quarantined").await;
+    }
+}
+
+/// P25.
+#[tokio::test]
+async fn a_single_claim_that_ignores_a_reservation_is_caught() {
+    if let Some(store) = Store::postgres().await {
+        store
+            .edit_function("acquire_lease", "known.next <> claimer", "false")
+            .await;
+        assert_caught(waiters::compare(&store), "right: Err((").await;
+    }
+}

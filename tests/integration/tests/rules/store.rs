@@ -35,6 +35,19 @@ impl Store {
         Some(Self { backend, data })
     }
 
+    /// Like [`postgres`](Self::postgres), but single requests always use the batch functions.
+    pub(crate) async fn postgres_in_batches() -> Option<Self> {
+        let store = Self::postgres().await?;
+        for (function, condition) in [
+            ("acquire_lease", "when store.quarantine > 0"),
+            ("release_lease", "if not found"),
+        ] {
+            let always = format!("{condition} or true");
+            store.edit_function(function, condition, &always).await;
+        }
+        Some(store)
+    }
+
     pub(crate) async fn redis() -> Option<Self> {
         let space = fresh_space()?;
         let parameters = format!("namespace={}&trust_empty_store=true", space.name());

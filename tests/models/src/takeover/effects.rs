@@ -102,6 +102,8 @@ impl State {
             Event::Resign => {
                 if let Phase::Holding(term) = it.phase {
                     it.phase = Phase::Releasing(term.token);
+                    self.store.release_saw_no_waiters = self.store.queue.is_empty()
+                        && model.has(Defect::SingleReleaseReadsQueueFirst);
                 }
             }
             Event::MarkDead => self.mark_dead(model, process),
@@ -138,12 +140,11 @@ impl State {
             Statement::Renew { token } => store.renew(process, token),
             Statement::Raise { token } => store.raise(model, token),
             Statement::Release { token } => {
-                let waiters = store.queue.clone();
-                let reply = store.release(process, token);
-                if reply == Reply::Done {
-                    self.notify(&waiters);
-                }
-                reply
+                let Some(waiters) = store.release(process, token) else {
+                    return Reply::Rejected;
+                };
+                self.notify(&waiters);
+                Reply::Done
             }
         }
     }

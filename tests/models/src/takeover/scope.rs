@@ -136,6 +136,12 @@ pub enum Defect {
     ActsUnfenced,
     /// The trust window starts at the reply instead of the request (T1).
     TrustFromReply,
+    /// A single claim is granted without locking the fence (P25).
+    SingleClaimSkipsFence,
+    /// A single claim takes over from a dead holder regardless of the policy (P25).
+    SingleClaimIgnoresPolicy,
+    /// A single release reads the queue before it locks the lease's row (P19, P25).
+    SingleReleaseReadsQueueFirst,
 }
 
 /// Processes that campaign for one lease.
@@ -152,6 +158,8 @@ pub struct Takeover {
     /// The maximum time an application transaction holds the fence, in units. `None` disables
     /// transactions.
     pub writes: Option<u8>,
+    /// Whether every claim shares a batch with other leases, and so skips the single-claim path.
+    pub batched: bool,
     /// The omitted rule, if any.
     pub defect: Option<Defect>,
 }
@@ -165,6 +173,7 @@ impl Takeover {
             closes: Closes::Assumed,
             faults: Faults::NONE,
             writes: None,
+            batched: false,
             defect: None,
         }
     }
@@ -185,6 +194,12 @@ impl Takeover {
     /// Adds application transactions that hold the fence for at most `max` units.
     pub const fn writes(mut self, max: u8) -> Self {
         self.writes = Some(max);
+        self
+    }
+
+    /// Sends every claim to the batch function.
+    pub const fn batched(mut self) -> Self {
+        self.batched = true;
         self
     }
 

@@ -90,6 +90,8 @@ pub(super) struct Store {
     pub(super) fence: Token,
     pub(super) processes: Vec<Option<ProcessRow>>,
     pub(super) queue: Vec<usize>,
+    /// Whether a release in flight has read an empty queue without holding the row lock.
+    pub(super) release_saw_no_waiters: bool,
     pub(super) transactions: [Transaction; 2],
 }
 
@@ -101,6 +103,7 @@ impl Store {
             fence: 0,
             processes: vec![None; processes],
             queue: Vec::new(),
+            release_saw_no_waiters: false,
             transactions: [Transaction::default(); 2],
         }
     }
@@ -140,7 +143,39 @@ impl Store {
         lease.left == 0 || (is_dead && model.policy != Policy::WaitOut)
     }
 
+    /// Tries the single-claim path, and falls back to the batch function (P25).
     pub(super) fn acquire(&mut self, model: &Takeover, process: usize, floor: Token) -> Reply {
+        if !model.batched
+            && let Some(grant) = self.acquire_single(model, process)
+        {
+            return Reply::Granted(grant);
+        }
+        self.acquire_in_batch(model, process, floor)
+    }
+
+    /// Grants the lease only if the fence can be raised too, so it never announces a token.
+    fn acquire_single(&mut self, model: &Takeover, process: usize) -> Option<Grant> {
+        let mut rules = *model;
+        if model.has(Defect::SingleClaimIgnoresPolicy) {
+            rules.policy = Policy::Evidence;
+        }
+        let lasts = |lease: Lease| lease.left > 0 && !lease.released;
+        let is_own = self
+            .lease
+            .is_some_and(|it| lasts(it) && it.owner == process);
+        let is_blocked = self.is_fence_held(model) && !model.has(Defect::SingleClaimSkipsFence);
+        if is_own || is_blocked || !self.is_free_for(&rules, process) {
+            return None;
+        }
+        self.fence = self.grant(process);
+        Some(Grant {
+            token: self.fence,
+            fenced: true,
+            again: false,
+        })
+    }
+
+    fn acquire_in_batch(&mut self, model: &Takeover, process: usize, floor: Token) -> Reply {
         let own = self.lease.filter(|lease| {
             let lasts = lease.left > 0 && !lease.released;
             lasts && lease.owner == process && lease.token > floor
@@ -155,6 +190,19 @@ impl Store {
         if !self.is_free_for(model, process) {
             return Reply::Rejected;
         }
+        let token = self.grant(process);
+        if !model.has(Defect::NeverAnnounces) {
+            self.announced = token;
+        }
+        Reply::Granted(Grant {
+            token,
+            fenced: self.raise(model, token) == Reply::Done,
+            again: false,
+        })
+    }
+
+    /// Writes the lease's row with the next token, and removes the process from the queue.
+    fn grant(&mut self, process: usize) -> Token {
         let last = self.lease.map_or(0, |lease| lease.token);
         let token = last.max(self.announced).max(self.fence) + 1;
         self.lease = Some(Lease {
@@ -165,14 +213,7 @@ impl Store {
             turn: None,
         });
         self.queue.retain(|waiter| *waiter != process);
-        if !model.has(Defect::NeverAnnounces) {
-            self.announced = token;
-        }
-        Reply::Granted(Grant {
-            token,
-            fenced: self.raise(model, token) == Reply::Done,
-            again: false,
-        })
+        token
     }
 
     pub(super) fn enqueue(&mut self, model: &Takeover, process: usize) -> Reply {
@@ -202,17 +243,20 @@ impl Store {
         Reply::Done
     }
 
-    /// Releases the lease and reserves it for the first waiter, which leaves the queue.
-    pub(super) fn release(&mut self, process: usize, token: Token) -> Reply {
-        if self.held(process, token).is_none() {
-            return Reply::Rejected;
+    /// Releases the lease and reserves it for the first waiter, which leaves the queue. Returns the
+    /// waiters that the statement saw, or `None` if the lease wasn't held.
+    pub(super) fn release(&mut self, process: usize, token: Token) -> Option<Vec<usize>> {
+        let mut waiters = self.queue.clone();
+        if std::mem::take(&mut self.release_saw_no_waiters) {
+            waiters.clear();
         }
-        let next = (!self.queue.is_empty()).then(|| self.queue.remove(0));
+        self.held(process, token)?;
+        let next = (!waiters.is_empty()).then(|| self.queue.remove(0));
         if let Some(lease) = &mut self.lease {
             lease.released = true;
             lease.turn = next.map(|next| (next, TURN));
         }
-        Reply::Done
+        Some(waiters)
     }
 
     /// Raises the fence. Fails instead of blocking if a transaction holds it.

@@ -41,6 +41,11 @@ impl BaselineLock {
         })
     }
 
+    /// Switches to another lock.
+    pub(super) fn rename(&mut self, name: String) {
+        self.name = name;
+    }
+
     /// Acquires the lock, which must be free.
     pub(super) async fn acquire(&self) -> anyhow::Result<i64> {
         let parameters: [&(dyn ToSql + Sync); 2] = [&self.name, &self.owner];

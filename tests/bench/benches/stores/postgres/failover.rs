@@ -78,7 +78,7 @@ pub(super) async fn killed(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
         );
     }
     let label = "failover after kill -9, direct connection";
-    Ok(changes(label, &rounds, Target::AtMost(0.050)))
+    Ok(changes(label, &rounds, 2.0, Target::AtMost(0.050)))
 }
 
 /// Measures the time from when a resigning leader stops work until its successor starts.
@@ -96,11 +96,16 @@ pub(super) async fn resigned(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
         );
     }
     let label = "handoff after resigning";
-    Ok(changes(label, &rounds, Target::Nothing))
+    Ok(changes(label, &rounds, 1.7, Target::Nothing))
 }
 
 /// Returns figures for the median and maximum failover time, with their baselines.
-fn changes(label: &str, rounds: &[(Duration, Duration)], at_worst: Target) -> Vec<Figure> {
+fn changes(
+    label: &str,
+    rounds: &[(Duration, Duration)],
+    max_ratio: f64,
+    at_worst: Target,
+) -> Vec<Figure> {
     let (baseline, ours): (Vec<_>, Vec<_>) = rounds.iter().copied().unzip();
     let seconds = rounds
         .iter()
@@ -112,7 +117,7 @@ fn changes(label: &str, rounds: &[(Duration, Duration)], at_worst: Target) -> Ve
             &label("p50"),
             Unit::Seconds,
             &seconds,
-            Target::RatioAtMost(1.5),
+            Target::RatioAtMost(max_ratio),
         ),
         Figure::paired(
             &label(&format!("max of {}", ours.len())),

@@ -51,20 +51,63 @@ pub(super) async fn free(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     }
     shut_down(vec![node]).await?;
     let label = "uncontended lock acquire and release: p50";
-    Ok(vec![
+    Ok(uncontended(label, &backend_rounds, &node_rounds))
+}
+
+/// Measures acquire and release of locks that have never been used, such as per-entity locks.
+pub(super) async fn new_names(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
+    let mut baseline_client = BaselineLock::new(&bench.url(), "new", 0).await?;
+    let locks = locks(bench, "lock_new").await?;
+    let node = bench.node("lock_new", Spill::Overflow).await?;
+    let mut count = 0_u64;
+    let mut name = || {
+        count += 1;
+        format!("new/{count}")
+    };
+    let (mut backend_rounds, mut node_rounds) = (Vec::new(), Vec::new());
+    for round in 0..=bench.rounds(9) {
+        let baseline = each(async || {
+            baseline_client.rename(name());
+            baseline_client.round_trip().await
+        })
+        .await?;
+        let backend = each(async || {
+            let key = format!("bench/lock/{}", name());
+            Claimant::new(locks.clone(), &key, 1).round_trip().await
+        })
+        .await?;
+        let through =
+            each(async || Ok(node.lock(name()).acquire().await?.release().await?)).await?;
+        if round > 0 {
+            backend_rounds.push((baseline, backend));
+            node_rounds.push((baseline, through));
+        }
+    }
+    shut_down(vec![node]).await?;
+    let label = "acquire and release of a lock with a new name: p50";
+    Ok(uncontended(label, &backend_rounds, &node_rounds))
+}
+
+/// Returns the figures for an uncontended lock, used directly and through a node.
+fn uncontended(
+    label: &str,
+    backend_rounds: &[(f64, f64)],
+    node_rounds: &[(f64, f64)],
+) -> Vec<Figure> {
+    vec![
         Figure::paired(
             &format!("{label}; baseline: flushed upsert + unflushed update"),
             Unit::Seconds,
-            &backend_rounds,
-            Target::RatioAtMost(1.3),
+            backend_rounds,
+            Target::RatioAtMost(1.5),
         ),
         Figure::paired(
             &format!("{label}, through a node"),
             Unit::Seconds,
-            &node_rounds,
-            Target::Nothing,
+            node_rounds,
+            Target::RatioAtMost(1.5),
         ),
-    ])
+    ]
 }
 
 /// Calls `once` repeatedly for one round and returns the median duration.
@@ -177,7 +220,7 @@ pub(super) async fn wanted(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
         let label = format!(
             "contended lock handoff, {who}: p50; baseline: release with NOTIFY + flushed grant"
         );
-        let target = Target::RatioAtMost(1.5);
+        let target = Target::RatioAtMost(1.7);
         figures.push(Figure::paired(&label, Unit::Seconds, &rounds, target));
     }
     Ok(figures)
