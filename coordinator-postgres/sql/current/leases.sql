@@ -17,7 +17,8 @@ create function {schema}.acquire_lease(
     ttl_micros bigint, token_floor bigint, old_lock bigint, waits_out boolean, proves boolean,
     out result {schema}.row_view
 ) language plpgsql volatile
-set jit = off set plan_cache_mode = force_generic_plan set enable_seqscan = off as $$
+set jit = off set plan_cache_mode = force_generic_plan set enable_seqscan = off
+set enable_hashjoin = off set enable_mergejoin = off as $$
 declare
     store constant record := {schema}.terms();
     proof constant text := case when proves then '' else 'unproven' end;
@@ -124,7 +125,8 @@ end $$;
 create function {schema}.release_lease(
     lease_id uuid, claim_instance uuid, lease_token bigint, successor text
 ) returns text language plpgsql volatile
-set jit = off set plan_cache_mode = force_generic_plan set enable_seqscan = off as $$
+set jit = off set plan_cache_mode = force_generic_plan set enable_seqscan = off
+set enable_hashjoin = off set enable_mergejoin = off as $$
 declare
     reserved_for text;
 begin
