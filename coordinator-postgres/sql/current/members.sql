@@ -143,6 +143,7 @@ declare
     new_report boolean;
     has_group boolean := false;
     merged bigint[];
+    answer {schema}.members_answer;
 begin
     perform {schema}.commit_durably();
     select * into told from {schema}.terms();
@@ -217,6 +218,17 @@ begin
         -- liveness proof (G5).
         update {schema}.member as m set direct = null
             where m.group_id = the_group and m.member_id = the_member and m.incarnation = the_life;
+    end if;
+    -- Only version 1 clients pass their versions. A generic plan would scan the group before it
+    -- evaluates the join condition below, so return early for all other clients (G9).
+    if known_members is null and known_reports is null then
+        answer := {schema}.bare_answer('alive', null, told.memory);
+        for answer.members, answer.reports in
+            select g.members, g.reports from {schema}.member_group as g where g.id = the_group
+        loop
+            return next answer;
+        end loop;
+        return;
     end if;
     return query select 'alive', null::bigint, told.memory, null::bigint, g.members, g.reports, l.*
         from {schema}.member_group as g
