@@ -1,5 +1,7 @@
 //! Members, assignments and checkpoints.
 
+mod costs;
+
 use std::time::Duration;
 
 use coordinator_core::{

@@ -1,0 +1,73 @@
+//! Counts the rows that membership statements read.
+
+use coordinator_harness::{Schema, fresh_schema};
+use tokio_postgres::Client;
+
+use super::{backend, join};
+
+/// Sends a heartbeat without known versions, as the backend does.
+const HEARTBEAT: &str = "select h.verdict = 'alive' and h.members is not null \
+    from {schema}.member_group as g, {schema}.heartbeat(g.id, '{member}', {incarnation}, {size}, \
+    30000000, null, null, false, null, false, '{}', null, 1, '{}', 1, '{}', '{}', '{}') as h";
+const REPORT: &str = "select not was_dead from {schema}.process_report(\
+    array['{instance}'::uuid], '{instance}', {size}, 1, 30000, true)";
+
+/// G9.
+#[tokio::test]
+async fn a_heartbeat_reads_no_other_members() {
+    assert_reads_only_own_rows(HEARTBEAT).await;
+}
+
+/// G9.
+#[tokio::test]
+async fn a_liveness_report_reads_no_other_members() {
+    assert_reads_only_own_rows(REPORT).await;
+}
+
+/// Runs `statement` for one member of a growing group. The statement must return true.
+async fn assert_reads_only_own_rows(statement: &str) {
+    let Some(schema) = fresh_schema() else { return };
+    let (_backend, members, client) = backend(&schema).await;
+    let incarnation = join(&members, "own").await;
+    let name = schema.name();
+    let ids = format!("select member_id::text, instance::text from {name}.member");
+    let ids = client.query_one(&ids, &[]).await.expect("query failed");
+    let statement = statement
+        .replace("{schema}", name)
+        .replace("{member}", ids.get(0))
+        .replace("{instance}", ids.get(1))
+        .replace("{incarnation}", &i64::from(incarnation).to_string());
+    for size in [1_000, 4_000] {
+        // Like the control session, use generic plans.
+        let fill = format!(
+            "insert into {name}.member select (jsonb_populate_record(m, jsonb_build_object(\
+             'member_id', gen_random_uuid(), 'instance', gen_random_uuid(), 'name', 'm' || i))).* \
+             from {name}.member as m, \
+             generate_series((select count(*) + 1 from {name}.member), {size}) as i \
+             where m.name = 'own'; \
+             analyze {name}.member; set plan_cache_mode = force_generic_plan"
+        );
+        client.batch_execute(&fill).await.expect("query failed");
+        let statement = statement.replace("{size}", &size.to_string());
+        let read = members_read(&client, &schema, &statement).await;
+        assert!((1..=10).contains(&read), "read {read} of {size} members");
+    }
+}
+
+/// Runs `statement` and returns how many rows it read from the `member` table.
+async fn members_read(client: &Client, schema: &Schema, statement: &str) -> i64 {
+    let count = async || -> i64 {
+        let count = "select seq_tup_read + idx_tup_fetch from pg_catalog.pg_stat_xact_user_tables \
+            where schemaname = $1 and relname = 'member'";
+        let row = client.query_one(count, &[&schema.name()]).await;
+        row.expect("query failed").get(0)
+    };
+    // The server only resets these counters between transactions.
+    client.batch_execute("begin").await.expect("begin failed");
+    let before = count().await;
+    let row = client.query_one(statement, &[]).await;
+    assert!(row.expect("statement failed").get::<_, bool>(0));
+    let read = count().await - before;
+    client.batch_execute("commit").await.expect("commit failed");
+    read
+}
