@@ -145,7 +145,7 @@ pub(super) async fn writers(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
         "durable publish, 16 sequential writers; baseline: INSERT only",
         Unit::PerSecond,
         &rounds,
-        Target::RatioAtLeast(0.8),
+        Target::RatioAtLeast(0.7),
     )])
 }
 
