@@ -22,7 +22,7 @@ use tracing::{debug, info, trace, warn};
 
 use requests::Reply;
 
-use super::roster::next_expiry_check;
+use super::roster::expiry_check_delay;
 use super::{Membership, MembershipRequest, MembershipState, TrustedIncarnation};
 use crate::errors::StartError;
 use crate::runtime::backend_call;
@@ -46,8 +46,8 @@ pub(super) struct Driver {
     /// store loses recent writes, the profile may revert to an older version.
     stored_profile: Option<(MemoryId, u64)>,
     known: Versions,
-    /// The latest snapshot.
-    snapshot: Snapshot,
+    /// How long after the latest snapshot one of its members could expire.
+    expiry_check_delay: Option<Duration>,
     /// The store's new identity after a change. It remains unverified until every keyspace has
     /// reread its assignment document.
     unverified_identity: Option<MemoryId>,
@@ -89,7 +89,7 @@ impl Driver {
             last_response_at: now,
             stored_profile: None,
             known: Versions::default(),
-            snapshot: Snapshot::default(),
+            expiry_check_delay: None,
             unverified_identity: None,
             hint: CallSlot::new(),
             listen_at: now,
@@ -225,7 +225,7 @@ impl Driver {
     fn snapshot_read(&mut self, answer: Result<Snapshot, MembershipError>) {
         self.reading_snapshot = false;
         match answer {
-            Ok(snapshot) => self.apply_snapshot(snapshot),
+            Ok(snapshot) => self.apply_snapshot(&snapshot),
             Err(error) => {
                 debug!(error = %error, "failed to read members");
                 self.expiry_check_at = Some(self.shared.context.now() + self.heartbeat_interval());
@@ -278,7 +278,7 @@ impl Driver {
         self.known = Versions::default();
         self.dispatch(Event::JoinAnswered { request, answer });
         if let Some(snapshot) = snapshot {
-            self.apply_snapshot(snapshot);
+            self.apply_snapshot(&snapshot);
             self.report_started();
         }
         if let Some(error) = error {
@@ -353,7 +353,7 @@ impl Driver {
             && current
             && let Some(snapshot) = snapshot
         {
-            self.apply_snapshot(snapshot);
+            self.apply_snapshot(&snapshot);
         }
     }
 
@@ -496,7 +496,7 @@ impl Driver {
     }
 
     /// Applies a snapshot, unless it is older than the current one.
-    fn apply_snapshot(&mut self, snapshot: Snapshot) {
+    fn apply_snapshot(&mut self, snapshot: &Snapshot) {
         let now = self.shared.context.now();
         if snapshot.versions < self.known {
             // Either responses were reordered or the store lost data. The next join or heartbeat
@@ -508,20 +508,21 @@ impl Driver {
         }
         let is_new = snapshot.versions != self.known;
         self.known = snapshot.versions;
-        self.check_own_profile(&snapshot);
+        self.check_own_profile(snapshot);
         // Wait at least 10% of the TTL in case the clocks differ, and stagger the checks across
         // members.
         let soonest = now + self.shared.context.timing.clock_check_interval();
-        self.expiry_check_at =
-            next_expiry_check(&snapshot, now).map(|at| at.max(soonest) + self.hint_delay);
-        let live = self.shared.publish_members(&snapshot);
+        self.expiry_check_delay = expiry_check_delay(snapshot);
+        self.expiry_check_at = self
+            .expiry_check_delay
+            .map(|delay| (now + delay).max(soonest) + self.hint_delay);
+        let live = self.shared.publish_members(snapshot);
         let member_id = &self.shared.context.member_id;
         let before = snapshot
             .live()
             .filter(|member| member.id < *member_id)
             .count();
         let rank = u32::try_from(before).unwrap_or(u32::MAX);
-        self.snapshot = snapshot;
         self.plan_expiry_check();
         if !is_new {
             return;
@@ -555,8 +556,8 @@ impl Driver {
         if !self.shared.is_requested(MembershipRequest::Watch) {
             self.expiry_check_at = None;
         } else if self.expiry_check_at.is_none() {
-            let received_at = self.shared.context.now();
-            self.expiry_check_at = next_expiry_check(&self.snapshot, received_at);
+            let now = self.shared.context.now();
+            self.expiry_check_at = self.expiry_check_delay.map(|delay| now + delay);
         }
     }
 

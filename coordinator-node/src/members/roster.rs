@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coordinator_core::trust::LeaseTiming;
-use coordinator_core::{Member, MemberState, Moment, Snapshot};
+use coordinator_core::{Member, MemberState, Snapshot};
 
 /// The live members from the latest snapshot.
 #[derive(Debug, Clone, Default)]
@@ -29,8 +29,8 @@ impl Roster {
     }
 }
 
-/// Returns the earliest time a member could expire if it sends no more heartbeats.
-pub(super) fn next_expiry_check(snapshot: &Snapshot, received_at: Moment) -> Option<Moment> {
+/// Returns how soon a member could expire if it sends no more heartbeats.
+pub(super) fn expiry_check_delay(snapshot: &Snapshot) -> Option<Duration> {
     let durations = snapshot
         .members
         .iter()
@@ -41,7 +41,7 @@ pub(super) fn next_expiry_check(snapshot: &Snapshot, received_at: Moment) -> Opt
     // Add a small delay, so that the member has also expired by the store's clock when we check.
     durations
         .min()
-        .map(|duration| received_at + LeaseTiming::with_drift(duration) + Duration::from_millis(1))
+        .map(|duration| LeaseTiming::with_drift(duration) + Duration::from_millis(1))
 }
 
 #[cfg(test)]
