@@ -200,13 +200,7 @@ impl ShardRunner {
     /// Handles an event and returns the actions to perform, in order.
     #[must_use]
     pub fn step(&mut self, now: Moment, event: ShardRunnerEvent) -> Vec<ShardRunnerAction> {
-        // Check for expiry first, so that a late event can't revive the membership (T2).
-        if self
-            .membership
-            .is_some_and(|membership| now >= membership.until)
-        {
-            self.lose(LostCause::Expired);
-        }
+        self.expire(now);
         match event {
             ShardRunnerEvent::Joined { incarnation, until } => self.join(now, incarnation, until),
             ShardRunnerEvent::Trusted(until) => {
@@ -222,7 +216,7 @@ impl ShardRunner {
                 }
             }
             ShardRunnerEvent::Read { document, under } => self.read(now, document, under),
-            ShardRunnerEvent::Ended { shard, token } => self.ended(now, shard, token),
+            ShardRunnerEvent::Ended { shard, token } => self.ended(now, &[(shard, token)]),
             ShardRunnerEvent::Serve(config) => {
                 self.config = config;
                 self.serving = true;
@@ -234,6 +228,15 @@ impl ShardRunner {
             }
             ShardRunnerEvent::Tick => self.cancel_overrun(now),
         }
+        std::mem::take(&mut self.actions)
+    }
+
+    /// Handles several [`ShardRunnerEvent::Ended`] events in one step. A report lists every
+    /// draining shard, so building one per event would take quadratic time (S13).
+    #[must_use]
+    pub fn step_ended(&mut self, now: Moment, runs: &[(ShardId, Epoch)]) -> Vec<ShardRunnerAction> {
+        self.expire(now);
+        self.ended(now, runs);
         std::mem::take(&mut self.actions)
     }
 
@@ -294,6 +297,16 @@ impl ShardRunner {
             }
         }
         Ok(())
+    }
+
+    /// Every step checks for expiry first, so that a late event can't revive the membership (T2).
+    fn expire(&mut self, now: Moment) {
+        if self
+            .membership
+            .is_some_and(|membership| now >= membership.until)
+        {
+            self.lose(LostCause::Expired);
+        }
     }
 
     fn join(&mut self, now: Moment, incarnation: Incarnation, until: Moment) {
@@ -400,14 +413,18 @@ impl ShardRunner {
         document.index_of(&(self.me.clone(), self.membership?.incarnation))
     }
 
-    fn ended(&mut self, now: Moment, shard: ShardId, token: Epoch) {
-        if self.runs.remove(&(shard, token)).is_none() {
+    fn ended(&mut self, now: Moment, runs: &[(ShardId, Epoch)]) {
+        let known = runs.iter().filter(|run| self.runs.remove(run).is_some());
+        let shards: Vec<ShardId> = known.map(|(shard, _)| *shard).collect();
+        if shards.is_empty() {
             return;
         }
         if self.assigned.dense {
             self.start_granted(now);
         } else {
-            self.start(now, shard);
+            for shard in shards {
+                self.start(now, shard);
+            }
         }
         self.report();
     }

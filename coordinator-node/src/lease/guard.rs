@@ -134,3 +134,12 @@ impl LeaseView {
 }
 
 impl_lease_view!(LeaseView);
+
+/// Returns a counter that increases after any shard in the view's keyspace is asked to drain or is
+/// lost, or `None` if the view isn't of a shard.
+///
+/// The keyspace's shards that haven't been lost all have the same trust window. While the counter
+/// is unchanged, a caller with many shards therefore only has to check one of them.
+pub fn shard_signals(view: &LeaseView) -> Option<u64> {
+    view.0.signals()
+}

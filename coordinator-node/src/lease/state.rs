@@ -1,5 +1,7 @@
 //! The state of a held lease or shard, shared by its guard, views and driver.
 
+mod shared_window;
+
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -22,6 +24,7 @@ use crate::runtime::clock::WatchedClock;
 use crate::runtime::context::Context;
 use crate::runtime::failures::PanicReporter;
 use crate::runtime::watch;
+pub(crate) use shared_window::SharedWindow;
 
 /// A held lease. Dropping it signals that the work has stopped, and releases the lease.
 pub(crate) struct HeldLease {
@@ -113,6 +116,8 @@ pub(crate) struct LeaseState {
     lease: Lease,
     /// If set, the parent's deadline applies instead of `until`. See [`Self::child`].
     parent: Option<Arc<Self>>,
+    /// If set, this window's deadline applies instead of `until`.
+    window: Option<Arc<SharedWindow>>,
     clock: Arc<WatchedClock>,
     stall_limit: Option<Duration>,
     /// The trust deadline, in nanoseconds since the clock's origin.
@@ -137,7 +142,7 @@ pub(crate) struct LeaseState {
     next_tick: Mutex<Option<Moment>>,
     /// Keeps the liveness connections open until the driver ends the lease. A view that outlives
     /// the async runtime still relies on them (P16).
-    backend: Mutex<Option<Backend>>,
+    backend: Mutex<Option<Arc<Backend>>>,
 }
 
 impl LeaseState {
@@ -152,6 +157,7 @@ impl LeaseState {
         Self {
             lease,
             parent: None,
+            window: None,
             clock,
             stall_limit,
             until: AtomicU64::new(nanos(until)),
@@ -171,7 +177,7 @@ impl LeaseState {
 
     /// Keeps `backend` alive until [`Self::lose`] is called.
     pub(crate) fn keeping(self, backend: &Backend) -> Self {
-        *self.backend.lock() = Some(backend.clone());
+        *self.backend.lock() = Some(Arc::new(backend.clone()));
         self
     }
 
@@ -220,6 +226,7 @@ impl LeaseState {
         let first = *self.cause.get_or_init(|| cause);
         self.lost.cancel();
         self.resumed.notify_waiters();
+        self.count_signal();
         first
     }
 
@@ -246,6 +253,7 @@ impl LeaseState {
     pub(crate) fn drain(&self) {
         self.draining_since.get_or_init(|| self.clock.now());
         self.draining.cancel();
+        self.count_signal();
     }
 
     /// Returns when the work last made progress. Waiting for input or being paused counts as
@@ -293,10 +301,11 @@ impl LeaseState {
                 Ok(until) => until,
                 Err(lost) => return lost,
             };
+            let timer = pin!(self.clock.sleep_until(Some(until)));
             tokio::select! {
                 biased;
                 () = self.lost.cancelled() => {}
-                () = self.clock.sleep_until(Some(until)) => {}
+                () = self.unless_window_is_timed(timer) => {}
             }
         }
     }
@@ -451,6 +460,10 @@ impl LeaseState {
         }
         if let Some(parent) = &self.parent {
             return parent.trusted_until();
+        }
+        if let Some(window) = &self.window {
+            let until = window.state.trusted_until();
+            return until.map_err(|lost| self.lost_by(self.end_trust(lost.cause)));
         }
         let until = Moment::since_origin(Duration::from_nanos(self.until.load(Ordering::Acquire)));
         let now = self.clock.now();

@@ -1,6 +1,6 @@
 //! Manual shard handling for `Node::shards`.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coordinator_backend_kit::Mutex;
@@ -61,7 +61,7 @@ impl Shards {
     pub async fn next(&mut self) -> Option<OwnedShard> {
         loop {
             let arrived = self.queue.arrived.notified();
-            if let Some(lease) = self.queue.leases.lock().pop_front() {
+            if let Some((_, lease)) = self.queue.leases.lock().pop_first() {
                 return Some(OwnedShard::unsupervised(lease));
             }
             tokio::select! {
@@ -81,24 +81,19 @@ impl Shards {
 /// Granted shards not yet returned by `next`. Bounded by the shard count.
 #[derive(Debug, Default)]
 struct Queue {
-    leases: Mutex<VecDeque<Arc<ShardLease>>>,
+    leases: Mutex<BTreeMap<GrantId, Arc<ShardLease>>>,
     arrived: Notify,
 }
 
 impl ShardHandler for Queue {
     fn start(&self, lease: Arc<ShardLease>) {
-        self.leases.lock().push_back(lease);
+        self.leases.lock().insert(lease.id(), lease);
         self.arrived.notify_one();
     }
 
     fn withdraw(&self, id: GrantId) {
-        let withdrawn: VecDeque<Arc<ShardLease>> = {
-            let mut leases = self.leases.lock();
-            let (gone, kept) = leases.drain(..).partition(|lease| lease.id() == id);
-            *leases = kept;
-            gone
-        };
-        // Drop the leases outside the lock because dropping a lease acknowledges its revocation.
+        let withdrawn = self.leases.lock().remove(&id);
+        // Drop the lease outside the lock because dropping it acknowledges its revocation.
         drop(withdrawn);
     }
 }

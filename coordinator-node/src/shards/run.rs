@@ -100,7 +100,10 @@ where
     fn start(&self, lease: Arc<ShardLease>) {
         let (runner, tasks) = (self.clone(), lease.served.context.tasks.clone());
         // The task exits when the shard is lost or its work finishes.
-        drop(tasks.spawn(async move { runner.run_with_restarts(lease).await }));
+        let window = lease.window.clone();
+        let task = window.timing(async move { runner.run_with_restarts(lease).await });
+        // Box the future, because each `async` layer around it would otherwise hold its own copy.
+        drop(tasks.spawn(Box::pin(task)));
     }
 
     /// Does nothing, because the work sees the revocation through its guard.

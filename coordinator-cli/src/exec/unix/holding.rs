@@ -1,11 +1,12 @@
 //! Tracks a program's leases and the environment variables that describe them.
 
 use std::any::Any;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU16;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use coordinator_node::__private::shard_signals;
 use coordinator_node::{DenseShard, FencingToken, LeaseView, OwnedShard};
 use futures_util::FutureExt as _;
 use jiff::Timestamp;
@@ -32,8 +33,6 @@ pub(super) enum Subject {
 pub(super) struct Grant {
     lease: LeaseView,
     subject: Subject,
-    /// The revision and time at which this grant was revoked.
-    revoked_in: Option<(u64, Instant)>,
     /// Dropping the guard releases the shard.
     guard: Arc<dyn Any + Send + Sync>,
 }
@@ -43,7 +42,6 @@ impl Grant {
         Self {
             lease,
             subject,
-            revoked_in: None,
             guard: Arc::new(guard),
         }
     }
@@ -69,9 +67,26 @@ impl From<DenseShard> for Grant {
     }
 }
 
-/// All grants that the program may be using. Each change increments the revision.
-pub(super) struct Holding {
+/// Grants that were revoked in the same revision, and that the program may still be using.
+struct Revocation {
+    revision: u64,
+    time: Instant,
     grants: Vec<Grant>,
+}
+
+/// All grants that the program may be using. Each change increments the revision.
+///
+/// The supervisor polls this many times per second, so the grants are only scanned after the
+/// library has signaled a drain or a loss (S13).
+pub(super) struct Holding {
+    /// The grants that haven't been revoked, sorted by subject.
+    grants: Vec<Grant>,
+    /// Unacknowledged revocations, oldest first.
+    revocations: VecDeque<Revocation>,
+    /// The signal count at the last scan for revocations.
+    refreshed_at: Option<u64>,
+    /// The signal count at the last scan that found no lost grant.
+    intact_at: Mutex<Option<u64>>,
     arrivals: UnboundedReceiver<Grant>,
     revision: u64,
     /// The highest token so far. One token covers all shards because shard tokens are assignment
@@ -91,6 +106,9 @@ impl Holding {
     pub(super) fn fed_by(arrivals: UnboundedReceiver<Grant>) -> Self {
         Self {
             grants: Vec::new(),
+            revocations: VecDeque::new(),
+            refreshed_at: None,
+            intact_at: Mutex::new(None),
             arrivals,
             revision: 0,
             token: FencingToken::new(0),
@@ -106,8 +124,8 @@ impl Holding {
             if self.refresh() {
                 continue;
             }
-            self.grants
-                .retain(|grant| grant.revoked_in.is_none() && grant.lease.token().is_ok());
+            self.revocations.clear();
+            self.grants.retain(|grant| grant.lease.token().is_ok());
             if !self.grants.is_empty() {
                 return;
             }
@@ -124,9 +142,19 @@ impl Holding {
             self.add(grant);
             changed = true;
         }
-        for grant in &mut self.grants {
-            if grant.revoked_in.is_none() && grant.is_draining() {
-                grant.revoked_in = Some((self.revision + 1, Instant::now()));
+        // Read the count first, so that a signal during the scan causes another scan.
+        let signals = self.signals();
+        if signals.is_none() || signals != self.refreshed_at {
+            self.refreshed_at = signals;
+            self.grants.sort_by_key(|grant| grant.subject);
+            let revoked = self.grants.extract_if(.., |grant| grant.is_draining());
+            let grants: Vec<Grant> = revoked.collect();
+            if !grants.is_empty() {
+                self.revocations.push_back(Revocation {
+                    revision: self.revision + 1,
+                    time: Instant::now(),
+                    grants,
+                });
                 changed = true;
             }
         }
@@ -137,23 +165,30 @@ impl Holding {
     /// Releases the grants that were revoked at or before `revision`.
     pub(super) fn ack(&mut self, revision: u64) {
         if revision <= self.revision {
-            self.grants
-                .retain(|grant| grant.revoked_in.is_none_or(|(first, _)| first > revision));
+            self.revocations.retain(|it| it.revision > revision);
         }
     }
 
     /// Returns the time of the oldest unacknowledged revocation.
     pub(super) fn awaits_ack_since(&self) -> Option<Instant> {
-        let revocations = self.grants.iter().filter_map(|grant| grant.revoked_in);
-        revocations.map(|(_, time)| time).min()
+        self.revocations.front().map(|it| it.time)
     }
 
     /// Returns the shortest remaining trust window, or `None` if there are no grants.
     pub(super) fn trust_left(&self) -> Option<Duration> {
-        self.grants
-            .iter()
-            .map(|grant| grant.lease.trust_left())
-            .min()
+        let signals = self.signals();
+        let mut intact_at = self
+            .intact_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let mut left = self.all().map(|grant| grant.lease.trust_left());
+        if signals.is_some() && signals == *intact_at {
+            // No shard has been lost, so they all have the same trust window.
+            return left.next();
+        }
+        let shortest = left.min()?;
+        *intact_at = signals.filter(|_| !shortest.is_zero());
+        Some(shortest)
     }
 
     /// Returns the shards whose checkpoints the program may use, or `None` outside `--shards`.
@@ -166,7 +201,7 @@ impl Holding {
         let mut set = |name, value: &dyn ToString| drop(variables.insert(name, value.to_string()));
         set("COORDINATOR_TOKEN", &self.token);
         set("COORDINATOR_REVISION", &self.revision);
-        match self.grants.last().map(|grant| grant.subject) {
+        match self.last_subject() {
             None | Some(Subject::Whole) => {}
             Some(Subject::Due(due, attempt)) => {
                 set("COORDINATOR_DUE", &due);
@@ -186,7 +221,7 @@ impl Holding {
 
     /// Describes this member's assignment for logging.
     pub(super) fn share(&self) -> Option<String> {
-        match (self.grants.last()?.subject, self.numbers().len()) {
+        match (self.last_subject()?, self.numbers().len()) {
             (Subject::Whole | Subject::Due(..), _) | (Subject::Part(..), 0) => None,
             (Subject::Shard(_, count), held) => Some(format!("{held} of {count} shards")),
             (Subject::Part(index, count), _) => Some(format!("index {index} of {count}")),
@@ -195,15 +230,13 @@ impl Holding {
 
     /// Returns the currently assigned shard numbers in order, or the dense index.
     fn numbers(&self) -> Vec<String> {
-        let kept = self
-            .grants
+        self.grants
             .iter()
-            .filter(|grant| grant.revoked_in.is_none());
-        kept.filter_map(|grant| match grant.subject {
-            Subject::Shard(number, _) | Subject::Part(number, _) => Some(number.to_string()),
-            Subject::Whole | Subject::Due(..) => None,
-        })
-        .collect()
+            .filter_map(|grant| match grant.subject {
+                Subject::Shard(number, _) | Subject::Part(number, _) => Some(number.to_string()),
+                Subject::Whole | Subject::Due(..) => None,
+            })
+            .collect()
     }
 
     fn add(&mut self, grant: Grant) {
@@ -211,9 +244,24 @@ impl Holding {
             self.shards.get_or_insert_default().insert(&shard);
         }
         self.token = self.token.max(grant.lease.token().unwrap_or(self.token));
-        let place = self
-            .grants
-            .partition_point(|held| held.subject < grant.subject);
-        self.grants.insert(place, grant);
+        self.grants.push(grant);
+        // The grant may have been signaled before it arrived.
+        self.refreshed_at = None;
+        self.intact_at = Mutex::new(None);
+    }
+
+    /// Returns every grant that the program may be using.
+    fn all(&self) -> impl Iterator<Item = &Grant> {
+        let revoked = self.revocations.iter().flat_map(|it| &it.grants);
+        self.grants.iter().chain(revoked)
+    }
+
+    fn last_subject(&self) -> Option<Subject> {
+        self.all().map(|grant| grant.subject).max()
+    }
+
+    /// Returns the keyspace's signal count, or `None` if no shard is held.
+    fn signals(&self) -> Option<u64> {
+        shard_signals(&self.all().next()?.lease)
     }
 }

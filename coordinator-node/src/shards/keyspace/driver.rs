@@ -1,27 +1,33 @@
 //! Drives a keyspace's shard runner: reads the assignment document, and starts and stops shards to
 //! match.
 
+mod backlog;
 mod document;
 mod runs;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use coordinator_core::machine::planner::PlannerConfig;
 use coordinator_core::machine::shard_runner::{
     ShardRunner, ShardRunnerAction as Action, ShardRunnerConfig, ShardRunnerEvent as Event,
 };
-use coordinator_core::{Backoff, Epoch, Incarnation, LostCause, MemoryId, Moment};
+use coordinator_core::{
+    Backoff, Epoch, FencingToken, Incarnation, Key, Lease, LostCause, MemoryId, Moment,
+};
 use rand::rngs::StdRng;
+use tokio::task::yield_now;
 use tokio_util::sync::DropGuard;
 use tracing::{debug, info, trace, warn};
 
+use backlog::Backlog;
 use document::{INITIAL_BACKOFF, Read};
 
 use super::Handoff;
 use super::served::{ServeRequest, ServedKeyspace, Stop};
-use super::shard_lease::GrantId;
-use crate::lease::LeaseState;
+use super::shard_lease::{GrantId, Tenure};
+use crate::lease::{LeaseState, SharedWindow};
 use crate::members::{MembershipState, TrustedIncarnation};
 use crate::runtime::call_slot::CallSlot;
 use crate::runtime::watch;
@@ -44,13 +50,20 @@ struct Run {
 pub(super) struct Driver {
     served: Arc<ServedKeyspace>,
     machine: ShardRunner,
+    /// The machine's deadline as of its last step. Computing it visits every run.
+    machine_deadline: Option<Moment>,
     membership: watch::Receiver<MembershipState>,
     incarnation: Option<Incarnation>,
+    /// Replaced whenever the state machine joins, after all earlier runs have been canceled.
+    tenure: Option<Tenure>,
+    /// Counts drain and loss signals across all tenures.
+    signals: Arc<AtomicU64>,
     store_identity: Option<MemoryId>,
     serving: Option<ServeRequest>,
     /// Keeps this node's planner running while it serves the keyspace.
     planning: Option<DropGuard>,
     runs: BTreeMap<GrantId, Run>,
+    backlog: Backlog,
     reading: CallSlot<(MemoryId, Read)>,
     /// Whether to read again after the in-flight read, which may have started before the latest
     /// change.
@@ -86,12 +99,16 @@ impl Driver {
         membership.mark_changed();
         Self {
             machine: ShardRunner::new(context.member_id.clone()),
+            machine_deadline: None,
             membership,
             incarnation: None,
+            tenure: None,
+            signals: Arc::default(),
             store_identity: None,
             serving: None,
             planning: None,
             runs: BTreeMap::new(),
+            backlog: Backlog::new(now),
             reading: CallSlot::new(),
             read_again: false,
             read_at: now,
@@ -114,7 +131,7 @@ impl Driver {
     pub(super) async fn run(mut self) {
         loop {
             let context = &self.served.context;
-            let deadlines = [self.machine.deadline(), self.next_read()];
+            let deadlines = [self.machine_deadline, self.next_read()];
             let deadline = deadlines.into_iter().flatten().min();
             let running = self.shutdown == Shutdown::NotBegun;
             tokio::select! {
@@ -126,12 +143,24 @@ impl Driver {
                 () = self.served.commands_added.notified() => self.handle_commands(),
                 (under, response) = self.reading.response() => self.read(under, response),
                 may_have_changed = self.hint.response() => self.on_hint(may_have_changed),
+                () = self.backlog.leases_dropped(&self.served) => self.collect_dropped_leases(),
+                () = yield_now(), if !self.backlog.is_empty() => {
+                    self.work_on_backlog();
+                    if !self.backlog.is_empty() {
+                        // The rest of the loop visits every run, so skip it until the last slice.
+                        continue;
+                    }
+                }
             }
+            self.work_on_backlog();
             self.announce();
             self.publish_state();
         }
         for run in self.runs.values() {
             run.state.lose(LostCause::Released);
+        }
+        if let Some(tenure) = &self.tenure {
+            tenure.window.close(LostCause::Released);
         }
         self.serving = None;
         self.served.state.send_modify(|state| state.serving = false);
@@ -144,7 +173,13 @@ impl Driver {
     fn dispatch(&mut self, event: Event) {
         let now = self.now();
         trace!(keyspace = %self.served.keyspace, ?event, "shard runner event");
-        for action in self.machine.step(now, event) {
+        let actions = self.machine.step(now, event);
+        self.perform_all(actions);
+    }
+
+    fn perform_all(&mut self, actions: Vec<Action>) {
+        self.machine_deadline = self.machine.deadline();
+        for action in actions {
             trace!(keyspace = %self.served.keyspace, ?action, "shard runner action");
             self.perform(action);
         }
@@ -158,7 +193,7 @@ impl Driver {
                 shard,
                 token,
                 count,
-            } => self.start(shard, token, count),
+            } => self.queue_start((shard, token), count),
             Action::Drain { shard, token, .. } => self.end_run((shard, token), None),
             Action::Cancel {
                 shard,
@@ -188,13 +223,15 @@ impl Driver {
                 if self.incarnation == Some(incarnation) =>
             {
                 self.dispatch(Event::Trusted(until));
-                if self.extend_runs(until) {
+                let tenure = self.tenure.as_ref();
+                if tenure.is_some_and(|tenure| tenure.window.extend(until).is_err()) {
+                    // This driver saw the renewal too late, and expiry is permanent.
                     self.dispatch(Event::MembershipLost(LostCause::Expired));
                 }
                 if !self.machine.is_member() && self.now() < until {
                     // The membership was renewed in time, but this driver was notified late.
                     // Restart its shards.
-                    self.dispatch(Event::Joined { incarnation, until });
+                    self.join(incarnation, until);
                 }
                 if state.store_identity != self.store_identity
                     && let Some(identity) = state.store_identity
@@ -214,7 +251,7 @@ impl Driver {
                         .membership
                         .verified(&self.served.keyspace, identity);
                 }
-                self.dispatch(Event::Joined { incarnation, until });
+                self.join(incarnation, until);
             }
             None => {
                 self.incarnation = None;
@@ -224,25 +261,31 @@ impl Driver {
         }
     }
 
-    /// Extends the trust deadline of every run. Returns `true` if a guard already expired because
-    /// this driver saw the renewal too late. Expiry is permanent, so that shard must be restarted.
-    fn extend_runs(&self, until: Moment) -> bool {
-        let mut expired = false;
-        for run in self.runs.values() {
-            if let Err(lost) = run.state.extend(until) {
-                expired |= run.end_requested_at.is_none() && lost.cause == LostCause::Expired;
-            }
+    /// Starts a new tenure. The state machine cancels any runs from the previous one.
+    fn join(&mut self, incarnation: Incarnation, until: Moment) {
+        self.dispatch(Event::Joined { incarnation, until });
+        let (served, context) = (&self.served, &self.served.context);
+        let lease = Lease::new(
+            Key::scoped(&context.group, "shard", served.keyspace.as_str()),
+            context.member_id.clone(),
+            FencingToken::new(incarnation.get()),
+            served.store_id.clone(),
+        );
+        let tenure = Tenure {
+            incarnation,
+            window: SharedWindow::open(context, lease, until, self.signals.clone()),
+            backend: Arc::new(context.backend.clone()),
+        };
+        if let Some(previous) = self.tenure.replace(tenure) {
+            previous.window.close(LostCause::Expired);
         }
-        expired
     }
 
     // Commands from the service.
 
     fn handle_commands(&mut self) {
         let commands = self.served.take_commands();
-        for id in commands.dropped_leases {
-            self.lease_dropped(id);
-        }
+        self.release_all_dropped();
         if let Some(how) = commands.stop {
             self.stop_serving(how);
         }

@@ -46,6 +46,8 @@ pub(crate) struct ServedKeyspace {
     reserved: Mutex<bool>,
     commands: Mutex<PendingCommands>,
     pub(crate) commands_added: Notify,
+    dropped_leases: Mutex<Vec<GrantId>>,
+    pub(crate) leases_dropped: Notify,
     pub(crate) state: watch::Sender<ServiceState>,
     /// The next save's sequence number. It is shared across the keyspace, so it keeps increasing
     /// when work restarts with the same token.
@@ -78,7 +80,6 @@ pub(crate) struct PendingCommands {
     /// Handled before `serve`.
     pub(crate) stop: Option<Stop>,
     pub(crate) serve: Option<ServeRequest>,
-    pub(crate) dropped_leases: Vec<GrantId>,
     pub(crate) reload: bool,
 }
 
@@ -98,6 +99,8 @@ impl ServedKeyspace {
             reserved: Mutex::new(false),
             commands: Mutex::default(),
             commands_added: Notify::new(),
+            dropped_leases: Mutex::default(),
+            leases_dropped: Notify::new(),
             state: watch::Sender::default(),
             saves: AtomicU64::new(1),
         }
@@ -132,8 +135,12 @@ impl ServedKeyspace {
     }
 
     pub(crate) fn lease_dropped(&self, id: GrantId) {
-        self.commands.lock().dropped_leases.push(id);
-        self.commands_added.notify_one();
+        self.dropped_leases.lock().push(id);
+        self.leases_dropped.notify_one();
+    }
+
+    pub(crate) fn take_dropped_leases(&self) -> Vec<GrantId> {
+        std::mem::take(&mut *self.dropped_leases.lock())
     }
 
     /// Asks the driver to read the document again.

@@ -4,21 +4,30 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use coordinator_core::{Epoch, FencingToken, Key, Layout, Lease, Routing, ShardId};
+use coordinator_core::{
+    Backend, Epoch, FencingToken, Incarnation, Key, Layout, Lease, Routing, ShardId,
+};
 
 use super::served::{KeepAlive, ServeRequest, ServedKeyspace};
-use crate::lease::LeaseState;
-use crate::members::TrustedIncarnation;
+use crate::lease::{LeaseState, SharedWindow};
 use crate::runtime::active_work::{WorkKind, WorkTicket};
 
 /// Identifies a single grant of a shard.
 pub(crate) type GrantId = (ShardId, Epoch);
+
+/// What the shards granted to one incarnation have in common.
+pub(super) struct Tenure {
+    pub(super) incarnation: Incarnation,
+    pub(super) window: Arc<SharedWindow>,
+    pub(super) backend: Arc<Backend>,
+}
 
 /// The lease for a single grant of a shard, shared by its guards and in-flight saves. A revocation
 /// is only acknowledged once the last reference is dropped, which proves that the work has stopped
 /// (S4).
 pub(crate) struct ShardLease {
     pub(crate) state: Arc<LeaseState>,
+    pub(crate) window: Arc<SharedWindow>,
     pub(crate) shard: ShardId,
     pub(crate) token: Epoch,
     pub(crate) count: NonZeroU16,
@@ -35,15 +44,15 @@ pub(crate) struct ShardLease {
 }
 
 impl ShardLease {
-    /// Creates the lease for a shard granted to `incarnation`. The lease has the same trust
-    /// deadline as that incarnation.
-    pub(crate) fn new(
+    /// Creates the lease for a shard granted during `tenure`.
+    pub(super) fn new(
         served: &Arc<ServedKeyspace>,
         request: &ServeRequest,
         (shard, token): GrantId,
         count: NonZeroU16,
-        TrustedIncarnation { incarnation, until }: TrustedIncarnation,
+        tenure: &Tenure,
     ) -> Arc<Self> {
+        let incarnation = tenure.incarnation;
         // The fencing token that the work sends with its writes.
         let fence = match request.layout {
             Layout::Fixed { .. } => token.into(),
@@ -57,10 +66,10 @@ impl ShardLease {
         let key = Key::scoped(&context.group, "shard", &name);
         let owner = context.member_id.clone();
         let lease = Lease::new(key, owner, fence, served.store_id.clone());
-        let state = LeaseState::new(lease, context.clock.clone(), None, until);
         let drain_timeout = request.config.drain_timeout;
         Arc::new(Self {
-            state: Arc::new(state.keeping(&context.backend)),
+            state: Arc::new(tenure.window.lease(lease, tenure.backend.clone())),
+            window: tenure.window.clone(),
             shard,
             token,
             count,

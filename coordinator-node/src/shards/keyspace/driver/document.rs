@@ -21,6 +21,10 @@ impl Driver {
 
     pub(super) fn tick(&mut self) {
         let now = self.now();
+        if self.machine_deadline.is_some_and(|at| now >= at) {
+            // Work that has already stopped didn't exceed its drain timeout.
+            self.release_all_dropped();
+        }
         self.dispatch(Event::Tick);
         if self.next_read().is_some_and(|at| now >= at) {
             self.begin_reading(now);

@@ -1,29 +1,30 @@
 //! Starts, drains and stops shard runs.
 
-use std::mem::replace;
+use std::mem::{replace, take};
 use std::num::NonZeroU16;
 
-use coordinator_core::machine::shard_runner::ShardRunnerEvent as Event;
-use coordinator_core::{Epoch, LostCause, ShardId};
+use coordinator_core::LostCause;
 use tracing::{debug, info, warn};
 
-use super::super::shard_lease::{GrantId, ShardLease};
+use super::super::shard_lease::{GrantId, ShardLease, Tenure};
 use super::{Driver, Run};
 use crate::telemetry;
 
 impl Driver {
     /// Starts a run, or reports it as ended if the service or membership is gone.
-    pub(super) fn start(&mut self, shard: ShardId, token: Epoch, count: u16) {
+    pub(super) fn start(&mut self, (shard, token): GrantId, count: u16) {
         let (Some(request), Some(count)) = (&self.serving, NonZeroU16::new(count)) else {
             return self.served.lease_dropped((shard, token));
         };
         // The grant is only valid for the incarnation that the state machine knows about. The node
         // may have rejoined since then.
         let trusted = self.served.membership.trusted();
-        let Some(trusted) = trusted.filter(|it| self.incarnation == Some(it.incarnation)) else {
+        let is_current =
+            |tenure: &&Tenure| trusted.is_some_and(|it| it.incarnation == tenure.incarnation);
+        let Some(tenure) = self.tenure.as_ref().filter(is_current) else {
             return self.served.lease_dropped((shard, token));
         };
-        let lease = ShardLease::new(&self.served, request, (shard, token), count, trusted);
+        let lease = ShardLease::new(&self.served, request, (shard, token), count, tenure);
         info!(keyspace = %self.served.keyspace, %shard, %token, "shard owned");
         let run = Run {
             state: lease.state.clone(),
@@ -33,13 +34,15 @@ impl Driver {
             ended_early: false,
         };
         self.runs.insert(lease.id(), run);
-        self.served.membership.busy(&self.served.keyspace, true);
         request.handler.start(lease);
     }
 
     /// Asks a run to drain, or cancels it if `cause` is set.
     pub(super) fn end_run(&mut self, id: GrantId, cause: Option<LostCause>) {
         let now = self.now();
+        if self.backlog.starts.remove(&id).is_some() {
+            return self.served.lease_dropped(id);
+        }
         let Some(run) = self.runs.get_mut(&id) else {
             return; // The run has already ended, and the state machine will be notified shortly.
         };
@@ -56,10 +59,11 @@ impl Driver {
                 info!(keyspace = %self.served.keyspace, %shard, %token, %cause, "shard lost");
             }
         } else {
-            run.state.drain();
+            self.backlog.drains.push_back(run.state.clone());
             debug!(keyspace = %self.served.keyspace, %shard, %token, "shard draining");
         }
-        let ended_early = run.ended_early;
+        // Queue the run only once. A second entry could end a later run with the same token.
+        let ended_early = take(&mut run.ended_early);
         if let Some(request) = &self.serving {
             request.handler.withdraw(id);
         }
@@ -70,8 +74,9 @@ impl Driver {
         }
     }
 
-    /// Called when the last reference to a run is dropped.
-    pub(super) fn lease_dropped(&mut self, id: GrantId) {
+    /// Called after the last reference to a run's lease is dropped. Returns `false` if the shard
+    /// stays idle until it is revoked.
+    pub(super) fn release(&mut self, id: GrantId) -> bool {
         let now = self.now();
         let (shard, token) = id;
         if let Some(run) = self.runs.get_mut(&id) {
@@ -85,7 +90,7 @@ impl Driver {
             let Some(end_requested_at) = run.end_requested_at else {
                 run.ended_early = true;
                 debug!(keyspace = %self.served.keyspace, %shard, %token, "shard is idle");
-                return;
+                return false;
             };
             let cause = run
                 .cause
@@ -100,11 +105,11 @@ impl Driver {
             run.state.lose(LostCause::Released);
             self.runs.remove(&id);
         }
-        self.dispatch(Event::Ended { shard, token });
+        true
     }
 
     pub(super) fn publish_state(&mut self) {
-        let busy = !self.runs.is_empty();
+        let busy = !self.runs.is_empty() || !self.backlog.starts.is_empty();
         let state = &self.served.state;
         let changed = state.send_if_modified(|state| replace(&mut state.busy, busy) != busy);
         if changed && !busy {
