@@ -108,6 +108,9 @@ impl LeaseState {
         mut timer: Pin<&mut impl Future<Output = ()>>,
     ) -> impl Future<Output = ()> {
         poll_fn(move |context| match &self.root().window {
+            // Check the clock on every poll. After a pause, this task may run before the timer's
+            // task does, and the work must not be polled in between (T5).
+            Some(window) if window.state.trusted_until().is_err() => Poll::Ready(()),
             Some(window) if window.times_current_task() => Poll::Pending,
             Some(_) | None => timer.as_mut().poll(context),
         })
