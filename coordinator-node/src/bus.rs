@@ -4,6 +4,7 @@ mod feed;
 mod message;
 mod outgoing;
 mod queue;
+mod sharded;
 mod subscribe;
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,7 @@ pub use message::Json;
 pub use message::{Incoming, Malformed, Message};
 use outgoing::{Entry, Flusher, Outgoing, PublishReceipt, ShutDown};
 use queue::Queue;
+pub use sharded::{ShardEvent, ShardSubscription, ShardedTopic};
 pub use subscribe::{Subscribe, Subscription};
 
 /// How long shutdown waits for queued messages to be sent.
@@ -171,6 +173,16 @@ impl Bus {
             Err(_) => topic.untyped(),
         };
         Subscribe::new(self.shared.clone(), topic.clone(), wire)
+    }
+
+    /// Divides `topic` among shards by each message's `key`, so that the shards of this process can
+    /// share one subscription. Call this once, and give each shard a clone of the result.
+    pub fn sharded<T: Payload, K: AsRef<[u8]>>(
+        &self,
+        topic: &Topic<T>,
+        key: impl Fn(&T) -> K + Send + Sync + 'static,
+    ) -> ShardedTopic<T> {
+        ShardedTopic::new(self.shared.clone(), topic.clone(), key)
     }
 
     /// Publishes an internal message. `topic` must be the full wire name.

@@ -22,6 +22,7 @@
 //! | Give each process an index, such as 2 of 5 | [`Sharding::run_dense`] | [`DenseShard`] |
 //! | Route a request to a key's owner | [`Node::router`] | [`Router`] |
 //! | Broadcast messages and detect missed ones | [`Node::bus`] | [`Bus`], [`Topic`], [`Subscription`] |
+//! | Divide a topic's messages among shards | [`Bus::sharded`] | [`ShardedTopic`] |
 //! | Finish in-flight requests during shutdown | [`Node::hold_drain`] | [`DrainGuard`] |
 //! | Serve a readiness probe | [`Node::health`] | [`Health`] |
 //! | Inspect a group without joining it | [`NodeBuilder::operator`] | [`Operator`] |
@@ -108,7 +109,10 @@ pub mod telemetry;
 
 #[cfg(feature = "json")]
 pub use bus::Json;
-pub use bus::{Bus, Incoming, Malformed, Message, PayloadTooLarge, Subscribe, Subscription};
+pub use bus::{
+    Bus, Incoming, Malformed, Message, PayloadTooLarge, ShardEvent, ShardSubscription,
+    ShardedTopic, Subscribe, Subscription,
+};
 pub use coordinator_backend_kit::LoginRefused;
 pub use coordinator_core as core;
 pub use coordinator_core::{

@@ -28,6 +28,7 @@ mod lock;
 mod lock_waits;
 mod logins;
 mod long_ttl;
+mod many_shards;
 mod members;
 mod members_by_bus;
 #[cfg(feature = "metrics")]
@@ -38,6 +39,7 @@ mod renamed;
 mod runtimes;
 #[cfg(feature = "schedule")]
 mod schedule;
+mod sharded_topics;
 mod shards;
 mod shards_at_the_edge;
 mod shards_under_faults;

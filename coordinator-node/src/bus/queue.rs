@@ -46,6 +46,20 @@ impl Event {
         }
     }
 
+    pub(super) fn cursor(&self) -> Option<&Cursor> {
+        match self {
+            Self::Message { cursor, .. } => cursor.as_ref(),
+            Self::Gap(_) => None,
+            Self::Malformed(bad) => bad.cursor.as_ref(),
+        }
+    }
+
+    pub(super) fn into_malformed(self, error: String) -> Self {
+        let mut bad = BadFrame::new(error);
+        bad.cursor = self.cursor().cloned();
+        Self::Malformed(Box::new(bad))
+    }
+
     fn is_own(&self) -> bool {
         match self {
             Self::Message { own, .. } => *own,

@@ -202,14 +202,31 @@ impl<T: Payload> Subscription<T> {
         poll_fn(|cx| self.poll_incoming(cx)).await
     }
 
+    /// Like [`Self::next`], without decoding.
+    pub(super) async fn next_event(&mut self) -> Option<Event> {
+        poll_fn(|cx| self.poll_with(cx, |_, _, event| event.clone())).await
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.queue.is_closed()
+    }
+
     fn poll_incoming(&mut self, cx: &mut Context<'_>) -> Poll<Option<Incoming<T>>> {
+        self.poll_with(cx, decode)
+    }
+
+    fn poll_with<R>(
+        &mut self,
+        cx: &mut Context<'_>,
+        convert: impl Fn(&Topic<T>, &mut Option<MemberId>, &Event) -> R,
+    ) -> Poll<Option<R>> {
         loop {
             // H17: after shutdown, discard the rest of the current chunk too.
             if self.queue.is_closed() {
                 self.current_chunk = None;
                 return Poll::Ready(None);
             }
-            if let Some(incoming) = self.next_in_chunk() {
+            if let Some(incoming) = self.next_in_chunk(&convert) {
                 return Poll::Ready(Some(incoming));
             }
             // Don't let a busy subscriber starve other tasks.
@@ -218,7 +235,8 @@ impl<T: Payload> Subscription<T> {
                 Some(Item::Events(chunk, range)) => self.current_chunk = Some((chunk, range)),
                 Some(Item::Slow(missing)) => {
                     turn.made_progress();
-                    return Poll::Ready(Some(Incoming::Gap(self.slow(missing))));
+                    let gap = Event::Gap(Box::new(self.slow(missing)));
+                    return Poll::Ready(Some(convert(&self.topic, &mut self.origin, &gap)));
                 }
                 None => return Poll::Ready(None),
             }
@@ -226,12 +244,15 @@ impl<T: Payload> Subscription<T> {
         }
     }
 
-    fn next_in_chunk(&mut self) -> Option<Incoming<T>> {
+    fn next_in_chunk<R>(
+        &mut self,
+        convert: impl Fn(&Topic<T>, &mut Option<MemberId>, &Event) -> R,
+    ) -> Option<R> {
         let (chunk, range) = self.current_chunk.as_mut()?;
         // Advance first, so a panicking decoder doesn't see the same event again.
         let index = range.next();
         if let Some(event) = index.and_then(|index| chunk.event(index)) {
-            return Some(decode(&self.topic, &mut self.origin, event));
+            return Some(convert(&self.topic, &mut self.origin, event));
         }
         self.current_chunk = None;
         None
@@ -247,7 +268,7 @@ impl<T: Payload> Subscription<T> {
 
 /// Decodes an event. This runs on the subscriber's task, so a failing decoder can't affect other
 /// subscribers (B11).
-fn decode<T: Payload>(
+pub(super) fn decode<T: Payload>(
     topic: &Topic<T>,
     known: &mut Option<MemberId>,
     event: &Event,

@@ -3,9 +3,10 @@
 use std::num::NonZeroU16;
 use std::sync::Arc;
 
-use coordinator_core::{Epoch, Keyspace, ShardGuard, ShardId};
+use coordinator_core::{BusError, Epoch, Keyspace, Payload, ShardGuard, ShardId, Start};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use crate::bus::{ShardSubscription, ShardedTopic};
 use crate::lease::{LeaseState, impl_lease_guard};
 use crate::runtime::failures::{Listed, PanicReporter};
 use crate::shards::keyspace::ShardLease;
@@ -110,6 +111,25 @@ macro_rules! guard {
         }
 
         impl $guard {
+            /// Subscribes to the messages of `topic` whose keys belong to this shard. See
+            /// [`ShardedTopic`] for an example. Cancel safe.
+            ///
+            /// The subscription doesn't end with the lease, so wait for its events with
+            /// [`Self::until_drain`].
+            ///
+            /// # Errors
+            /// - [`BusError::Rejected`] if the bus is missing or shut down, or can't replay from
+            ///   `start`.
+            /// - [`BusError::Unavailable`] after 5 seconds with an unreachable backend.
+            pub async fn subscribe<T: Payload>(
+                &self,
+                topic: &ShardedTopic<T>,
+                start: Start,
+            ) -> Result<ShardSubscription<T>, BusError> {
+                let split = (self.lease.routing, self.lease.count);
+                topic.subscribe(split, self.lease.shard, start).await
+            }
+
             fn state(&self) -> &Arc<LeaseState> {
                 &self.state
             }

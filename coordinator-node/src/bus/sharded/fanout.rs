@@ -1,0 +1,437 @@
+//! Decides which subscription each shard reads from (U24).
+//!
+//! A *lane* is one subscription and a buffer of its recent events. Cursors can only be compared for
+//! equality, so a shard joins a lane if its cursor is in the buffer or when the lane reads that
+//! cursor. Otherwise it gets a new lane, which closes on reaching a cursor that another lane has.
+//! Lanes open one at a time, because each is likely to pass the cursors of other waiting shards.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_backend_kit::StoreError;
+use coordinator_core::{Cursor, Gap, GapCause, ShardId, Start};
+use tokio::sync::Notify;
+
+use super::buffer::{Buffer, Entry, Position};
+use crate::bus::queue::Event;
+
+/// The buffer limits, divided among the open lanes. Each lane can always hold one event.
+const MAX_EVENTS: usize = 16_384;
+const MAX_BYTES: usize = 16 * 1024 * 1024;
+
+/// How long a shard may hold up a lane, in total since it was last caught up.
+pub(super) const PATIENCE: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LaneId(u64);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ReaderId(ShardId, u64);
+
+struct Lane {
+    buffer: Buffer,
+    /// The number of the next entry for each reader.
+    readers: BTreeMap<ReaderId, u64>,
+    /// Whether the lane started at `Start::Now`. Such a lane drops messages instead of waiting, so
+    /// readers never move to or from it.
+    is_lossy: bool,
+    /// A closed lane is kept for its readers, and for late ones until its memory is needed.
+    is_open: bool,
+    is_blocked: bool,
+    wake: Arc<Notify>,
+}
+
+enum Place {
+    In(LaneId),
+    Waiting(Position),
+    /// The reader has left its lane, and looks for another when it is next polled.
+    Detached(Position),
+    Failed(Position, StoreError),
+}
+
+struct Reader {
+    place: Place,
+    /// A gap to report before anything else.
+    missed: Option<Gap>,
+    /// The last position that the application was given.
+    reported: Position,
+    progress_due: bool,
+    held_up_for: Duration,
+    wake: Arc<Notify>,
+}
+
+/// What a reader does next.
+pub(super) enum Next {
+    Event(Event),
+    Progress(Cursor),
+    Wait,
+    Failed(StoreError),
+    Closed,
+}
+
+/// Whether a lane can accept another event.
+pub(super) enum Room {
+    Available,
+    /// These readers have yet to read the oldest event.
+    BlockedBy(Vec<ReaderId>),
+    LaneClosed,
+}
+
+#[derive(Default)]
+pub(super) struct Fanout {
+    lanes: BTreeMap<LaneId, Lane>,
+    readers: BTreeMap<ReaderId, Reader>,
+    waiting: BTreeMap<Position, BTreeSet<ReaderId>>,
+    /// The newest lane, for as long as the waiting readers should hold off opening another.
+    scout: Option<LaneId>,
+    next_id: u64,
+    /// Whether a replaying lane has seen a message that isn't in the log (U20).
+    has_unlogged: bool,
+    is_closed: bool,
+}
+
+// Methods used by readers.
+impl Fanout {
+    pub(super) fn add_reader(
+        &mut self,
+        shard: ShardId,
+        start: Start,
+        wake: Arc<Notify>,
+    ) -> ReaderId {
+        self.next_id += 1;
+        let id = ReaderId(shard, self.next_id);
+        let reader = Reader {
+            place: Place::Detached(Position(start.clone())),
+            missed: None,
+            reported: Position(start),
+            progress_due: false,
+            held_up_for: Duration::ZERO,
+            wake,
+        };
+        self.readers.insert(id, reader);
+        id
+    }
+
+    pub(super) fn remove_reader(&mut self, id: ReaderId) {
+        match self.readers.remove(&id).map(|reader| reader.place) {
+            Some(Place::In(lane)) => self.leave(id, lane),
+            Some(Place::Waiting(position)) => {
+                let mut others = self.waiting.remove(&position).unwrap_or_default();
+                others.remove(&id);
+                if !others.is_empty() {
+                    self.waiting.insert(position, others);
+                }
+            }
+            Some(Place::Detached(_) | Place::Failed(..)) | None => {}
+        }
+    }
+
+    /// Returns the reader's lane, looking for one if it has none.
+    pub(super) fn place(&mut self, id: ReaderId) -> Result<LaneId, Next> {
+        let reader = self.readers.get_mut(&id).filter(|_| !self.is_closed);
+        let reader = reader.ok_or(Next::Closed)?;
+        let position = match &reader.place {
+            Place::In(lane) => return Ok(*lane),
+            Place::Waiting(_) => return Err(Next::Wait),
+            Place::Failed(position, error) => {
+                let error = error.clone();
+                reader.place = Place::Detached(position.clone());
+                return Err(Next::Failed(error));
+            }
+            Place::Detached(position) => position.clone(),
+        };
+        reader.place = Place::Waiting(position.clone());
+        let Some((lane, next)) = self.find(&position, None) else {
+            self.waiting.entry(position).or_default().insert(id);
+            return Err(Next::Wait);
+        };
+        self.attach(id, lane, next);
+        Ok(lane)
+    }
+
+    pub(super) fn next(&mut self, id: ReaderId) -> Next {
+        loop {
+            let lane_id = match self.place(id) {
+                Ok(lane) => lane,
+                Err(next) => return next,
+            };
+            let (Some(reader), Some(lane)) =
+                (self.readers.get_mut(&id), self.lanes.get_mut(&lane_id))
+            else {
+                return Next::Closed;
+            };
+            if let Some(gap) = reader.missed.take() {
+                return Next::Event(Event::Gap(Box::new(gap)));
+            }
+            if let Some(event) = lane.take(id) {
+                if let Some(cursor) = event.cursor() {
+                    reader.reported = Position::after(cursor);
+                }
+                return Next::Event(event);
+            }
+            let tip = lane.buffer.tip.clone();
+            if lane.is_open {
+                return reader.caught_up(tip);
+            }
+            self.detach(id, lane_id, tip);
+        }
+    }
+
+    /// Finds a lane that has what follows `position`, or will read it next.
+    fn find(&self, position: &Position, except: Option<LaneId>) -> Option<(LaneId, u64)> {
+        let is_lossy = position.0 == Start::Now;
+        let mut lanes = self
+            .lanes
+            .iter()
+            .filter(|(id, lane)| Some(**id) != except && lane.is_lossy == is_lossy);
+        lanes.find_map(|(id, lane)| {
+            let next = if is_lossy {
+                lane.buffer.end()
+            } else {
+                lane.buffer.find(position)?
+            };
+            let leads_on = lane.is_open || (!is_lossy && *position != lane.buffer.tip);
+            leads_on.then_some((*id, next))
+        })
+    }
+
+    fn attach(&mut self, id: ReaderId, lane_id: LaneId, next: u64) {
+        if let (Some(reader), Some(lane)) =
+            (self.readers.get_mut(&id), self.lanes.get_mut(&lane_id))
+        {
+            lane.readers.insert(id, next);
+            reader.place = Place::In(lane_id);
+            reader.progress_due = true;
+            reader.held_up_for = Duration::ZERO;
+            reader.wake.notify_one();
+        }
+    }
+
+    fn detach(&mut self, id: ReaderId, lane: LaneId, position: Position) {
+        if let Some(reader) = self.readers.get_mut(&id) {
+            reader.place = Place::Detached(position);
+            // Only the log is the same in every lane.
+            if self.has_unlogged {
+                reader.missed = Some(Gap::new(GapCause::Lost));
+            }
+        }
+        self.leave(id, lane);
+    }
+
+    fn leave(&mut self, id: ReaderId, lane: LaneId) {
+        if let Some(lane) = self.lanes.get_mut(&lane) {
+            lane.readers.remove(&id);
+            lane.is_open &= !lane.readers.is_empty();
+            lane.wake.notify_one();
+        }
+    }
+}
+
+// Methods used by the lanes' tasks.
+impl Fanout {
+    /// Returns the lane to open now, if any. The caller must start its task.
+    pub(super) fn lane_to_open(&mut self) -> Option<(LaneId, Position)> {
+        if self.scout.is_some() || self.is_closed {
+            return None;
+        }
+        let position = self.waiting.keys().next()?.clone();
+        self.next_id += 1;
+        self.scout = Some(LaneId(self.next_id));
+        Some((LaneId(self.next_id), position))
+    }
+
+    pub(super) fn opened(&mut self, id: LaneId, origin: &Position, wake: Arc<Notify>) {
+        let readers = self.waiting.remove(origin).unwrap_or_default();
+        self.trim(MAX_EVENTS, MAX_BYTES);
+        let lane = Lane {
+            buffer: Buffer::new(origin.clone()),
+            readers: BTreeMap::new(),
+            is_lossy: origin.0 == Start::Now,
+            is_open: !readers.is_empty(),
+            is_blocked: false,
+            wake,
+        };
+        self.lanes.insert(id, lane);
+        for reader in readers {
+            self.attach(reader, id, 0);
+        }
+    }
+
+    /// Fails the readers that are waiting at `position`, or all waiting readers if it is `None`.
+    pub(super) fn failed(&mut self, position: Option<&Position>, error: &StoreError) {
+        let failed = self
+            .waiting
+            .extract_if(.., |at, _| position.is_none_or(|it| it == at));
+        for (position, ids) in failed {
+            for id in ids {
+                if let Some(reader) = self.readers.get_mut(&id) {
+                    reader.place = Place::Failed(position.clone(), error.clone());
+                    reader.wake.notify_one();
+                }
+            }
+        }
+    }
+
+    pub(super) fn stop_scouting(&mut self, id: LaneId) {
+        self.scout.take_if(|scout| *scout == id);
+    }
+
+    /// Evicts old events until the lane is within its share of the limits.
+    pub(super) fn make_room(&mut self, id: LaneId) -> Room {
+        loop {
+            let in_use = self.lanes.values().filter(|lane| !lane.readers.is_empty());
+            let shares = in_use.count().max(1);
+            let Some(lane) = self.lanes.get_mut(&id).filter(|lane| lane.is_open) else {
+                return Room::LaneClosed;
+            };
+            lane.is_blocked = false;
+            let buffer = &lane.buffer;
+            if buffer.len() <= MAX_EVENTS / shares && buffer.bytes <= MAX_BYTES / shares {
+                return Room::Available;
+            }
+            let (behind, origin) = (lane.behind(), buffer.origin.clone());
+            if lane.is_lossy {
+                for id in &behind {
+                    self.readers.entry(*id).and_modify(|reader| {
+                        reader.missed = Some(Gap::new(GapCause::Slow));
+                    });
+                }
+            } else if !behind.is_empty() {
+                let is_slow = |id| {
+                    self.readers
+                        .get(id)
+                        .is_some_and(|it| it.held_up_for >= PATIENCE)
+                };
+                if behind.len() == lane.readers.len() || !behind.iter().all(is_slow) {
+                    lane.is_blocked = true;
+                    return Room::BlockedBy(behind);
+                }
+            }
+            lane.buffer.evict();
+            if !lane.is_lossy {
+                for reader in behind {
+                    self.detach(reader, id, origin.clone());
+                }
+            }
+            self.trim(0, 0);
+        }
+    }
+
+    pub(super) fn blame(&mut self, readers: &[ReaderId], waited: Duration) {
+        for id in readers {
+            self.readers
+                .entry(*id)
+                .and_modify(|reader| reader.held_up_for += waited);
+        }
+    }
+
+    /// Appends an event, and closes the lane if another one has what follows.
+    pub(super) fn push(&mut self, id: LaneId, entry: Entry) {
+        let position = entry.event.cursor().map(Position::after);
+        let merges = position
+            .as_ref()
+            .is_some_and(|at| self.find(at, Some(id)).is_some());
+        let Some(lane) = self.lanes.get_mut(&id).filter(|lane| lane.is_open) else {
+            return;
+        };
+        let (is_logged, is_message) = (
+            position.is_some(),
+            matches!(entry.event, Event::Message { .. }),
+        );
+        self.has_unlogged |= !lane.is_lossy && is_message && !is_logged;
+        lane.is_open = lane.is_lossy || !merges;
+        let concerned = lane.readers_of(entry.shard.filter(|_| lane.is_open));
+        for reader in concerned.filter_map(|(id, _)| self.readers.get(id)) {
+            reader.wake.notify_one();
+        }
+        lane.buffer.push(entry);
+        let next = lane.buffer.end();
+        let reached = position
+            .filter(|_| !lane.is_lossy)
+            .and_then(|at| self.waiting.remove(&at));
+        for reader in reached.unwrap_or_default() {
+            self.attach(reader, id, next);
+        }
+    }
+
+    /// Lets each of the lane's readers report its position once it has caught up.
+    pub(super) fn announce_progress(&mut self, id: LaneId) {
+        for id in self
+            .lanes
+            .get(&id)
+            .into_iter()
+            .flat_map(|lane| lane.readers.keys())
+        {
+            if let Some(reader) = self.readers.get_mut(id) {
+                reader.progress_due = true;
+                reader.wake.notify_one();
+            }
+        }
+    }
+
+    /// Ends every subscription, because the node or its runtime has shut down.
+    pub(super) fn close(&mut self) {
+        self.is_closed = true;
+        for lane in std::mem::take(&mut self.lanes).into_values() {
+            lane.wake.notify_one();
+        }
+        for reader in self.readers.values() {
+            reader.wake.notify_one();
+        }
+    }
+
+    /// Drops the lanes that have no readers, except for as many as fit in the given limits.
+    fn trim(&mut self, max_events: usize, max_bytes: usize) {
+        let (mut events, mut bytes) = (0, 0);
+        self.lanes.retain(|_, lane| {
+            if !lane.readers.is_empty() {
+                return true;
+            }
+            events += lane.buffer.len();
+            bytes += lane.buffer.bytes;
+            !lane.is_lossy && lane.buffer.len() > 0 && events <= max_events && bytes <= max_bytes
+        });
+    }
+}
+
+impl Lane {
+    fn take(&mut self, id: ReaderId) -> Option<Event> {
+        let next = self.readers.get_mut(&id)?;
+        let (number, event) = self.buffer.next_for(id.0, *next)?;
+        *next = number + 1;
+        if self.is_blocked && number == self.buffer.first {
+            self.wake.notify_one();
+        }
+        Some(event.clone())
+    }
+
+    /// Returns the readers of one shard, or of all shards.
+    fn readers_of(&self, shard: Option<ShardId>) -> impl Iterator<Item = (&ReaderId, &u64)> {
+        let first = ReaderId(shard.unwrap_or(ShardId::new(0)), 0);
+        let last = ReaderId(shard.unwrap_or(ShardId::new(u16::MAX)), u64::MAX);
+        self.readers.range(first..=last)
+    }
+
+    /// Returns the readers that still need the oldest event.
+    fn behind(&self) -> Vec<ReaderId> {
+        let front = self.buffer.front().into_iter();
+        let readers = front.flat_map(|entry| self.readers_of(entry.shard));
+        let behind = readers.filter(|(_, next)| **next <= self.buffer.first);
+        behind.map(|(id, _)| *id).collect()
+    }
+}
+
+impl Reader {
+    fn caught_up(&mut self, tip: Position) -> Next {
+        self.held_up_for = Duration::ZERO;
+        match &tip.0 {
+            Start::After(cursor) if self.progress_due && tip != self.reported => {
+                let cursor = cursor.clone();
+                (self.progress_due, self.reported) = (false, tip);
+                Next::Progress(cursor)
+            }
+            Start::After(_) | Start::Now | Start::Oldest => Next::Wait,
+        }
+    }
+}

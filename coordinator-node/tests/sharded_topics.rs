@@ -1,0 +1,292 @@
+//! U24: the shards of one process share a subscription.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU16;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use coordinator_memory::MemoryStore;
+use coordinator_node::core::{
+    Capabilities, ClusterBus, Feed, FeedEvent, Frame, FrameKind, async_trait,
+};
+use coordinator_node::{
+    Backend, BusError, Cursor, Gap, GapCause, Node, OwnedShard, Routing, ShardConfig, ShardEvent,
+    ShardSubscription, ShardedTopic, Shards, Start, Topic,
+};
+use futures_util::future::join_all;
+use tokio::sync::watch;
+
+use crate::support::{pass, within};
+
+const EVENTS: Topic<String> = Topic::new("events");
+
+/// A durable bus that counts reads. Its cursors don't sort in log order.
+#[derive(Default)]
+struct Log {
+    frames: watch::Sender<Vec<Frame>>,
+    /// How many frames have been deleted.
+    floor: AtomicUsize,
+    reads: Arc<AtomicUsize>,
+}
+
+/// Returns the cursor that follows the first `count` frames.
+fn cursor(count: usize) -> Cursor {
+    Cursor::new(format!("{:04}-{count:06}", count * 7_919 % 9_973))
+}
+
+struct LogFeed {
+    frames: watch::Receiver<Vec<Frame>>,
+    next: usize,
+    floor: usize,
+    reads: Arc<AtomicUsize>,
+}
+
+#[async_trait]
+impl ClusterBus for Log {
+    async fn publish(&self, batch: &[Frame]) -> Result<(), BusError> {
+        let is_event =
+            |it: &&Frame| it.kind == FrameKind::Message && it.topic.name().ends_with("events");
+        self.frames
+            .send_modify(|log| log.extend(batch.iter().filter(is_event).cloned()));
+        Ok(())
+    }
+
+    async fn subscribe(&self, _: &[Topic], start: Start) -> Result<Box<dyn Feed>, BusError> {
+        let floor = self.floor.load(Ordering::Relaxed);
+        let next = match start {
+            Start::Now => self.frames.borrow().len(),
+            Start::Oldest => floor,
+            Start::After(cursor) => cursor.as_str()[5..].parse().unwrap(),
+        };
+        let (frames, reads) = (self.frames.subscribe(), self.reads.clone());
+        Ok(Box::new(LogFeed {
+            frames,
+            next,
+            floor,
+            reads,
+        }))
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::new().durable()
+    }
+}
+
+#[async_trait]
+impl Feed for LogFeed {
+    async fn next(&mut self) -> Option<FeedEvent> {
+        let next = self.next;
+        if next < self.floor {
+            self.next = self.floor;
+            return Some(FeedEvent::Gap(Gap::new(GapCause::Retention)));
+        }
+        let frame = self.frames.wait_for(|log| log.len() > next).await.ok()?[next].clone();
+        self.next += 1;
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        let cursor = Some(cursor(self.next));
+        Some(FeedEvent::Frame { frame, cursor })
+    }
+}
+
+struct Member {
+    node: Node,
+    topic: ShardedTopic<String>,
+    shards: Vec<OwnedShard>,
+    _service: Shards,
+}
+
+impl Member {
+    /// Owns every shard, and uses a best-effort bus unless given a log.
+    async fn start(log: Option<&Arc<Log>>, count: u16) -> Self {
+        let mut backend: Backend = MemoryStore::new().connect("a");
+        if let Some(log) = log {
+            backend.bus = Some(log.clone());
+        }
+        let node = Node::builder("test")
+            .backend(backend)
+            .start()
+            .await
+            .unwrap();
+        let mut service = node.shards(ShardConfig::new("k", count)).await.unwrap();
+        let mut shards = Vec::new();
+        for _ in 0..count {
+            shards.push(service.next().await.unwrap());
+        }
+        let topic = node.bus().sharded(&EVENTS, |key| {
+            assert_ne!(key, "poison");
+            key.clone()
+        });
+        Self {
+            node,
+            topic,
+            shards,
+            _service: service,
+        }
+    }
+
+    async fn publish(&self, numbers: std::ops::Range<usize>) {
+        let bus = self.node.bus();
+        let sent = join_all(numbers.map(|number| bus.publish(&EVENTS, &number.to_string())));
+        sent.await.into_iter().for_each(Result::unwrap);
+    }
+
+    async fn subscribe(&self, shard: usize, start: Start) -> ShardSubscription<String> {
+        self.shards[shard]
+            .subscribe(&self.topic, start)
+            .await
+            .unwrap()
+    }
+
+    /// Checks that the shard receives exactly its keys among `numbers`, in order.
+    async fn expect(
+        &self,
+        shard: usize,
+        events: &mut ShardSubscription<String>,
+        numbers: std::ops::Range<usize>,
+    ) {
+        for key in numbers
+            .map(|it| it.to_string())
+            .filter(|key| self.shards[shard].owns(key))
+        {
+            match next(events).await {
+                ShardEvent::Message(message) => assert_eq!(message.payload, key),
+                other => panic!("expected {key}, got {other:?}"),
+            }
+        }
+    }
+}
+
+/// Returns the next event other than progress.
+async fn next(events: &mut ShardSubscription<String>) -> ShardEvent<String> {
+    loop {
+        match within(60.0, events.next()).await.unwrap() {
+            ShardEvent::Progress(_) => {}
+            event => return event,
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn sixty_four_shards_read_the_log_about_once_from_any_positions() {
+    type StartOf = fn(usize) -> usize;
+    let starts: [(&str, StartOf); 4] = [
+        ("the same position", |_| 0),
+        ("ascending positions", |shard| shard * 30),
+        ("descending positions", |shard| (63 - shard) * 30),
+        ("scattered positions", |shard| shard * 37 % 64 * 3),
+    ];
+    for (name, start) in starts {
+        let log = Arc::new(Log::default());
+        let member = &Member::start(Some(&log), 64).await;
+        member.publish(0..2_000).await;
+        let mut all = join_all((0..64).map(|shard| async move {
+            let mut events = member
+                .subscribe(shard, Start::After(cursor(start(shard))))
+                .await;
+            member.expect(shard, &mut events, start(shard)..2_000).await;
+            events
+        }))
+        .await;
+        let reads = log.reads.load(Ordering::Relaxed);
+        println!("64 shards, 2,000 events, {name}: {reads} reads");
+        assert!(reads <= 2_400, "{name}: {reads}");
+        member.publish(2_000..2_500).await;
+        for (shard, events) in all.iter_mut().enumerate() {
+            member.expect(shard, events, 2_000..2_500).await;
+        }
+        assert!(log.reads.load(Ordering::Relaxed) <= reads + 600, "{name}");
+        drop(all);
+        pass(1.0).await;
+        assert_eq!(log.frames.receiver_count(), 0, "a subscription leaked");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stalled_and_late_shards_catch_up_from_the_log_and_then_share_again() {
+    let log = Arc::new(Log::default());
+    let member = Member::start(Some(&log), 3).await;
+    let mut fast = member.subscribe(0, Start::Oldest).await;
+    let mut stalled = member.subscribe(1, Start::Oldest).await;
+    member.publish(0..20_000).await;
+    member.expect(0, &mut fast, 0..20_000).await;
+    let mut late = member.subscribe(2, Start::After(cursor(100))).await;
+    tokio::join!(
+        member.expect(1, &mut stalled, 0..20_000),
+        member.expect(2, &mut late, 100..20_000)
+    );
+    assert!(
+        log.reads.load(Ordering::Relaxed) > 23_000,
+        "the buffer is unbounded"
+    );
+    member.publish(20_000..20_100).await;
+    for (shard, events) in [&mut fast, &mut stalled, &mut late].into_iter().enumerate() {
+        member.expect(shard, events, 20_000..20_100).await;
+    }
+    pass(1.0).await;
+    assert_eq!(log.frames.receiver_count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_shards_behind_the_retention_floor_receive_its_gap() {
+    let log = Arc::new(Log::default());
+    let member = Member::start(Some(&log), 3).await;
+    member.publish(0..200).await;
+    log.floor.store(50, Ordering::Relaxed);
+    let mut all = BTreeMap::new();
+    for (shard, start) in [(0, 10), (1, 10), (2, 60)] {
+        let mut events = member.subscribe(shard, Start::After(cursor(start))).await;
+        if start < 50 {
+            assert!(
+                matches!(next(&mut events).await, ShardEvent::Gap(gap) if gap.cause == GapCause::Retention)
+            );
+        }
+        member.expect(shard, &mut events, start.max(50)..200).await;
+        all.insert(shard, events);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_shard_advances_once_per_interval() {
+    let log = Arc::new(Log::default());
+    let member = Member::start(Some(&log), 2).await;
+    let two = NonZeroU16::new(2).unwrap();
+    let idle = 1 - usize::from(Routing::default().shard_of("7", two).get());
+    let mut events = member.subscribe(idle, Start::Oldest).await;
+    for count in 1..=3 {
+        member.publish(7..8).await;
+        let event = within(11.0, events.next()).await.unwrap();
+        assert!(matches!(event, ShardEvent::Progress(at) if at == cursor(count)));
+    }
+    assert!(
+        tokio::time::timeout(Duration::from_mins(1), events.next())
+            .await
+            .is_err()
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_best_effort_bus_reports_a_gap_to_the_slow_shard_only() {
+    let member = Member::start(None, 2).await;
+    let rejected = member.shards[0]
+        .subscribe(&member.topic, Start::Oldest)
+        .await;
+    assert!(matches!(rejected, Err(BusError::Rejected { .. })));
+    let mut fast = member.subscribe(0, Start::Now).await;
+    let mut slow = member.subscribe(1, Start::Now).await;
+    for first in (0..17_000).step_by(500) {
+        member.publish(first..first + 500).await;
+        member.expect(0, &mut fast, first..first + 500).await;
+    }
+    assert!(matches!(next(&mut slow).await, ShardEvent::Gap(gap) if gap.cause == GapCause::Slow));
+    member
+        .node
+        .bus()
+        .publish(&EVENTS, &"poison".into())
+        .await
+        .unwrap();
+    assert!(matches!(next(&mut fast).await, ShardEvent::Malformed(_)));
+    drop(member.shards);
+    member.node.shutdown().await.unwrap();
+    assert!(within(1.0, fast.next()).await.is_none());
+}
