@@ -137,7 +137,7 @@ impl<T: Payload> ShardedTopic<T> {
                 }
                 Err(Next::Closed) => return Err(rejected(ShutDown.into())),
                 Err(Next::Wait | Next::Event(_) | Next::Progress(_)) => {
-                    subscription.wake.notified().await
+                    subscription.wake.notified().await;
                 }
             }
         }

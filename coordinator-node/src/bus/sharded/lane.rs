@@ -106,7 +106,7 @@ impl LaneTask {
                 Room::Available => {}
                 Room::LaneClosed => return Some(()),
                 Room::BlockedBy(readers) => {
-                    let _ = timeout(PATIENCE / 4, self.wake.notified()).await;
+                    timeout(PATIENCE / 4, self.wake.notified()).await.ok();
                     self.shared
                         .update(|fanout| fanout.blame(&readers, now.elapsed()));
                     if subscription.is_closed() {
