@@ -3,6 +3,7 @@
 mod backend;
 mod identity;
 mod janitor;
+mod liveness;
 mod namespace;
 mod per_runtime;
 mod requests;

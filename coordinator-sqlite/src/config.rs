@@ -17,6 +17,8 @@ use crate::ownership::{create_database, sibling};
 pub struct SqliteConfig {
     path: PathBuf,
     max_ttl: Duration,
+    fast_takeover: bool,
+    fast_death: bool,
 }
 
 /// An error opening a SQLite backend.
@@ -56,6 +58,8 @@ impl SqliteConfig {
         Self {
             path: path.into(),
             max_ttl: MAX_TTL,
+            fast_takeover: true,
+            fast_death: true,
         }
     }
 
@@ -81,21 +85,45 @@ impl SqliteConfig {
         };
         let mut config = Self::new(path);
         for parameter in query.split_terminator('&') {
-            let seconds = parameter
-                .strip_prefix("max_ttl_seconds=")
-                .and_then(|it| it.parse().ok());
-            config.max_ttl = seconds.map(Duration::from_secs).ok_or(BadUrl(
-                "invalid SQLite URL; the only parameter is `max_ttl_seconds`, which takes an \
-                 integer",
+            config.set(parameter).ok_or(BadUrl(
+                "invalid SQLite URL; the parameters are `max_ttl_seconds` (an integer), \
+                 `takeover` (`evidence` or `wait-out`) and `fast_death` (`true` or `false`)",
             ))?;
         }
         Ok(config)
+    }
+
+    fn set(&mut self, parameter: &str) -> Option<()> {
+        match parameter.split_once('=')? {
+            ("max_ttl_seconds", value) => self.max_ttl = Duration::from_secs(value.parse().ok()?),
+            ("takeover", "evidence") => self.fast_takeover = true,
+            ("takeover", "wait-out") => self.fast_takeover = false,
+            ("fast_death", value) => self.fast_death = value.parse().ok()?,
+            _ => return None,
+        }
+        Some(())
     }
 
     /// Sets the maximum TTL, which is also the length of the quarantine if the file is replaced.
     /// All processes must use the same value. Default: 30 s.
     pub fn max_ttl(mut self, max_ttl: Duration) -> Self {
         self.max_ttl = max_ttl;
+        self
+    }
+
+    /// Sets whether a lease can be taken over as soon as its holder's process exits. If `false`,
+    /// this process's leases outlive it until they expire, and it also waits for a dead holder's
+    /// lease to expire. Turn this off if work can outlive the process, for example in a child
+    /// process. The URL equivalent is `takeover=wait-out`. Default: true.
+    pub fn fast_takeover(mut self, enabled: bool) -> Self {
+        self.fast_takeover = enabled;
+        self
+    }
+
+    /// Sets whether this process's memberships end as soon as it exits. If `false`, its shards move
+    /// only after the memberships expire. Default: true.
+    pub fn fast_death(mut self, enabled: bool) -> Self {
+        self.fast_death = enabled;
         self
     }
 
@@ -106,10 +134,19 @@ impl SqliteConfig {
 
     /// Opens the database, creating it if necessary. The backend implements all five traits.
     pub async fn connect(self) -> Result<Backend, ConnectError> {
-        let Self { path, max_ttl } = self;
+        let Self {
+            path,
+            max_ttl,
+            fast_takeover,
+            fast_death,
+        } = self;
         let path = real_path(&path).map_err(|source| ConnectError::BadPath { path, source })?;
-        let records = RecordBackend::new(format!("sqlite:{}", path.display())).max_ttl(max_ttl);
-        let database = Database::open(path, max_ttl).map_err(StoreError::unavailable)?;
+        let records = RecordBackend::new(format!("sqlite:{}", path.display()))
+            .max_ttl(max_ttl)
+            .fast_takeover(fast_takeover)
+            .fast_death(fast_death);
+        let database =
+            Database::open(path, max_ttl, fast_takeover).map_err(StoreError::unavailable)?;
         let is_trusted = database.run(|it| Ok(it.is_new())).await?;
         let records = records.trust_empty_store(is_trusted);
         Ok(records.connect(database.clone()).await?.with_bus(database))

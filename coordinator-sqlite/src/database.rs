@@ -12,6 +12,7 @@ use rusqlite::{Connection, ErrorCode};
 use tokio::sync::oneshot;
 
 use crate::cleanup::{delete_old_messages, shrink};
+use crate::liveness::Liveness;
 use crate::notifier::{SharedWaiters, channel};
 use crate::ownership::{create_database, find_unwritable};
 use crate::presence::{highest_revision, publish_revision};
@@ -35,10 +36,12 @@ pub(crate) struct Database {
     path: Arc<Path>,
     requests: mpsc::SyncSender<Request>,
     waiters: SharedWaiters,
+    pub(crate) liveness: Arc<Liveness>,
+    pub(crate) fast_takeover: bool,
 }
 
 impl Database {
-    pub(crate) fn open(path: PathBuf, max_ttl: Duration) -> io::Result<Self> {
+    pub(crate) fn open(path: PathBuf, max_ttl: Duration, fast_takeover: bool) -> io::Result<Self> {
         let (requests, queue) = mpsc::sync_channel(16 * MAX_BATCH);
         let (path, waiters) = (Arc::<Path>::from(path), SharedWaiters::default());
         let worker = Worker {
@@ -54,6 +57,8 @@ impl Database {
         let thread = thread::Builder::new().name("coordinator-sqlite".into());
         thread.spawn(move || worker.serve(&queue))?;
         Ok(Self {
+            liveness: Arc::new(Liveness::new(path.clone(), max_ttl)),
+            fast_takeover,
             path,
             requests,
             waiters,

@@ -33,6 +33,12 @@
 //! rollback journal, but if the database were replaced, SQLite would apply the old log to the new
 //! file.
 //!
+//! # Crashes
+//!
+//! On Linux and macOS, a process's leases and memberships end as soon as it exits, because the
+//! kernel releases its file lock. If your work can outlive the process, for example in a child
+//! process, turn off [`SqliteConfig::fast_takeover`] and [`SqliteConfig::fast_death`].
+//!
 //! # Cleanup
 //!
 //! Lock records are deleted about 2 minutes after the lock is released or expires. Messages are
@@ -73,6 +79,7 @@ mod cleanup;
 mod clock;
 mod config;
 mod database;
+mod liveness;
 mod notifier;
 mod ownership;
 mod presence;
@@ -83,3 +90,10 @@ mod transaction;
 
 pub use config::{ConnectError, SqliteConfig};
 pub use rusqlite::version as sqlite_version;
+
+/// Internals shared by Coordinator's own crates. **Not public API**: anything in this module may
+/// change or disappear in any release.
+#[doc(hidden)]
+pub mod __private {
+    pub use crate::liveness::withhold_liveness_proofs;
+}

@@ -64,6 +64,11 @@ pub(crate) fn open_file(path: &Path, database: &Path) -> io::Result<File> {
     }
 }
 
+/// Opens a file for reading and writing, without creating it.
+pub(crate) fn open_existing(path: &Path) -> io::Result<File> {
+    platform::options().read(true).write(true).open(path)
+}
+
 /// Adds the path to an error, plus a hint for permission errors.
 pub(crate) fn explain(action: &str, path: &Path, error: &io::Error) -> io::Error {
     let advice = if error.kind() == io::ErrorKind::PermissionDenied {

@@ -16,6 +16,12 @@ fn revision(transaction: &Transaction<'_>, name: &str) -> rusqlite::Result<Optio
     select.query_row([name], |row| row.get(0)).optional()
 }
 
+fn named_record(row: &rusqlite::Row<'_>) -> rusqlite::Result<(String, Record)> {
+    let (name, revision, value) = <(String, u64, Vec<u8>)>::try_from(row)?;
+    let value = value.into();
+    Ok((name, Record { revision, value }))
+}
+
 #[async_trait]
 impl RecordStore for Database {
     async fn load(&self, name: &str) -> Result<Option<Record>, BoxError> {
@@ -80,25 +86,61 @@ impl RecordStore for Database {
         Ok(names.await?)
     }
 
+    async fn search(
+        &self,
+        prefix: &str,
+        text: &str,
+    ) -> Result<Option<Vec<(String, Record)>>, BoxError> {
+        let parameters = (format!("{prefix}*"), text.as_bytes().to_vec());
+        let sql = "SELECT name, revision, value FROM record WHERE name GLOB ? AND instr(value, ?)";
+        let found = self.run(move |it| {
+            it.prepare(sql)?
+                .query_map(parameters, named_record)?
+                .collect()
+        });
+        Ok(Some(found.await?))
+    }
+
+    fn liveness_proof(&self) -> Option<String> {
+        self.liveness.proof()
+    }
+
+    fn is_dead(&self, proof: &str) -> bool {
+        self.liveness.is_dead(proof)
+    }
+
+    async fn wait_for_death(&self, proof: &str) {
+        self.liveness.wait_for_death(proof).await;
+    }
+
     fn record_cleanup(&self) -> Option<&dyn RecordCleanup> {
         Some(self)
     }
 
     fn guarantees(&self) -> Guarantees {
         let remedy = "use Postgres";
-        Guarantees::unknown()
+        let guarantees = Guarantees::unknown()
             .given(Guarantee::SurvivesCrash, "each write is flushed to disk")
             .given(Guarantee::NeverEvicts, "leases are never evicted")
             .missing(
                 Guarantee::SurvivesFailover,
                 "the database file is not replicated",
                 remedy,
+            );
+        let (guarantee, waits) = (
+            Guarantee::SeesDeadHolders,
+            "crashed holders are only detected when their leases expire",
+        );
+        if !self.liveness.is_supported() {
+            guarantees.missing(guarantee, waits, remedy)
+        } else if self.fast_takeover {
+            guarantees.given(
+                guarantee,
+                "the kernel releases a crashed holder's file lock",
             )
-            .missing(
-                Guarantee::SeesDeadHolders,
-                "crashed holders are only detected when their leases expire",
-                remedy,
-            )
+        } else {
+            guarantees.missing(guarantee, waits, "use `takeover=evidence`")
+        }
     }
 }
 
@@ -121,13 +163,9 @@ impl RecordCleanup for Database {
         let page = self.run(move |it| {
             let now = clock::wall_micros();
             let parameters = (now.saturating_sub(age), now + age, pattern, limit, offset);
-            let mut select = it.prepare(sql)?;
-            let rows = select.query_map(parameters, |row| {
-                let (name, revision, value) = <(String, u64, Vec<u8>)>::try_from(row)?;
-                let value = value.into();
-                Ok((name, Record { revision, value }))
-            });
-            rows?.collect()
+            it.prepare(sql)?
+                .query_map(parameters, named_record)?
+                .collect()
         });
         Ok(page.await?)
     }

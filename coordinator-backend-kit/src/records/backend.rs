@@ -6,6 +6,7 @@ use std::time::Duration;
 use coordinator_core::trust::{MAX_TTL, MIN_TTL};
 use coordinator_core::{Backend, StoreId};
 
+use super::liveness::Liveness;
 use super::namespace::{Namespace, with_timeout};
 use super::requests::Tables;
 use super::store::RecordStore;
@@ -27,7 +28,8 @@ use crate::store_error::StoreError;
 ///   including any that left or expired in the last hour. With more than eight members, change
 ///   notifications are staggered over up to 4 s.
 /// - Locks aren't fair: a release wakes all waiters, and the first one to retry acquires the lock.
-///   If a holder crashes, waiters must wait for its lease to expire.
+///   If a holder crashes, waiters must wait for its lease to expire, unless the store implements
+///   [`RecordStore::liveness_proof`].
 /// - The clock is read before the swap. An in-flight request can therefore renew a lease or
 ///   membership that a reader just saw as expired, unless its key or shards have been reassigned.
 /// - The records of released locks are deleted only if the store implements
@@ -38,6 +40,8 @@ pub struct RecordBackend {
     id: StoreId,
     max_ttl: Duration,
     trust_empty_store: bool,
+    fast_takeover: bool,
+    fast_death: bool,
 }
 
 impl RecordBackend {
@@ -50,6 +54,8 @@ impl RecordBackend {
             id: id.into(),
             max_ttl: MAX_TTL,
             trust_empty_store: false,
+            fast_takeover: true,
+            fast_death: true,
         }
     }
 
@@ -69,6 +75,21 @@ impl RecordBackend {
         self
     }
 
+    /// Sets whether leases use [liveness proofs](RecordStore::liveness_proof). If `false`, this
+    /// process's leases outlive it until they expire, and it also waits for a dead holder's lease
+    /// to expire. Default: true.
+    pub fn fast_takeover(mut self, enabled: bool) -> Self {
+        self.fast_takeover = enabled;
+        self
+    }
+
+    /// Sets whether this process's memberships end as soon as it dies, which requires
+    /// [liveness proofs](RecordStore::liveness_proof). Default: true.
+    pub fn fast_death(mut self, enabled: bool) -> Self {
+        self.fast_death = enabled;
+        self
+    }
+
     /// Creates the backend, initializing the namespace if necessary.
     ///
     /// # Errors
@@ -83,8 +104,13 @@ impl RecordBackend {
         }
         let namespace = Arc::new(Namespace::new(store, id, max_ttl));
         with_timeout(namespace.identity(self.trust_empty_store)).await?;
+        let liveness = Liveness {
+            namespace: namespace.clone(),
+            fast_takeover: self.fast_takeover,
+            fast_death: self.fast_death,
+        };
         Ok(Backend::from_store(StoreAdapter::new(
-            Tables::new(&namespace),
+            Tables::new(&namespace, liveness),
             namespace,
         )))
     }

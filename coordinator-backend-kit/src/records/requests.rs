@@ -16,6 +16,7 @@ use coordinator_core::{
 };
 
 use super::janitor::Janitor;
+use super::liveness::Liveness;
 use super::namespace::{Namespace, with_timeout};
 use super::stored_record::Kind;
 use super::table::{Attempt, Table, sleep_up_to};
@@ -36,6 +37,7 @@ pub(super) struct Tables {
     assignments: Arc<Table<AssignmentRecord>>,
     checkpoints: Arc<Table<CheckpointRecord>>,
     janitor: Janitor,
+    liveness: Liveness,
 }
 
 /// Written when a group's versions change. Members watch this record instead of the group, so
@@ -60,7 +62,7 @@ impl Codec for GroupChange {
 }
 
 impl Tables {
-    pub(super) fn new(namespace: &Arc<Namespace>) -> Self {
+    pub(super) fn new(namespace: &Arc<Namespace>, liveness: Liveness) -> Self {
         Self {
             namespace: namespace.clone(),
             leases: Table::new(namespace),
@@ -69,18 +71,20 @@ impl Tables {
             assignments: Table::new(namespace),
             checkpoints: Table::new(namespace),
             janitor: Janitor::start(namespace),
+            liveness,
         }
     }
 
     async fn on_lease<T: Send + 'static>(
         &self,
         claim: &Claim,
-        decide: impl Fn(&mut LeaseRecord, &Claim, Attempt) -> T + Send + 'static,
+        decide: impl Fn(&mut LeaseRecord, &Claim, Attempt, &Liveness) -> T + Send + 'static,
     ) -> StoreResult<T> {
         self.janitor.keep_running();
         let (key, claim) = ([claim.key.as_str()], claim.clone());
+        let liveness = self.liveness.clone();
         self.leases
-            .apply(&key, move |lease, at| decide(lease, &claim, at))
+            .apply(&key, move |lease, at| decide(lease, &claim, at, &liveness))
             .await
     }
 
@@ -90,8 +94,10 @@ impl Tables {
         decide: impl Fn(&mut GroupRecord, Attempt) -> T + Send + 'static,
     ) -> StoreResult<T> {
         let key = [group.as_str()];
+        let liveness = self.liveness.clone();
         let decided = self.groups.apply(&key, move |members, at| {
             let before = members.versions();
+            liveness.end_dead_members(members, at.context);
             (decide(members, at), members.versions() != before)
         });
         let (response, has_changed) = decided.await?;
@@ -110,7 +116,29 @@ impl Tables {
     }
 }
 
-fn acquire(lease: &mut LeaseRecord, claim: &Claim, at: Attempt) -> Result<Acquisition, Refusal> {
+/// Acquires the lease if it is free or its holder is dead. A dead holder's grant stays in place
+/// until a new grant replaces it, so other processes can still wait for it to expire (R6).
+fn acquire(
+    lease: &mut LeaseRecord,
+    claim: &Claim,
+    at: Attempt,
+    liveness: &Liveness,
+) -> Result<Acquisition, Refusal> {
+    let (now, mut next) = (at.context.now, lease.clone());
+    if liveness.is_holder_dead(lease, now) {
+        next.expire(now);
+    }
+    let response = grant(&mut next, claim, at)?;
+    if next.token() != lease.token() {
+        next.set_proof(liveness.lease_proof());
+        *lease = next;
+    } else if matches!(response, Acquisition::Granted(_)) {
+        liveness.share_lease(lease, now);
+    }
+    Ok(response)
+}
+
+fn grant(lease: &mut LeaseRecord, claim: &Claim, at: Attempt) -> Result<Acquisition, Refusal> {
     // An inherited grant may come from an unconfirmed swap that landed after the data loss.
     if let Some(left) = at.context.quarantine.filter(|_| lease.is_inherited()) {
         return Err(Refusal::Quarantined(left));
@@ -130,8 +158,12 @@ impl LeaseRequests for Tables {
     }
 
     async fn renew(&self, claim: &Claim, token: FencingToken) -> StoreResult<Renewal> {
-        let renewal = self.on_lease(claim, move |lease, claim, at| {
-            lease.renew(claim, token, at.context)
+        let renewal = self.on_lease(claim, move |lease, claim, at, liveness| {
+            let renewal = lease.renew(claim, token, at.context);
+            if renewal == Ok(Renewal::Renewed) {
+                liveness.share_lease(lease, at.context.now);
+            }
+            renewal
         });
         Ok(renewal.await??)
     }
@@ -143,42 +175,57 @@ impl LeaseRequests for Tables {
         next: Option<&MemberId>,
     ) -> StoreResult<Release> {
         let next = next.cloned();
-        self.on_lease(claim, move |lease, claim, at| {
+        self.on_lease(claim, move |lease, claim, at, _| {
             lease.release(claim, token, next.as_ref(), at.context.now)
         })
         .await
     }
 
     async fn holder(&self, key: &Key) -> StoreResult<Option<Holder>> {
+        let liveness = self.liveness.clone();
         self.leases
-            .apply(&[key.as_str()], |lease, at| lease.holder(at.context.now))
+            .apply(&[key.as_str()], move |lease, at| {
+                liveness.live_holder(lease, at.context.now)
+            })
             .await
     }
 
     async fn wait_turn(&self, claim: &Claim) -> StoreResult<()> {
         loop {
-            let tried = self.on_lease(claim, |lease, claim, at| {
-                (acquire(&mut lease.clone(), claim, at), at.revision)
+            let tried = self.on_lease(claim, |lease, claim, at, liveness| {
+                let mut lease = lease.clone();
+                let response = acquire(&mut lease, claim, at, liveness);
+                (
+                    response,
+                    liveness.holder_proof(&lease, at.context.now),
+                    at.revision,
+                )
             });
-            let (free_in, revision) = match tried.await? {
-                (Ok(Acquisition::HeldBy(holder)), revision) => (holder.free_in, revision),
-                (Err(Refusal::Quarantined(left)), revision) => (Some(left), revision),
-                (Ok(Acquisition::Granted(_)) | Err(_), _) => return Ok(()),
+            let (response, proof, revision) = tried.await?;
+            let (free_in, proof) = match response {
+                Ok(Acquisition::HeldBy(holder)) => (holder.free_in, proof),
+                Err(Refusal::Quarantined(left)) => (Some(left), None),
+                Ok(Acquisition::Granted(_)) | Err(_) => return Ok(()),
             };
-            self.leases
-                .watch(&[claim.key.as_str()], revision, free_in)
-                .await?;
+            let key = [claim.key.as_str()];
+            let changed = self.leases.watch(&key, revision, free_in);
+            self.liveness.until_death(proof, changed).await?;
         }
     }
 
     async fn changed(&self, key: &Key) -> StoreResult<()> {
         let key = [key.as_str()];
-        let read = self.leases.apply(&key, |lease, at| {
-            (lease.holder(at.context.now), at.revision)
+        let liveness = self.liveness.clone();
+        let read = self.leases.apply(&key, move |lease, at| {
+            let now = at.context.now;
+            let holder = liveness.live_holder(lease, now);
+            let proof = holder.as_ref().and(liveness.holder_proof(lease, now));
+            (holder, proof, at.revision)
         });
-        let (holder, revision) = read.await?;
+        let (holder, proof, revision) = read.await?;
         let free_in = holder.and_then(|holder| holder.free_in);
-        self.leases.watch(&key, revision, free_in).await
+        let changed = self.leases.watch(&key, revision, free_in);
+        self.liveness.until_death(proof, changed).await
     }
 
     fn capabilities(&self) -> LockCapabilities {
@@ -187,7 +234,7 @@ impl LeaseRequests for Tables {
 
     async fn holders(&self, prefix: &Key) -> StoreResult<Option<BTreeMap<Key, Holder>>> {
         let held = self.leases.list(&[], prefix.as_str(), |key, lease, now| {
-            Some((key.into(), lease.holder(now)?))
+            Some((key.into(), self.liveness.live_holder(&lease, now)?))
         });
         held.await.map(Some)
     }
@@ -195,21 +242,31 @@ impl LeaseRequests for Tables {
 
 impl MemberRequests for Tables {
     async fn join(&self, join: &Join) -> StoreResult<Joined> {
-        let request = join.clone();
+        let (request, liveness) = (join.clone(), self.liveness.clone());
         let joined = self.on_group(&join.group, move |members, at| {
             // Versions must not repeat even if the entire group record was lost.
             members.inherit(at.identity);
-            members.join(&request, &at.identity.id(), at.context)
+            let last = members.last_incarnation(&request.id);
+            let joined = members.join(&request, &at.identity.id(), at.context);
+            if let Ok(Joined::Member { incarnation, .. }) = joined {
+                if Some(incarnation) > last {
+                    members.set_proof(&request.id, incarnation, liveness.member_proof());
+                } else {
+                    liveness.share_membership(members, &request.id, incarnation);
+                }
+            }
+            joined
         });
         Ok(joined.await??)
     }
 
     async fn heartbeat(&self, heartbeat: &Heartbeat) -> StoreResult<HeartbeatOutcome> {
-        let request = heartbeat.clone();
+        let (request, liveness) = (heartbeat.clone(), self.liveness.clone());
         self.on_group(&heartbeat.group, move |members, at| {
             // Every heartbeat rewrites the tombstones too, so prune them without waiting for a
             // join.
             members.sweep(at.context);
+            liveness.share_membership(members, &request.id, request.incarnation);
             members.heartbeat(&request, &at.identity.id(), at.context.now)
         })
         .await
@@ -250,7 +307,14 @@ impl MemberRequests for Tables {
         let key = [group.as_str()];
         loop {
             let revision = self.changes.apply(&key, |_, at| at.revision).await?;
-            let snapshot = self.snapshot(group).await?;
+            let liveness = self.liveness.clone();
+            let read = self.on_group(group, move |members, at| {
+                (
+                    members.snapshot(at.context.now),
+                    liveness.next_in_ring(members, at.context),
+                )
+            });
+            let (snapshot, proof) = read.await?;
             if snapshot.versions != known {
                 // Stagger the notifications. Every member responds with a heartbeat, and n
                 // concurrent swaps take O(n²) attempts.
@@ -260,7 +324,8 @@ impl MemberRequests for Tables {
                 }
                 return Ok(());
             }
-            self.changes.watch(&key, revision, None).await?;
+            let changed = self.changes.watch(&key, revision, None);
+            self.liveness.until_death(proof, changed).await?;
         }
     }
 }

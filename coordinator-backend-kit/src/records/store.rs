@@ -133,6 +133,45 @@ pub trait RecordStore: Send + Sync + 'static {
         Err(StoreError::rejected("this store does not implement `RecordStore::names`").into())
     }
 
+    /// `async fn search(&self, prefix, text) -> Result<Option<Vec<(String, Record)>>, BoxError>`
+    ///
+    /// Returns the records whose names start with `prefix` and whose values contain `text`, in any
+    /// order. The kit uses this to list held locks without loading the released ones. The default
+    /// implementation returns `None`, so the kit calls [`names`](Self::names) and loads each record.
+    async fn search(
+        &self,
+        prefix: &str,
+        text: &str,
+    ) -> Result<Option<Vec<(String, Record)>>, BoxError> {
+        let _ = (prefix, text);
+        Ok(None)
+    }
+
+    /// Returns a value that other processes can pass to [`is_dead`](Self::is_dead). The kit stores
+    /// it with this process's leases and memberships, which then end as soon as the process dies.
+    ///
+    /// Return the same value on every call, and don't block. The default is `None`, so leases and
+    /// memberships last until they expire.
+    fn liveness_proof(&self) -> Option<String> {
+        None
+    }
+
+    /// Returns `true` only if the process that issued `proof` has certainly exited. If in doubt,
+    /// return `false`, because a wrong `true` produces two holders. This must not block.
+    fn is_dead(&self, proof: &str) -> bool {
+        let _ = proof;
+        false
+    }
+
+    /// `async fn wait_for_death(&self, proof: &str)`
+    ///
+    /// Waits until [`is_dead`](Self::is_dead) may have become `true`, returning immediately if it
+    /// already has. The default implementation never returns.
+    async fn wait_for_death(&self, proof: &str) {
+        let _ = proof;
+        std::future::pending::<()>().await;
+    }
+
     /// Returns `Some(self)` if the store implements [`RecordCleanup`]. The default is `None`, which
     /// disables cleanup.
     fn record_cleanup(&self) -> Option<&dyn RecordCleanup> {

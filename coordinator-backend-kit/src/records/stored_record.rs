@@ -14,6 +14,8 @@ use super::timestamp::Timestamp;
 pub(super) trait Kind: Codec + Default + Clone + PartialEq + Send + 'static {
     /// The name prefix for records of this kind.
     const PREFIX: &str;
+    /// Text that every record worth listing contains.
+    const LISTED_TEXT: Option<&str> = None;
 
     /// Adapts a record that was written under a previous store identity.
     fn inherit(&mut self, _identity: Identity) {}
@@ -31,6 +33,8 @@ pub(super) trait Kind: Codec + Default + Clone + PartialEq + Send + 'static {
 
 impl Kind for LeaseRecord {
     const PREFIX: &str = LEASE_PREFIX;
+    /// A release removes this field.
+    const LISTED_TEXT: Option<&str> = Some("\"grant\":");
 
     fn inherit(&mut self, _: Identity) {
         self.mark_inherited();

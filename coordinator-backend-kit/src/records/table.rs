@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::identity::{Identity, damaged};
 use super::namespace::{Namespace, with_timeout};
 use super::per_runtime::PerRuntime;
-use super::store::read_failed;
+use super::store::{Record, read_failed};
 use super::stored_record::{Kind, decode, encode};
 use super::timestamp::{STEP_TOLERANCE, Timestamp};
 use crate::mutex::Mutex;
@@ -92,17 +92,20 @@ impl<R: Kind> Table<R> {
         let namespace = &self.namespace;
         let mut start = Self::name(&[parent, &[""]].concat());
         start.extend(safe_name(prefix).chars().take(KEPT_BYTES));
-        let names = async {
-            let names = namespace.store.names(&start).await;
-            names.map_err(read_failed)
-        };
-        let (names, identity, now) = with_timeout(async {
-            tokio::try_join!(names, namespace.identity(false), namespace.now())
+        let (found, identity, now) = with_timeout(async {
+            tokio::try_join!(
+                self.find(&start),
+                namespace.identity(false),
+                namespace.now()
+            )
         })
         .await?;
         let mut picked = Vec::new();
-        for name in names {
-            if let Some(stored) = with_timeout(namespace.load(&name)).await? {
+        for (name, mut stored) in found {
+            if stored.is_none() {
+                stored = with_timeout(namespace.load(&name)).await?;
+            }
+            if let Some(stored) = stored {
                 let (key, record) =
                     decode(&stored.value, identity, now).ok_or_else(|| damaged(&name))?;
                 let part = key[parent.len()]
@@ -112,6 +115,18 @@ impl<R: Kind> Table<R> {
             }
         }
         Ok(picked.into_iter().collect())
+    }
+
+    /// Returns the names to list, along with their records if the store supports searching.
+    async fn find(&self, prefix: &str) -> Result<Vec<(String, Option<Record>)>, StoreError> {
+        let store = &self.namespace.store;
+        if let Some(text) = R::LISTED_TEXT
+            && let Some(found) = store.search(prefix, text).await.map_err(read_failed)?
+        {
+            return Ok(found.into_iter().map(|it| (it.0, Some(it.1))).collect());
+        }
+        let names = store.names(prefix).await.map_err(read_failed)?;
+        Ok(names.into_iter().map(|name| (name, None)).collect())
     }
 
     /// Waits up to `limit` for a record to change. May return spuriously.

@@ -3,6 +3,7 @@
 
 mod cleanup;
 mod clock;
+mod listing;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,6 +36,7 @@ struct Data {
     boot: Option<u64>,
     /// Whether the store implements `RecordCleanup`.
     can_delete: bool,
+    records_read: usize,
 }
 
 #[derive(Clone, Default)]
@@ -72,7 +74,20 @@ impl RecordStore for Map {
     async fn load(&self, name: &str) -> Result<Option<Record>, BoxError> {
         self.wait_in_queue().await;
         let name = format!("{}/{name}", self.namespace);
-        Ok(self.data.lock().records.get(&name).cloned())
+        let mut data = self.data.lock();
+        data.records_read += 1;
+        Ok(data.records.get(&name).cloned())
+    }
+
+    async fn search(
+        &self,
+        prefix: &str,
+        text: &str,
+    ) -> Result<Option<Vec<(String, Record)>>, BoxError> {
+        let mut found = self.idle(prefix, Duration::ZERO, 0, usize::MAX).await?;
+        found.retain(|(_, record)| String::from_utf8_lossy(&record.value).contains(text));
+        self.data.lock().records_read += found.len();
+        Ok(Some(found))
     }
 
     async fn swap(

@@ -140,6 +140,47 @@ impl GroupRecord {
         Eviction::Marked
     }
 
+    /// Returns an incarnation's liveness proof.
+    pub fn proof(&self, id: &MemberId, incarnation: Incarnation) -> Option<&str> {
+        let record = self.members.get(&(id.clone(), incarnation))?;
+        record.proof.as_deref()
+    }
+
+    /// Sets an incarnation's liveness proof, an opaque value that lets the store check whether the
+    /// member's process has died.
+    pub fn set_proof(&mut self, id: &MemberId, incarnation: Incarnation, proof: Option<String>) {
+        if let Some(record) = self.members.get_mut(&(id.clone(), incarnation)) {
+            record.proof = proof;
+        }
+    }
+
+    /// Returns the liveness proofs of the live members.
+    pub fn proofs(&self, now: Moment) -> impl Iterator<Item = &str> {
+        let live = self.members.values().filter(move |it| it.is_live(now));
+        live.filter_map(|it| it.proof.as_deref())
+    }
+
+    /// Ends each live incarnation whose proof shows that its process has died. Does nothing during
+    /// a quarantine.
+    // See R7 and I2.
+    pub fn end_dead(&mut self, is_dead: impl Fn(&str) -> bool, context: RequestContext) {
+        if context.quarantine.is_some() {
+            return;
+        }
+        let now = context.now;
+        let live = self.members.iter().filter(|(_, it)| it.is_live(now));
+        let dead = live.filter(|(_, it)| it.proof.as_deref().is_some_and(&is_dead));
+        let dead: Vec<_> = dead.map(|(key, it)| (key.clone(), it.evicted)).collect();
+        for (member_key, is_evicted) in dead {
+            let reason = if is_evicted {
+                EndReason::Evicted
+            } else {
+                EndReason::Died
+            };
+            self.mark_ended(&member_key, reason, now, now);
+        }
+    }
+
     /// Returns all members, including those that have ended.
     pub fn snapshot(&self, now: Moment) -> Snapshot {
         let members = self.members.iter();

@@ -48,13 +48,16 @@ struct Grant {
     expires: Moment,
     /// The lease's TTL. Older versions don't record this.
     ttl: Option<Duration>,
+    /// The holder's liveness proof. It is part of the grant, so the next grant discards it, even
+    /// if an older version makes that grant (R6).
+    proof: Option<String>,
     unknown: Unknown,
 }
 
 #[cfg(feature = "codec")]
 object! { LeaseRecord { token, grant, released, released_at, reserved, inherited; ..unknown } }
 #[cfg(feature = "codec")]
-object! { Grant { owner, instance, id, expires, ttl; ..unknown } }
+object! { Grant { owner, instance, id, expires, ttl, proof; ..unknown } }
 #[cfg(feature = "codec")]
 json_codec!(LeaseRecord);
 
@@ -153,6 +156,19 @@ impl LeaseRecord {
         Some(holder.free_in(lease.expires.since(now)))
     }
 
+    /// Returns the holder's liveness proof, or `None` if it has none or the lease is free.
+    pub fn proof(&self, now: Moment) -> Option<&str> {
+        self.lease(now)?.proof.as_deref()
+    }
+
+    /// Sets the current grant's liveness proof, an opaque value that lets the store check whether
+    /// the holder's process has died.
+    pub fn set_proof(&mut self, proof: Option<String>) {
+        if let Some(grant) = &mut self.grant {
+            grant.proof = proof;
+        }
+    }
+
     /// Returns the last token granted, or zero if there is none.
     pub fn token(&self) -> FencingToken {
         self.token
@@ -233,6 +249,7 @@ impl LeaseRecord {
             id: claim.id,
             expires: now + claim.ttl,
             ttl: Some(claim.ttl),
+            proof: None,
             unknown: Unknown::new(),
         });
         (self.released, self.released_at) = (None, None);

@@ -21,6 +21,8 @@ pub(super) struct MemberRecord {
     pub(super) beat: u64,
     pub(super) expires: Moment,
     pub(super) evicted: bool,
+    /// The liveness proof of the member's process (R7).
+    pub(super) proof: Option<String>,
     pub(super) tombstone: Option<Tombstone>,
     pub(super) profile: Verbatim<Profile>,
     pub(super) report: Verbatim<Report>,
@@ -41,7 +43,8 @@ pub(super) struct Tombstone {
 #[cfg(feature = "codec")]
 object! {
     MemberRecord {
-        instance, fixed, ttl, longer_ttl, beat, expires, evicted, tombstone, profile, report; ..unknown
+        instance, fixed, ttl, longer_ttl, beat, expires, evicted, proof, tombstone, profile, report;
+        ..unknown
     }
 }
 #[cfg(feature = "codec")]
@@ -57,6 +60,7 @@ impl MemberRecord {
             beat: 0,
             expires: now + ttl,
             evicted: false,
+            proof: None,
             tombstone: None,
             profile: Verbatim::default(),
             report: Verbatim::default(),

@@ -12,7 +12,7 @@ use crate::errors::ConnectError;
 /// | URL | Store | Feature |
 /// |---|---|---|
 /// | `memory:name` | An in-process store, shared by all connections with the same name. | `memory` |
-/// | `sqlite:fleet.db` | A file shared by processes on one machine. | `sqlite` |
+/// | `sqlite:fleet.db` | A file shared by processes on one machine. See `SqliteConfig` for parameters such as `?takeover=wait-out`. | `sqlite` |
 /// | `postgres://user@host/database`, `host=… dbname=…` | A schema in a Postgres database. See `PostgresConfig::from_url` for parameters such as `?schema=billing&takeover=wait-out`. | `postgres` |
 /// | `redis://:password@host`, `valkey://host`, `rediss:` (TLS), `redis-sentinel:`, `redis-cluster:` | A namespace in Redis or Valkey. See `RedisConfig::from_url` for parameters such as `?namespace=billing`. | `redis`, or `redis-fred` for `client=fred` |
 ///

@@ -4,6 +4,8 @@
 
 mod cleanup;
 mod clock;
+#[cfg(any(target_os = "linux", target_os = "macos"))]
+mod crashes;
 mod other_programs;
 mod replacement;
 mod store_time;
@@ -306,7 +308,8 @@ async fn invalid_urls_and_files_are_rejected_with_advice() {
         ("~", "not a file"),
         ("~/no/db", "existing, writable directory"),
         ("~/100%", "`%25`"),
-        ("~/db?mode=rwc", "only parameter"),
+        ("~/db?mode=rwc", "the parameters are"),
+        ("~/db?takeover=immediate", "`wait-out`"),
         ("~/new?max_ttl_seconds=0", "must be between"),
         ("//~/d%62?max_ttl_seconds=5", "use 30s"),
         ("~/text", "check the path"),

@@ -97,7 +97,7 @@ impl Store for Sandbox {
     }
 
     fn sees_deaths(&self) -> bool {
-        false
+        true
     }
 
     /// Suspends the process between transactions. Suspending it mid-transaction would block every
