@@ -48,7 +48,7 @@ pub enum Defect {
 }
 
 /// The model's parameters.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct FileLock {
     /// The configuration of each process.
     pub kinds: [Kind; 3],
