@@ -11,6 +11,7 @@
 //! | [`handoff`] | the shard runner and the planner | 1/4 of the TTL |
 //! | [`takeover`] | none; its SQL and sessions are tested on a real server | 1/3 of the TTL |
 //! | [`file_lock`] | none; SQLite's liveness proofs are tested with real processes | the TTL |
+//! | [`releaser`] | none; `exec` is tested with real processes | the TTL |
 //!
 //! The models supply the store, the network, the clock and the faults. Time advances one unit at a
 //! time, and only after everything that is due has happened. The fault budget keeps each model
@@ -54,6 +55,7 @@ pub mod file_lock;
 pub mod handoff;
 pub mod lease;
 mod outline;
+pub mod releaser;
 pub mod scopes;
 pub mod takeover;
 pub mod vote;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{Counterexample, Explored, Model, explore, handoff, lease, takeover, vote};
+use super::{Counterexample, Explored, Model, explore, handoff, lease, releaser, takeover, vote};
 
 /// The state limit, which no scope should reach.
 const MAX_STATES: usize = 20_000_000;
@@ -84,6 +84,18 @@ impl Scope {
         Self {
             model: "shard handoff",
             members: 3,
+            faults: describe_budget(&faults),
+            planted: None,
+            explore: Box::new(move || explore(&model, MAX_STATES)),
+        }
+    }
+
+    fn releaser(faults: releaser::Faults) -> Self {
+        let defect = None;
+        let model = releaser::Release { faults, defect };
+        Self {
+            model: "release after a kill",
+            members: 2,
             faults: describe_budget(&faults),
             planted: None,
             explore: Box::new(move || explore(&model, MAX_STATES)),
@@ -174,6 +186,12 @@ pub fn all() -> Vec<Scope> {
     let handoff = handoff::Faults::NONE;
     let mut all = planted();
     all.extend(takeovers());
+    all.push(Scope::releaser(releaser::Faults {
+        suspends: 3,
+        failures: 1,
+        stalls: 3,
+        data_losses: 3,
+    }));
     all.extend([
         Scope::handoff(handoff.sleeps(1)),
         Scope::handoff(handoff.cuts(1)),
