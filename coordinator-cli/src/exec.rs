@@ -2,6 +2,7 @@
 //!
 //! This process, the supervisor, holds the lease. The program runs in its own process group. A
 //! third process, the watchdog, kills that group unless the supervisor keeps extending a deadline.
+//! A fourth, the releaser, frees the lease if the supervisor is killed.
 
 mod options;
 mod settings;

@@ -60,6 +60,17 @@ pub(crate) struct Target {
 }
 
 impl Target {
+    /// Creates a target that doesn't wait for the store.
+    #[cfg(unix)]
+    pub(crate) fn new(url: &str, group: &str) -> Self {
+        Self {
+            backend: Some(url.into()),
+            group: group.into(),
+            wait_for_store: None,
+            started: Instant::now(),
+        }
+    }
+
     /// Returns the URL, including its password.
     pub(crate) fn url(&self) -> anyhow::Result<String> {
         match &self.backend {
@@ -125,7 +136,8 @@ impl Target {
         let is_missing = path.try_exists().is_ok_and(|exists| !exists);
         // Creating the file would lock in its owner and `max_ttl` before the application can set
         // them.
-        let reads_empty_store = access == Access::Inspect && is_unused(path);
+        let reads_empty_store =
+            matches!(access, Access::Inspect | Access::Release) && is_unused(path);
         if is_missing && self.backend.is_some() {
             // Report the missing file. Otherwise, a mistyped path would look like an idle fleet.
             let action = if reads_empty_store {
@@ -151,6 +163,9 @@ pub(crate) enum Access {
     Follow,
     /// Sets up the store if necessary, and may hold leases.
     Own,
+    /// Releases the leases of a dead process, without setting up the store.
+    #[cfg_attr(not(unix), expect(dead_code, reason = "`exec` requires Unix"))]
+    Release,
 }
 
 /// Accepts an empty value, which is how deployment templates leave a variable unset.
@@ -178,8 +193,9 @@ async fn connect_to_postgres(url: &str, access: Access) -> anyhow::Result<Backen
         // is in use.
         Access::Inspect | Access::Follow => config.migrate(false),
         // On a direct connection, a standby takes over as soon as the holder disconnects, which
-        // would race with the watchdog. Make standbys wait for the TTL instead.
+        // would race with the watchdog. Make standbys wait for a release or the TTL instead.
         Access::Own => config.direct(false),
+        Access::Release => config.direct(false).migrate(false),
     };
     match PostgresBackend::connect(config).await {
         Err(postgres::ConnectError::NotMigrated {
@@ -201,7 +217,7 @@ async fn connect_to_redis(url: &str, access: Access) -> anyhow::Result<Backend> 
         Access::Inspect | Access::Follow => config,
         // Require `max_ttl` to match the stored value when acquiring leases. After a flush there is
         // no stored value to adopt, and the default could shorten the quarantine.
-        Access::Own => config.max_ttl(max_ttl),
+        Access::Own | Access::Release => config.max_ttl(max_ttl),
     };
     Ok(RedisBackend::connect(config).await?.into())
 }

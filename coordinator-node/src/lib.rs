@@ -92,6 +92,8 @@
 
 // Rule IDs in comments, such as T1, are defined in docs/internals/protocols.md.
 
+#[doc(hidden)]
+pub mod __private;
 mod bus;
 mod election;
 mod errors;

@@ -27,6 +27,7 @@ impl Worker {
     /// Runs until stopped. Errors are retried unless the node is shutting down.
     pub(super) async fn run(self) -> anyhow::Result<()> {
         let (node, job) = (self.supervisor.node(), &self.job);
+        self.supervisor.track_schedule(&job.name);
         loop {
             let schedule = node.schedule(&job.name, job.expression());
             let schedule = job.settings.apply(schedule, &self.member);

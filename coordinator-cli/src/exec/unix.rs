@@ -7,10 +7,14 @@ mod folder;
 mod holding;
 mod join;
 mod launcher;
+mod ledger;
 mod lock;
 mod member;
 mod modes;
+mod processes;
 mod program;
+mod release;
+mod releaser;
 mod scheduled;
 mod service;
 mod signals;
@@ -30,13 +34,16 @@ pub(crate) use self::modes::run;
 pub(crate) use self::program::{Input, Invocation};
 pub(crate) use self::supervisor::Supervisor;
 
-/// Runs the watchdog or launcher if `argv[0]` selects one of them. Every process but the watchdog
-/// also unblocks the signals that its parent left blocked.
+/// Runs the watchdog, releaser or launcher if `argv[0]` selects one of them. Every process but the
+/// first two also unblocks the signals that its parent left blocked.
 pub(crate) fn run_as_helper() -> Option<anyhow::Result<ExitCode>> {
     let mut arguments = std::env::args_os();
     let name = arguments.next()?;
     if name == watchdog::NAME {
         return Some(watchdog::main(arguments));
+    }
+    if name == releaser::NAME {
+        return Some(releaser::main());
     }
     SigSet::empty().thread_set_mask().ok();
     (name == launcher::NAME).then(|| launcher::main(arguments))

@@ -77,6 +77,7 @@ fn on_redis() {
     });
 }
 
+#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn postgres_does_not_allow_fast_takeover_from_a_killed_supervisor() {
     let Some(server) = postgres() else { return };
@@ -92,6 +93,8 @@ async fn postgres_does_not_allow_fast_takeover_from_a_killed_supervisor() {
         .start()
         .await
         .unwrap();
+    // Only the releaser knows when the program has stopped. A closed connection proves nothing.
+    kill(crate::killed::helper(&holder, "lease-releaser"), SIGKILL).unwrap();
     holder.child.signal(SIGKILL);
     let attempt = tokio::time::timeout(Duration::from_secs(1), contender.lock("job").acquire());
     assert!(attempt.await.is_err());

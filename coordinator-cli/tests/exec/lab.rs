@@ -1,6 +1,6 @@
 //! Runs processes in a temporary home directory and waits for their output.
 
-use std::io::{BufRead as _, BufReader, Read, Write as _, pipe};
+use std::io::{BufRead as _, BufReader, ErrorKind, Read, Write as _, pipe};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
@@ -70,6 +70,14 @@ impl Lab {
             "{words}: {status}\n{text}"
         );
         text
+    }
+}
+
+impl Drop for Lab {
+    /// The releaser of a killed `exec` may create SQLite's side files while they are being removed.
+    fn drop(&mut self) {
+        let is_refilled = |error: std::io::Error| error.kind() == ErrorKind::DirectoryNotEmpty;
+        while std::fs::remove_dir_all(&self.0).is_err_and(is_refilled) {}
     }
 }
 

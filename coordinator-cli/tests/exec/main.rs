@@ -16,6 +16,7 @@ mod cron;
 mod deployment;
 mod forced_changes;
 mod jobs;
+mod killed;
 mod lab;
 mod load;
 #[path = "../support/postgres.rs"]

@@ -4,6 +4,7 @@
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::ExitStatusExt as _;
+use std::time::Instant;
 
 use coordinator_servers::Tool;
 use nix::sys::signal::Signal::{
@@ -35,7 +36,7 @@ fn container(setup: &str) -> Option<String> {
 }
 
 /// Returns a wrapper that runs the command after some Python statements.
-fn after_python(setup: &str) -> Option<String> {
+pub(crate) fn after_python(setup: &str) -> Option<String> {
     let python = Tool::Python.or_skip()?;
     let code = format!(
         "import os, pty, sys\nfrom signal import *\n{setup}\nos.execv(sys.argv[1], sys.argv[1:])"
@@ -43,7 +44,7 @@ fn after_python(setup: &str) -> Option<String> {
     Some(format!(r#"exec {} -c '{code}' "$@""#, python.display()))
 }
 
-fn children(process: &Process) -> Vec<Pid> {
+pub(crate) fn children(process: &Process) -> Vec<Pid> {
     let parent = format!("\nPPid:\t{}\n", process.child.0.id());
     let child = |entry: fs::DirEntry| {
         let pid = entry.file_name().to_str()?.parse().ok()?;
@@ -187,6 +188,44 @@ fn sigterm_is_passed_on_if_processes_were_selected_by_executable() {
     helpers.retain(|pid| executable(format!("/proc/{pid}/exe")) == executable(binary()));
     terminate_with(&mut process, &helpers, None);
     assert_eq!(process.end().signal(), Some(SIGTERM as i32));
+}
+
+#[test]
+fn sigterm_is_delayed_only_while_its_sender_may_still_signal_the_program() {
+    for (ending, is_delayed) in [
+        ("exit", false),
+        ("read line", false),
+        ("kill -STOP $$", true),
+    ] {
+        let lab = Lab::new();
+        let wrapper = r#"exec env COORDINATOR_LOG=coordinator::=debug "$@""#;
+        let mut process = from_shell(&lab, wrapper, "--lock a --drain-timeout 1h", IDLE);
+        process.after("ready");
+        process.child.signal(SIGSTOP);
+        let mut sender = lab.program("sh");
+        let script = format!("kill {}; echo sent; {ending}", process.child.0.id());
+        sender.args(["-c", &script]);
+        let mut sender = Process::start(sender);
+        sender.after("sent");
+        let (stat, began) = (
+            format!("/proc/{}/stat", sender.child.0.id()),
+            Instant::now(),
+        );
+        let states = if is_delayed {
+            [") T"; 2]
+        } else {
+            [") S", ") Z"]
+        };
+        let has_settled = |stat: String| states.iter().any(|state| stat.contains(state));
+        while !has_settled(fs::read_to_string(&stat).unwrap()) {
+            assert!(began.elapsed() < MAX_WAIT, "the sender is still running");
+            std::thread::yield_now();
+        }
+        process.child.signal(SIGCONT);
+        assert_eq!(process.end().signal(), Some(SIGTERM as i32));
+        let seen = &process.seen;
+        assert_eq!(seen.contains("delaying"), is_delayed, "{ending}: {seen}");
+    }
 }
 
 #[test]

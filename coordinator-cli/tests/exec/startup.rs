@@ -17,7 +17,7 @@ const MODES: [&str; 7] = [
 ];
 
 /// Returns a server, and a URL that skips its initial quarantine.
-fn start_redis() -> Option<(Redis, String)> {
+pub(crate) fn start_redis() -> Option<(Redis, String)> {
     let server = Redis::start(&found("redis-bin", RedisProgram::find())?, &[]).unwrap();
     let url = format!("{}?trust_empty_store=true", server.url());
     Some((server, url))

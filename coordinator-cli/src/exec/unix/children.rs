@@ -25,6 +25,8 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// the kernel indefinitely, and other leases still need to be renewed.
 const MAX_BLOCKING_WAIT: Duration = Duration::from_millis(500);
 
+static REAPED: Notify = Notify::const_new();
+
 struct Owner {
     statuses: UnboundedSender<WaitStatus>,
     changed: Arc<Notify>,
@@ -43,6 +45,11 @@ pub(super) fn start_reaper() -> io::Result<()> {
         }
     });
     Ok(())
+}
+
+/// Waits until any child or adopted orphan is reaped. Cancel safe.
+pub(super) async fn any_reaped() {
+    REAPED.notified().await;
 }
 
 /// A child that leads its own process group. Dropping it kills the group.
@@ -104,7 +111,7 @@ impl Child {
         if self.kill_group() {
             let mut interval = MIN_POLL_INTERVAL;
             while self.group_has_children() {
-                tokio::time::timeout(interval, self.changed()).await.ok();
+                tokio::time::timeout(interval, any_reaped()).await.ok();
                 interval = (interval * 2).min(MAX_POLL_INTERVAL);
             }
         }
@@ -112,7 +119,7 @@ impl Child {
     }
 
     /// Returns whether there was anything to kill.
-    fn kill_group(&self) -> bool {
+    pub(super) fn kill_group(&self) -> bool {
         if self.is_finished || self.is_reused() {
             return false;
         }
@@ -162,6 +169,7 @@ fn reap() {
         }
         if !raw.stopped() {
             owners.remove(&pid);
+            REAPED.notify_waiters();
         }
     }
 }

@@ -11,10 +11,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
 use super::diagnostics::{lock_holder, waiting_for};
-use super::holding::{Holding, Subject};
+use super::holding::Subject;
 use super::member::Outcome;
 use super::program::Invocation;
-use super::supervise::{End, supervise};
+use super::supervise::{End, supervise_lease};
 use super::supervisor::Supervisor;
 use crate::failure::Failure;
 
@@ -33,6 +33,7 @@ pub(super) struct LockMode<'a> {
 
 impl LockMode<'_> {
     pub(super) async fn run(&self, invocation: &Invocation) -> Outcome {
+        self.supervisor.track_lease("lock", self.name);
         let attempt = tokio::select! {
             biased;
             () = self.supervisor.node.draining() => return Ok(None),
@@ -51,8 +52,7 @@ impl LockMode<'_> {
             }
             Err(error) => return Err(error.into()),
         };
-        let mut holding = Holding::of(guard.view(), Subject::Whole);
-        match supervise(self.supervisor, invocation, &mut holding, None).await? {
+        match supervise_lease(self.supervisor, invocation, guard.view(), Subject::Whole).await? {
             End::Exited(code) | End::Drained(code) => Ok(Some(code)),
             End::Lost => {
                 let reason = anyhow!(

@@ -5,7 +5,6 @@ use std::process::ExitCode;
 
 use futures_util::FutureExt as _;
 use nix::sys::signal::Signal;
-use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::folder::Folder;
@@ -41,6 +40,7 @@ pub(crate) async fn run_member(
             signal = next_stop() => (None, Some(signal)),
             joined = Box::pin(join(target, options, &role)) => {
                 let (node, backend) = joined?;
+                shared.releaser.arm(target.url()?, &node, &backend, options.ttl);
                 if role != Role::Lock {
                     service::report_ready();
                 }
@@ -99,7 +99,7 @@ async fn next_stop(signals: &mut Signals, shared: &Shared, role: &Role) -> Signa
         let can_forward = *role != Role::Cron && shared.forwarded.receiver_count() > 0;
         match signal {
             Signal::SIGTERM => {
-                shared.sigterm_at.get_or_init(Instant::now);
+                shared.broadcast.on_sigterm(signals.sigterm_sender());
                 return signal;
             }
             Signal::SIGINT => return signal,

@@ -22,7 +22,7 @@ use super::lock::LockMode;
 use super::member::{Outcome, run_member};
 use super::program::Invocation;
 use super::signals::code_of;
-use super::supervise::{Aborted, End, supervise};
+use super::supervise::{Aborted, End, supervise_lease, supervise_shards};
 use super::supervisor::Supervisor;
 use super::{launcher, scheduled};
 use crate::exec::options::{OnChange, Options};
@@ -102,6 +102,7 @@ fn invocation(options: &Options) -> Invocation {
 
 async fn elect(supervisor: &Supervisor, options: &Options, name: &str) -> Outcome {
     let node = supervisor.node();
+    supervisor.track_lease("election", name);
     let election = node.election(name);
     while !supervisor.is_shutting_down() {
         info!("{} is waiting to become leader of `{name}`", node.id());
@@ -114,8 +115,8 @@ async fn elect(supervisor: &Supervisor, options: &Options, name: &str) -> Outcom
             node.id(),
             term.term().token
         );
-        let mut holding = Holding::of(term.view(), Subject::Whole);
-        let end = supervise(supervisor, &invocation(options), &mut holding, None).await?;
+        let invocation = invocation(options);
+        let end = supervise_lease(supervisor, &invocation, term.view(), Subject::Whole).await?;
         if let ControlFlow::Break(code) = final_code(supervisor, end) {
             return Ok(code);
         }
@@ -133,6 +134,7 @@ async fn elect(supervisor: &Supervisor, options: &Options, name: &str) -> Outcom
 
 async fn shards(supervisor: &Supervisor, options: &Options, name: &str) -> Outcome {
     let node = supervisor.node();
+    supervisor.track_lease("planner", name);
     let config = ShardConfig::from(name).drain_timeout(options.settings.stop_timeout());
     // The channel can't grow beyond the number of shards.
     let (sender, arrivals) = mpsc::unbounded_channel();
@@ -186,7 +188,7 @@ async fn follow_assignment(
             () = supervisor.node.draining() => return Ok(None),
             () = holding.until_any() => {}
         }
-        let end = supervise(
+        let end = supervise_shards(
             supervisor,
             &invocation(options),
             &mut holding,
@@ -213,6 +215,7 @@ async fn every(
         node.id(),
         options.schedule.time_zone
     );
+    supervisor.track_schedule(name);
     let outcome = Cell::new(Ok(None));
     let schedule = node.schedule(name, expression);
     let schedule = options.schedule.apply(schedule, &options.settings);

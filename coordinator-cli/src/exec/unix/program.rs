@@ -7,16 +7,17 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
-use coordinator_node::MemberId;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::sys::wait::WaitStatus;
 use nix::unistd::Pid;
 
-use super::children::Child;
+use super::children::{self, Child};
 use super::folder::Folder;
 use super::holding::{Holding, Variables};
 use super::launcher;
+use super::releaser::TrackedGroup;
 use super::signals::{Received, code_of, is_caught};
+use super::supervisor::Supervisor;
 use super::terminal::Terminal;
 use super::watchdog::Watchdog;
 use crate::failure::Failure;
@@ -61,8 +62,9 @@ impl Input {
 
 /// A running program. Dropping it kills the process group.
 pub(super) struct Program {
-    // Drop order matters: the watchdog must outlive the group.
+    // Drop order matters: the watchdog and the ledger entry must outlive the group.
     child: Child,
+    _tracked: TrackedGroup,
     watchdog: Watchdog,
     terminal: Terminal,
     folder: Folder,
@@ -73,7 +75,7 @@ pub(super) struct Program {
 impl Program {
     pub(super) fn start(
         invocation: &Invocation,
-        member: &MemberId,
+        supervisor: &Supervisor,
         holding: &Holding,
         deadline: Duration,
     ) -> anyhow::Result<Self> {
@@ -84,7 +86,7 @@ impl Program {
             .envs(invocation.env.iter().cloned())
             .envs(variables)
             .envs(folder.environment())
-            .env("COORDINATOR_MEMBER", member.as_str())
+            .env("COORDINATOR_MEMBER", supervisor.node.id().as_str())
             .stdin(invocation.stdin.open(folder.path())?);
         if let Some(name) = &invocation.schedule {
             command.env("COORDINATOR_SCHEDULE", name);
@@ -98,6 +100,7 @@ impl Program {
         })?;
         Ok(Self {
             watchdog: Watchdog::start(child.pid(), folder.path(), deadline)?,
+            _tracked: supervisor.shared.releaser.track_group(child.pid()),
             terminal: Terminal::new(child.pid()),
             child,
             folder,
@@ -106,11 +109,13 @@ impl Program {
         })
     }
 
-    /// Waits until the program or its watchdog stops or exits. Cancel safe.
+    /// Waits until the program or its watchdog stops or exits. After the program has exited, it
+    /// also returns when one of its descendants may have. Cancel safe.
     pub(super) async fn changed(&self) {
         tokio::select! {
             () = self.child.changed() => {}
             () = self.watchdog.process().changed() => {}
+            () = children::any_reaped(), if self.code.is_some() => {}
         }
     }
 
@@ -140,7 +145,8 @@ impl Program {
     /// Fails if it is certain that none of the program's code ran.
     pub(super) async fn finish(mut self) -> anyhow::Result<()> {
         self.child.finish().await;
-        self.watchdog.finish().await;
+        // The lease can be released without waiting for the watchdog to exit.
+        self.watchdog.stop();
         match launcher::failure(self.folder.path()) {
             Some(reason) => Err(anyhow!(reason).context(Failure::NotExecutable)),
             None => Ok(()),

@@ -4,9 +4,9 @@ use coordinator_core::BoxError;
 use coordinator_node::ScheduledRun;
 use nix::sys::signal::Signal;
 
-use super::holding::{Holding, Subject};
+use super::holding::Subject;
 use super::program::Invocation;
-use super::supervise::{Aborted, End, supervise};
+use super::supervise::{Aborted, End, supervise_lease};
 use super::supervisor::Supervisor;
 use crate::failure::{self, Failure};
 
@@ -26,8 +26,8 @@ pub(super) async fn execute(
     invocation: &Invocation,
     run: &ScheduledRun,
 ) -> Result<End, Aborted> {
-    let mut holding = Holding::of(run.lease.clone(), Subject::Due(run.due, run.attempt));
-    supervise(supervisor, invocation, &mut holding, None).await
+    let subject = Subject::Due(run.due, run.attempt);
+    supervise_lease(supervisor, invocation, run.lease.clone(), subject).await
 }
 
 /// Marks the run according to how the program ended, and returns the result to record.

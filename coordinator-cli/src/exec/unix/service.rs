@@ -6,13 +6,22 @@ use std::io::{self, PipeWriter};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::process::{self, Command, Stdio};
+use std::sync::Once;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tracing::debug;
 
 use super::children::Child;
+use super::processes::is_idle;
 use super::signals::is_pending;
+
+/// How long a service manager may take to signal the other processes after the supervisor.
+const BROADCAST_WINDOW: Duration = Duration::from_millis(100);
+const SENDER_POLL_INTERVAL: Duration = Duration::from_micros(500);
 
 /// Detects a SIGTERM that was sent to every process of the service, as with systemd's default
 /// `KillMode`. Many programs treat a second SIGTERM as a request to skip their cleanup.
@@ -23,6 +32,8 @@ use super::signals::is_pending;
 pub(super) struct BroadcastDetector {
     /// The process exits when the pipe closes, so it can't outlive the supervisor.
     cat: Option<(Child, PipeWriter)>,
+    first_sigterm: Once,
+    is_expected: watch::Sender<bool>,
 }
 
 impl BroadcastDetector {
@@ -39,7 +50,46 @@ impl BroadcastDetector {
         let is_useful = cfg!(target_os = "linux") && process::id() != 1;
         Self {
             cat: is_useful.then(spawn).flatten(),
+            first_sigterm: Once::new(),
+            is_expected: watch::Sender::new(false),
         }
+    }
+
+    /// Expects a broadcast until the sender of the first SIGTERM sleeps or exits. A service manager
+    /// signals the processes in a single loop, so by then it has signaled all that it is going to.
+    pub(super) fn on_sigterm(&self, sender: Option<Pid>) {
+        let has_finished = move || sender.is_some_and(is_idle);
+        self.first_sigterm.call_once(|| {
+            // Our wakeup may have preempted the sender.
+            std::thread::yield_now();
+            let is_from_container_runtime = sender.is_none() && process::id() == 1;
+            if !cfg!(target_os = "linux") || is_from_container_runtime || has_finished() {
+                return;
+            }
+            debug!("delaying SIGTERM, because its sender may also signal the program");
+            let is_expected = self.is_expected.clone();
+            is_expected.send_replace(true);
+            tokio::spawn(async move {
+                let finished = async {
+                    while !has_finished() {
+                        sleep(SENDER_POLL_INTERVAL).await;
+                    }
+                };
+                timeout(BROADCAST_WINDOW, finished).await.ok();
+                is_expected.send_replace(false);
+            });
+        });
+    }
+
+    /// Returns whether a service manager may still be about to send SIGTERM to the programs.
+    pub(super) fn is_expected(&self) -> bool {
+        *self.is_expected.borrow()
+    }
+
+    /// Waits until no broadcast is expected. Cancel safe.
+    pub(super) async fn finished(&self) {
+        let mut is_expected = self.is_expected.subscribe();
+        is_expected.wait_for(|it| !it).await.ok();
     }
 
     /// Returns whether the program that `watchdog` guards has been sent SIGTERM.

@@ -3,11 +3,14 @@
 use std::fs::{self, File};
 use std::future::poll_fn;
 use std::io;
+use std::os::unix::net::UnixStream;
 use std::process::{self, Command, ExitCode};
 use std::task::Poll;
 
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
+use signal_hook::iterator::backend::SignalDelivery;
+use signal_hook::iterator::exfiltrator::WithOrigin;
 use tokio::signal::unix::{self, SignalKind};
 
 const HANDLED: [Signal; 7] = [
@@ -30,11 +33,17 @@ pub(super) struct Received {
 
 pub(super) struct Signals {
     handlers: Vec<(Received, unix::Signal)>,
+    /// Records who sent SIGTERM, which tokio doesn't report.
+    origins: SignalDelivery<UnixStream, WithOrigin>,
     had_terminal: bool,
 }
 
 impl Signals {
     pub(super) fn install() -> io::Result<Self> {
+        // Handlers run in the order of registration, so the origin is known when `next` returns.
+        let (reader, writer) = UnixStream::pair()?;
+        let sigterm = [Signal::SIGTERM as i32];
+        let origins = SignalDelivery::with_pipe(reader, writer, WithOrigin::default(), sigterm)?;
         let handlers = HANDLED.into_iter().map(|signal| {
             let received = Received {
                 signal,
@@ -44,6 +53,7 @@ impl Signals {
         });
         Ok(Self {
             handlers: handlers.collect::<io::Result<_>>()?,
+            origins,
             had_terminal: has_terminal(),
         })
     }
@@ -59,6 +69,12 @@ impl Signals {
             Poll::Pending
         })
         .await
+    }
+
+    /// Returns the process that sent the latest SIGTERM, unless it is outside our PID namespace.
+    pub(super) fn sigterm_sender(&mut self) -> Option<Pid> {
+        let sender = self.origins.pending().last()?.process?.pid;
+        (sender > 0).then(|| Pid::from_raw(sender))
     }
 
     /// Distinguishes a real hangup from a SIGHUP that requests a reload.

@@ -1,13 +1,17 @@
 //! Supervises one run of the program, from launch to termination.
 
+use std::future::pending;
+use std::pin::pin;
 use std::time::Duration;
 
+use coordinator_node::LeaseView;
+use futures_util::FutureExt as _;
 use nix::sys::signal::Signal;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use super::holding::Holding;
+use super::holding::{Holding, Subject};
 use super::program::{Invocation, Program};
 use super::signals::code_of;
 use super::supervisor::Supervisor;
@@ -40,13 +44,38 @@ impl From<Aborted> for anyhow::Error {
     }
 }
 
+/// Runs the program once, and stops it when the lease drains. Dropping this future kills the
+/// program.
+pub(super) async fn supervise_lease(
+    supervisor: &Supervisor,
+    invocation: &Invocation,
+    lease: LeaseView,
+    subject: Subject,
+) -> Result<End, Aborted> {
+    let draining = lease.draining();
+    let mut holding = Holding::of(lease, subject);
+    supervise(supervisor, invocation, &mut holding, None, draining).await
+}
+
 /// Runs the program once. When its grants change, it receives `change_signal`, or is stopped if
 /// that is `None`. Dropping this future kills the program.
-pub(super) async fn supervise(
+pub(super) async fn supervise_shards(
     supervisor: &Supervisor,
     invocation: &Invocation,
     holding: &mut Holding,
     change_signal: Option<Signal>,
+) -> Result<End, Aborted> {
+    // Shards change one at a time, so checking them periodically also batches the changes.
+    supervise(supervisor, invocation, holding, change_signal, pending()).await
+}
+
+/// Checks the grants periodically, and also as soon as `changed` completes.
+async fn supervise(
+    supervisor: &Supervisor,
+    invocation: &Invocation,
+    holding: &mut Holding,
+    change_signal: Option<Signal>,
+    changed: impl Future<Output = ()>,
 ) -> Result<End, Aborted> {
     let ttl = supervisor.options.ttl;
     let launch_permit = supervisor.shared.launches.acquire().await.ok();
@@ -58,7 +87,7 @@ pub(super) async fn supervise(
         sleep(check_interval(ttl)).await;
     }
     let program = deadline(holding, ttl)
-        .and_then(|deadline| Program::start(invocation, supervisor.node.id(), holding, deadline))
+        .and_then(|deadline| Program::start(invocation, supervisor, holding, deadline))
         .map_err(Aborted::NotStarted)?;
     let mut run = Run {
         supervisor,
@@ -72,7 +101,7 @@ pub(super) async fn supervise(
         signaled: None,
     };
     run.log_share();
-    let end = run.watch().await;
+    let end = run.watch(changed).await;
     run.program.finish().await.map_err(Aborted::NotStarted)?;
     end.map_err(Aborted::Killed)
 }
@@ -118,10 +147,12 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    async fn watch(&mut self) -> anyhow::Result<End> {
+    async fn watch(&mut self, changed: impl Future<Output = ()>) -> anyhow::Result<End> {
         let interval = check_interval(self.supervisor.options.ttl);
         let mut forwarded = self.supervisor.shared.forwarded.subscribe();
-        let mut saw_shutdown = false;
+        let broadcast = &self.supervisor.shared.broadcast;
+        let mut changed = pin!(changed.fuse());
+        let mut shutdown = pin!(self.supervisor.node.draining().fuse());
         loop {
             let code = self.program.check()?;
             self.launch_permit.take_if(|_| self.program.is_launched());
@@ -146,7 +177,9 @@ impl Run<'_> {
             tokio::select! {
                 () = self.program.changed() => {}
                 () = sleep(interval) => {}
-                () = self.supervisor.node.draining(), if !saw_shutdown => saw_shutdown = true,
+                () = &mut changed => {}
+                () = &mut shutdown => {}
+                () = broadcast.finished(), if broadcast.is_expected() => {}
                 Ok(received) = forwarded.recv() => {
                     self.program.forward(received);
                     if self.schedule.is_some() {
@@ -166,8 +199,9 @@ impl Run<'_> {
                 .await
                 .ok();
         }
-        if self.supervisor.expects_broadcast() && !self.has_received_sigterm() {
-            sleep(interval).await;
+        if !self.has_received_sigterm() {
+            let broadcast = &self.supervisor.shared.broadcast;
+            timeout(interval, broadcast.finished()).await.ok();
         }
         if self.has_received_sigterm() || (has_children && self.must_stop_for_shutdown()) {
             self.terminate(Reason::Drain);
@@ -179,7 +213,7 @@ impl Run<'_> {
             if is_expiring(self.holding, self.supervisor.options.ttl) {
                 self.terminate(Reason::Expiry);
                 self.warn("cannot renew the lease; sent SIGTERM to the program");
-            } else if self.supervisor.expects_broadcast() {
+            } else if self.supervisor.shared.broadcast.is_expected() {
                 // Sending SIGTERM now could deliver it twice.
             } else if self.must_stop_for_shutdown() {
                 self.terminate(Reason::Drain);

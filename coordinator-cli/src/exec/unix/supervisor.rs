@@ -1,13 +1,13 @@
 //! State shared by the signal loop and every run of a program.
 
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::sync::Arc;
 
+use coordinator_core::Key;
 use coordinator_node::{Backend, Node};
 use futures_util::FutureExt as _;
 use tokio::sync::{Notify, Semaphore, broadcast};
-use tokio::time::Instant;
 
+use super::releaser::Releaser;
 use super::service::BroadcastDetector;
 use super::signals::Received;
 use crate::exec::settings::MemberOptions;
@@ -15,8 +15,6 @@ use crate::exec::settings::MemberOptions;
 /// Spawning blocks the thread that renews leases, so runs that are due together take turns.
 const MAX_CONCURRENT_LAUNCHES: usize = 4;
 const MAX_QUEUED_SIGNALS: usize = 16;
-/// How long a service manager may take to signal the other processes after the supervisor.
-const BROADCAST_WINDOW: Duration = Duration::from_millis(100);
 
 /// A member that runs programs.
 #[derive(Clone)]
@@ -41,10 +39,15 @@ impl Supervisor {
         self.node.draining().now_or_never().is_some()
     }
 
-    /// Returns whether a service manager may still be about to send SIGTERM to the programs.
-    pub(super) fn expects_broadcast(&self) -> bool {
-        let received = self.shared.sigterm_at.get();
-        received.is_some_and(|at| at.elapsed() < BROADCAST_WINDOW)
+    /// Has the schedule's lease released if this process is killed.
+    pub(crate) fn track_schedule(&self, name: &str) {
+        self.track_lease("election", &format!("schedule/{name}"));
+    }
+
+    /// Has a lease released if this process is killed.
+    pub(super) fn track_lease(&self, kind: &str, name: &str) {
+        let key = Key::scoped(self.node.group(), kind, name);
+        self.shared.releaser.track_key(key);
     }
 }
 
@@ -53,7 +56,7 @@ pub(super) struct Shared {
     /// Signals for the running programs. There are no receivers on a standby.
     pub(super) forwarded: broadcast::Sender<Received>,
     pub(super) hangup: Notify,
-    pub(super) sigterm_at: OnceLock<Instant>,
+    pub(super) releaser: Releaser,
     pub(super) broadcast: BroadcastDetector,
     pub(super) launches: Semaphore,
 }
@@ -63,7 +66,7 @@ impl Shared {
         Arc::new(Self {
             forwarded: broadcast::Sender::new(MAX_QUEUED_SIGNALS),
             hangup: Notify::new(),
-            sigterm_at: OnceLock::new(),
+            releaser: Releaser::start(),
             broadcast: BroadcastDetector::start(),
             launches: Semaphore::new(MAX_CONCURRENT_LAUNCHES),
         })

@@ -94,8 +94,11 @@ impl Watchdog {
         !(self.process.has_exited() && self.is_in_time())
     }
 
-    pub(super) async fn finish(&mut self) {
-        self.process.finish().await;
+    /// Kills the watchdog, and waits for it in the background.
+    pub(super) fn stop(self) {
+        let mut process = self.process;
+        process.kill_group();
+        tokio::spawn(async move { process.finish().await });
     }
 }
 

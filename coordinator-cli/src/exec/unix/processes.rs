@@ -1,0 +1,88 @@
+//! Inspects processes that aren't our children.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::{fs, io, process};
+
+use nix::errno::Errno;
+use nix::sys::signal::{kill, killpg};
+use nix::unistd::Pid;
+
+/// Returns whether a group has any process, even a zombie or one that we can't signal.
+pub(super) fn group_exists(group: Pid) -> bool {
+    killpg(group, None) != Err(Errno::ESRCH)
+}
+
+/// Returns the groups that contain nothing but zombies. Orphans stay zombies until init reaps them,
+/// which never happens in some containers.
+///
+/// The groups must have been sent SIGKILL, or a process could fork and exit during the scan.
+pub(super) fn zombie_groups() -> Option<BTreeSet<Pid>> {
+    let hides_processes = fs::read_to_string("/proc/mounts")
+        .ok()?
+        .contains("hidepid=");
+    if hides_processes || !has_own_proc() {
+        return None;
+    }
+    let (mut dead, mut alive) = (BTreeSet::new(), BTreeSet::new());
+    for entry in fs::read_dir("/proc").ok()? {
+        let entry = entry.ok()?;
+        if !entry.file_name().as_encoded_bytes()[0].is_ascii_digit() {
+            continue;
+        }
+        match Stat::read(&entry.path()) {
+            // If only the main thread has exited, the process is also listed as a zombie.
+            Ok(stat) if stat.state == 'Z' && stat.threads == 1 => dead.insert(stat.group),
+            Ok(stat) => alive.insert(stat.group),
+            Err(error) if has_vanished(&error) => continue,
+            Err(_) => return None,
+        };
+    }
+    Some(&dead - &alive)
+}
+
+/// Returns whether a process has exited or all its threads are asleep, or `false` if unknown.
+pub(super) fn is_idle(process: Pid) -> bool {
+    if kill(process, None) == Err(Errno::ESRCH) {
+        return true;
+    }
+    let is_asleep = |thread: io::Result<fs::DirEntry>| {
+        let stat = thread.and_then(|thread| Stat::read(&thread.path()));
+        stat.is_ok_and(|stat| matches!(stat.state, 'S' | 'Z'))
+    };
+    has_own_proc()
+        && fs::read_dir(format!("/proc/{process}/task")).is_ok_and(|mut all| all.all(is_asleep))
+}
+
+/// Returns `false` if `/proc` is missing or belongs to another PID namespace.
+fn has_own_proc() -> bool {
+    fs::read_link("/proc/self").is_ok_and(|pid| *pid.as_os_str() == *process::id().to_string())
+}
+
+fn has_vanished(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::NotFound || error.raw_os_error() == Some(Errno::ESRCH as i32)
+}
+
+/// Fields of `/proc/PID/stat`.
+struct Stat {
+    state: char,
+    group: Pid,
+    threads: u32,
+}
+
+impl Stat {
+    fn read(directory: &Path) -> io::Result<Self> {
+        let bytes = fs::read(directory.join("stat"))?;
+        Self::parse(&String::from_utf8_lossy(&bytes)).ok_or(io::ErrorKind::InvalidData.into())
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        // The process name can contain spaces and parentheses.
+        let fields: Vec<_> = text.rsplit_once(") ")?.1.split(' ').collect();
+        Some(Self {
+            state: fields.first()?.parse().ok()?,
+            group: Pid::from_raw(fields.get(2)?.parse().ok()?),
+            threads: fields.get(17)?.parse().ok()?,
+        })
+    }
+}

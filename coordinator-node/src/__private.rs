@@ -1,0 +1,10 @@
+//! Internals for other crates in this workspace. They can change in any release.
+
+use coordinator_core::Instance;
+
+use crate::node::Node;
+
+/// Returns the instance that the store records in the node's leases and membership.
+pub fn instance(node: &Node) -> Instance {
+    node.inner.context.instance
+}
