@@ -72,6 +72,10 @@ async fn run(Arguments { target, command }: Arguments) -> anyhow::Result<ExitCod
         // Hide library warnings, which would garble tables and the live view.
         _ => "coordinator::=info",
     });
+    if matches!(command, Command::Exec(_) | Command::Cron(_)) {
+        // The program briefly outlives this process, so our death must not end the lease (R5).
+        coordinator_node::sqlite::__private::withhold_liveness_proofs();
+    }
     match command {
         Command::Exec(options) => exec::run(&target, &options).await,
         Command::Cron(options) => cron::run(&target, &options).await,

@@ -209,7 +209,21 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
     ("P19", SESSIONS),
     ("P20", SESSIONS),
     ("P21", SESSIONS),
+    ("P25", SESSIONS),
     ("F2", SESSIONS),
+    ("R5", FILE_LOCKS),
+    ("R6", FILE_LOCKS),
+    ("R7", FILE_LOCKS),
+    ("W9", RELEASER),
+    ("W10", RELEASER),
+    ("D4", COSTS),
+    ("D5", COSTS),
+    ("G9", COSTS),
+    (
+        "S13",
+        "work takes no virtual time, so it can't delay a heartbeat; the node's tests count polls",
+    ),
+    ("U24", "the memory backend has no message log"),
     (
         "F3",
         "the memory backend has no transactions; a test of blocking by fenced transactions \
@@ -219,6 +233,14 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
 
 const SESSIONS: &str = "the memory backend has no sessions; the takeover model, which has its own injected bugs, \
  and tests on a real server cover the rule";
+
+const FILE_LOCKS: &str = "the memory backend has no file locks; the file lock model and tests that kill real \
+ processes cover the rule";
+
+const RELEASER: &str = "the simulation has no child processes; the releaser model and tests that kill `exec` \
+ cover the rule";
+
+const COSTS: &str = "the rule applies to one backend's requests; tests on a real server cover it";
 
 /// Returns all mutants, grouped by subject.
 pub(crate) fn all() -> Vec<Mutant> {
