@@ -2,6 +2,7 @@
 
 use coordinator_core::Instance;
 
+pub use crate::lease::shard_signals;
 use crate::node::Node;
 
 /// Returns the instance that the store records in the node's leases and membership.

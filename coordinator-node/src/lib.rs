@@ -168,12 +168,6 @@ pub use coordinator_core::{Held, HeldShard};
 #[doc(hidden)]
 pub use node::health::MembershipHealth as Standing;
 
-/// Internals shared with the other crates in this workspace. They can change in any release.
-#[doc(hidden)]
-pub mod __private {
-    pub use crate::lease::shard_signals;
-}
-
 /// Triggers a warning when the enum's old name is imported. `#[deprecated]` has no effect on
 /// re-exports.
 #[deprecated(note = "renamed to `MembershipHealth`")]

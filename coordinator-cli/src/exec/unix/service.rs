@@ -110,7 +110,7 @@ pub(super) fn report_ready() {
         tokio::spawn(async move {
             loop {
                 notify("WATCHDOG=1");
-                tokio::time::sleep(Duration::from_micros(micros) / 3).await;
+                sleep(Duration::from_micros(micros) / 3).await;
             }
         });
     }
