@@ -93,7 +93,11 @@ fn cron_releases_running_and_idle_jobs() {
     let mut leader = Process::start(lab.command(&cron));
     leader.after("ready");
     let held = || {
-        let leaders = lab.expect(&format!("--backend {SQLITE} leaders"), 0, "");
+        let leaders = lab.expect(
+            &format!("--backend {SQLITE}?max_ttl_seconds=600 leaders"),
+            0,
+            "",
+        );
         leaders.matches("doomed").count()
     };
     let began = Instant::now();
@@ -156,8 +160,16 @@ fn a_late_releaser_spares_a_successor_with_the_same_name() {
     second.after("ready");
     first.child.signal(SIGKILL);
     first.end();
-    lab.expect(&format!("--backend {SQLITE} leaders"), 0, "same");
-    let members = lab.expect(&format!("--backend {SQLITE} members --json"), 0, "same");
+    lab.expect(
+        &format!("--backend {SQLITE}?max_ttl_seconds=600 leaders"),
+        0,
+        "same",
+    );
+    let members = lab.expect(
+        &format!("--backend {SQLITE}?max_ttl_seconds=600 members --json"),
+        0,
+        "same",
+    );
     assert!(!members.contains("\"left\""), "{members}");
 }
 
@@ -168,7 +180,15 @@ fn the_releaser_is_idle_and_shows_no_url_while_the_supervisor_lives() {
     leader.after("ready");
     let releaser = helper(&leader, "lease-releaser");
     let count = |folder| fs::read_dir(format!("/proc/{releaser}/{folder}")).unwrap();
-    assert_eq!((count("task").count(), count("fd").count()), (1, 3));
+    assert_eq!(count("task").count(), 1);
+    // Apart from its standard streams, it only has what it inherited from the test runner.
+    for file in count("fd").flatten() {
+        let number: u32 = file.file_name().to_str().unwrap().parse().unwrap();
+        if number > 2 {
+            let inherited = fs::read_link(format!("/proc/self/fd/{number}")).ok();
+            assert_eq!(file.path().read_link().ok(), inherited);
+        }
+    }
     let arguments = fs::read(format!("/proc/{releaser}/cmdline")).unwrap();
     assert_eq!(arguments, b"lease-releaser\0");
 }

@@ -15,7 +15,7 @@ pub(super) const NO_EXPIRY_TIMER: Edit = expression(
     "self.clock.sleep_until(Some(until))",
     "self.clock.sleep_until(None)",
 )
-.within("() = self.clock.sleep_until(Some(until)) => {}");
+.within("let timer = pin!(self.clock.sleep_until(Some(until)));");
 
 pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
