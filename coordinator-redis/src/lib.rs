@@ -190,7 +190,6 @@
 mod active_tags;
 mod assignments;
 mod backend;
-mod batcher;
 mod bus;
 mod checkpoints;
 mod client;
@@ -209,7 +208,6 @@ mod netstring;
 mod notifier;
 mod probe;
 mod pubsub_mode;
-mod queued_claims;
 mod reply;
 mod requests;
 mod scan;

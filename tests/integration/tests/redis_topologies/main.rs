@@ -11,7 +11,6 @@
     reason = "tests fail by panicking and print measurements"
 )]
 
-mod batches;
 mod fixture;
 mod load;
 mod messages;
