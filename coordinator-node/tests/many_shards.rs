@@ -69,6 +69,7 @@ async fn owner_of(store: &MemoryStore, shards: u16) -> (Node, Arc<Counts>) {
     (node, counts)
 }
 
+/// S13.
 #[tokio::test(start_paused = true)]
 async fn idle_shards_are_never_polled() {
     let mut polls = Vec::new();
@@ -82,6 +83,7 @@ async fn idle_shards_are_never_polled() {
     assert!(polls[1] <= polls[0] + 50, "{polls:?}");
 }
 
+/// S13.
 #[tokio::test(start_paused = true)]
 async fn shards_start_in_slices_and_their_acks_are_batched() {
     let store = MemoryStore::new();

@@ -167,6 +167,7 @@ async fn next(events: &mut ShardSubscription<String>) -> ShardEvent<String> {
     }
 }
 
+/// U24.
 #[tokio::test(start_paused = true)]
 async fn sixty_four_shards_read_the_log_about_once_from_any_positions() {
     type StartOf = fn(usize) -> usize;
@@ -202,6 +203,7 @@ async fn sixty_four_shards_read_the_log_about_once_from_any_positions() {
     }
 }
 
+/// U24.
 #[tokio::test(start_paused = true)]
 async fn stalled_and_late_shards_catch_up_from_the_log_and_then_share_again() {
     let log = Arc::new(Log::default());
@@ -227,6 +229,7 @@ async fn stalled_and_late_shards_catch_up_from_the_log_and_then_share_again() {
     assert_eq!(log.frames.receiver_count(), 1);
 }
 
+/// U24.
 #[tokio::test(start_paused = true)]
 async fn only_shards_behind_the_retention_floor_receive_its_gap() {
     let log = Arc::new(Log::default());
@@ -246,6 +249,7 @@ async fn only_shards_behind_the_retention_floor_receive_its_gap() {
     }
 }
 
+/// U24.
 #[tokio::test(start_paused = true)]
 async fn an_idle_shard_advances_once_per_interval() {
     let log = Arc::new(Log::default());
@@ -265,6 +269,7 @@ async fn an_idle_shard_advances_once_per_interval() {
     );
 }
 
+/// U24.
 #[tokio::test(start_paused = true)]
 async fn a_best_effort_bus_reports_a_gap_to_the_slow_shard_only() {
     let member = Member::start(None, 2).await;
