@@ -85,12 +85,15 @@ fn a_standby_takes_over_on_redis() {
 
 /// W9.
 #[test]
-fn cron_releases_running_and_idle_jobs() {
+fn cron_releases_the_leases_of_all_running_jobs() {
     let lab = Lab::new();
-    let crontab = format!("* * * * * * {EXCLUSIVE}\n@yearly true\n");
+    // A job only holds a lease while it runs.
+    fs::write(lab.0.path().join("job"), "echo ready; sleep 1000").unwrap();
+    let crontab = "* * * * * * sh job a\n* * * * * * sh job b\n";
     fs::write(lab.0.path().join("crontab"), crontab).unwrap();
     let cron = format!("cron {} crontab", options(SQLITE, "--member doomed"));
     let mut leader = Process::start(lab.command(&cron));
+    leader.after("ready");
     leader.after("ready");
     let held = || {
         let leaders = lab.expect(
@@ -100,10 +103,7 @@ fn cron_releases_running_and_idle_jobs() {
         );
         leaders.matches("doomed").count()
     };
-    let began = Instant::now();
-    while held() < 2 {
-        assert!(began.elapsed() < MAX_WAIT, "cron doesn't lead both jobs");
-    }
+    assert_eq!(held(), 2);
     leader.child.signal(SIGKILL);
     leader.end();
     assert_eq!(held(), 0);
