@@ -34,17 +34,25 @@ local function grant(token)
   redis.call('PUBLISH', group_channel, 'l' .. token .. ' ' .. name)
 end
 
--- Fast path: a released lease with no waiters. It runs before the other libraries are loaded.
+-- Fast path: a released lease that has no waiters, or is reserved for this claim. It runs before
+-- the other libraries are loaded.
 if store.quarantine == 0 then
-  local last_token, released, last_instance, last_attempt, reserved_until, fence =
-    unpack(redis.call('HMGET', lease_key,
-      'token', 'released', 'instance', 'attempt', 'kept_until', 'fence'))
+  local last_token, released, last_instance, last_attempt, fence,
+    reserved_until, reserved_owner, reserved_ticket = unpack(redis.call('HMGET', lease_key,
+      'token', 'released', 'instance', 'attempt', 'fence',
+      'kept_until', 'kept_owner', 'kept_ticket'))
   local is_retry = last_instance == instance and last_attempt == attempt
-  local is_free = released == '1' and not reserved_until
-  if is_free and not is_retry and redis.call('ZCARD', queue_key) == 0 then
+  local is_woken = reserved_until and tonumber(reserved_until) > now and reserved_owner == owner
+    and string.find(reserved_ticket or '', instance .. '/' .. attempt .. '/', 1, true) == 1
+  if released == '1' and not is_retry
+    and (is_woken or not reserved_until and redis.call('ZCARD', queue_key) == 0) then
     local token = next_token(last_token, fence)
     if not token then
       return { 'numbers' }
+    end
+    if is_woken then
+      redis.call('HDEL', lease_key,
+        'kept_owner', 'kept_ticket', 'kept_until', 'shared_from', 'last')
     end
     grant(token)
     return { 'granted', token }

@@ -6,11 +6,11 @@
 local numbers = require('numbers')
 local now = require('clock').now
 
-local identity_key, lease_key, queue_key, waiters_key = unpack(KEYS)
+local _, lease_key, queue_key, waiters_key = unpack(KEYS)
 local group_channel, name, instance, token, successor = unpack(ARGV)
 
-local stored_token, stored_instance, released, expires =
-  unpack(redis.call('HMGET', lease_key, 'token', 'instance', 'released', 'expires'))
+local stored_token, stored_instance, released, expires, reserved_until =
+  unpack(redis.call('HMGET', lease_key, 'token', 'instance', 'released', 'expires', 'kept_until'))
 local is_ours = stored_token == token and stored_instance == instance
 if not is_ours or released ~= '0' or tonumber(expires) <= now then
   return 'not_held'
@@ -23,9 +23,13 @@ if successor == '' and redis.call('ZCARD', queue_key) == 0 then
   return 'released'
 end
 
-local leases = require('leases')
 local wait_queue = require('wait_queue')
-local lease = leases.read(identity_key, lease_key, queue_key, waiters_key)
+local lease = {
+  key = lease_key,
+  queue_key = queue_key,
+  waiters_key = waiters_key,
+  kept_until = tonumber(reserved_until or 0),
+}
 if successor ~= '' then
   wait_queue.hand_over(lease, successor)
 else

@@ -147,9 +147,7 @@ fn warn_of_url_parameters(config: RedisConfig) -> RedisConfig {
 impl From<RedisBackend> for Backend {
     fn from(backend: RedisBackend) -> Self {
         let connections = backend.connections;
-        let requests = Requests {
-            connections: connections.clone(),
-        };
+        let requests = Requests::new(connections.clone());
         let store = StoreAdapter::new(requests, connections.clone());
         Self::from_store(store).with_bus(RedisBus::new(connections))
     }

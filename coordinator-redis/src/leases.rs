@@ -13,11 +13,12 @@ use coordinator_core::{
 };
 use tokio::time::timeout;
 
+use crate::batcher::Request;
 use crate::connections::Connections;
 use crate::names::Tag;
 use crate::notifier::NotificationTopic;
 use crate::reply::{Value, hex, microseconds, or_empty, part, split_head};
-use crate::requests::Requests;
+use crate::requests::{RENEW, Requests};
 use crate::scan::scan;
 use crate::script::{Script, script};
 use crate::verdict::{Verdict, quarantined};
@@ -30,7 +31,6 @@ static LIST: Script = script!(Unchecked, "lease_list");
 static WAIT: Script = script!(ChecksIdentity, "lease_wait");
 static CANCEL_WAIT: Script = script!(Unchecked, "lease_cancel_wait");
 static SWEEP: Script = script!(ChecksIdentity, "lease_sweep");
-static RENEW: Script = script!(Grants, "lease_renew");
 
 /// How often to poll in case a notification is lost.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -58,6 +58,10 @@ impl LeaseKeys {
             index_key(&tag),
         ];
         Self { tag, keys }
+    }
+
+    fn without_index(&self) -> &[Bytes] {
+        &self.keys[..3]
     }
 
     async fn run(
@@ -104,11 +108,45 @@ impl Requests {
         let topic = NotificationTopic::lock(&self.connections.names.tag(&group_of(key)), key);
         self.connections.notifier.listen(topic).await
     }
+
+    /// Looks up the holder in a batch, if `claim` is waiting in the lease's queue (D5). Returns
+    /// `None` if the claim needs a full acquire request, and does so as soon as its wait ends.
+    async fn holder_ahead_of(&self, claim: &Claim) -> Result<Option<Holder>, StoreError> {
+        let Some(mut queued) = self.queued_claims.get(claim) else {
+            return Ok(None);
+        };
+        let (refresh, deadline) = (queued.borrow().clone(), self.refreshes.deadline(claim.ttl));
+        tokio::select! {
+            biased;
+            _ = queued.changed() => Ok(None),
+            reply = self.refreshes.run(refresh, deadline) => match reply {
+                Some(Ok(reply)) => refreshed(&reply).map(Some),
+                Some(Err(_)) | None => Ok(None),
+            },
+        }
+    }
+
+    /// Sends a renewal, in a batch if other renewals are due (D4).
+    async fn send_renewal(&self, claim: &Claim, request: Request) -> Result<Value, StoreError> {
+        // The work can't start or resume until an untrusted grant is confirmed, so don't delay it.
+        if claim.trusted {
+            let deadline = self.renewals.deadline(claim.ttl);
+            if let Some(reply) = self.renewals.run(request.clone(), deadline).await {
+                return reply;
+            }
+        }
+        let Request { tag, keys, args } = request;
+        let replies = self.connections.run(&RENEW, &tag, &keys, args).await?;
+        part(replies.list()?, 0).cloned()
+    }
 }
 
 impl LeaseRequests for Requests {
     async fn acquire(&self, claim: &Claim) -> Result<Acquisition, StoreError> {
         self.connections.check_may_grant()?;
+        if let Some(holder) = self.holder_ahead_of(claim).await? {
+            return Ok(Acquisition::HeldBy(holder));
+        }
         let lease_keys = LeaseKeys::of(&self.connections, &claim.key);
         self.connections.active_tags.touch(&lease_keys.tag);
         let mut args = grant_args(claim, &lease_keys.tag);
@@ -126,13 +164,20 @@ impl LeaseRequests for Requests {
 
     async fn renew(&self, claim: &Claim, token: FencingToken) -> Result<Renewal, StoreError> {
         let tag = self.connections.names.tag(&group_of(&claim.key));
-        let keys = [lease_key(&tag, &claim.key), index_key(&tag)];
+        let keys = vec![lease_key(&tag, &claim.key), index_key(&tag)];
         let mut args = grant_args(claim, &tag);
         args.push(token.to_string().into());
-        if !claim.trusted {
-            args.push("untrusted".into());
-        }
-        let reply = self.connections.run(&RENEW, &tag, &keys, args).await?;
+        args.push(
+            if claim.trusted {
+                "trusted"
+            } else {
+                "untrusted"
+            }
+            .into(),
+        );
+        let reply = self
+            .send_renewal(claim, Request { tag, keys, args })
+            .await?;
         match Verdict::parse(&reply)? {
             (Verdict::Renewed, _) => Ok(Renewal::Renewed),
             (Verdict::Lost, _) => Ok(Renewal::Lost),
@@ -175,7 +220,7 @@ impl LeaseRequests for Requests {
     }
 
     async fn wait_turn(&self, claim: &Claim) -> Result<(), StoreError> {
-        WaiterGuard::wait(&self.connections, claim).await
+        WaiterGuard::wait(self, claim).await
     }
 
     /// Subscribes before reading, so that a change right after the read isn't missed.
@@ -222,6 +267,14 @@ fn grant_args(claim: &Claim, tag: &Tag) -> Vec<Bytes> {
         claim.id.to_string().into(),
         microseconds(claim.ttl).into(),
     ]
+}
+
+/// Parses one waiter's reply from `lease_refresh.lua`.
+fn refreshed(reply: &Value) -> Result<Holder, StoreError> {
+    match Verdict::parse(reply)? {
+        (Verdict::Held, parts) => holder(parts),
+        (other, _) => Err(other.unexpected()),
+    }
 }
 
 fn holder(parts: &[Value]) -> Result<Holder, StoreError> {

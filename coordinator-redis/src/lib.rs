@@ -190,6 +190,7 @@
 mod active_tags;
 mod assignments;
 mod backend;
+mod batcher;
 mod bus;
 mod checkpoints;
 mod client;
@@ -208,6 +209,7 @@ mod netstring;
 mod notifier;
 mod probe;
 mod pubsub_mode;
+mod queued_claims;
 mod reply;
 mod requests;
 mod scan;

@@ -53,6 +53,7 @@ macro_rules! libraries {
 
 /// The name and source of each library that scripts can `require`.
 const LIBRARIES: &[(&str, &str)] = libraries![
+    "batch",
     "checkpoints",
     "clock",
     "envelope",

@@ -1,4 +1,5 @@
 -- The FIFO queue of waiters for a lease (D2). All functions take a lease from `leases.read`.
+-- Except for `admits`, they only read its three keys and `kept_until`.
 --
 -- The queue is a sorted set of tickets, "<instance>/<attempt>/<n>". The waiters hash maps each
 -- ticket to "<deadline> <turn duration> <channel> <owner>".
@@ -6,7 +7,6 @@
 -- A free lease is reserved for the first waiter for a limited time, called its turn. Waiters
 -- receive two kinds of messages on their channel: `w<ticket>` (your turn) and `v<ticket>` (poll
 -- now).
-local leases = require('leases')
 local numbers = require('numbers')
 local now = require('clock').now
 
@@ -21,10 +21,12 @@ local function admits(lease, owner, instance, attempt)
     or woken_instance == instance and (woken_attempt == attempt or now >= lease.shared_from))
 end
 
-local function reserve(lease, owner, ticket, duration)
+-- `is_queue_empty` is optional, and saves looking up the last position.
+local function reserve(lease, owner, ticket, duration, is_queue_empty)
   lease.kept_owner, lease.kept_ticket = owner, ticket
   lease.kept_until, lease.shared_from = now + duration, now + duration / 2
-  lease.last = redis.call('ZRANGE', lease.queue_key, -1, -1, 'WITHSCORES')[2] or '0'
+  lease.last = not is_queue_empty
+    and redis.call('ZRANGE', lease.queue_key, -1, -1, 'WITHSCORES')[2] or '0'
   redis.call('HSET', lease.key, 'kept_owner', owner, 'kept_ticket', ticket,
     'kept_until', numbers.format(lease.kept_until),
     'shared_from', numbers.format(lease.shared_from), 'last', lease.last)
@@ -50,15 +52,28 @@ local function read_waiter(lease, ticket)
   return { turn = tonumber(turn), channel = channel, owner = owner }
 end
 
+local function write_waiter(lease, ticket, waiter)
+  local fields = { numbers.format(waiter.deadline), waiter.turn, waiter.channel, waiter.owner }
+  redis.call('HSET', lease.waiters_key, ticket, table.concat(fields, ' '))
+end
+
 -- Stores a waiter, {deadline, turn, channel, owner}. A ticket that is already queued keeps its
 -- position.
 local function enqueue(lease, ticket, waiter)
-  local fields = { numbers.format(waiter.deadline), waiter.turn, waiter.channel, waiter.owner }
-  redis.call('HSET', lease.waiters_key, ticket, table.concat(fields, ' '))
+  write_waiter(lease, ticket, waiter)
   if not redis.call('ZSCORE', lease.queue_key, ticket) then
     local last = redis.call('ZRANGE', lease.queue_key, -1, -1, 'WITHSCORES')[2]
     redis.call('ZADD', lease.queue_key, tonumber(last or 0) + 1, ticket)
   end
+end
+
+-- Like `enqueue`, but only for a ticket that is already queued. Returns whether it was.
+local function refresh(lease, ticket, waiter)
+  if not redis.call('ZSCORE', lease.queue_key, ticket) then
+    return false
+  end
+  write_waiter(lease, ticket, waiter)
+  return true
 end
 
 local function remove(lease, ticket)
@@ -92,18 +107,20 @@ end
 local function wake_first(lease, caller_ticket)
   clear_reservation(lease)
   while true do
-    local ticket = redis.call('ZRANGE', lease.queue_key, 0, 0)[1]
+    local ticket, next_ticket = unpack(redis.call('ZRANGE', lease.queue_key, '0', '1'))
     if not ticket then
       return
     end
     local waiter = read_waiter(lease, ticket)
     remove(lease, ticket)
     if waiter then
-      reserve(lease, waiter.owner, ticket, waiter.turn)
+      reserve(lease, waiter.owner, ticket, waiter.turn, not next_ticket)
       if ticket ~= caller_ticket then
         redis.call('PUBLISH', waiter.channel, 'w' .. ticket)
       end
-      notify_next(lease, waiter.channel)
+      if next_ticket then
+        notify_next(lease, waiter.channel)
+      end
       return
     end
   end
@@ -111,6 +128,7 @@ end
 
 -- Reserves the lease for `owner` ahead of all waiters, whether or not it is queued.
 local function hand_over(lease, owner)
+  local leases = require('leases')
   for _, ticket in ipairs(redis.call('ZRANGE', lease.queue_key, 0, -1)) do
     local waiter = read_waiter(lease, ticket)
     if not waiter then
@@ -131,6 +149,7 @@ return {
   admits = admits,
   clear_reservation = clear_reservation,
   enqueue = enqueue,
+  refresh = refresh,
   remove = remove,
   wake_first = wake_first,
   hand_over = hand_over,

@@ -6,12 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use coordinator_backend_kit::StoreError;
 use coordinator_core::{Claim, ErrorKind};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::{CANCEL_WAIT, LeaseKeys, WAIT};
+use super::{CANCEL_WAIT, LeaseKeys, WAIT, refreshed};
+use crate::batcher::{BATCH_INTERVAL, Batcher, Request};
 use crate::connections::Connections;
 use crate::notifier::{NotificationTopic, TURN};
 use crate::reply::{hex, microseconds, part};
+use crate::requests::Requests;
 use crate::verdict::Verdict;
 
 /// Limits on how long a free lease stays reserved for the first waiter before it is offered to the
@@ -28,6 +30,9 @@ const POLL_DELAY: Duration = Duration::from_millis(20);
 
 /// Delay before retrying a failed poll. A reconnect triggers the retry sooner.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
+
+/// Waits up to this long end in a full poll. They are retries, or the lease is about to expire.
+const MAX_UNBATCHED_WAIT: Duration = RETRY_AFTER;
 
 /// An entry in the wait queue. Dropping it removes the waiter and passes any reservation to the
 /// next one.
@@ -50,12 +55,10 @@ impl WaiterGuard {
     /// Waits until it is the claim's turn.
     ///
     /// Subscribes before polling, so that a wakeup right after the poll isn't missed.
-    pub(super) async fn wait(
-        connections: &Arc<Connections>,
-        claim: &Claim,
-    ) -> Result<(), StoreError> {
+    pub(super) async fn wait(requests: &Requests, claim: &Claim) -> Result<(), StoreError> {
         // Tickets are per wait rather than per claim, so that cleanup for a canceled wait can't
         // remove the claim's next entry.
+        let connections = &requests.connections;
         let notifier = &connections.notifier;
         let (instance, number) = (hex(claim.instance), notifier.next_ticket());
         let ticket = format!("{instance}/{}/{number}", claim.id);
@@ -68,8 +71,10 @@ impl WaiterGuard {
             left: false,
         };
         let poll_interval = MIN_POLL_INTERVAL.max(claim.ttl / 2);
+        let refresh = guard.refresh_request(claim, poll_interval);
+        let _registration = requests.queued_claims.register(claim, refresh.clone());
         loop {
-            let duration = match guard.poll_queue(claim, poll_interval).await {
+            let duration = match guard.poll_queue(refresh.args.clone()).await {
                 Ok(QueueStatus::TryNow) => break,
                 Ok(QueueStatus::Wait(duration)) => duration,
                 Err(error) => match error.kind() {
@@ -79,24 +84,23 @@ impl WaiterGuard {
                     ErrorKind::Quarantined { .. } | ErrorKind::Rejected => return Err(error),
                 },
             };
-            // Poll again on any other notification or on timeout.
+            // Poll again after any other notification.
             let is_turn = async {
                 waiter.notified().await == Some(TURN)
                     || timeout(POLL_DELAY, waiter.notified()).await == Ok(Some(TURN))
             };
-            if timeout(duration.min(poll_interval), is_turn).await == Ok(true) {
-                break;
+            tokio::select! {
+                biased;
+                is_turn = is_turn => if is_turn { break },
+                () = stay_queued(&requests.refreshes, &refresh, duration, poll_interval) => {}
             }
         }
         guard.left = true;
         Ok(())
     }
 
-    async fn poll_queue(
-        &self,
-        claim: &Claim,
-        poll_interval: Duration,
-    ) -> Result<QueueStatus, StoreError> {
+    /// Builds the request for `lease_refresh.lua`. `lease_wait.lua` takes the same arguments.
+    fn refresh_request(&self, claim: &Claim, poll_interval: Duration) -> Request {
         let args = vec![
             claim.owner.as_str().to_owned().into(),
             hex(claim.instance).into(),
@@ -106,6 +110,14 @@ impl WaiterGuard {
             microseconds(poll_interval * 2 + MIN_POLL_INTERVAL).into(),
             self.connections.notifier.own_channel(),
         ];
+        Request {
+            tag: self.lease_keys.tag.clone(),
+            keys: self.lease_keys.without_index().to_vec(),
+            args,
+        }
+    }
+
+    async fn poll_queue(&self, args: Vec<Bytes>) -> Result<QueueStatus, StoreError> {
         let reply = self.lease_keys.run(&self.connections, &WAIT, args).await?;
         match Verdict::parse(&reply)? {
             (Verdict::TryNow, _) => Ok(QueueStatus::TryNow),
@@ -113,6 +125,30 @@ impl WaiterGuard {
             (other, _) => Err(other.unexpected()),
         }
     }
+}
+
+/// Polls in batches while another claim holds the lease, and returns when a full poll is due (D5).
+///
+/// A poll joins a batch early rather than late, so batching doesn't delay a takeover unless this
+/// process is already behind.
+async fn stay_queued(
+    refreshes: &Batcher,
+    refresh: &Request,
+    mut free_in: Duration,
+    poll_interval: Duration,
+) {
+    while free_in > MAX_UNBATCHED_WAIT {
+        let due = Instant::now() + free_in.min(poll_interval);
+        sleep_until(due - BATCH_INTERVAL).await;
+        // After a stall, every poll is overdue. Sending each one alone would prolong the overload.
+        let deadline = due.max(refreshes.deadline(poll_interval));
+        let Some(Ok(reply)) = refreshes.run(refresh.clone(), deadline).await else {
+            return;
+        };
+        let holder = refreshed(&reply).ok();
+        free_in = holder.and_then(|holder| holder.free_in).unwrap_or_default();
+    }
+    sleep(free_in).await;
 }
 
 impl Drop for WaiterGuard {

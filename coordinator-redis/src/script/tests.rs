@@ -9,7 +9,7 @@ use super::{LIBRARIES, dependencies};
 
 const KEYWORDS_AND_GLOBALS: &str = "\
     and break do else elseif end false for function if in local nil not or repeat return then \
-    true until while ARGV KEYS ipairs math redis require string table tonumber \
+    true until while ARGV KEYS ipairs math pcall redis require string table tonumber \
     tostring type unpack";
 
 /// Returns the name and source of each Lua file in a directory of this crate.

@@ -216,6 +216,8 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
     ("R7", FILE_LOCKS),
     ("W9", RELEASER),
     ("W10", RELEASER),
+    ("D4", COSTS),
+    ("D5", COSTS),
     ("G9", COSTS),
     (
         "S13",

@@ -70,6 +70,7 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("durable/packed", |bench| Box::pin(durable::packed(bench))),
     ("durable/writers", |bench| Box::pin(durable::writers(bench))),
     ("lock/round", |bench| Box::pin(locks::round_trip(bench))),
+    ("lock/names", |bench| Box::pin(locks::new_names(bench))),
     ("lock/turn", |bench| Box::pin(locks::turn(bench))),
     ("leader/killed", |bench| Box::pin(failover::killed(bench))),
     ("leader/resigned", |bench| {
@@ -83,6 +84,7 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
     }),
     ("idle/vote", |bench| Box::pin(idle::by_vote(bench))),
     ("idle/lease", |bench| Box::pin(idle::by_lease(bench))),
+    ("idle/many", |bench| Box::pin(idle::many_elections(bench))),
     // Keep this group last because its teardown saturates the machine and would disturb later
     // groups.
     ("members/full", |bench| {

@@ -6,8 +6,10 @@
     reason = "test helpers fail by panicking"
 )]
 
+mod batches;
 mod bus;
 mod clock_steps;
+mod costs;
 mod fences;
 mod fixture;
 mod identity;

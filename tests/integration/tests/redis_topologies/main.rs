@@ -11,6 +11,7 @@
     reason = "tests fail by panicking and print measurements"
 )]
 
+mod batches;
 mod fixture;
 mod load;
 mod messages;

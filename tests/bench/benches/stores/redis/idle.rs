@@ -163,6 +163,39 @@ pub(super) async fn by_lease(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
     ])
 }
 
+/// Measures three nodes that all campaign in the same elections, with the default TTL.
+pub(super) async fn many_elections(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
+    const ELECTIONS: usize = 2_000;
+    let (mut nodes, mut campaigns) = (Vec::new(), JoinSet::new());
+    for _ in 0..3 {
+        nodes.push(locks_only(bench, "idle_many").await?);
+    }
+    for number in 0..ELECTIONS {
+        for node in &nodes {
+            let election = node.election(ElectionConfig::new(format!("e{number}")));
+            campaigns.spawn(async move { election.campaign().await });
+        }
+    }
+    let mut leaderships = Vec::new();
+    while leaderships.len() < ELECTIONS {
+        let leads = timeout(TIMEOUT, campaigns.join_next()).await?;
+        leaderships.push(leads.context("no campaign is running")???);
+    }
+    sleep(SETTLE).await;
+    let mut inspector = connection(&bench.url()).await?;
+    let per_second = count_calls(bench, &mut inspector).await? / TTL.as_secs_f64();
+    anyhow::ensure!(campaigns.try_join_next().is_none(), "a leader was replaced");
+    campaigns.shutdown().await;
+    drop(leaderships);
+    shut_down(nodes).await?;
+    Ok(vec![Figure::alone(
+        "2,000 idle elections on 3 nodes: scripts per second",
+        Unit::Count,
+        per_second,
+        Target::AtMost(100.0),
+    )])
+}
+
 fn lease() -> ElectionConfig {
     let mut config = ElectionConfig::new("e");
     config.ttl = Some(TTL);

@@ -45,7 +45,7 @@ pub(super) async fn unpacked(bench: &Bench) -> anyhow::Result<Vec<Figure>> {
          flight",
         Unit::PerSecond,
         &rounds,
-        Target::RatioAtLeast(0.5),
+        Target::RatioAtLeast(0.7),
     )])
 }
 
