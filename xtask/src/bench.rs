@@ -1,7 +1,7 @@
 //! `cargo xtask bench`: runs the benchmarks and prints the results in one table.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::artifacts;
@@ -32,15 +32,18 @@ const TARGETS: &[(&str, Target)] = &[
 const PACKAGE: &str = "coordinator-bench";
 
 /// The benchmark that uses real stores. It takes ten minutes, so it only runs if you specify a
-/// store.
+/// suite.
 const STORE_BENCH: &str = "stores";
 
-/// The stores that this benchmark supports.
-const STORES: [&str; 3] = ["postgres", "redis", "sqlite"];
+/// The suite that compares Coordinator with other locking tools.
+const PEERS: &str = "peers";
+
+/// The suites of the store benchmark.
+const SUITES: [&str; 4] = ["postgres", "redis", "sqlite", PEERS];
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
-    if let [store, ..] = arguments
-        && STORES.contains(&store.as_str())
+    if let [suite, ..] = arguments
+        && SUITES.contains(&suite.as_str())
     {
         return run_store_bench(arguments);
     }
@@ -79,7 +82,19 @@ fn run_store_bench(arguments: &[String]) -> Result<(), Error> {
     let mut command = process::cargo(bench);
     command.env("COORDINATOR_TEST_NODE", node.get_program());
     command.env("COORDINATOR_TEST_CLI", cli.get_program());
+    if arguments.first().is_some_and(|suite| suite == PEERS) {
+        command.env("COORDINATOR_TEST_PEERS", build_peers()?);
+    }
     process::run(command.args(arguments))
+}
+
+/// Builds the third-party clients, which are outside the workspace, and returns the executable.
+fn build_peers() -> Result<PathBuf, Error> {
+    let target = process::target_dir().join(PEERS);
+    let mut build = process::cargo(["build", "--quiet", "--release", "--locked"]);
+    build.args(["--manifest-path", "tests/peers/Cargo.toml", "--target-dir"]);
+    process::run(build.arg(&target))?;
+    Ok(target.join("release/coordinator-peers"))
 }
 
 /// The result of one benchmark.

@@ -57,6 +57,9 @@ Usage: cargo xtask <command> [arguments]
   bench postgres|redis|sqlite [GROUP..]
                          Benchmark a backend against a hand-written baseline on a temporary store
                            --list            List the benchmark groups
+                           --quick           Run fewer rounds, as a smoke test
+  bench peers [GROUP..]  Compare with pg_advisory_lock, Redlock, etcd, etcdctl lock and flock, skipping
+                         any that aren't installed. Takes the same options
   soak [--backend postgres|redis] [--minutes N] [--seed S] [--trace]
                          Run node processes under random faults, then check for overlapping holders,
                          lost messages and leaks. Defaults to 30 minutes on Postgres

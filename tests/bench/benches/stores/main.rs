@@ -1,5 +1,6 @@
 //! Compares each backend with a hand-written baseline that does the same job on the same server.
-//! Run it with `cargo xtask bench postgres` (or `redis`, or `sqlite`).
+//! Run it with `cargo xtask bench postgres` (or `redis`, or `sqlite`). `cargo xtask bench peers`
+//! compares Coordinator with other locking tools instead.
 //!
 //! The baseline and Coordinator alternate rounds, so both see the same noise. The reported ratio is
 //! the median of the per-round ratios. Each run starts its own server.
@@ -18,6 +19,8 @@ mod claimant;
 #[cfg(unix)]
 mod crowd;
 #[cfg(unix)]
+mod exec_shards;
+#[cfg(unix)]
 mod figure;
 #[cfg(unix)]
 mod fleet;
@@ -26,13 +29,19 @@ mod flow;
 #[cfg(unix)]
 mod growth;
 #[cfg(unix)]
+mod listing;
+#[cfg(unix)]
 mod messages;
 #[cfg(unix)]
 mod nodes;
 #[cfg(unix)]
 mod pace;
 #[cfg(unix)]
+mod peers;
+#[cfg(unix)]
 mod postgres;
+#[cfg(unix)]
+mod programs;
 #[cfg(unix)]
 mod redis;
 #[cfg(unix)]
@@ -40,11 +49,15 @@ mod run;
 #[cfg(unix)]
 mod schedules;
 #[cfg(unix)]
+mod sharded_topic;
+#[cfg(unix)]
 mod sqlite;
+#[cfg(unix)]
+mod usage;
 
 #[cfg(unix)]
 fn main() -> anyhow::Result<()> {
-    run::run()
+    peers::run_as_client().unwrap_or_else(run::run)
 }
 
 #[cfg(not(unix))]

@@ -1,6 +1,5 @@
 //! Helpers for in-process nodes and node subprocesses.
 
-use std::env;
 use std::io;
 use std::process::Command;
 use std::time::Duration;
@@ -11,6 +10,8 @@ use coordinator_harness::process::Event;
 use coordinator_node::Node;
 use futures_util::future::select_all;
 use tokio::task::JoinSet;
+
+use crate::programs;
 
 /// A generous timeout that only a hung operation should reach.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
@@ -27,14 +28,9 @@ pub(crate) async fn shut_down(nodes: Vec<Node>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The environment variable that `cargo xtask bench` sets to the path of `test-node`.
-const TEST_NODE: &str = "COORDINATOR_TEST_NODE";
-
 /// Starts a node subprocess with the given initial commands.
 pub(crate) fn process(url: &str, ttl: Duration, commands: &[&str]) -> anyhow::Result<Program> {
-    let mut command = Command::new(env::var_os(TEST_NODE).with_context(|| {
-        format!("{TEST_NODE} is not set; run this benchmark with `cargo xtask bench`")
-    })?);
+    let mut command = Command::new(programs::test_node()?);
     command.args(["--url", url, "--ttl", &ttl.as_millis().to_string()]);
     let started = Program::start(command.args(commands));
     started.context("cannot start test-node")

@@ -1,6 +1,6 @@
 //! Postgres benchmarks. The server runs on disk with `fsync` on.
 
-mod baseline;
+pub(crate) mod baseline;
 mod baseline_lock;
 mod durable;
 mod failover;
@@ -19,11 +19,11 @@ use coordinator_node::{Backend, Node};
 use coordinator_postgres::{PostgresBackend, PostgresConfig, Spill};
 
 use crate::run::{Effort, Group};
-use crate::{crowd, growth, schedules};
+use crate::{crowd, exec_shards, growth, schedules, sharded_topic};
 
 /// Production settings, plus a higher connection limit and the statement statistics that the idle
 /// benchmarks need.
-const SETTINGS: &[(&str, &str)] = &[
+pub(crate) const SETTINGS: &[(&str, &str)] = &[
     ("fsync", "on"),
     ("shared_buffers", "128MB"),
     ("max_connections", "600"),
@@ -101,6 +101,16 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("leader/cut", |bench| Box::pin(failover::cut(bench))),
     ("leader/proxied", |bench| Box::pin(failover::proxied(bench))),
     ("shards", |bench| Box::pin(shards::measure(bench))),
+    ("shards/topic", |bench| {
+        let url = format!("{}&spill=always", bench.namespace("sharded_topic"));
+        Box::pin(sharded_topic::measure(bench.effort, url))
+    }),
+    ("exec/handoff", |bench| {
+        Box::pin(exec_shards::handoff(bench.effort, bench.namespace("exec")))
+    }),
+    ("exec/idle", |bench| {
+        Box::pin(exec_shards::idle(bench.effort, bench.namespace("exec")))
+    }),
     ("growth", |bench| {
         Box::pin(growth::measure(bench.effort, bench.url(), backend_at))
     }),
@@ -110,5 +120,9 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("idle", |bench| Box::pin(idle::measure(bench))),
     ("schedules", |bench| {
         Box::pin(schedules::idle(bench.effort, |name| bench.namespace(name)))
+    }),
+    // Keep this group last because it saturates the machine and would disturb later groups.
+    ("members/full", |bench| {
+        Box::pin(crowd::fill(bench.effort, bench.url(), backend_at))
     }),
 ];

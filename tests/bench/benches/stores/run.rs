@@ -9,17 +9,19 @@ use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 use crate::figure::{Figure, table};
-use crate::{postgres, redis, sqlite};
+use crate::{peers, postgres, redis, sqlite};
 
 /// The time limit per group, which turns a hang into a failure.
 const LIMIT: Duration = Duration::from_mins(4);
+/// `members/full` watches for 90 seconds, in addition to starting and stopping 4,096 members.
+const FULL_GROUP_LIMIT: Duration = Duration::from_mins(12);
 
 /// Benchmarks a backend against hand-written baselines.
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask bench")]
 struct Options {
-    /// The store to measure.
-    store: Store,
+    /// The store to measure, or `peers` to compare with other tools.
+    suite: Suite,
     /// Run only the groups whose names contain one of these strings.
     filter: Vec<String>,
     /// List the groups.
@@ -33,12 +35,13 @@ struct Options {
     bench: bool,
 }
 
-/// The stores that can be measured.
+/// The sets of benchmark groups.
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Store {
+enum Suite {
     Postgres,
     Redis,
     Sqlite,
+    Peers,
 }
 
 /// Controls the number of rounds, which `--quick` reduces.
@@ -60,10 +63,14 @@ pub(crate) type Group<B> = (&'static str, for<'a> fn(&'a B) -> Measured<'a>);
 
 pub(crate) fn run() -> anyhow::Result<()> {
     let options = Options::parse();
-    match options.store {
-        Store::Postgres => options.run(postgres::GROUPS, postgres::Bench::start),
-        Store::Redis => options.run(redis::GROUPS, redis::Bench::start),
-        Store::Sqlite => options.run(sqlite::GROUPS, async |effort| sqlite::Bench::new(effort)),
+    match options.suite {
+        Suite::Postgres => options.run(postgres::GROUPS, postgres::Bench::start),
+        Suite::Redis => options.run(redis::GROUPS, redis::Bench::start),
+        Suite::Sqlite => options.run(sqlite::GROUPS, async |effort| sqlite::Bench::new(effort)),
+        Suite::Peers => options.run(peers::GROUPS, async |effort| {
+            println!("{}", peers::GUARANTEES);
+            Ok(effort)
+        }),
     }
 }
 
@@ -96,8 +103,13 @@ async fn measure<'a, B: 'a>(
     let mut failed = Vec::new();
     for (name, group) in chosen {
         let began = Instant::now();
+        let limit = if *name == "members/full" {
+            FULL_GROUP_LIMIT
+        } else {
+            LIMIT
+        };
         // If a group fails, keep running the remaining groups.
-        match timeout(LIMIT, group(bench)).await {
+        match timeout(limit, group(bench)).await {
             Ok(Ok(measured)) => {
                 eprintln!("{name}: {:.1} s", began.elapsed().as_secs_f64());
                 eprintln!("{}", table(&measured));
@@ -106,7 +118,7 @@ async fn measure<'a, B: 'a>(
             other => {
                 let why = match other {
                     Ok(Err(error)) => format!("{name}: {error:#}"),
-                    _ => format!("{name}: timed out after {LIMIT:?}"),
+                    _ => format!("{name}: timed out after {limit:?}"),
                 };
                 eprintln!("{why}");
                 failed.push(why);

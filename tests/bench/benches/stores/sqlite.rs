@@ -8,16 +8,15 @@ use coordinator_core::{Heartbeat, Instance, Join, Joined, async_trait};
 use coordinator_node::{Node, Topic};
 use rusqlite::Connection;
 use tempfile::TempDir;
-use tokio::task::JoinSet;
 
-use crate::claimant::Claimant;
+use crate::claimant::{Claimant, use_names};
 use crate::figure::{Figure, Target, Unit, median_secs};
 use crate::fleet::{Fleet, Queue, median_and_max};
 use crate::flow::{BYTES, Flow, ROUND, awaited};
 use crate::messages::{message, rate};
 use crate::nodes::shut_down;
 use crate::run::{Effort, Group};
-use crate::schedules;
+use crate::{listing, schedules};
 
 const BATCH: usize = 1024;
 const NO_TARGETS: (Target, Target) = (Target::Nothing, Target::Nothing);
@@ -25,6 +24,9 @@ const NO_TARGETS: (Target, Target) = (Target::Nothing, Target::Nothing);
 pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("lock/round", |bench| Box::pin(bench.lock())),
     ("lock/names", |bench| Box::pin(bench.names())),
+    ("lock/listing", |bench| {
+        Box::pin(listing::measure(bench.effort, |name| bench.url(name)))
+    }),
     ("writes", |bench| Box::pin(bench.writes())),
     ("leader/resigned", |bench| Box::pin(bench.resigned())),
     ("leader/killed", |bench| Box::pin(bench.killed())),
@@ -95,7 +97,7 @@ impl Bench {
     async fn names(&self) -> Result<Vec<Figure>> {
         let locks = coordinator_node::connect(&self.url("names")).await?.locks;
         let locks = locks.context("the backend does not support locks")?;
-        let claimant = |number: usize| Claimant::new(locks.clone(), &format!("g/lock/{number}"), 1);
+        let claimant = |number| Claimant::numbered(&locks, number);
         let (names, mut durations) = (self.effort.rounds(20_000), Vec::new());
         let timed = self.effort.rounds(1000);
         for number in 0..timed {
@@ -103,18 +105,7 @@ impl Bench {
             claimant(number).round_trip().await?;
             durations.push(began.elapsed());
         }
-        // Create the rest concurrently, so that cleanup doesn't delete the first ones meanwhile.
-        for first in (timed..names).step_by(256) {
-            let mut rounds = JoinSet::new();
-            for mut claimant in (first..names.min(first + 256)).map(claimant) {
-                rounds.spawn(async move { claimant.round_trip().await });
-            }
-            rounds
-                .join_all()
-                .await
-                .into_iter()
-                .collect::<Result<()>>()?;
-        }
+        use_names(&locks, timed..names).await?;
         let mut holder = claimant(names);
         let claim = holder.claim();
         holder.acquire(&claim).await?;

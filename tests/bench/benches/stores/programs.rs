@@ -1,0 +1,33 @@
+//! The executables that `cargo xtask bench` builds for the benchmarks.
+
+use std::env;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, Result};
+
+pub(crate) fn test_node() -> Result<PathBuf> {
+    path_in("COORDINATOR_TEST_NODE")
+}
+
+pub(crate) fn peers() -> Result<PathBuf> {
+    path_in("COORDINATOR_TEST_PEERS")
+}
+
+pub(crate) fn coordinator() -> Result<PathBuf> {
+    path_in("COORDINATOR_TEST_CLI")
+}
+
+/// Returns a `coordinator` command for the store at `url`.
+pub(crate) fn cli(url: &str) -> Result<Command> {
+    let mut command = Command::new(coordinator()?);
+    command.env("COORDINATOR_URL", url).stdin(Stdio::null());
+    Ok(command)
+}
+
+fn path_in(variable: &str) -> Result<PathBuf> {
+    let path = env::var_os(variable).map(PathBuf::from);
+    path.with_context(|| {
+        format!("{variable} is not set; run this benchmark with `cargo xtask bench`")
+    })
+}
