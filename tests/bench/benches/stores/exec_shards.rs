@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::figure::{Figure, Target, Unit};
 use crate::nodes::TIMEOUT;
-use crate::programs::cli;
+use crate::programs::{cli, stop};
 use crate::run::Effort;
 use crate::usage::Usage;
 
@@ -80,7 +80,7 @@ pub(crate) async fn idle(effort: Effort, url: String) -> Result<Vec<Figure>> {
         baseline.resident_mib()? * MB_PER_MIB,
         ours.resident_mib()? * MB_PER_MIB,
     );
-    tokio::try_join!(one.stop(), many.stop())?;
+    tokio::try_join!(stop(one.process), stop(many.process))?;
     let figure = |label, unit, pair, max| {
         let label =
             format!("exec --shards, idle with {MAX_SHARDS} shards: {label}; baseline: 1 shard");
@@ -115,7 +115,7 @@ async fn hand_off_half(
     // `exec` stops its program and warns about a late renewal before the store expires the member.
     let kept_lease = first.incarnation(members, group).await? == incarnation
         && !first.warnings().contains("renew");
-    tokio::try_join!(first.stop(), second.stop())?;
+    tokio::try_join!(stop(first.process), stop(second.process))?;
     Ok(Handoff {
         cpu_seconds,
         kept_lease,
@@ -181,11 +181,5 @@ impl Member {
 
     fn usage(&self) -> Usage {
         Usage::of(self.process.id())
-    }
-
-    async fn stop(mut self) -> Result<()> {
-        self.process.terminate()?;
-        self.process.end().await?;
-        Ok(())
     }
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result};
+use coordinator_harness::Program;
 
 pub(crate) fn test_node() -> Result<PathBuf> {
     path_in("COORDINATOR_TEST_NODE")
@@ -23,6 +24,13 @@ pub(crate) fn cli(url: &str) -> Result<Command> {
     let mut command = Command::new(coordinator()?);
     command.env("COORDINATOR_URL", url).stdin(Stdio::null());
     Ok(command)
+}
+
+/// Shuts down `exec` or `cron`. After `SIGKILL`, their releaser would keep using the store.
+pub(crate) async fn stop(mut process: Program) -> Result<()> {
+    process.terminate()?;
+    process.end().await?;
+    Ok(())
 }
 
 fn path_in(variable: &str) -> Result<PathBuf> {

@@ -2,15 +2,15 @@
 //! command with one schedule. Requires Linux.
 
 use std::fs;
-use std::process::Child;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use coordinator_harness::Program;
 use tempfile::NamedTempFile;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::figure::{Figure, Target, Unit};
-use crate::programs::cli;
+use crate::programs::{cli, stop};
 use crate::run::Effort;
 use crate::usage::Usage;
 
@@ -22,14 +22,15 @@ const SETTLE: Duration = Duration::from_secs(5);
 
 /// Runs both processes concurrently. `url` returns the URL of a separate namespace for each.
 pub(crate) async fn idle(effort: Effort, url: impl Fn(&str) -> String) -> Result<Vec<Figure>> {
-    let one = Member::start(&url("one_schedule"), 1).await?;
-    let many = Member::start(&url("many_schedules"), 1000).await?;
-    let (one, many) = (Usage::of(one.0.id()), Usage::of(many.0.id()));
+    let baseline = start_cron(&url("one_schedule"), 1).await?;
+    let ours = start_cron(&url("many_schedules"), 1000).await?;
+    let (one, many) = (Usage::of(baseline.id()), Usage::of(ours.id()));
     sleep(SETTLE).await;
     let watched = if effort.is_quick { QUICK } else { WATCHED };
     let cpu = tokio::try_join!(one.cpu_percent(watched), many.cpu_percent(watched))?;
     let memory = (one.resident_mib()?, many.resident_mib()?);
     let connections = (one.connections()?, many.connections()?);
+    tokio::try_join!(stop(baseline), stop(ours))?;
     let figure = |label, unit, pair, target| {
         Figure::paired(
             &format!("1,000 idle schedules (baseline: 1): {label}"),
@@ -53,32 +54,20 @@ pub(crate) async fn idle(effort: Effort, url: impl Fn(&str) -> String) -> Result
     Ok(figures)
 }
 
-/// A `coordinator cron` process that is killed on drop.
-struct Member(Child);
-
-impl Member {
-    /// Starts the process, and waits until it has stored all its schedules.
-    async fn start(url: &str, jobs: usize) -> Result<Self> {
-        let crontab = NamedTempFile::new()?;
-        let lines: Vec<_> = (0..jobs)
-            .map(|job| format!("0 0 1 1 * true {job}"))
-            .collect();
-        fs::write(&crontab, lines.join("\n"))?;
-        let mut member = Self(cli(url)?.args(["cron", "-q"]).arg(crontab.path()).spawn()?);
-        loop {
-            sleep(Duration::from_secs(1)).await;
-            ensure!(member.0.try_wait()?.is_none(), "`coordinator cron` exited");
-            let listed = cli(url)?.args(["schedules", "--json"]).output()?.stdout;
-            if String::from_utf8(listed)?.matches(r#""cron":"#).count() == jobs {
-                return Ok(member);
-            }
+/// Starts `coordinator cron`, and waits until it has stored all its schedules.
+async fn start_cron(url: &str, jobs: usize) -> Result<Program> {
+    let crontab = NamedTempFile::new()?;
+    let lines: Vec<_> = (0..jobs)
+        .map(|job| format!("0 0 1 1 * true {job}"))
+        .collect();
+    fs::write(&crontab, lines.join("\n"))?;
+    let mut member = Program::start(cli(url)?.args(["cron", "-q"]).arg(crontab.path()))?;
+    loop {
+        let exit = timeout(Duration::from_secs(1), member.end()).await;
+        ensure!(exit.is_err(), "`coordinator cron` exited");
+        let listed = cli(url)?.args(["schedules", "--json"]).output()?.stdout;
+        if String::from_utf8(listed)?.matches(r#""cron":"#).count() == jobs {
+            return Ok(member);
         }
-    }
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        self.0.kill().ok();
-        self.0.wait().ok();
     }
 }
