@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use coordinator_memory::MemoryStore;
@@ -15,7 +15,7 @@ use coordinator_node::{
     ShardSubscription, ShardedTopic, Shards, Start, Topic,
 };
 use futures_util::future::join_all;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use crate::support::{pass, within};
 
@@ -28,6 +28,15 @@ struct Log {
     /// How many frames have been deleted.
     floor: AtomicUsize,
     reads: Arc<AtomicUsize>,
+    feeds: Mutex<Vec<mpsc::UnboundedSender<FeedEvent>>>,
+}
+
+impl Log {
+    /// Delivers an event to the feeds that are open now.
+    fn inject(&self, event: impl Fn() -> FeedEvent) {
+        let mut feeds = self.feeds.lock().unwrap();
+        feeds.retain(|feed| feed.send(event()).is_ok());
+    }
 }
 
 /// Returns the cursor that follows the first `count` frames.
@@ -36,6 +45,7 @@ fn cursor(count: usize) -> Cursor {
 }
 
 struct LogFeed {
+    injected: mpsc::UnboundedReceiver<FeedEvent>,
     frames: watch::Receiver<Vec<Frame>>,
     next: usize,
     floor: usize,
@@ -60,7 +70,10 @@ impl ClusterBus for Log {
             Start::After(cursor) => cursor.as_str()[5..].parse().unwrap(),
         };
         let (frames, reads) = (self.frames.subscribe(), self.reads.clone());
+        let (inject, injected) = mpsc::unbounded_channel();
+        self.feeds.lock().unwrap().push(inject);
         Ok(Box::new(LogFeed {
+            injected,
             frames,
             next,
             floor,
@@ -81,7 +94,11 @@ impl Feed for LogFeed {
             self.next = self.floor;
             return Some(FeedEvent::Gap(Gap::new(GapCause::Retention)));
         }
-        let frame = self.frames.wait_for(|log| log.len() > next).await.ok()?[next].clone();
+        let frame = tokio::select! {
+            biased;
+            event = self.injected.recv() => return event,
+            log = self.frames.wait_for(|log| log.len() > next) => log.ok()?[next].clone(),
+        };
         self.next += 1;
         self.reads.fetch_add(1, Ordering::Relaxed);
         let cursor = Some(cursor(self.next));
@@ -294,4 +311,43 @@ async fn a_best_effort_bus_reports_a_gap_to_the_slow_shard_only() {
     drop(member.shards);
     member.node.shutdown().await.unwrap();
     assert!(within(1.0, fast.next()).await.is_none());
+}
+
+/// U24, U15.
+#[tokio::test(start_paused = true)]
+async fn a_late_shard_gets_the_messages_that_a_rewound_subscription_skipped() {
+    for start in [0, 1] {
+        let log = Arc::new(Log::default());
+        let member = Member::start(Some(&log), 2).await;
+        member.publish(0..20).await;
+        let mut early = member.subscribe(0, Start::After(cursor(1))).await;
+        member.expect(0, &mut early, 1..20).await;
+        // The feed rereads the log, and only delivers the one message that it hasn't seen.
+        log.inject(|| FeedEvent::Gap(Gap::new(GapCause::LogReset)));
+        log.inject(|| FeedEvent::Frame {
+            frame: log.frames.borrow()[0].clone(),
+            cursor: Some(cursor(1)),
+        });
+        pass(1.0).await;
+        let mut late = member.subscribe(1, Start::After(cursor(start))).await;
+        member.expect(1, &mut late, start..20).await;
+    }
+}
+
+/// U24, U20.
+#[tokio::test(start_paused = true)]
+async fn a_shard_gets_a_gap_for_a_best_effort_message_sent_while_it_had_no_subscription() {
+    let log = Arc::new(Log::default());
+    let member = Member::start(Some(&log), 2).await;
+    let mut fast = member.subscribe(0, Start::Oldest).await;
+    let mut stalled = member.subscribe(1, Start::Oldest).await;
+    member.publish(0..17_000).await;
+    member.expect(0, &mut fast, 0..17_000).await;
+    log.inject(|| FeedEvent::Frame {
+        frame: log.frames.borrow()[0].clone(),
+        cursor: None,
+    });
+    pass(1.0).await;
+    let event = next(&mut stalled).await;
+    assert!(matches!(event, ShardEvent::Gap(gap) if gap.cause == GapCause::Lost));
 }

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use coordinator_core::{Cursor, ShardId, Start};
+use coordinator_core::{Cursor, GapCause, ShardId, Start};
 
 use crate::bus::queue::Event;
 
@@ -55,6 +55,9 @@ pub(super) struct Buffer {
     starts_at_origin: bool,
     /// Where to resume in order to read what follows the last entry.
     pub(super) tip: Position,
+    /// Whether the log was replaced after events had been read from it. The subscription then
+    /// skips the messages that it has already delivered (U15), so no other reader may join.
+    pub(super) has_rewound: bool,
     by_shard: BTreeSet<(Option<ShardId>, u64)>,
     /// The number of the entry that follows each cursor.
     by_position: BTreeMap<Position, u64>,
@@ -69,6 +72,7 @@ impl Buffer {
             tip: origin.clone(),
             origin,
             starts_at_origin: true,
+            has_rewound: false,
             by_shard: BTreeSet::new(),
             by_position: BTreeMap::new(),
         }
@@ -89,6 +93,8 @@ impl Buffer {
 
     pub(super) fn push(&mut self, entry: Entry) {
         let number = self.end();
+        let is_reset = matches!(&entry.event, Event::Gap(gap) if gap.cause == GapCause::LogReset);
+        self.has_rewound |= is_reset && number > 0;
         if let Some(cursor) = entry.event.cursor() {
             self.tip = Position::after(cursor);
             self.by_position.insert(self.tip.clone(), number + 1);
@@ -115,11 +121,13 @@ impl Buffer {
         }
     }
 
-    /// Returns the number of the entry that follows `position`, if nothing since has been evicted.
+    /// Returns the number of the entry that follows `position`, if every event since is here.
     pub(super) fn find(&self, position: &Position) -> Option<u64> {
         let at_origin = self.starts_at_origin && *position == self.origin;
         let found = self.by_position.get(position).copied();
-        found.or(at_origin.then_some(self.first))
+        found
+            .or(at_origin.then_some(self.first))
+            .filter(|_| !self.has_rewound)
     }
 
     /// Returns the first event for `shard` whose number is at least `from`.

@@ -17,7 +17,7 @@ use super::buffer::{Buffer, Entry, Position};
 use crate::bus::queue::Event;
 
 /// The buffer limits, divided among the open lanes. Each lane can always hold one event.
-const MAX_EVENTS: usize = 16_384;
+pub(super) const MAX_EVENTS: usize = 16_384;
 const MAX_BYTES: usize = 16 * 1024 * 1024;
 
 /// How long a shard may hold up a lane, in total since it was last caught up.
@@ -57,6 +57,7 @@ struct Reader {
     /// The last position that the application was given.
     reported: Position,
     progress_due: bool,
+    has_left_a_lane: bool,
     held_up_for: Duration,
     wake: Arc<Notify>,
 }
@@ -106,6 +107,7 @@ impl Fanout {
             missed: None,
             reported: Position(start),
             progress_due: false,
+            has_left_a_lane: false,
             held_up_for: Duration::ZERO,
             wake,
         };
@@ -202,6 +204,10 @@ impl Fanout {
         {
             lane.readers.insert(id, next);
             reader.place = Place::In(lane_id);
+            // Only the log is the same in every lane.
+            if self.has_unlogged && reader.has_left_a_lane {
+                reader.missed = Some(Gap::new(GapCause::Lost));
+            }
             reader.progress_due = true;
             reader.held_up_for = Duration::ZERO;
             reader.wake.notify_one();
@@ -211,10 +217,7 @@ impl Fanout {
     fn detach(&mut self, id: ReaderId, lane: LaneId, position: Position) {
         if let Some(reader) = self.readers.get_mut(&id) {
             reader.place = Place::Detached(position);
-            // Only the log is the same in every lane.
-            if self.has_unlogged {
-                reader.missed = Some(Gap::new(GapCause::Lost));
-            }
+            reader.has_left_a_lane = true;
         }
         self.leave(id, lane);
     }
@@ -339,7 +342,14 @@ impl Fanout {
             position.is_some(),
             matches!(entry.event, Event::Message { .. }),
         );
-        self.has_unlogged |= !lane.is_lossy && is_message && !is_logged;
+        if !self.has_unlogged && !lane.is_lossy && is_message && !is_logged {
+            self.has_unlogged = true;
+            // The message may have been queued here since before these readers left.
+            for reader in self.readers.values_mut().filter(|it| it.has_left_a_lane) {
+                reader.missed = Some(Gap::new(GapCause::Lost));
+                reader.wake.notify_one();
+            }
+        }
         lane.is_open = lane.is_lossy || !merges;
         let concerned = lane.readers_of(entry.shard.filter(|_| lane.is_open));
         for reader in concerned.filter_map(|(id, _)| self.readers.get(id)) {
@@ -348,7 +358,7 @@ impl Fanout {
         lane.buffer.push(entry);
         let next = lane.buffer.end();
         let reached = position
-            .filter(|_| !lane.is_lossy)
+            .filter(|_| !lane.is_lossy && !lane.buffer.has_rewound)
             .and_then(|at| self.waiting.remove(&at));
         for reader in reached.unwrap_or_default() {
             self.attach(reader, id, next);

@@ -9,8 +9,8 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::buffer::{Entry, Position};
-use super::fanout::{Fanout, LaneId, PATIENCE, Room};
-use crate::bus::queue::{Event, QUEUE_MESSAGES};
+use super::fanout::{Fanout, LaneId, MAX_EVENTS, PATIENCE, Room};
+use crate::bus::queue::Event;
 use crate::bus::{Inner, Subscribe, Subscription, into_cause};
 
 /// How far a replaying lane reads ahead. Anything read ahead is wasted when the lane merges.
@@ -66,7 +66,7 @@ impl LaneTask {
     async fn run(mut self, origin: Position) {
         let (shared, bus) = (self.shared.clone(), self.shared.bus.clone());
         let capacity = if origin.0 == Start::Now {
-            QUEUE_MESSAGES
+            MAX_EVENTS
         } else {
             READ_AHEAD
         };
