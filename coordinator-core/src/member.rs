@@ -308,8 +308,8 @@ pub enum MemberState {
         ago: Duration,
         /// Why it ended.
         reason: EndReason,
-        /// How many incarnations of this id expired in the preceding ten minutes, including this
-        /// one.
+        /// How many incarnations of this id expired or died in the preceding ten minutes, including
+        /// this one.
         flaps: u32,
     },
 }

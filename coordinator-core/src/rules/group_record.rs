@@ -341,9 +341,9 @@ impl GroupRecord {
         let earlier = self.incarnations_of(member_key.id());
         let earlier = earlier.filter_map(|(_, record)| record.tombstone.as_ref());
         let window = ended_at - FLAP_WINDOW..=ended_at;
-        let expiries =
-            earlier.filter(|it| it.reason == EndReason::Expired && window.contains(&it.ended_at));
-        let flaps = expiries.count() + usize::from(reason == EndReason::Expired);
+        let is_flap = |reason| matches!(reason, EndReason::Expired | EndReason::Died);
+        let recent = earlier.filter(|it| is_flap(it.reason) && window.contains(&it.ended_at));
+        let flaps = recent.count() + usize::from(is_flap(reason));
         if let Some(record) = self.members.get_mut(member_key) {
             record.tombstone = Some(Tombstone {
                 ended_at,

@@ -164,6 +164,7 @@ async fn a_kill_ends_the_membership_and_wakes_its_observers() {
         state,
         MemberState::Ended {
             reason: EndReason::Died,
+            flaps: 1,
             ..
         }
     ));

@@ -535,6 +535,18 @@ fn a_flapping_member_gets_nothing_new_for_a_while() {
     assert_eq!(render(&document), "aaAA");
 }
 
+/// S7.
+#[test]
+fn a_detected_crash_is_penalized_like_an_expiry() {
+    let (mut harness, _) = settled(config(4), vec![member("a", 1)]);
+    let crashed = ended("b", 1, EndReason::Died, 500, 2);
+    assert_eq!(
+        harness.change(vec![member("a", 1), crashed, member("b", 2)]),
+        []
+    );
+    assert_eq!(harness.advance(38_000), []);
+}
+
 /// S7: a member rejoins during a quarantine while its old incarnation is due. Its flap count is
 /// only recorded by the swap that ends that incarnation, and the next plan may run before any hint
 /// arrives.

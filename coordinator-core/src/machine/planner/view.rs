@@ -334,7 +334,7 @@ impl<'a> PlanningInput<'a> {
     fn flap_penalty(&self, member: &Member) -> Option<Moment> {
         let MemberState::Ended {
             ago,
-            reason: EndReason::Expired,
+            reason: EndReason::Expired | EndReason::Died,
             flaps,
         } = member.state
         else {
