@@ -6,6 +6,7 @@ mod doctor;
 mod exec;
 mod failure;
 mod inspect;
+mod killed;
 mod log;
 mod migrate;
 mod shell;

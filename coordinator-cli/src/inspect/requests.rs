@@ -206,13 +206,12 @@ pub(crate) struct Drain {
 impl Drain {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
         let Member { id, instance, .. } = member(operator, &self.member).await?;
-        let state = async || {
+        let record = async || {
             let records = fleet::snapshot(operator).await?.members;
-            let last = records.iter().rfind(|it| it.instance == instance);
-            last.map(|it| it.state)
-                .context("the member's record is no longer in the store")
+            let last = records.into_iter().rfind(|it| it.instance == instance);
+            last.context("the member's record is no longer in the store")
         };
-        let is_gone = async || Ok(!matches!(state().await?, MemberState::Live { .. }));
+        let is_gone = async || Ok(!matches!(record().await?.state, MemberState::Live { .. }));
         let request = async || Ok(operator.ask_to_drain(instance).await?);
         ensure!(
             self.wait.ask(request, is_gone).await?,
@@ -220,11 +219,14 @@ impl Drain {
              it was built without `drain_on_request()`",
             self.wait.timeout
         );
-        match state().await? {
+        let record = record().await?;
+        match record.state {
             MemberState::Ended {
                 reason: EndReason::Left,
                 ..
-            } => print(&format!("{id} drained and left the group")),
+            } if !crate::killed::is_marked(&record.profile) => {
+                print(&format!("{id} drained and left the group"))
+            }
             _ => {
                 bail!(
                     "{id} did not leave cleanly; it either crashed, or is disconnected and may \

@@ -83,6 +83,30 @@ fn a_standby_takes_over_on_redis() {
     }
 }
 
+#[test]
+fn drain_fails_if_the_member_is_killed() {
+    let (postgres, redis) = (start_postgres(&[]), start_redis());
+    let mut urls = vec![SQLITE.to_owned()];
+    if let Some(server) = &postgres {
+        urls.push(server.url());
+    }
+    urls.extend(redis.as_ref().map(|(_, url)| url.clone()));
+    for url in urls {
+        let lab = Lab::new();
+        let options = format!("--backend {url} --elect a --member x --drain-timeout 1h");
+        let program = "trap 'echo trapped' TERM; echo ready; while :; do sleep 1000 & wait; done";
+        let mut member = lab.exec(&options, program);
+        member.after("ready");
+        let mut drain = Process::start(lab.command(&format!("--backend {url} drain x")));
+        member.after("trapped");
+        member.child.signal(SIGKILL);
+        drain.after("did not leave cleanly");
+        assert_eq!(drain.end().code(), Some(1));
+        member.end();
+        assert!(!member.seen.contains("left to expire"), "{}", member.seen);
+    }
+}
+
 /// W9.
 #[test]
 fn cron_releases_the_leases_of_all_running_jobs() {
@@ -160,17 +184,17 @@ fn a_late_releaser_spares_a_successor_with_the_same_name() {
     second.after("ready");
     first.child.signal(SIGKILL);
     first.end();
+    assert!(!first.seen.contains("left to expire"), "{}", first.seen);
     lab.expect(
         &format!("--backend {SQLITE}?max_ttl_seconds=600 leaders"),
         0,
         "same",
     );
-    let members = lab.expect(
+    lab.expect(
         &format!("--backend {SQLITE}?max_ttl_seconds=600 members --json"),
         0,
         "same",
     );
-    assert!(!members.contains("\"left\""), "{members}");
 }
 
 #[test]

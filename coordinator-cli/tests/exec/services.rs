@@ -229,6 +229,26 @@ fn sigterm_is_delayed_only_while_its_sender_may_still_signal_the_program() {
 }
 
 #[test]
+fn sigterm_is_delayed_if_the_main_process_of_the_unit_forwarded_it() {
+    let lab = Lab::new();
+    let mut sender = lab.program("sh");
+    sender.args(["-c", "read pid; kill $pid"]);
+    let mut sender = Process::start(sender);
+    let wrapper = format!(
+        r#"exec env SYSTEMD_EXEC_PID={} COORDINATOR_LOG=coordinator::=debug "$@""#,
+        sender.child.0.id()
+    );
+    let mut process = from_shell(&lab, &wrapper, "--lock a --drain-timeout 1h", IDLE);
+    process.after("ready");
+    process.child.signal(SIGSTOP);
+    sender.send(&format!("{}\n", process.child.0.id()));
+    sender.end();
+    process.child.signal(SIGCONT);
+    process.after("delaying");
+    assert_eq!(process.end().signal(), Some(SIGTERM as i32));
+}
+
+#[test]
 fn a_run_that_the_service_manager_stopped_is_interrupted() {
     let lab = Lab::new();
     let script = format!("trap 'echo got TERM; exit 0' TERM; {IDLE}");

@@ -7,10 +7,14 @@
 use std::time::Duration;
 
 use coordinator_core::{
-    Backend, Claim, ClaimId, Group, Instance, Key, LockBackend, MembershipStore,
+    Backend, Claim, ClaimId, Group, Heartbeat, Instance, Key, LockBackend, MembershipStore,
 };
 use futures_util::{StreamExt as _, stream};
 
+use crate::killed;
+
+/// Higher than the number of any heartbeat that the supervisor could have sent.
+const LAST_BEAT: u64 = 1 << 48;
 /// A crontab has one key per job.
 const MAX_CONCURRENT_REQUESTS: usize = 32;
 
@@ -44,6 +48,12 @@ async fn leave(
 ) -> anyhow::Result<()> {
     let snapshot = members.snapshot(group).await?;
     if let Some(member) = snapshot.live().find(|member| member.instance == instance) {
+        let (id, ttl) = (member.id.clone(), member.ttl);
+        let mut beat = Heartbeat::new(group.clone(), id, member.incarnation, LAST_BEAT, ttl);
+        beat.profile = Some(killed::mark(member.profile.clone()));
+        beat.report = member.report.clone();
+        // Leave even after an error, because the heartbeat may have extended the membership.
+        members.heartbeat(&beat).await.ok();
         members.leave(group, &member.id, member.incarnation).await?;
     }
     Ok(())

@@ -58,7 +58,11 @@ impl BroadcastDetector {
     /// Expects a broadcast until the sender of the first SIGTERM sleeps or exits. A service manager
     /// signals the processes in a single loop, so by then it has signaled all that it is going to.
     pub(super) fn on_sigterm(&self, sender: Option<Pid>) {
-        let has_finished = move || sender.is_some_and(is_idle);
+        // A wrapper that is the unit's main process only forwards the signal, so its state says
+        // nothing about systemd's progress.
+        let main = env::var("SYSTEMD_EXEC_PID").ok();
+        let is_forwarded = sender.is_some_and(|it| main == Some(it.to_string()));
+        let has_finished = move || !is_forwarded && sender.is_some_and(is_idle);
         self.first_sigterm.call_once(|| {
             // Our wakeup may have preempted the sender.
             std::thread::yield_now();

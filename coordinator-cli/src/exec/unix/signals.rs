@@ -43,7 +43,8 @@ impl Signals {
         // Handlers run in the order of registration, so the origin is known when `next` returns.
         let (reader, writer) = UnixStream::pair()?;
         let sigterm = [Signal::SIGTERM as i32];
-        let origins = SignalDelivery::with_pipe(reader, writer, WithOrigin::default(), sigterm)?;
+        let mut origins =
+            SignalDelivery::with_pipe(reader, writer, WithOrigin::default(), sigterm)?;
         let handlers = HANDLED.into_iter().map(|signal| {
             let received = Received {
                 signal,
@@ -51,8 +52,13 @@ impl Signals {
             };
             Ok((received, unix::signal(SignalKind::from_raw(signal as i32))?))
         });
+        let handlers = handlers.collect::<io::Result<_>>()?;
+        // Repeat a SIGTERM that arrived between the two registrations, or it would be lost.
+        if origins.pending().next().is_some() {
+            nix::sys::signal::raise(Signal::SIGTERM)?;
+        }
         Ok(Self {
-            handlers: handlers.collect::<io::Result<_>>()?,
+            handlers,
             origins,
             had_terminal: has_terminal(),
         })
