@@ -26,6 +26,9 @@ const INSPECT: &str = "
         (SELECT count(*) FROM sqlite_schema WHERE name IN ('state', 'record', 'message', 'deleted')),
         EXISTS (SELECT * FROM sqlite_schema WHERE name = 'state' AND sql LIKE '%began_unused%')
     FROM pragma_application_id, pragma_user_version, pragma_page_count";
+/// A commit writes at least three pages to both the journal and the database. At this size, they
+/// share one disk block. Existing files keep their page size.
+const PAGE_SIZE: u32 = 1024;
 /// On macOS, a plain `fsync` leaves data in the drive's cache.
 const SETTINGS: &str = "
     PRAGMA journal_size_limit = 1048576; PRAGMA synchronous = FULL; PRAGMA temp_store = MEMORY;
@@ -83,6 +86,9 @@ pub(crate) fn open(path: &Path, was_ours: bool) -> Result<Connection, BoxError> 
             Err("the database was written by a newer version of Coordinator; upgrade to use it")?
         }
     };
+    if !is_complete {
+        connection.pragma_update(None, "page_size", PAGE_SIZE)?;
+    }
     connection.execute_batch(SETTINGS)?;
     use_rollback_journal(&connection)?;
     if !is_complete {
@@ -124,10 +130,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commits_flush_the_drive_cache() {
+    fn commits_are_small_and_flush_the_drive_cache() {
         let folder = tempfile::tempdir().unwrap();
         let connection = open(&folder.path().join("db"), false).unwrap();
         for (pragma, expected) in [
+            ("page_size", 1024),
             ("synchronous", 2),
             ("fullfsync", 1),
             ("checkpoint_fullfsync", 1),
