@@ -93,7 +93,15 @@ impl Connections {
         let first = factory.control_session(true).await?;
         let store = factory.store_id();
         let control = ReconnectingSession::start("control", first, ControlDialer(factory.clone()));
-        let listener = factory.first_listener(&control).await?.map(|first| {
+        let warm_up = async {
+            match control.current() {
+                Some(session) => factory.warm_up(&session).await,
+                None => Ok(()),
+            }
+        };
+        let listener = Box::pin(factory.first_listener(&control));
+        let ((), listener) = tokio::try_join!(Box::pin(warm_up), listener)?;
+        let listener = listener.map(|first| {
             ReconnectingSession::start("listener", first, ListenerDialer(factory.clone()))
         });
         let pool_options = listener.is_some().then(|| SessionOptions {
@@ -136,7 +144,28 @@ impl Connections {
         let statement = self.sql(statement);
         let session = self.control.session().await?;
         let response = session.query(&statement, parameters);
-        let superseded = self.until_superseded(&session);
+        self.await_response(&session, response).await
+    }
+
+    /// Like [`call`](Self::call), but uses [`Session::query_prepared`].
+    pub(crate) async fn call_prepared(
+        &self,
+        statement: &str,
+        parameters: &[&dyn Param],
+    ) -> Result<Vec<Row>, StoreError> {
+        let statement = self.sql(statement);
+        let session = self.control.session().await?;
+        let response = session.query_prepared(&statement, parameters);
+        self.await_response(&session, response).await
+    }
+
+    /// Waits for a response, and abandons the session if its server is gone.
+    async fn await_response(
+        &self,
+        session: &Session,
+        response: impl Future<Output = Result<Vec<Row>, StoreError>>,
+    ) -> Result<Vec<Row>, StoreError> {
+        let superseded = self.until_superseded(session);
         tokio::pin!(response, superseded);
         let reason = loop {
             tokio::select! {

@@ -140,7 +140,10 @@ impl Members {
     ) -> Result<Option<GroupNews>, StoreError> {
         let id = group_id(group);
         let parameters: [&dyn Param; _] = [&id, &since.identity, &since.members, &since.reports];
-        let rows = self.connections.call(SNAPSHOT, &parameters).await?;
+        let rows = self
+            .connections
+            .call_prepared(SNAPSHOT, &parameters)
+            .await?;
         if rows.is_empty() {
             return Ok(None);
         }
@@ -246,8 +249,8 @@ impl MemberRequests for Members {
             &report.draining,
         ];
         let parameters = [&own[..], &since.parameters()].concat();
-        let response =
-            MembersResponse::read(&self.connections.call(HEARTBEAT, &parameters).await?)?;
+        let rows = self.connections.call_prepared(HEARTBEAT, &parameters);
+        let response = MembersResponse::read(&rows.await?)?;
         let ended = match response.verdict {
             Verdict::Alive => {
                 let identity = response.identity()?;

@@ -8,6 +8,7 @@ mod orphans;
 mod passwords;
 #[cfg(unix)]
 mod peer;
+mod prepared;
 mod race;
 mod socket;
 mod startup;
@@ -90,6 +91,7 @@ pub(crate) struct Session {
     /// How many commits have stopped waiting for the synchronous standby.
     canceled_waits: Arc<AtomicU64>,
     orphans: Arc<Orphans>,
+    prepared: prepared::PreparedStatements,
     /// Signals the connection task on drop.
     _alive: oneshot::Sender<()>,
 }
@@ -149,6 +151,7 @@ impl Session {
             last_response: Mutex::new(Instant::now()),
             canceled_waits,
             orphans,
+            prepared: prepared::PreparedStatements::default(),
             _alive: alive,
         }
     }
@@ -184,6 +187,24 @@ impl Session {
         let (statement, parameters) = (self.tag(statement), typed(parameters));
         self.confirm(self.client.query_typed(&statement, &parameters))
             .await
+    }
+
+    /// Like [`query`](Self::query), but skips parsing and planning after the first call, unless a
+    /// pooler shares the backend.
+    ///
+    /// Only use this for statements that just call functions. A cached plan that reads a table may
+    /// keep scanning it after it has grown.
+    pub(crate) async fn query_prepared(
+        &self,
+        statement: &str,
+        parameters: &[&dyn Param],
+    ) -> Result<Vec<Row>, StoreError> {
+        if !self.is_dedicated() {
+            return self.query(statement, parameters).await;
+        }
+        let statement = self.tag(statement);
+        let request = self.prepared.query(&self.client, &statement, parameters);
+        self.confirm(Box::pin(request)).await
     }
 
     /// Runs a request that has not been polled yet. Its outcome is unknown if the session is

@@ -3,7 +3,7 @@
 -- Acquires one lease, with the same arguments, verdicts and effects as a batch of one (P25).
 --
 -- This function grants a lease only if nothing is in the way, and reports one that is clearly
--- held. It leaves every other case to `acquire_leases`, before writing anything.
+-- held or reserved. It leaves every other case to `acquire_leases`, before writing anything.
 create function {schema}.acquire_lease(
     lease_id uuid, lease_key text, claimer text, claim_instance uuid, claim_attempt bigint,
     ttl_micros bigint, token_floor bigint, old_lock bigint, waits_out boolean, proves boolean,
@@ -23,13 +23,16 @@ begin
     <<single>>
     begin
         exit single when store.quarantine > 0;
-        -- Lock the lease and its fence, unless the lease is clearly held (P20).
+        -- Lock the lease and its fence, unless the lease is clearly held or reserved for another
+        -- member. Locking it then would make that member retry (P20).
         select r.instance, r.attempt, r.released, r.released_at, r.next, r.expires_at,
             greatest(r.token, f.token) as token
             into known from {schema}.row_lease as r, {schema}.fence as f
             where r.id = lease_id and r.key = lease_key and f.id = lease_id and f.path = 'row'
                 and (r.released or r.expires_at <= clock_timestamp()
                     or (select p.dead from {schema}.process as p where p.instance = r.instance))
+                and (r.next <> claimer
+                    and r.released_at + interval '1 second' > clock_timestamp()) is not true
             for update skip locked;
         if found then
             moment := clock_timestamp();
@@ -39,8 +42,8 @@ begin
                 exit single when waits_out or known.instance = claim_instance
                     or not {schema}.holder_is_dead(lease_id);
             elsif known.next is not null and known.released_at + interval '1 second' > moment then
-                exit single when known.next <> claimer
-                    or {schema}.is_anothers_turn(lease_id, claimer, claim_instance, claim_attempt);
+                exit single
+                    when {schema}.is_anothers_turn(lease_id, claimer, claim_instance, claim_attempt);
             end if;
             last_token := known.token;
         else
@@ -48,14 +51,21 @@ begin
             is_new := not found;
             moment := clock_timestamp();
             if not is_new then
-                exit single when seen.key <> lease_key or seen.released
-                    or seen.expires_at <= moment
-                    or seen.instance = claim_instance and seen.attempt = claim_attempt
-                    or exists (select from {schema}.process as p
-                        where p.instance = seen.instance and p.dead);
+                exit single when seen.key <> lease_key
+                    or seen.instance = claim_instance and seen.attempt = claim_attempt;
+                if seen.released then
+                    result := {schema}.row_look(lease_id, lease_key, moment);
+                    exit single when result.verdict <> 'kept' or result.owner = claimer
+                        or not exists (select from {schema}.fence as f
+                            where f.id = lease_id and f.path = 'row');
+                else
+                    exit single when seen.expires_at <= moment
+                        or exists (select from {schema}.process as p
+                            where p.instance = seen.instance and p.dead);
+                    result := row('held'::text, seen.token, seen.owner, seen.instance,
+                        {schema}.microseconds(seen.expires_at - moment), null::bigint);
+                end if;
                 perform pg_catalog.set_config('synchronous_commit', 'off', true);
-                result := row('held'::text, seen.token, seen.owner, seen.instance,
-                    {schema}.microseconds(seen.expires_at - moment), null::bigint);
                 return;
             end if;
         end if;

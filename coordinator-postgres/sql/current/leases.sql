@@ -11,7 +11,7 @@
 -- Acquires one lease, with the same arguments, verdicts and effects as a batch of one (P25).
 --
 -- This function grants a lease only if nothing is in the way, and reports one that is clearly
--- held. It leaves every other case to `acquire_leases`, before writing anything.
+-- held or reserved. It leaves every other case to `acquire_leases`, before writing anything.
 create function {schema}.acquire_lease(
     lease_id uuid, lease_key text, claimer text, claim_instance uuid, claim_attempt bigint,
     ttl_micros bigint, token_floor bigint, old_lock bigint, waits_out boolean, proves boolean,
@@ -31,13 +31,16 @@ begin
     <<single>>
     begin
         exit single when store.quarantine > 0;
-        -- Lock the lease and its fence, unless the lease is clearly held (P20).
+        -- Lock the lease and its fence, unless the lease is clearly held or reserved for another
+        -- member. Locking it then would make that member retry (P20).
         select r.instance, r.attempt, r.released, r.released_at, r.next, r.expires_at,
             greatest(r.token, f.token) as token
             into known from {schema}.row_lease as r, {schema}.fence as f
             where r.id = lease_id and r.key = lease_key and f.id = lease_id and f.path = 'row'
                 and (r.released or r.expires_at <= clock_timestamp()
                     or (select p.dead from {schema}.process as p where p.instance = r.instance))
+                and (r.next <> claimer
+                    and r.released_at + interval '1 second' > clock_timestamp()) is not true
             for update skip locked;
         if found then
             moment := clock_timestamp();
@@ -47,8 +50,8 @@ begin
                 exit single when waits_out or known.instance = claim_instance
                     or not {schema}.holder_is_dead(lease_id);
             elsif known.next is not null and known.released_at + interval '1 second' > moment then
-                exit single when known.next <> claimer
-                    or {schema}.is_anothers_turn(lease_id, claimer, claim_instance, claim_attempt);
+                exit single
+                    when {schema}.is_anothers_turn(lease_id, claimer, claim_instance, claim_attempt);
             end if;
             last_token := known.token;
         else
@@ -56,14 +59,21 @@ begin
             is_new := not found;
             moment := clock_timestamp();
             if not is_new then
-                exit single when seen.key <> lease_key or seen.released
-                    or seen.expires_at <= moment
-                    or seen.instance = claim_instance and seen.attempt = claim_attempt
-                    or exists (select from {schema}.process as p
-                        where p.instance = seen.instance and p.dead);
+                exit single when seen.key <> lease_key
+                    or seen.instance = claim_instance and seen.attempt = claim_attempt;
+                if seen.released then
+                    result := {schema}.row_look(lease_id, lease_key, moment);
+                    exit single when result.verdict <> 'kept' or result.owner = claimer
+                        or not exists (select from {schema}.fence as f
+                            where f.id = lease_id and f.path = 'row');
+                else
+                    exit single when seen.expires_at <= moment
+                        or exists (select from {schema}.process as p
+                            where p.instance = seen.instance and p.dead);
+                    result := row('held'::text, seen.token, seen.owner, seen.instance,
+                        {schema}.microseconds(seen.expires_at - moment), null::bigint);
+                end if;
                 perform pg_catalog.set_config('synchronous_commit', 'off', true);
-                result := row('held'::text, seen.token, seen.owner, seen.instance,
-                    {schema}.microseconds(seen.expires_at - moment), null::bigint);
                 return;
             end if;
         end if;
@@ -707,9 +717,12 @@ end $$;
 -- if one is given. The caller must hold the lease's row lock, which prevents new waiters from
 -- joining the queue.
 create function {schema}.call_waiter(the_id uuid, successor text)
-returns text language plpgsql volatile as $$
+returns text language plpgsql volatile
+-- Read the queue in index order, even if it was short when the plans were cached.
+set enable_sort = off set jit = off as $$
 declare
     waiter {schema}.lease_waiter;
+    behind {schema}.lease_waiter;
 begin
     select w.* into waiter from {schema}.waiting as w
         where w.id = the_id and (successor is null or w.owner = successor)
@@ -720,12 +733,24 @@ begin
         perform {schema}.ring('l', waiter.bell);
         successor := waiter.owner;
     end if;
-    -- Prefer a waiter in another process, in case the notified process is frozen.
-    perform {schema}.tell_next(behind.bell) from (
-        select w.bell from {schema}.waiting as w where w.id = the_id
-        order by w.instance is not distinct from waiter.instance, w.since, w.instance, w.attempt
-            limit 1
-    ) as behind;
+    select w.* into behind from {schema}.waiting as w where w.id = the_id
+        order by w.since, w.instance, w.attempt limit 1;
+    if behind.instance = waiter.instance then
+        -- Prefer a waiter in another process, in case the notified process is frozen. Only search
+        -- the queue if it has entries from several processes.
+        behind.bell := coalesce((
+            select w.bell from {schema}.waiting as w
+            where w.id = the_id and w.instance <> waiter.instance
+                and (select o.instance from {schema}.lease_waiter as o where o.id = the_id
+                        order by o.instance limit 1)
+                    <> (select o.instance from {schema}.lease_waiter as o where o.id = the_id
+                        order by o.instance desc limit 1)
+            order by w.since, w.instance, w.attempt limit 1
+        ), behind.bell);
+    end if;
+    if behind.bell is not null then
+        perform {schema}.tell_next(behind.bell);
+    end if;
     return successor;
 end $$;
 
@@ -741,15 +766,16 @@ $$;
 -- reservation.
 create function {schema}.is_anothers_turn(
     the_id uuid, member text, its_instance uuid, its_attempt bigint
-) returns boolean
--- Use PL/pgSQL, because a SQL function would be replanned on every grant.
-language plpgsql volatile as $$
+) returns boolean language plpgsql volatile set enable_sort = off set jit = off as $$
+declare
+    earliest constant timestamptz := clock_timestamp() - interval '1 second';
 begin
-    return exists (
-        select from {schema}.lease_waiter as w
-            where w.id = the_id and w.called_at > clock_timestamp() - interval '1 second'
+    -- The order selects the index that only has notified waiters.
+    perform from {schema}.lease_waiter as w
+        where w.id = the_id and w.called_at > earliest
             and w.owner = member and w.instance = its_instance and w.attempt <> its_attempt
-    );
+        order by w.called_at limit 1;
+    return found;
 end $$;
 
 -- Warms up a session by running a grant, a wait and a release, then rolling them back. Compiling

@@ -123,14 +123,22 @@ impl SessionFactory {
             server_info::read_identity(&session, &self.schema, &self.config, &self.data_check)
                 .await?;
         let settings = guarantees::probe(&session).await?;
-        // Warm up the plan cache. Any error will resurface on a real request.
-        drop(session.query(&self.schema.sql(WARM_UP), &[]).await);
         let mut facts = self.facts.lock();
         facts.control = Some((server_info, identity));
         facts.settings = Some(settings);
         drop(facts);
         self.target.control_session_started();
         Ok(session)
+    }
+
+    /// Fills a control session's plan cache. Only a timeout is reported, because any other error
+    /// will resurface on a real request.
+    pub(super) async fn warm_up(&self, session: &Session) -> Result<(), ConnectError> {
+        self.with_setup_timeout(async {
+            drop(session.query(&self.schema.sql(WARM_UP), &[]).await);
+            Ok(())
+        })
+        .await
     }
 
     /// Terminates the previous control session's backend, which could still execute a request and
@@ -230,7 +238,9 @@ pub(super) struct ControlDialer(pub(super) Arc<SessionFactory>);
 
 impl Dialer for ControlDialer {
     async fn dial(&self) -> Result<Session, ConnectError> {
-        self.0.control_session(false).await
+        let session = self.0.control_session(false).await?;
+        self.0.warm_up(&session).await?;
+        Ok(session)
     }
 }
 

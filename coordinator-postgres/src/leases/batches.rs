@@ -310,7 +310,7 @@ async fn acquire_one(connections: &Connections, request: &Request) -> Result<Vec
         &connections.waits_for_ttl(),
         &connections.can_prove_liveness().await?,
     ];
-    connections.call(ACQUIRE_ONE, &parameters).await
+    connections.call_prepared(ACQUIRE_ONE, &parameters).await
 }
 
 async fn release_one(connections: &Connections, request: &Request) -> Result<Vec<Row>, StoreError> {
@@ -320,7 +320,7 @@ async fn release_one(connections: &Connections, request: &Request) -> Result<Vec
         &request.token,
         &request.successor,
     ];
-    connections.call(RELEASE_ONE, &parameters).await
+    connections.call_prepared(RELEASE_ONE, &parameters).await
 }
 
 /// Runs the operation's statement, passing one array for each request field that it uses.
@@ -376,5 +376,9 @@ async fn execute(
         ),
         Operation::Leave => (LEAVE, &[&ids, &instances, &attempts(), &notification_ids()]),
     };
-    connections.call(statement, parameters).await
+    if operation == Operation::Leave {
+        // This is the only statement that reads a table directly.
+        return connections.call(statement, parameters).await;
+    }
+    connections.call_prepared(statement, parameters).await
 }

@@ -21,6 +21,7 @@ static HELD: LazyLock<String> = LazyLock::new(|| {
     format!(
         "delete from row_lease; delete from fence; delete from closing; delete from lease_waiter;
         delete from process; delete from deleted_token; delete from beat;
+        update identity set since = '2000-01-01';
         insert into row_lease (id, key, owner, instance, attempt, token, expires_at, memory)
             values ({ID}, 'key', 'holder', {HOLDER}, 1, {TOKEN}, now() + interval '1 hour', '');
         insert into fence (
@@ -54,6 +55,7 @@ fn step(name: &str) -> String {
     match name {
         "released" => "update row_lease set released = true, released_at = '2000-01-01'".into(),
         "expired" => "update row_lease set expires_at = '2000-01-01'".into(),
+        "quarantine" => "update identity set since = now()".into(),
         "no lease" => "delete from row_lease".into(),
         "no fence" => "delete from fence".into(),
         "deleted" => format!("insert into deleted_token (highest) values ({TOKEN} + 3)"),
@@ -125,6 +127,29 @@ const CASES: &[(&str, &str, &str)] = &[
         "granted",
         "not_held",
     ),
+    (
+        "released, reserved for other, locked fence",
+        "kept",
+        "not_held",
+    ),
+    (
+        "released, reserved for other, version 1",
+        "held",
+        "not_held",
+    ),
+    (
+        "released, reserved for other, other key",
+        "taken",
+        "not_held",
+    ),
+    (
+        "released, reserved for other, same process, same attempt",
+        "was_released",
+        "not_held",
+    ),
+    ("released, reserved, locked lease", "busy", "busy"),
+    ("released, quarantine", "quarantined", "not_held"),
+    ("no lease, no fence, quarantine", "quarantined", "not_held"),
     ("dead", "granted", "released"),
     ("dead, unproven", "held", "released"),
     ("dead, locked fence", "announced", "released"),
@@ -219,7 +244,7 @@ async fn a_single_acquisition_matches_a_batch_of_one() {
         lease.map(|it| format!("array[{it}]")).join(", "),
     );
     let select =
-        "select concat_ws(' ', verdict, token, owner, instance, free_in > 0, quarantine) from";
+        "select concat_ws(' ', verdict, token, owner, instance, free_in > 0, quarantine > 0) from";
     for (steps, verdict, _) in CASES {
         for (waits_out, proves) in [(false, true), (true, false)] {
             let single = format!("{select} acquire_lease({one}, {waits_out}, {proves})");
@@ -229,6 +254,38 @@ async fn a_single_acquisition_matches_a_batch_of_one() {
             let expected = if must_wait { "held" } else { verdict };
             assert!(result.starts_with(expected), "`{result}` after `{steps}`");
         }
+    }
+}
+
+/// P19.
+#[tokio::test]
+async fn a_handoff_reads_only_the_front_of_a_long_queue() {
+    const READS: &str = "select seq_tup_read + idx_tup_fetch from pg_stat_xact_user_tables \
+        where relid = 'lease_waiter'::regclass";
+    let Some(Fixture { store, .. }) = Fixture::start().await else {
+        return;
+    };
+    for instance in [CLAIMER, "md5(n::text)::uuid"] {
+        store.run(&HELD).await;
+        store.run("select rehearse_leases()").await;
+        let enqueue = format!(
+            "begin; insert into lease_waiter (id, instance, attempt, owner, bell, until) \
+             select {ID}, case n when 1 then {CLAIMER} else {instance} end, n, 'claimer', {ID}, \
+             'infinity' from generate_series(1, 1000) as n"
+        );
+        store.run(&enqueue).await;
+        let before: i64 = store.scalar(READS).await;
+        let release = format!("select release_lease({ID}, {HOLDER}, {TOKEN}, null)");
+        store.run(&release).await;
+        let acquire = format!(
+            "select verdict from acquire_lease({ID}, 'key', 'claimer', {CLAIMER}, 1, 1000000, null, \
+             hashtext(current_schema), false, true)"
+        );
+        let verdict: String = store.scalar(&acquire).await;
+        let after: i64 = store.scalar(READS).await;
+        store.run("rollback").await;
+        assert_eq!(verdict, "granted");
+        assert!((1..=12).contains(&(after - before)), "{before} to {after}");
     }
 }
 

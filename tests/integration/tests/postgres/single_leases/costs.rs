@@ -97,6 +97,12 @@ async fn single_requests_have_a_fixed_cost() {
         .batch_execute(extend)
         .await
         .expect("cannot extend the reservation");
+    // Call the function directly, because a backend would repair the extended reservation (R3).
+    let third = "select coordinator.acquire_lease(id, key, 'third', id, 1, 1000000, null, 1, false, \
+        true) from coordinator.row_lease";
+    let (reserved, denied_by_reservation) = measure(&server, server.batch_execute(third)).await;
+    reserved.expect("cannot acquire");
+    assert_eq!(denied_by_reservation, single(4, 0));
     let (_, handoff_grant) = measure(&server, granted(&locks, &second)).await;
 
     // Use an instance that the backend doesn't know, so that its liveness reports can't revive it.

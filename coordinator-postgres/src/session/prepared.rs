@@ -1,0 +1,41 @@
+//! Caches prepared statements for the most frequent requests.
+
+use std::collections::BTreeMap;
+
+use coordinator_backend_kit::Mutex;
+use tokio_postgres::{Client, Error, Row, Statement};
+
+use crate::query::{Param, typed};
+
+/// The prepared statements of one session, by their text.
+#[derive(Debug, Default)]
+pub(super) struct PreparedStatements(Mutex<BTreeMap<String, Option<Statement>>>);
+
+impl PreparedStatements {
+    /// Runs a statement in one round trip. It is sent on the first poll, like any other request.
+    pub(super) async fn query(
+        &self,
+        client: &Client,
+        text: &str,
+        parameters: &[&dyn Param],
+    ) -> Result<Vec<Row>, Error> {
+        let parameters = typed(parameters);
+        let (values, types): (Vec<_>, Vec<_>) = parameters.iter().cloned().unzip();
+        let cached = self.0.lock().get(text).cloned();
+        match cached {
+            Some(Some(statement)) => client.query(&statement, &values).await,
+            Some(None) => client.query_typed(text, &parameters).await,
+            None => {
+                // Try only once, because a canceled attempt leaks its statement on the server.
+                self.0.lock().insert(text.to_owned(), None);
+                let (statement, rows) = tokio::join!(
+                    biased;
+                    client.prepare_typed(text, &types),
+                    client.query_typed(text, &parameters)
+                );
+                self.0.lock().insert(text.to_owned(), statement.ok());
+                rows
+            }
+        }
+    }
+}
