@@ -35,8 +35,10 @@ impl Names {
     /// Returns a group's hash tag, which keeps all its keys in one cluster slot.
     pub(crate) fn tag(&self, group: &str) -> Tag {
         // Escape `}`, which would end the tag early.
-        let group = group.replace('%', "%25").replace('}', "%7D");
-        Tag(format!("{{{}:{group}}}", self.namespace).into())
+        let needs_escaping = group.contains(['%', '}']);
+        let escaped = needs_escaping.then(|| group.replace('%', "%25").replace('}', "%7D"));
+        let group = escaped.as_deref().unwrap_or(group);
+        Tag(["{", &self.namespace, ":", group, "}"].concat().into())
     }
 
     /// Returns the hash tag for namespace-wide keys.
@@ -90,7 +92,7 @@ impl Tag {
 
     /// Builds a key. `kind` never contains a colon, so different inputs can't collide.
     pub(crate) fn key(&self, kind: &str, rest: &str) -> Bytes {
-        format!("{}:{kind}:{rest}", self.0).into()
+        [&self.0, ":", kind, ":", rest].concat().into()
     }
 
     /// Returns the key of the identity hash.
@@ -100,7 +102,7 @@ impl Tag {
 
     /// Returns the group's notification channel.
     pub(crate) fn channel(&self) -> Bytes {
-        format!("{}:bell", self.0).into()
+        [&self.0, ":bell"].concat().into()
     }
 }
 

@@ -25,6 +25,9 @@ const MESSAGE: u8 = 2;
 const BEACON: u8 = 3;
 const REFERENCE: u8 = 4;
 
+/// Enough for a stream header and a small message, so that most packets are allocated once.
+const INITIAL_CAPACITY: usize = 256;
+
 /// The location of a payload sent by reference.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reference {
@@ -83,6 +86,7 @@ impl Packer {
 
     fn seek(&mut self, frame: &Frame) {
         if self.frames == 0 {
+            self.out = Writer::with_capacity(INITIAL_CAPACITY);
             self.out.byte(FRAME_VERSION);
         }
         self.frames += 1;

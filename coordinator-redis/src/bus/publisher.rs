@@ -68,7 +68,8 @@ impl Publisher {
     async fn pack(&self, batch: &[Frame]) -> Result<PacketsByTopic, BusError> {
         let mut by_topic = PacketsByTopic::new();
         for frame in batch {
-            let packets = by_topic.entry(frame.topic.clone()).or_default();
+            let packets = by_topic.entry(frame.topic.clone());
+            let packets = packets.or_insert_with(|| Vec::with_capacity(1));
             let packer = packer(packets, frame.payload.len());
             let is_large = frame.payload.len() > MAX_INLINE_BYTES;
             if is_large && frame.kind == FrameKind::Message && self.log.is_none() {

@@ -78,7 +78,7 @@ impl CallConnection for Connection {
 }
 
 fn command(words: &[Bytes]) -> Cmd {
-    let mut command = Cmd::new();
+    let mut command = Cmd::with_capacity(words.len(), words.iter().map(Bytes::len).sum());
     for word in words {
         command.arg(word.as_ref());
     }

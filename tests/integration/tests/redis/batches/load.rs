@@ -13,7 +13,8 @@ use crate::fixture::{locks, trusting, until};
 
 /// D4, D5. The budget grows with the elapsed time, so a slow machine doesn't fail the test.
 #[tokio::test]
-async fn many_idle_elections_share_their_scripts_even_if_the_runtime_stalls() -> anyhow::Result<()> {
+async fn many_idle_elections_share_their_scripts_even_if_the_runtime_stalls() -> anyhow::Result<()>
+{
     const ELECTIONS: usize = 1_000;
     const TTL: Duration = Duration::from_secs(6);
     let Some(server) = Redis::start(&[]).await? else {
@@ -22,8 +23,10 @@ async fn many_idle_elections_share_their_scripts_even_if_the_runtime_stalls() ->
     let space = Space::at(server.url());
     let (mut nodes, mut campaigns, mut leaderships) = (Vec::new(), JoinSet::new(), Vec::new());
     for _ in 0..2 {
-        let mut backend = Backend::default();
-        backend.locks = Some(locks(trusting(&space)).await);
+        let backend = Backend {
+            locks: Some(locks(trusting(&space)).await),
+            ..Backend::default()
+        };
         let node = Node::builder("g").backend(backend).start().await?;
         for number in 0..ELECTIONS {
             let mut config = ElectionConfig::new(format!("e{number}"));
