@@ -287,12 +287,12 @@ impl Membership {
     }
 
     /// Publishes the live members to the roster, and returns how many there are.
-    fn publish_members(&self, snapshot: &Snapshot) -> u32 {
-        self.roster
-            .send_if_modified(|roster| roster.update(snapshot));
+    fn publish_members(&self, snapshot: Snapshot) -> u32 {
         let live = u32::try_from(snapshot.live().count()).unwrap_or(u32::MAX);
         telemetry::gauge(telemetry::MEMBERS, f64::from(live), &[]);
         tracing::debug!(live, version = %snapshot.versions.members, "members");
+        self.roster
+            .send_if_modified(|roster| roster.update(snapshot));
         live
     }
 

@@ -254,7 +254,7 @@ impl BusMembership {
     }
 
     fn publish_view(&self) {
-        self.shared.publish_members(&Snapshot {
+        self.shared.publish_members(Snapshot {
             members: self.machine.members(self.shared.context.now()),
             ..Snapshot::default()
         });

@@ -225,7 +225,7 @@ impl Driver {
     fn snapshot_read(&mut self, answer: Result<Snapshot, MembershipError>) {
         self.reading_snapshot = false;
         match answer {
-            Ok(snapshot) => self.apply_snapshot(&snapshot),
+            Ok(snapshot) => self.apply_snapshot(snapshot),
             Err(error) => {
                 debug!(error = %error, "failed to read members");
                 self.expiry_check_at = Some(self.shared.context.now() + self.heartbeat_interval());
@@ -278,7 +278,7 @@ impl Driver {
         self.known = Versions::default();
         self.dispatch(Event::JoinAnswered { request, answer });
         if let Some(snapshot) = snapshot {
-            self.apply_snapshot(&snapshot);
+            self.apply_snapshot(snapshot);
             self.report_started();
         }
         if let Some(error) = error {
@@ -353,7 +353,7 @@ impl Driver {
             && current
             && let Some(snapshot) = snapshot
         {
-            self.apply_snapshot(&snapshot);
+            self.apply_snapshot(snapshot);
         }
     }
 
@@ -496,7 +496,7 @@ impl Driver {
     }
 
     /// Applies a snapshot, unless it is older than the current one.
-    fn apply_snapshot(&mut self, snapshot: &Snapshot) {
+    fn apply_snapshot(&mut self, snapshot: Snapshot) {
         let now = self.shared.context.now();
         if snapshot.versions < self.known {
             // Either responses were reordered or the store lost data. The next join or heartbeat
@@ -508,21 +508,21 @@ impl Driver {
         }
         let is_new = snapshot.versions != self.known;
         self.known = snapshot.versions;
-        self.check_own_profile(snapshot);
+        self.check_own_profile(&snapshot);
         // Wait at least 10% of the TTL in case the clocks differ, and stagger the checks across
         // members.
         let soonest = now + self.shared.context.timing.clock_check_interval();
-        self.expiry_check_delay = expiry_check_delay(snapshot);
+        self.expiry_check_delay = expiry_check_delay(&snapshot);
         self.expiry_check_at = self
             .expiry_check_delay
             .map(|delay| (now + delay).max(soonest) + self.hint_delay);
-        let live = self.shared.publish_members(snapshot);
         let member_id = &self.shared.context.member_id;
         let before = snapshot
             .live()
             .filter(|member| member.id < *member_id)
             .count();
         let rank = u32::try_from(before).unwrap_or(u32::MAX);
+        let live = self.shared.publish_members(snapshot);
         self.plan_expiry_check();
         if !is_new {
             return;
@@ -534,7 +534,9 @@ impl Driver {
             live.saturating_sub(UNDELAYED_MEMBERS)
         };
         self.hint_delay = Duration::from_millis(1) * rank.min(excess);
-        let delay = (Duration::from_millis(5) * excess).min(self.heartbeat_interval());
+        // The limit is past the next heartbeat's response, or a hint would race with it and fetch
+        // the members twice.
+        let delay = (Duration::from_millis(5) * excess).min(self.heartbeat_interval() * 2);
         if delay.is_zero() {
             self.listen();
         } else {

@@ -18,8 +18,10 @@ impl Roster {
 
     /// Applies a snapshot. Returns `true` if the members, their incarnations or their profiles
     /// changed.
-    pub(super) fn update(&mut self, snapshot: &Snapshot) -> bool {
-        let live: Vec<Member> = snapshot.live().cloned().collect();
+    pub(super) fn update(&mut self, snapshot: Snapshot) -> bool {
+        let mut live = snapshot.members;
+        live.retain(|member| matches!(member.state, MemberState::Live { .. }));
+        live.shrink_to_fit();
         let differs = live.len() != self.members.len()
             || live.iter().zip(&self.members).any(|(new, old)| {
                 (&new.id, new.incarnation, &new.profile) != (&old.id, old.incarnation, &old.profile)
@@ -71,17 +73,17 @@ mod tests {
     #[test]
     fn update_ignores_heartbeats_but_detects_member_changes() {
         let mut roster = Roster::default();
-        assert!(roster.update(&snapshot(vec![member("a", 1)])));
+        assert!(roster.update(snapshot(vec![member("a", 1)])));
         let mut refreshed = member("a", 1);
         refreshed.beat = 9;
-        assert!(!roster.update(&snapshot(vec![refreshed])));
-        assert!(roster.update(&snapshot(vec![member("a", 2)])));
+        assert!(!roster.update(snapshot(vec![refreshed])));
+        assert!(roster.update(snapshot(vec![member("a", 2)])));
         let mut heavier = member("a", 2);
         heavier.profile.weight = 2;
-        assert!(roster.update(&snapshot(vec![heavier])));
+        assert!(roster.update(snapshot(vec![heavier])));
         let mut due = member("a", 2);
         due.state = MemberState::Due;
-        assert!(roster.update(&snapshot(vec![due])));
+        assert!(roster.update(snapshot(vec![due])));
         assert_eq!(roster.members(), []);
     }
 }

@@ -63,7 +63,8 @@ pub(crate) async fn measure(
     ])
 }
 
-/// Measures a group of the maximum size.
+/// Measures a group of the maximum size. Run this last, because it doesn't wait for the members to
+/// leave, which would take as long as joining.
 pub(crate) async fn fill(
     effort: Effort,
     url: String,
@@ -75,7 +76,6 @@ pub(crate) async fn fill(
     crowd.grow(max - 1).await?;
     let settled = began.elapsed();
     let lost = crowd.lost_in_three_ttls().await;
-    crowd.end().await?;
     Ok(vec![until_seen(max, settled), losses(max, lost)])
 }
 

@@ -85,14 +85,14 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("idle/vote", |bench| Box::pin(idle::by_vote(bench))),
     ("idle/lease", |bench| Box::pin(idle::by_lease(bench))),
     ("idle/many", |bench| Box::pin(idle::many_elections(bench))),
-    // Keep this group last because its teardown saturates the machine and would disturb later
-    // groups.
-    ("members/full", |bench| {
-        Box::pin(crowd::fill(bench.effort, bench.url(), backend_at))
-    }),
     ("schedules", |bench| {
         Box::pin(schedules::idle(bench.effort, |name| {
             format!("{}?namespace={name}&trust_empty_store=true", bench.url())
         }))
+    }),
+    // Keep this group last because its teardown saturates the machine and would disturb later
+    // groups.
+    ("members/full", |bench| {
+        Box::pin(crowd::fill(bench.effort, bench.url(), backend_at))
     }),
 ];
