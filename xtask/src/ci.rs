@@ -117,6 +117,12 @@ fn background_checks() -> Result<(), Error> {
 fn lints() -> Result<(), Error> {
     let deny = ["--", "-D", "warnings"];
     process::run(cargo(["clippy", "--workspace", "--all-targets", "--all-features"]).args(deny))?;
+    // The benchmarks' third-party clients are outside the workspace.
+    let peers = ["--manifest-path", "tests/peers/Cargo.toml"];
+    process::run(cargo(["fmt", "--check"]).args(peers))?;
+    let mut clippy = cargo(["clippy", "--locked", "--target-dir"]);
+    clippy.arg(process::target_dir().join("peers"));
+    process::run(clippy.args(peers).args(deny))?;
     // Features are additive, so the runtime must compile with none enabled.
     process::run(cargo(["clippy", "-p", "coordinator-node", "--no-default-features"]).args(deny))
 }
