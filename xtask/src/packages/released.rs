@@ -31,6 +31,7 @@ pub(super) fn run(programs: &[Artifact], outside: &Path) -> Result<(), Error> {
     if programs.is_empty() {
         return Err(Error::Unexpected("no released program was built".into()));
     }
+    flush(programs)?;
     let stores = Stores::start()?;
     // The demos saturate the CPU, so they don't run alongside programs that hold real leases.
     let (demos, others): (Vec<_>, Vec<_>) = programs.iter().partition(|it| name(it) == "demo");
@@ -66,6 +67,16 @@ pub(super) fn run(programs: &[Artifact], outside: &Path) -> Result<(), Error> {
     } else {
         Err(Error::Unexpected(failed.join("; ")))
     }
+}
+
+/// Writes the new executables to disk. They total over a gigabyte, and while the kernel writes them
+/// in the background, a page fault can stall a program or server for longer than its TTL.
+fn flush(programs: &[Artifact]) -> Result<(), Error> {
+    programs.iter().try_for_each(|program| {
+        let file = File::options().append(true).open(&program.executable);
+        let flushed = file.and_then(|file| file.sync_all());
+        flushed.map_err(Error::io(format!("flush {}", program.name)))
+    })
 }
 
 /// Returns a program's name without the release prefix.
