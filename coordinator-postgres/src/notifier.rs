@@ -13,6 +13,7 @@ mod partial;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use coordinator_backend_kit::{
@@ -21,8 +22,6 @@ use coordinator_backend_kit::{
 };
 use coordinator_core::{BadFrame, Bytes, Frame, Topic};
 use tokio::sync::watch;
-use tokio::time::Instant;
-use uuid::Uuid;
 
 use crate::packet::{Item, PacketError, PacketReader, Reference};
 use crate::session::Session;
@@ -71,19 +70,11 @@ pub(crate) type PendingFetch = PendingPayload<Topic, Reference>;
 /// callback runs with the subscribers locked, so it must not block.
 pub(crate) type Fetch = Box<dyn Fn(SharedSubscribers<Topic>, PendingFetch) + Send + Sync>;
 
-/// The notifications about stored messages that this process has received.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct LogNotifications {
-    pub(crate) count: u64,
-    /// The topic and arrival time of the latest one.
-    pub(crate) latest: Option<(Uuid, Instant)>,
-}
-
 /// Dispatches notifications to waiters, and frames to feeds.
 #[derive(Default)]
 pub(crate) struct Notifier {
     waiters: Mutex<Waiters<(NotificationKind, String)>>,
-    log_notifications: Mutex<LogNotifications>,
+    log_notifications: AtomicU64,
     /// Raw channels and their subscriber counts.
     channels: Mutex<BTreeMap<String, usize>>,
     subscribers: SharedSubscribers<Topic>,
@@ -96,8 +87,9 @@ pub(crate) struct Notifier {
 }
 
 impl Notifier {
-    pub(crate) fn log_notifications(&self) -> LogNotifications {
-        *self.log_notifications.lock()
+    /// Returns the total number of log notifications received.
+    pub(crate) fn log_notifications(&self) -> u64 {
+        self.log_notifications.load(Ordering::Relaxed)
     }
 
     /// Returns a waiter for notifications that arrive from now on.
@@ -186,9 +178,7 @@ impl Notifier {
             return self.received_packet(Bytes::copy_from_slice(payload.as_bytes()));
         };
         if kind == NotificationKind::Log {
-            let mut received = self.log_notifications.lock();
-            received.count += 1;
-            received.latest = chars.as_str().parse().ok().zip(Some(Instant::now()));
+            self.log_notifications.fetch_add(1, Ordering::Relaxed);
         }
         let topic = (kind, chars.as_str().to_owned());
         self.waiters.lock().notify(&topic, None);

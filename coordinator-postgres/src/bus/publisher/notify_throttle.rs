@@ -13,8 +13,6 @@ use coordinator_backend_kit::Mutex;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::notifier::LogNotifications;
-
 /// The target number of notifications per second across the fleet.
 const TARGET_RATE: f64 = 200.0;
 /// The period over which the rate is measured.
@@ -54,11 +52,12 @@ pub(super) enum NotifyTime {
 }
 
 impl NotifyThrottle {
-    /// Adds topics with new rows and returns when to notify.
+    /// Adds topics with new rows and returns when to notify. `received` is the total number of
+    /// notifications this process has received.
     pub(super) fn schedule(
         &self,
         now: Instant,
-        received: LogNotifications,
+        received: u64,
         topics: BTreeSet<Uuid>,
     ) -> NotifyTime {
         let mut state = self.state.lock();
@@ -66,17 +65,10 @@ impl NotifyThrottle {
         if state.pending.is_empty() {
             return NotifyTime::Now(BTreeSet::new());
         }
-        state.adjust_delay(now, received.count);
-        let mut next_allowed = state
+        state.adjust_delay(now, received);
+        let next_allowed = state
             .last_notify
             .map_or(now, |last_notify| last_notify + state.delay);
-        if now >= next_allowed
-            && let Some(woken_at) = state.readers_woken_at(now, received)
-        {
-            // Skip this round, but keep the topic pending for any rows that the readers missed.
-            state.last_notify = Some(woken_at);
-            next_allowed = woken_at + state.delay;
-        }
         if now >= next_allowed {
             state.last_notify = Some(now);
             state.sent += 1;
@@ -95,14 +87,6 @@ impl NotifyThrottle {
 }
 
 impl State {
-    /// With many writers, even the maximum delay exceeds the target rate. In that case, returns
-    /// the time of a notification that has just woken all the readers that ours would wake.
-    fn readers_woken_at(&self, now: Instant, received: LogNotifications) -> Option<Instant> {
-        let (topic, at) = received.latest.filter(|_| self.delay == MAX_DELAY)?;
-        let is_recent = (now - at).as_secs_f64() < 1.0 / TARGET_RATE;
-        (is_recent && self.pending.iter().eq([&topic])).then_some(at)
-    }
-
     /// Increases the delay in proportion to the excess rate, or decreases it gradually.
     fn adjust_delay(&mut self, now: Instant, received: u64) {
         let duration = now - *self.period_start.get_or_insert(now);
@@ -135,41 +119,6 @@ mod tests {
         BTreeSet::from([Uuid::from_u128(7)])
     }
 
-    fn counted(count: u64) -> LogNotifications {
-        LogNotifications {
-            count,
-            latest: None,
-        }
-    }
-
-    /// U13.
-    #[test]
-    fn a_saturated_writer_defers_to_a_recent_notification_on_the_same_topic() {
-        let now = Instant::now() + MAX_DELAY;
-        let after = |other, age| {
-            let throttle = NotifyThrottle::default();
-            throttle.state.lock().delay = MAX_DELAY;
-            let latest = Some((Uuid::from_u128(other), now - age));
-            (throttle, LogNotifications { count: 0, latest })
-        };
-        for (throttle, received) in [after(8, STEP), after(7, MAX_DELAY / 2)] {
-            assert_eq!(
-                throttle.schedule(now, received, topic()),
-                NotifyTime::Now(topic())
-            );
-        }
-        let ((throttle, received), due) = (after(7, STEP), now - STEP + MAX_DELAY);
-        assert_eq!(
-            throttle.schedule(now, received, topic()),
-            NotifyTime::At(due)
-        );
-        throttle.timer_fired();
-        assert_eq!(
-            throttle.schedule(due, received, BTreeSet::new()),
-            NotifyTime::Now(topic())
-        );
-    }
-
     /// Simulates a fleet in which each process stores a batch every `every` steps. Returns the
     /// number of notifications and the longest delay.
     fn fleet(size: usize, every: u32, duration: Duration) -> (u64, Duration) {
@@ -180,7 +129,7 @@ mod tests {
         let (mut notifications, mut late, mut step) = (0, Duration::ZERO, 0);
         while STEP * step < duration {
             let now = begin + STEP * step;
-            let received = counted(notifications);
+            let received = notifications;
             for (index, throttle) in fleet.iter().enumerate() {
                 let timer_is_due = timers[index].is_some_and(|at| at <= now);
                 let stores = (step + u32::try_from(index).unwrap()).is_multiple_of(every);
@@ -243,18 +192,18 @@ mod tests {
         let mut received = 0;
         for step in 0..1_000 {
             received += u64::from(
-                matches!(throttle.schedule(begin + STEP * step, counted(received * 8), topic()), NotifyTime::Now(sent) if !sent.is_empty()),
+                matches!(throttle.schedule(begin + STEP * step, received * 8, topic()), NotifyTime::Now(sent) if !sent.is_empty()),
             );
         }
         let rest = begin + Duration::from_secs(10);
         throttle.timer_fired();
         assert_eq!(
-            throttle.schedule(rest, counted(received * 8), topic()),
+            throttle.schedule(rest, received * 8, topic()),
             NotifyTime::Now(topic())
         );
         let next = rest + STEP;
         assert_eq!(
-            throttle.schedule(next, counted(received * 8), topic()),
+            throttle.schedule(next, received * 8, topic()),
             NotifyTime::Now(topic())
         );
     }
