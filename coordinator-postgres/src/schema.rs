@@ -97,6 +97,7 @@ const STEPS: &[Step] = &[
             include_str!("../sql/0003/40_restoring.sql"),
             include_str!("../sql/0003/45_single_leases.sql"),
             include_str!("../sql/0003/47_wait_queues.sql"),
+            include_str!("../sql/0003/48_takeover.sql"),
             include_str!("../sql/0003/50_messages.sql"),
             include_str!("../sql/0003/55_members.sql"),
             include_str!("../sql/0003/80_privileges.sql"),

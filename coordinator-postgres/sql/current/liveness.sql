@@ -111,6 +111,13 @@ begin
     if has_died then
         -- Commit now to notify lease waiters, because ending the members has to wait for a flush.
         commit;
+        -- Give a notified waiter a head start. Commits that send a notification are serialized, so
+        -- its grant would otherwise wait for our flush.
+        if exists (select from {schema}.lease_waiter as w
+            where w.called_at > clock_timestamp() - interval '100 milliseconds')
+        then
+            perform pg_catalog.pg_sleep(0.008);
+        end if;
         perform {schema}.end_dead_members(patience);
     end if;
 end $$;
