@@ -19,10 +19,23 @@ pub(crate) fn now() -> (SystemTime, Option<Uptime>) {
         let (elapsed, wall) = (read(), SystemTime::now());
         // Retry if the thread was preempted between the two readings.
         if read().saturating_sub(elapsed) <= MAX_GAP || attempts == ATTEMPTS {
-            return (wall, Some(Uptime { boot, elapsed }));
+            return (
+                without_jitter(wall, elapsed),
+                Some(Uptime { boot, elapsed }),
+            );
         }
         attempts += 1;
     }
+}
+
+/// Rounds the offset between the clocks up to a whole millisecond.
+///
+/// Any change in the offset shifts every time in a record. With a stable offset, a heartbeat only
+/// changes its own member's bytes, and SQLite skips the other pages of the group's record.
+fn without_jitter(wall: SystemTime, elapsed: Duration) -> SystemTime {
+    let booted = wall.duration_since(UNIX_EPOCH + elapsed);
+    let nanos = booted.unwrap_or_default().subsec_nanos();
+    wall + Duration::from_nanos((nanos.next_multiple_of(1_000_000) - nanos).into())
 }
 
 /// Reads the kernel's wall clock. On Linux, rustix bypasses the C library, so all processes agree
@@ -148,5 +161,19 @@ mod platform {
 mod platform {
     pub(super) fn boot_clock() -> Option<(u64, fn() -> std::time::Duration)> {
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_between_the_two_readings_does_not_change_the_offset() {
+        let elapsed = Duration::new(500, 123_456_789);
+        let wall = |nanos| UNIX_EPOCH + Duration::new(1_700_000_000, nanos) + elapsed;
+        for nanos in [4_000_001, 4_300_000, 5_000_000] {
+            assert_eq!(without_jitter(wall(nanos), elapsed), wall(5_000_000));
+        }
     }
 }
