@@ -112,6 +112,10 @@ pub use waiters::{NotificationWaiter, Waiters};
 /// change or disappear in any release.
 #[doc(hidden)]
 pub mod __private {
+    /// Text that a lease record contains until it is released. SQLite files store it in triggers,
+    /// so it must not change.
+    pub const HELD_LEASE_TEXT: &str = r#""grant":"#;
+
     pub use crate::duration::parse_duration;
     pub use crate::fetch_queue::FetchQueue;
     pub use crate::login_backoff::LoginBackoff;

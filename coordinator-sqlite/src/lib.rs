@@ -79,6 +79,7 @@ mod cleanup;
 mod clock;
 mod config;
 mod database;
+mod held_leases;
 mod liveness;
 mod notifier;
 mod ownership;

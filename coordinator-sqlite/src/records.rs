@@ -3,13 +3,14 @@
 
 use std::time::{Duration, SystemTime};
 
+use coordinator_backend_kit::__private::HELD_LEASE_TEXT;
 use coordinator_backend_kit::{Record, RecordCleanup, RecordStore, Uptime};
 use coordinator_core::{BoxError, Bytes, Guarantee, Guarantees, async_trait};
 use rusqlite::OptionalExtension as _;
 
-use crate::clock;
 use crate::database::Database;
 use crate::transaction::Transaction;
+use crate::{clock, held_leases};
 
 fn revision(transaction: &Transaction<'_>, name: &str) -> rusqlite::Result<Option<u64>> {
     let mut select = transaction.prepare("SELECT revision FROM record WHERE name = ?")?;
@@ -92,8 +93,16 @@ impl RecordStore for Database {
         text: &str,
     ) -> Result<Option<Vec<(String, Record)>>, BoxError> {
         let parameters = (format!("{prefix}*"), text.as_bytes().to_vec());
-        let sql = "SELECT name, revision, value FROM record WHERE name GLOB ? AND instr(value, ?)";
+        let wants_held = text == HELD_LEASE_TEXT;
         let found = self.run(move |it| {
+            let has_table = it
+                .prepare(held_leases::EXISTS)?
+                .query_row((), |row| row.get(0))?;
+            let sql = if wants_held && has_table {
+                held_leases::SEARCH
+            } else {
+                "SELECT name, revision, value FROM record WHERE name GLOB ? AND instr(value, ?)"
+            };
             it.prepare(sql)?
                 .query_map(parameters, named_record)?
                 .collect()

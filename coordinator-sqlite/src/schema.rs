@@ -7,6 +7,8 @@ use std::time::Duration;
 use coordinator_core::BoxError;
 use rusqlite::{Connection, ErrorCode};
 
+use crate::held_leases;
+
 /// "Cord" in ASCII, stored in the file header.
 const APPLICATION_ID: i64 = 0x436f_7264;
 /// A generation of 0 marks the file as new or replaced.
@@ -22,7 +24,7 @@ const SCHEMA: &str = "
 const OBJECTS: u32 = 4;
 const INSPECT: &str = "
     SELECT application_id, user_version, page_count,
-        (SELECT count(*) FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'),
+        (SELECT count(*) FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*' AND name NOT GLOB 'held_lease*'),
         (SELECT count(*) FROM sqlite_schema WHERE name IN ('state', 'record', 'message', 'deleted')),
         EXISTS (SELECT * FROM sqlite_schema WHERE name = 'state' AND sql LIKE '%began_unused%')
     FROM pragma_application_id, pragma_user_version, pragma_page_count";
@@ -95,6 +97,7 @@ pub(crate) fn open(path: &Path, was_ours: bool) -> Result<Connection, BoxError> 
         let sql = format!("BEGIN; PRAGMA application_id = {APPLICATION_ID}; {SCHEMA} COMMIT");
         connection.execute_batch(&sql)?;
     }
+    held_leases::create(&connection)?;
     Ok(connection)
 }
 

@@ -33,8 +33,7 @@ pub(super) trait Kind: Codec + Default + Clone + PartialEq + Send + 'static {
 
 impl Kind for LeaseRecord {
     const PREFIX: &str = LEASE_PREFIX;
-    /// A release removes this field.
-    const LISTED_TEXT: Option<&str> = Some("\"grant\":");
+    const LISTED_TEXT: Option<&str> = Some(crate::__private::HELD_LEASE_TEXT);
 
     fn inherit(&mut self, _: Identity) {
         self.mark_inherited();
