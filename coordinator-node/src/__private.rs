@@ -4,6 +4,7 @@ use coordinator_core::Instance;
 
 pub use crate::lease::shard_signals;
 use crate::node::Node;
+pub use crate::shards::forward_shards;
 
 /// Returns the instance that the store records in the node's leases and membership.
 pub fn instance(node: &Node) -> Instance {

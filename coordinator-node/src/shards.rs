@@ -17,7 +17,7 @@ use std::future::Future;
 use coordinator_core::{BoxError, Keyspace, Layout};
 
 pub use guard::{DenseShard, OwnedShard};
-pub use manual::Shards;
+pub use manual::{Shards, forward_shards};
 pub use router::Router;
 pub use sharding::Sharding;
 

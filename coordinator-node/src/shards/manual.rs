@@ -9,6 +9,7 @@ use tracing::warn;
 
 use super::OwnedShard;
 use crate::errors::AcquireError;
+use crate::node::Node;
 use crate::node::inner::NodeInner;
 use crate::shards::keyspace::{GrantId, Service, ShardConfig, ShardHandler, ShardLease, Stop};
 
@@ -76,6 +77,33 @@ impl Shards {
             }
         }
     }
+}
+
+/// Passes each granted shard to `forward` until the node shuts down. Unlike [`Node::run_shards`],
+/// this allocates neither a task nor restart state for a shard.
+pub async fn forward_shards(
+    node: &Node,
+    config: ShardConfig,
+    forward: impl Fn(OwnedShard) + Send + Sync + 'static,
+) -> Result<(), AcquireError> {
+    let (layout, handler) = (config.fixed_layout(), Arc::new(Forward(forward)));
+    let (keyspaces, node) = (&node.inner.keyspaces, node.inner.clone());
+    let service = match Service::begin(keyspaces, node, config, layout, handler, Stop::Drop).await {
+        Err(AcquireError::ShuttingDown { .. }) => return Ok(()),
+        service => service?,
+    };
+    let ended = service.ended().await;
+    ended.and(service.finish().await)
+}
+
+struct Forward<F>(F);
+
+impl<F: Fn(OwnedShard) + Send + Sync + 'static> ShardHandler for Forward<F> {
+    fn start(&self, lease: Arc<ShardLease>) {
+        self.0(OwnedShard::unsupervised(lease));
+    }
+
+    fn withdraw(&self, _: GrantId) {}
 }
 
 /// Granted shards not yet returned by `next`. Bounded by the shard count.

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use coordinator_core::check_name;
-use coordinator_node::{AcquireError, Calendar, RunError, ShardConfig};
+use coordinator_node::__private::forward_shards;
+use coordinator_node::{AcquireError, Calendar, DenseShard, RunError, ShardConfig};
 use futures_util::FutureExt as _;
 use nix::sys::signal::Signal;
 use tokio::sync::mpsc;
@@ -138,20 +139,16 @@ async fn shards(supervisor: &Supervisor, options: &Options, name: &str) -> Outco
     let config = ShardConfig::from(name).drain_timeout(options.settings.stop_timeout());
     // The channel can't grow beyond the number of shards.
     let (sender, arrivals) = mpsc::unbounded_channel();
-    let forward = move |grant: Grant| {
-        sender.send(grant).ok();
-        ready(Ok(()))
-    };
+    let forward = move |grant: Grant| drop(sender.send(grant));
     let serve = async {
-        match options.count {
-            Some(count) => {
-                node.run_shards(config.shards(count), move |shard| forward(shard.into()))
-                    .await?;
-            }
-            None => {
-                node.run_dense(config, move |part| forward(part.into()))
-                    .await?;
-            }
+        if let Some(count) = options.count {
+            forward_shards(node, config.shards(count), move |it| forward(it.into())).await?;
+        } else {
+            let work = move |part: DenseShard| {
+                forward(part.into());
+                ready(Ok(()))
+            };
+            node.run_dense(config, work).await?;
         }
         anyhow::Ok(())
     };
