@@ -163,9 +163,14 @@ async fn update_proof(connections: &Connections) -> Result<(), StoreError> {
             {
                 known.run = Some(run);
             }
-            let notify = connections.sql(NOTIFY_WATCHER);
-            // This only fails if the session is lost, which triggers a new proof anyway.
-            drop(proof.sessions[0].query(&notify, &[&proof.lock]).await);
+            // Another node on the same backend doesn't change the ring. If our rows were deleted by
+            // hand, the watcher finds us at its next periodic lookup.
+            let has_others = reports.state.lock().instances.len() > reported.len();
+            if was_dead || proof.run.is_none() || !has_others {
+                let notify = connections.sql(NOTIFY_WATCHER);
+                // This only fails if the session is lost, which triggers a new proof anyway.
+                drop(proof.sessions[0].query(&notify, &[&proof.lock]).await);
+            }
             // Restart the watch task with the new lock.
             connections.liveness_lock.send_if_modified(|liveness_lock| {
                 liveness_lock.replace(proof.lock) != Some(proof.lock)

@@ -10,7 +10,8 @@ begin
         where c.oid = '{schema}.row_lease'::pg_catalog.regclass
     loop
         execute pg_catalog.format(
-            'grant %s on {schema}.deleted_token, {schema}.name_sweep, {schema}.provenance to %s', granted.privilege, granted.role
+            'grant %s on {schema}.deleted_token, {schema}.name_sweep, {schema}.provenance, {schema}.member_census to %s',
+            granted.privilege, granted.role
         );
     end loop;
     for granted in

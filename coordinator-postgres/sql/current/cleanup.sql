@@ -150,6 +150,7 @@ begin
                 and not exists (select from {schema}.assignment as a where a.group_id = one);
         get diagnostics part = row_count;
         gone := gone + part;
+        delete from {schema}.member_census as c where c.group_id = one;
     end loop;
     more := looked >= most;
 end $$;

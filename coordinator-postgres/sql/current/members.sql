@@ -260,18 +260,35 @@ begin
     end if;
     select * into told from {schema}.terms();
     moment := clock_timestamp();
+    -- Only a join passes `own`. It holds the group's lock, so it can count for everyone (G9).
+    if own is not null then
+        insert into {schema}.member_census (group_id, members, taken_at, unended, first_expiry)
+            select the_group,
+                (select g.members from {schema}.member_group as g where g.id = the_group),
+                moment, count(*), min(m.expires_at)
+            from {schema}.member as m where m.group_id = the_group and m.ended_at is null
+            having count(*) > 256
+            on conflict (group_id) do update set members = excluded.members,
+                taken_at = excluded.taken_at, unended = excluded.unended,
+                first_expiry = excluded.first_expiry;
+    end if;
     -- A single statement keeps versions and members consistent. Every member calls this after each
-    -- change, so scan the group only once unless a member is due.
+    -- change, so scan the group at most once unless a member is due.
     return query with asked as materialized (
         select g.members, g.reports,
             told.memory is distinct from known_memory or g.members < known_members
                 or g.reports < known_reports as is_whole
         from {schema}.member_group as g where g.id = the_group
     ), unended as materialized ( -- avoids a per-row recount when statistics are missing
-        select count(*) as unended,
-            min(m.expires_at) filter (where m.expires_at > moment) as first_expiry,
-            bool_or(m.expires_at <= moment) as has_due
+        select c.unended, c.first_expiry, false as has_due
+        from asked as a, {schema}.member_census as c
+        where c.group_id = the_group and c.members = a.members and c.first_expiry > moment
+            and c.taken_at between moment - interval '1 second' and moment + interval '1 second'
+        union all
+        select count(*), min(m.expires_at) filter (where m.expires_at > moment),
+            bool_or(m.expires_at <= moment)
         from {schema}.member as m where m.group_id = the_group and m.ended_at is null
+        limit 1 -- skips the scan if the census is current
     ), wanted as materialized (
         select c.member_id, c.incarnation from asked as a, {schema}.member_change as c
             where not a.is_whole and c.group_id = the_group and c.changed > known_members

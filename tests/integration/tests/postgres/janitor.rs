@@ -579,3 +579,19 @@ async fn a_process_cleans_up_through_a_pooler() {
 async fn dead(sandbox: &Sandbox) -> i64 {
     sandbox.count("member where reason = 'expired'").await
 }
+
+/// K3.
+#[tokio::test]
+async fn the_totals_of_an_idle_group_are_deleted() {
+    let Some(sandbox) = Sandbox::new().await else {
+        return;
+    };
+    sandbox.join("large", "a").await;
+    let census = "insert into {schema}.member_census \
+        select id, members, now(), 1, now() from {schema}.member_group";
+    sandbox.run(census).await;
+    sandbox.age(2).await;
+    assert_eq!(sandbox.count("member_census").await, 1);
+    sandbox.sweep().await;
+    assert_eq!(sandbox.count("member_census").await, 0);
+}

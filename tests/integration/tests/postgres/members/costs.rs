@@ -11,6 +11,9 @@ const HEARTBEAT: &str = "select h.verdict = 'alive' and h.members is not null \
     30000000, null, null, false, null, false, '{}', null, 1, '{}', 1, '{}', '{}', '{}') as h";
 const REPORT: &str = "select not was_dead from {schema}.process_report(\
     array['{instance}'::uuid], '{instance}', {size}, 1, 30000, true)";
+const UPDATE: &str = "select n.unended = {size} from {schema}.member_group as g, \
+    {schema}.members_since(true, g.id, null, (select memory from {schema}.terms()), g.members, \
+    g.reports) as n";
 
 /// G9.
 #[tokio::test]
@@ -22,6 +25,12 @@ async fn a_heartbeat_reads_no_other_members() {
 #[tokio::test]
 async fn a_liveness_report_reads_no_other_members() {
     assert_reads_only_own_rows(REPORT).await;
+}
+
+/// G9.
+#[tokio::test]
+async fn an_update_right_after_a_join_reads_no_other_members() {
+    assert_reads_only_own_rows(UPDATE).await;
 }
 
 /// Runs `statement` for one member of a growing group. The statement must return true.
@@ -43,14 +52,17 @@ async fn assert_reads_only_own_rows(statement: &str) {
             "insert into {name}.member select (jsonb_populate_record(m, jsonb_build_object(\
              'member_id', gen_random_uuid(), 'instance', gen_random_uuid(), 'name', 'm' || i))).* \
              from {name}.member as m, \
-             generate_series((select count(*) + 1 from {name}.member), {size}) as i \
+             generate_series((select count(*) + 1 from {name}.member), {size} - 1) as i \
              where m.name = 'own'; \
              analyze {name}.member; set plan_cache_mode = force_generic_plan"
         );
         client.batch_execute(&fill).await.expect("query failed");
+        join(&members, &format!("last-{size}")).await;
         let statement = statement.replace("{size}", &size.to_string());
         let read = members_read(&client, &schema, &statement).await;
-        assert!((1..=10).contains(&read), "read {read} of {size} members");
+        assert!(read <= 10, "read {read} of {size} members");
+        let scan = format!("select sum(ttl) > 0 from {name}.member");
+        assert_eq!(members_read(&client, &schema, &scan).await, size);
     }
 }
 
@@ -65,6 +77,10 @@ async fn members_read(client: &Client, schema: &Schema, statement: &str) -> i64 
     // The server only resets these counters between transactions.
     client.batch_execute("begin").await.expect("begin failed");
     let before = count().await;
+    // On a slow machine, the join's totals could be too old by now.
+    let name = schema.name();
+    let refresh = format!("update {name}.member_census set taken_at = clock_timestamp() + '1 s'");
+    client.batch_execute(&refresh).await.expect("query failed");
     let row = client.query_one(statement, &[]).await;
     assert!(row.expect("statement failed").get::<_, bool>(0));
     let read = count().await - before;
