@@ -44,6 +44,7 @@ mod excerpt;
 mod frame;
 mod guarantees;
 mod guard;
+mod items;
 mod lock;
 #[doc(hidden)]
 pub mod machine;
@@ -128,6 +129,10 @@ pub use wire::WireError;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::excerpt::excerpt;
+    pub use crate::items::{
+        ITEM_SET_BYTES, ItemList, MAX_ITEM_NAME_BYTES, check_item, check_item_set, checkpoint_item,
+        item_bytes, item_checkpoint,
+    };
 }
 
 use renamed::renamed;

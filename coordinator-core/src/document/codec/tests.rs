@@ -43,6 +43,7 @@ fn fixed() -> impl Strategy<Value = Document> {
     let parts = (1..20_u16, routing(), 0..NUMBER_LIMIT);
     parts.prop_flat_map(|(members, routing, planner)| {
         vec(slot(members), 1..200).prop_map(move |slots| Document {
+            items: None,
             epoch: EPOCH,
             planner: FencingToken::new(planner),
             layout: Layout::Fixed {
@@ -58,6 +59,7 @@ fn fixed() -> impl Strategy<Value = Document> {
 fn dense() -> impl Strategy<Value = Document> {
     (0..20_u16, routing(), vec(any::<bool>(), 20), 1..500_u64).prop_map(
         |(members, routing, revoked, token)| Document {
+            items: None,
             epoch: EPOCH,
             planner: FencingToken::new(7),
             layout: Layout::Dense,
@@ -166,7 +168,7 @@ fn an_unknown_format_is_rejected() {
     assert_eq!(error, BadDocument::Format { found: 2 });
     assert_eq!(
         error.to_string(),
-        "unsupported assignment format 2; this version supports formats 1 to 1"
+        "unsupported assignment format 2; this version supports formats 1 and 4"
     );
     assert_eq!(document.encode_in(0), Err(BadDocument::Format { found: 0 }));
 }

@@ -184,6 +184,7 @@ fn new_split(current: &Document, members: &[Participant], ended: Vec<MemberLife>
             granted,
             revoked: 0,
             freed: current.slots.len().saturating_sub(granted),
+            items_changed: false,
         },
         document: Document {
             members: members

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::Summary;
 use super::proposal::Proposal;
 use super::view::{Availability, OwnerStatus, Participant, PlanningView};
+use super::{Summary, stalls};
 use crate::document::{Document, Layout, MemberIndex, MemberKey, MemberLife, Slot};
 use crate::numbers::{Epoch, FencingToken, ShardId};
 use crate::strategy::{Candidate, PlacementInput, Strategy};
@@ -33,12 +33,23 @@ pub(super) fn propose(
         }
     };
     let start = view.input.document.or(last_document).unwrap_or(current);
-    let target = target(start, participants, strategy);
+    let start = stalls::without_stalled(view, start);
+    let target = target(&start, participants, strategy);
+    Some(advance(view, current, participants, target))
+}
+
+/// Moves each shard one step toward its target.
+pub(super) fn advance(
+    view: &PlanningView<'_>,
+    current: &Document,
+    participants: &[Participant],
+    target: Vec<Option<MemberIndex>>,
+) -> Proposal {
     let mut builder = AssignmentBuilder::new(view, current, participants);
     for ((shard, slot), target) in current.numbered().zip(target) {
         builder.add_slot(shard, slot, target);
     }
-    Some(builder.finish(current))
+    builder.finish(current)
 }
 
 /// Maps each member in the document to the participant with the same *name*, so that a member gets
@@ -56,7 +67,7 @@ fn participants_by_name(
 }
 
 /// Returns the participant that should own each shard.
-fn target(
+pub(super) fn target(
     document: &Document,
     participants: &[Participant],
     strategy: &dyn Strategy,

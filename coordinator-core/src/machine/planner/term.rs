@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use super::next_deadline::NextDeadline;
 use super::proposal::{PlannedMembers, Proposal};
+use super::stalls::StallPenalties;
 use super::view::{OwnerStatus, PlanningInput, PlanningView, SnapshotReply};
 use super::{
     EvictCause, MIN_REFRESH_INTERVAL, PlannedSwap, Planner, PlannerAction, ResignCause, dense,
-    fixed,
+    fixed, items,
 };
 use crate::document::{BadDocument, Document, Layout, MemberLife};
 use crate::errors::ErrorKind;
+use crate::items::ItemList;
 use crate::member::{Eviction, Snapshot};
 use crate::numbers::{Epoch, FencingToken};
 use crate::time::Moment;
@@ -101,6 +103,9 @@ struct PlanState {
     /// When a plan was last stored, found unnecessary or deliberately postponed (S9).
     completed_at: Moment,
     members: PlannedMembers,
+    stalls: StallPenalties,
+    /// The latest list from an item set's source.
+    items: Option<ItemList>,
 }
 
 /// Timers for evicting unresponsive members.
@@ -240,6 +245,11 @@ impl PlannerTerm {
     pub(super) fn replan(&mut self) {
         self.members_changed();
         self.plan.dirty = true;
+    }
+
+    pub(super) fn set_items(&mut self, list: ItemList) {
+        self.plan.dirty |= self.plan.items.as_ref() != Some(&list);
+        self.plan.items = Some(list);
     }
 
     pub(super) fn members_read(
@@ -441,13 +451,16 @@ impl Planner {
         next_deadline.at_any(recovery_until);
         term.evict(&view, &mut next_deadline, out);
         let proposal = match self.config.layout {
-            Layout::Fixed { shards } => fixed::propose(
-                &view,
-                &term.plan.members.update(&view, &mut next_deadline),
-                &*self.strategy,
-                shards,
-                self.last_document.as_ref(),
-            ),
+            Layout::Fixed { shards } => {
+                let members = term.plan.members.update(&view, &mut next_deadline);
+                let members = term.plan.stalls.apply(&view, members, &mut next_deadline);
+                let (strategy, last) = (&*self.strategy, self.last_document.as_ref());
+                if self.config.items {
+                    items::propose(&view, &members, strategy, term.plan.items.as_ref(), last)
+                } else {
+                    fixed::propose(&view, &members, strategy, shards, last)
+                }
+            }
             Layout::Dense => dense::propose(&view, &mut term.plan.members, &mut next_deadline),
         };
         term.refresh_by(view.refresh_at);

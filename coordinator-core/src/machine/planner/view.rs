@@ -147,6 +147,27 @@ impl<'a> PlanningView<'a> {
             && report.is_some_and(|it| it.seen >= since && !it.draining.contains(&shard))
     }
 
+    /// Returns the shards whose work has stalled, and their owners. An owner reports a stall by
+    /// listing a shard as draining before it is revoked (N4).
+    pub(super) fn stalled(&self) -> impl Iterator<Item = (ShardId, &'a MemberLife)> {
+        let reports = self.reports.iter().zip(self.input.members());
+        let reports = reports.filter_map(|(report, member)| Some(((*report)?, member)));
+        reports.flat_map(move |(report, reporter)| {
+            report.draining.iter().filter_map(move |shard| {
+                let document = self.input.document?;
+                let Slot::Owned { member, token } =
+                    *document.slots.get(usize::from(shard.get()))?
+                else {
+                    return None;
+                };
+                let is_current = document.member(member) == Some(reporter)
+                    && report.seen >= token
+                    && self.status(member) == OwnerStatus::Live;
+                is_current.then_some((*shard, reporter))
+            })
+        })
+    }
+
     /// Returns the unacked revocations of live owners, as (owner, revocation epoch).
     pub(super) fn unacked(&self) -> BTreeSet<(MemberLife, Epoch)> {
         let mut unacked = BTreeSet::new();
