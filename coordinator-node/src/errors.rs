@@ -195,6 +195,21 @@ pub enum RunError {
     },
 }
 
+/// An error accessing one lock of a [`MultiLockGuard`](crate::MultiLockGuard).
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum NotHeldError {
+    /// One of the guard's locks was lost, so the work must stop.
+    #[error(transparent)]
+    Lost(#[from] Lost),
+    /// The name is not one of the guard's locks.
+    #[error("lock `{name}` is not held by this guard; add it to the names passed to `locks`")]
+    UnknownName {
+        /// The requested name.
+        name: String,
+    },
+}
+
 /// An error releasing a lease.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]

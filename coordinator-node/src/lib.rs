@@ -17,6 +17,8 @@
 //! | Find the current leader | [`Election::observe`] | [`Observer`] |
 //! | Elect a leader using only a message bus | [`ElectionConfig::by_vote`] | [`Quorum`] |
 //! | Lock a resource and reject stale writes | [`Node::lock`] | [`Lock`], [`LockGuard`] |
+//! | Limit concurrency across processes | [`Node::semaphore`] | [`Semaphore`] |
+//! | Share a lock among readers, or hold several locks | [`Node::rw_lock`], [`Node::locks`] | [`RwLock`], [`MultiLock`] |
 //! | List live members and their metadata | [`Node::members`] | [`Members`] |
 //! | Distribute shards across processes, with checkpoints | [`Node::sharding`] | [`Sharding`], [`ShardConfig`], [`OwnedShard`], [`Strategy`] |
 //! | Give each process an index, such as 2 of 5 | [`Sharding::run_dense`] | [`DenseShard`] |
@@ -138,11 +140,11 @@ pub use coordinator_sqlite as sqlite;
 pub use election::vote::Quorum;
 pub use election::{Election, ElectionConfig, Leadership, Observer, Term, WorkResult};
 pub use errors::{
-    AcquireError, ConnectError, ReleaseError, RunError, SaveError, ShutdownError, StartError,
-    TransferError,
+    AcquireError, ConnectError, NotHeldError, ReleaseError, RunError, SaveError, ShutdownError,
+    StartError, TransferError,
 };
 pub use lease::LeaseView;
-pub use lock::{Lock, LockConfig, LockGuard};
+pub use lock::{Lock, LockConfig, LockGuard, MultiLock, MultiLockGuard, Permit, RwLock, Semaphore};
 pub use members::{BadMetadata, MemberSource, Members};
 pub use node::Node;
 pub use node::builder::NodeBuilder;

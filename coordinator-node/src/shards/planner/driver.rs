@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, trace, warn};
 
 use super::moves::MoveTracker;
-use crate::lease::{CampaignConfig, CampaignResult, HeldLease, LeaseState, campaign};
+use crate::lease::{CampaignConfig, CampaignResult, HeldLease, LeaseState, Role, campaign};
 use crate::members::{Membership, MembershipState, WantsReports};
 use crate::runtime::active_work::WorkKind;
 use crate::runtime::backend_call;
@@ -176,6 +176,8 @@ impl Driver {
         let config = CampaignConfig {
             key: Key::scoped(&self.context.group, "planner", self.keyspace.as_str()),
             kind: WorkKind::Ownership,
+            role: Role::Work,
+            owner: None,
             label: name.clone(),
             name,
             timing: self.context.timing,
