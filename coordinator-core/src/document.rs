@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 pub use codec::{BadDocument, DOCUMENT_FORMAT, MEMBER_FORMAT};
+pub(crate) use item_table::ItemTable;
 pub use transitions::{Evidence, IllegalStep};
 
 use crate::member::MAX_MEMBERS;
@@ -193,7 +194,7 @@ pub struct Document {
     /// The state of each shard.
     pub slots: Vec<Slot>,
     /// The name of each slot, if the keyspace is an item set.
-    pub(crate) items: Option<item_table::ItemTable>,
+    pub(crate) items: Option<ItemTable>,
 }
 
 impl Document {

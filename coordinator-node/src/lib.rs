@@ -162,7 +162,9 @@ pub use schedule::{
 };
 #[doc(inline)]
 pub use shards::keyspace::{DEFAULT_SHARDS, Handoff, OnError, ShardConfig};
-pub use shards::{DenseShard, OwnedShard, Router, Sharding, Shards};
+pub use shards::{
+    DenseShard, ItemConfig, ItemSource, Items, OwnedItem, OwnedShard, Router, Sharding, Shards,
+};
 
 #[doc(hidden)]
 #[expect(deprecated, reason = "kept for backward compatibility")]

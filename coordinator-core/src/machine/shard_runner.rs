@@ -2,9 +2,10 @@
 //! stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::document::{Document, Layout, MemberIndex, Slot};
+use crate::document::{Document, ItemTable, Layout, MemberIndex, Slot};
 use crate::guard::LostCause;
 use crate::member::KeyspaceReport;
 use crate::names::{MemberId, MemoryId};
@@ -131,6 +132,7 @@ struct AssignedShards {
     count: u16,
     /// Whether the layout is dense, in which case any two shards from different splits may overlap.
     dense: bool,
+    items: Option<ItemTable>,
 }
 
 impl AssignedShards {
@@ -279,6 +281,15 @@ impl ShardRunner {
             .min()
     }
 
+    /// Returns the item in `slot`, according to the document that the current grants came from.
+    pub fn item(&self, slot: ShardId) -> Option<Arc<str>> {
+        self.assigned
+            .items
+            .as_ref()?
+            .get(usize::from(slot.get()))?
+            .clone()
+    }
+
     /// Returns the report to include in heartbeats.
     pub fn current_report(&self) -> &KeyspaceReport {
         &self.reported
@@ -418,6 +429,7 @@ impl ShardRunner {
         let mut assigned = AssignedShards {
             count: u16::try_from(document.slots.len()).unwrap_or(u16::MAX),
             dense: document.layout == Layout::Dense,
+            items: document.items.clone(),
             ..AssignedShards::default()
         };
         let Some(me) = self.own_index_in(document) else {

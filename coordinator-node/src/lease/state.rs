@@ -337,7 +337,8 @@ impl LeaseState {
     }
 
     pub(crate) fn progress(&self) {
-        self.progress
+        self.progress_tracker()
+            .progress
             .fetch_max(nanos(self.clock.now()), Ordering::AcqRel);
     }
 
@@ -459,8 +460,9 @@ impl LeaseState {
     /// Waits until `f` completes, the work is asked to drain, or the lease is lost. Never returns
     /// while the work is paused, because the caller's cleanup code also relies on the lease.
     pub(crate) async fn until_drain<F: Future>(&self, f: F) -> Option<F::Output> {
-        self.waiting.fetch_add(1, Ordering::AcqRel);
-        let _waiting = Waiting(self);
+        let tracker = self.progress_tracker();
+        tracker.waiting.fetch_add(1, Ordering::AcqRel);
+        let _waiting = Waiting(tracker);
         let f = pin!(f);
         let wait = async {
             tokio::select! {
@@ -535,6 +537,13 @@ impl LeaseState {
     /// Returns the state that the driver updates.
     fn root(&self) -> &Self {
         self.parent.as_deref().unwrap_or(self)
+    }
+
+    /// Returns the state that records progress. A keyspace's driver watches the shard's state, not
+    /// those of its attempts (N4).
+    fn progress_tracker(&self) -> &Self {
+        let root = self.root();
+        if root.window.is_some() { root } else { self }
     }
 
     fn stalled(&self, now: Moment) -> bool {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_core::__private::ItemList;
 use coordinator_core::machine::lease::Patience;
 use coordinator_core::machine::planner::{
     EvictCause, PlannedSwap, Planner, PlannerAction as Action, PlannerConfig,
@@ -28,6 +29,7 @@ use crate::runtime::backend_call;
 use crate::runtime::call_slot::CallSlot;
 use crate::runtime::context::Context;
 use crate::runtime::watch;
+use crate::shards::item_source::{ItemFeed, SourceConfig};
 use crate::telemetry;
 
 enum PlannerLease {
@@ -45,6 +47,9 @@ pub(super) struct Driver {
     membership: Arc<Membership>,
     keyspace: Keyspace,
     machine: Planner,
+    source: Option<SourceConfig>,
+    /// Reads an item set's source while this member is the planner.
+    items: Option<ItemFeed>,
     locks: Arc<dyn LockBackend>,
     members: Arc<dyn MembershipStore>,
     assignments: Arc<dyn AssignmentStore>,
@@ -76,6 +81,7 @@ impl Driver {
         membership: &Arc<Membership>,
         config: PlannerConfig,
         strategy: Arc<dyn Strategy>,
+        source: Option<SourceConfig>,
         end: CancellationToken,
     ) -> Option<Self> {
         let mut membership_state = membership.state();
@@ -89,6 +95,8 @@ impl Driver {
             in_flight: FuturesUnordered::new(),
             hint: CallSlot::new(),
             last_known: None,
+            source,
+            items: None,
             moves: context.history.clone().map(track),
             machine: Planner::new(config, strategy),
             lease: PlannerLease::CoolingDown(context.now()),
@@ -120,6 +128,7 @@ impl Driver {
                 PlannerLease::Leading { held, .. } => (None, Some(held.state.clone())),
             };
             let lost = state.as_deref().map(LeaseState::lost);
+            let items = self.items.as_mut().map(ItemFeed::next);
             tokio::select! {
                 biased;
                 () = context.stopping.cancelled() => break,
@@ -131,6 +140,7 @@ impl Driver {
                 () = context.clock.sleep_until(deadline) => self.tick(),
                 Some(answer) = OptionFuture::from(elected) => self.elected(answer),
                 Ok(()) = self.membership_state.changed() => self.follow_membership(),
+                Some(list) = OptionFuture::from(items) => self.on_items(list),
             }
         }
     }
@@ -202,6 +212,8 @@ impl Driver {
                 };
                 debug!(keyspace = %self.keyspace, member = %self.context.member_id, %token, "planning");
                 self.gauge(1.0);
+                let source = self.source.as_ref();
+                self.items = source.map(|source| source.follow(&self.context, &self.keyspace));
                 self.dispatch(Event::Leading { token });
             }
             // Unreachable with `Patience::Wait`.
@@ -212,6 +224,18 @@ impl Driver {
                 self.give_up_lease(self.context.timing.ttl() * 3);
             }
         }
+    }
+
+    /// Applies a new list, or resigns if the source keeps failing (N2).
+    fn on_items(&mut self, list: Option<ItemList>) {
+        if let Some(list) = list {
+            self.machine.set_items(list);
+            return self.dispatch(Event::Tick);
+        }
+        warn!(keyspace = %self.keyspace, "the item source keeps failing; resigning so that another member can try");
+        self.dispatch(Event::Lost);
+        // Keep the cool-down short, because there may be no other member to handle a failover.
+        self.give_up_lease(self.context.timing.ttl());
     }
 
     /// Handles losing the lease. An in-flight swap is still safe because the store fences it (S2).
@@ -307,6 +331,7 @@ impl Driver {
     }
 
     fn stop_listening(&mut self) {
+        self.items = None;
         self.hint.cancel();
         self.last_known = None;
     }

@@ -115,19 +115,24 @@ impl MoveTracker {
             let token = |document: &Document| document.slots.get(usize::from(shard))?.token();
             if token(old) != token(new) {
                 let shard = ShardId::new(shard);
+                let items = (old.item(shard).is_some(), new.item(shard).is_some());
                 moves
-                    .entry((old.owner(shard), new.owner(shard)))
+                    .entry((old.owner(shard), new.owner(shard), items))
                     .or_default()
                     .push(shard);
             }
         }
-        for ((from, to), shards) in moves {
+        for ((from, to, items), shards) in moves {
             for shards in shards.chunks(MAX_SHARDS_PER_ENTRY) {
                 self.recorder.record(&HistoryEntry {
                     from: from.map(|(id, _)| id.clone()),
                     to: to.map(|(id, _)| id.clone()),
                     shards: shards.to_vec(),
-                    cause: self.cause(from, to),
+                    cause: match items {
+                        (false, true) => "items added".to_owned(),
+                        (true, false) => "items removed".to_owned(),
+                        _ => self.cause(from, to),
+                    },
                     ..HistoryEntry::new("shards", self.keyspace.as_str(), new.epoch.into())
                 });
             }
