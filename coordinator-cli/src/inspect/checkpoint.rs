@@ -9,13 +9,14 @@ use serde::Serialize;
 
 use super::fleet::{self, ShardName, none, part};
 use super::output::{Output, fit, print, print_data, print_json};
-use crate::exec::request_checkpoint;
+use crate::exec::{Work, request_checkpoint};
 
 const PROGRAM_HELP: &str = r#"Examples:
   position=$(coordinator checkpoint load "$shard" --default 0) || exit
   coordinator checkpoint save "$shard" "$((position + 100))" || exit
+  coordinator checkpoint save -- "$COORDINATOR_ITEM" "$cursor" || exit
 
-Exits with 76 if the program doesn't own the shard. Stop working on it."#;
+Exits with 76 if the program doesn't own the shard or item. Stop working on it."#;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
@@ -58,48 +59,43 @@ pub(crate) enum Command {
 // These commands go through the program's supervisor, so they don't connect to the store.
 #[derive(clap::Subcommand)]
 pub(crate) enum ProgramCommand {
-    /// Print the position to resume from, in a program under `exec --shards`
+    /// Print the position to resume from, in a program under `exec --shards` or `--items`
     ///
-    /// This also fences off the shard's previous owners, so run it before you start processing.
+    /// This also fences off previous owners, so run it before you start processing.
     #[command(after_help = PROGRAM_HELP)]
     Load {
-        /// A shard number from $COORDINATOR_SHARDS
-        #[arg(value_parser = shard_number)]
-        shard: u16,
+        /// A shard number from $COORDINATOR_SHARDS, or the name in $COORDINATOR_ITEM
+        #[arg(value_name = "SHARD|ITEM", value_parser = Work::parse)]
+        work: Work,
         /// What to print if no position has been saved [default: print nothing]
         #[arg(long, value_name = "POSITION", allow_negative_numbers = true)]
         default: Option<String>,
     },
-    /// Save a position, in a program under `exec --shards`
+    /// Save a position, in a program under `exec --shards` or `--items`
     ///
     /// You can save until the program exits or acknowledges the shard's revocation, including after
     /// SIGTERM. An earlier save never overwrites a later one. If the store is unavailable, this
-    /// retries until the shard is lost. It must run as the same user as `exec`.
+    /// retries until the shard or item is lost. It must run as the same user as `exec`.
     #[command(after_help = PROGRAM_HELP)]
     Save {
-        /// A shard number from $COORDINATOR_SHARDS
-        #[arg(value_parser = shard_number)]
-        shard: u16,
+        /// A shard number from $COORDINATOR_SHARDS, or the name in $COORDINATOR_ITEM
+        #[arg(value_name = "SHARD|ITEM", value_parser = Work::parse)]
+        work: Work,
         /// Any text, up to 64 KiB
         #[arg(allow_hyphen_values = true)]
         position: String,
     },
 }
 
-fn shard_number(text: &str) -> Result<u16, &'static str> {
-    text.parse()
-        .map_err(|_| "expected one number from $COORDINATOR_SHARDS, without the keyspace")
-}
-
 impl ProgramCommand {
     pub(super) async fn run(self) -> Result<()> {
         match self {
-            Self::Load { shard, default } => {
-                let position = request_checkpoint(shard, None).await?.or(default);
+            Self::Load { work, default } => {
+                let position = request_checkpoint(work, None).await?.or(default);
                 position.map_or(Ok(()), |position| print_data(position.as_bytes()))
             }
-            Self::Save { shard, position } => {
-                request_checkpoint(shard, Some(position)).await.map(drop)
+            Self::Save { work, position } => {
+                request_checkpoint(work, Some(position)).await.map(drop)
             }
         }
     }
