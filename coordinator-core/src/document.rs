@@ -2,6 +2,7 @@
 
 mod codec;
 mod item_table;
+pub(crate) mod resizing;
 mod transitions;
 
 use std::collections::BTreeSet;
@@ -145,10 +146,14 @@ pub struct Mismatch {
     pub stored_items: bool,
     /// Whether the member was configured to serve an item set.
     pub given_items: bool,
+    is_resizing: bool,
 }
 
 impl fmt::Display for Mismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_resizing {
+            return f.write_str(resizing::RESIZE_UNFINISHED);
+        }
         let describe = |layout: Layout, routing: Routing, items: bool| {
             let layout = match layout {
                 _ if items => return "named items".to_owned(),
@@ -284,6 +289,7 @@ impl Document {
             given_routing: routing,
             stored_items: self.is_item_set(),
             given_items: items,
+            is_resizing: resizing::resizing_from(self).is_some(),
         })
     }
 

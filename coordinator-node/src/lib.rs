@@ -103,6 +103,7 @@ mod lease;
 mod lock;
 mod members;
 mod node;
+mod placement;
 mod runtime;
 #[cfg(feature = "schedule")]
 mod schedule;
@@ -120,9 +121,10 @@ pub use bus::{
 pub use coordinator_backend_kit::LoginRefused;
 pub use coordinator_core as core;
 pub use coordinator_core::{
-    Backend, BoxError, BusError, Bytes, Cursor, Epoch, FencingToken, Gap, GapCause, Group,
-    Guarantee, Guarantees, Key, Keyspace, Lease, LeaseGuard, Lost, LostCause, Member, MemberId,
-    Payload, Position, Rendezvous, Routing, ShardGuard, ShardId, Start, Sticky, Strategy, Topic,
+    Backend, BoxError, BusError, Bytes, Controls, Cursor, Epoch, FencingToken, Gap, GapCause,
+    Group, Guarantee, Guarantees, Key, Keyspace, Lease, LeaseGuard, Lost, LostCause, Member,
+    MemberId, Payload, PinTarget, Position, Rendezvous, Routing, ShardGuard, ShardId, Start,
+    Sticky, Strategy, Topic, Work,
 };
 /// The in-memory backend, for tests. Requires the `memory` feature.
 #[cfg(feature = "memory")]
@@ -152,6 +154,7 @@ pub use node::connect::connect;
 pub use node::drain_guard::DrainGuard;
 pub use node::health::{Health, MembershipHealth};
 pub use node::operator::Operator;
+pub use placement::{Change, Move, Owner, Placement, PlacementError, StartPositions};
 pub use runtime::active_work::FailingShard;
 pub use runtime::failures::FailedWork;
 pub use runtime::history::HistoryEntry;

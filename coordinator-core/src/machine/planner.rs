@@ -39,9 +39,12 @@
 //! `dense` and `items` propose new documents.
 
 mod dense;
+pub(crate) mod directives;
 mod fixed;
 mod items;
 mod next_deadline;
+mod pins;
+pub(crate) mod preview;
 mod proposal;
 mod stalls;
 mod term;
@@ -64,6 +67,7 @@ use crate::routing::Routing;
 use crate::strategy::Strategy;
 use crate::time::Moment;
 use crate::trust::LeaseTiming;
+use directives::Directives;
 use term::PlannerTerm;
 
 /// How a dense keyspace switches to a new set of shards when its members change.
@@ -366,6 +370,14 @@ impl Planner {
     pub fn set_items(&mut self, list: ItemList) {
         if let Some(term) = &mut self.term {
             term.set_items(list);
+        }
+    }
+
+    /// Sets the operator controls for the current term. `None` postpones planning until they are
+    /// known (O2). Deliver [`PlannerEvent::Tick`] afterward.
+    pub fn set_directives(&mut self, directives: Option<Directives>) {
+        if let Some(term) = &mut self.term {
+            term.set_directives(directives);
         }
     }
 

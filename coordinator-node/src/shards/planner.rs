@@ -1,6 +1,7 @@
 //! Shard planning. Each keyspace has a task that campaigns for the planner lease and assigns shards
 //! while holding that lease.
 
+mod controls;
 mod driver;
 mod moves;
 

@@ -44,7 +44,7 @@ pub(super) fn propose(
         .map(|name| name.clone().filter(is_listed))
         .collect();
 
-    let placed = fixed::target(&compacted(&start, &listed), participants, strategy);
+    let placed = fixed::target(view, &compacted(&start, &listed), participants, strategy);
     let current = stored.unwrap_or(&empty).clone().with_items(&table[..]);
     let mut proposal = fixed::advance(view, &current, participants, expanded(placed, &listed));
 
@@ -52,6 +52,20 @@ pub(super) fn propose(
     proposal.summary.items_changed = stored.and_then(|it| it.items.as_deref()) != Some(&table[..]);
     proposal.document = proposal.document.with_items(table);
     Some(proposal)
+}
+
+/// Returns the participant that should own each slot if the list stays the same.
+pub(super) fn target(
+    view: &PlanningView<'_>,
+    document: &Document,
+    strategy: &dyn Strategy,
+) -> Vec<Option<MemberIndex>> {
+    let listed = document.items.as_deref().unwrap_or_default();
+    let items = compacted(document, listed);
+    expanded(
+        fixed::target(view, &items, &view.participants, strategy),
+        listed,
+    )
 }
 
 /// Gives each new item a vacant slot, skipping those that don't fit in the document. An item that

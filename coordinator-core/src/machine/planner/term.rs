@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::directives::Directives;
 use super::next_deadline::NextDeadline;
 use super::proposal::{PlannedMembers, Proposal};
 use super::stalls::StallPenalties;
@@ -104,6 +105,8 @@ struct PlanState {
     completed_at: Moment,
     members: PlannedMembers,
     stalls: StallPenalties,
+    /// The operator controls, or `None` while they are being read.
+    directives: Option<Arc<Directives>>,
     /// The latest list from an item set's source.
     items: Option<ItemList>,
 }
@@ -131,6 +134,7 @@ impl PlannerTerm {
             },
             plan: PlanState {
                 completed_at: now,
+                directives: Some(Arc::default()),
                 ..PlanState::default()
             },
             evictions: Evictions::default(),
@@ -252,6 +256,11 @@ impl PlannerTerm {
         self.plan.items = Some(list);
     }
 
+    pub(super) fn set_directives(&mut self, directives: Option<Directives>) {
+        self.plan.directives = directives.map(Arc::new);
+        self.plan.dirty = true;
+    }
+
     pub(super) fn members_read(
         &mut self,
         now: Moment,
@@ -305,6 +314,7 @@ impl PlannerTerm {
             next_deadline.at_any(match self.document.cached {
                 CachedDocument::Unread => Some(ready),
                 CachedDocument::Stored { .. } if self.members.cached.is_none() => None,
+                CachedDocument::Stored { .. } if self.plan.directives.is_none() => None,
                 CachedDocument::Stored { .. } if self.plan.dirty => Some(ready),
                 CachedDocument::Stored { .. } => self.plan.replan_at.map(|at| at.max(ready)),
             });
@@ -419,7 +429,7 @@ impl PlannerTerm {
 }
 
 impl Planner {
-    /// Computes a plan and requests a swap, provided that a plan is due and both reads have
+    /// Computes a plan and requests a swap, provided that a plan is due and all reads have
     /// completed.
     pub(super) fn plan(
         &mut self,
@@ -430,9 +440,11 @@ impl Planner {
         if !term.may_plan(now) {
             return Ok(());
         }
-        let (CachedDocument::Stored { epoch, at }, Some(reply)) =
-            (term.document.cached, term.members.cached.clone())
-        else {
+        let (CachedDocument::Stored { epoch, at }, Some(reply), Some(directives)) = (
+            term.document.cached,
+            term.members.cached.clone(),
+            term.plan.directives.clone(),
+        ) else {
             return Ok(());
         };
         let stored = self.last_document.as_ref().filter(|_| epoch.is_some());
@@ -441,6 +453,7 @@ impl Planner {
         let input = PlanningInput {
             now,
             config: &self.config,
+            directives: &directives,
             document: stored,
             known_at: at,
             reply: &reply,

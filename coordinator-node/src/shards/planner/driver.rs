@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_core::__private::ItemList;
+use coordinator_core::__private::{Directives, ItemList};
 use coordinator_core::machine::lease::Patience;
 use coordinator_core::machine::planner::{
     EvictCause, PlannedSwap, Planner, PlannerAction as Action, PlannerConfig,
@@ -21,6 +21,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, trace, warn};
 
+use super::controls::ControlWatcher;
 use super::moves::MoveTracker;
 use crate::lease::{CampaignConfig, CampaignResult, HeldLease, LeaseState, Role, campaign};
 use crate::members::{Membership, MembershipState, WantsReports};
@@ -56,6 +57,8 @@ pub(super) struct Driver {
     in_flight: FuturesUnordered<BoxFuture<'static, Event>>,
     /// Waits for a membership change hint. Rearmed after each snapshot.
     hint: CallSlot<()>,
+    /// Waits for the operator controls to be read or to change.
+    controls: CallSlot<(ControlWatcher, Directives)>,
     /// The versions passed to the last hint request. Repeat requests for the same versions are
     /// delayed.
     last_known: Option<Versions>,
@@ -94,6 +97,7 @@ impl Driver {
             assignments: context.backend.assignments.clone()?,
             in_flight: FuturesUnordered::new(),
             hint: CallSlot::new(),
+            controls: CallSlot::new(),
             last_known: None,
             source,
             items: None,
@@ -135,6 +139,7 @@ impl Driver {
                 Some(_) = OptionFuture::from(lost) => self.lose(),
                 () = self.end.cancelled(), if !self.ending => self.stop_planning(),
                 () = context.draining.cancelled(), if !self.ending => self.stop_planning(),
+                (watcher, directives) = self.controls.response() => self.obey(watcher, directives),
                 Some(event) = self.in_flight.next() => self.on_response(event),
                 () = self.hint.response() => self.on_response(Event::Changed),
                 () = context.clock.sleep_until(deadline) => self.tick(),
@@ -215,6 +220,7 @@ impl Driver {
                 let source = self.source.as_ref();
                 self.items = source.map(|source| source.follow(&self.context, &self.keyspace));
                 self.dispatch(Event::Leading { token });
+                self.watch_controls();
             }
             // Unreachable with `Patience::Wait`.
             Ok(None) => self.give_up_lease(self.context.timing.ttl()),
@@ -236,6 +242,19 @@ impl Driver {
         self.dispatch(Event::Lost);
         // Keep the cool-down short, because there may be no other member to handle a failover.
         self.give_up_lease(self.context.timing.ttl());
+    }
+
+    /// Postpones the term's first plan until the operator controls have been read (O2).
+    fn watch_controls(&mut self) {
+        self.machine.set_directives(None);
+        let watcher = ControlWatcher::new(&self.context, &self.assignments, &self.keyspace);
+        self.controls.start(watcher.next());
+    }
+
+    fn obey(&mut self, watcher: ControlWatcher, directives: Directives) {
+        self.controls.start(watcher.next());
+        self.machine.set_directives(Some(directives));
+        self.dispatch(Event::Tick);
     }
 
     /// Handles losing the lease. An in-flight swap is still safe because the store fences it (S2).
@@ -333,6 +352,7 @@ impl Driver {
     fn stop_listening(&mut self) {
         self.items = None;
         self.hint.cancel();
+        self.controls.cancel();
         self.last_known = None;
     }
 
