@@ -21,6 +21,7 @@ mod errors;
 mod failed_work;
 mod handoff;
 mod history;
+mod items;
 mod late_join;
 mod leases_at_the_edge;
 mod leases_under_faults;

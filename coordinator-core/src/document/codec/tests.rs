@@ -233,3 +233,30 @@ fn a_steady_keyspace_costs_little_more_than_two_bytes_a_shard() {
     document.members.truncate(8);
     assert!(document.encode().unwrap().len() < 2 * 65_535 + 200);
 }
+
+/// N1.
+#[test]
+fn an_item_set_appends_validated_names_to_format_1() {
+    let shards = Document::new(
+        FencingToken::new(7),
+        Layout::Fixed { shards: 3 },
+        Routing::Xxh3,
+    )
+    .stamped(EPOCH);
+    let with_names = |names: &[u8]| [&[4], &shards.encode().unwrap()[1..], names].concat();
+    let items = shards
+        .clone()
+        .with_items([Some("x".into()), None, Some("yz".into())]);
+    let bytes = with_names(b"\x01x\x00\x02yz");
+    assert_eq!(items.encode().unwrap(), bytes);
+    assert_eq!(Document::decode(EPOCH, &bytes), Ok(items));
+    // A duplicate, NUL, invalid UTF-8, and a truncated name.
+    for names in [
+        b"\x01x\x00\x01x",
+        b"\x01x\x00\x01\x00",
+        b"\x01x\x00\x01\xff",
+        b"\x01x\x00\x02y",
+    ] {
+        assert!(Document::decode(EPOCH, &with_names(names)).is_err());
+    }
+}
