@@ -1,6 +1,7 @@
 //! Fenced transactions: F1 to F4, C2.
 
 mod clients;
+mod items;
 
 use std::time::{Duration, Instant};
 

@@ -6,8 +6,10 @@ use coordinator_core::{
     ShardId, StoreId, Swap, Swapped,
 };
 use coordinator_harness::redis::{Space, fresh_space};
+use coordinator_node::Node;
 use coordinator_redis::{FenceError, RedisBackend};
 use coordinator_servers::RedisConnection;
+use tokio::sync::{mpsc, watch};
 
 use coordinator_integration::redis::{CLIENTS, Change, connect};
 
@@ -340,4 +342,43 @@ async fn a_lost_or_foreign_lease_writes_nothing() {
             "{refused:?}"
         );
     }
+}
+
+/// N3.
+#[tokio::test]
+async fn an_items_writes_share_its_checkpoint_and_fence() {
+    let Some(sandbox) = Sandbox::new(CLIENTS[0]).await else {
+        return;
+    };
+    let node = Node::builder("fl/ee%t").backend(sandbox.parts.clone());
+    let node = node.start().await.expect("the node should start");
+    let names = vec!["o'neil/é%2F/7".to_owned()];
+    let (list, source) = watch::channel(names.clone());
+    let (granted, mut grants) = mpsc::unbounded_channel();
+    tokio::spawn(
+        node.items("ten/an%ts", source)
+            .run(async move |item| Ok(granted.send(item)?)),
+    );
+    let item = grants.recv().await.expect("a grant");
+    let writes = sandbox.backend.fenced_with_position(&item, 12);
+    writes.apply().await.expect("save failed");
+    assert_eq!(item.load().await.expect("load failed"), Some(12));
+    let lease = item.lease().expect("the item should be held").clone();
+
+    list.send_replace(Vec::new());
+    item.draining().await;
+    drop(item);
+    list.send_replace(names);
+    let item = grants.recv().await.expect("a grant");
+    assert_eq!(item.load().await.expect("load failed"), Some(12));
+    let stale = sandbox.guard(lease.key, lease.token);
+    let error = sandbox
+        .backend
+        .fenced_with_position(&stale, 13)
+        .apply()
+        .await;
+    assert!(
+        matches!(error, Err(FenceError::Refused { .. })),
+        "{error:?}"
+    );
 }
