@@ -77,12 +77,12 @@ pub(crate) struct Options {
     /// If leadership is lost, the program is stopped and this member becomes a standby.
     #[arg(long, value_name = "NAME", group = "mode", help_heading = "Mode")]
     pub(super) elect: Option<String>,
-    /// Acquire this lock and run once
+    /// Acquire this lock and run once; repeat the flag to hold several locks
     ///
     /// If the lock is lost, the program is stopped and the exit code is 76. This mode doesn't join
     /// the group, so `members` and `drain` don't see the process.
     ///
-    /// Repeat the flag to hold several locks. They can't deadlock, whatever order you list them in.
+    /// Several locks can't deadlock, whatever order you list them in.
     /// $COORDINATOR_TOKEN is the token of the first lock listed.
     #[arg(long, value_name = "NAME", group = "mode", help_heading = "Mode")]
     pub(super) lock: Vec<String>,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
+use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM};
 
 use crate::lab::{Lab, Process, binary};
 
@@ -76,6 +76,21 @@ fn a_new_owner_gets_a_higher_token_and_the_last_checkpoint() {
     assert_starts(&mut second, &["resumed"]);
     first.child.signal(SIGTERM);
     assert_starts(&mut second, &["resumed"]);
+}
+
+#[test]
+fn a_suspended_member_loses_its_item_and_can_get_it_back() {
+    let lab = lab_with("a\n");
+    let options = format!("{FILE} --ttl 3s");
+    let mut first = start(&lab, &options, POLL);
+    assert_starts(&mut first, &["a"]);
+    first.child.signal(SIGSTOP);
+    let mut second = start(&lab, &options, POLL);
+    assert_starts(&mut second, &["a"]);
+    first.child.signal(SIGCONT);
+    first.after("stopped working on item `a`");
+    second.child.signal(SIGTERM);
+    assert_starts(&mut first, &["a"]);
 }
 
 #[test]

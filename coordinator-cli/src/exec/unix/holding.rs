@@ -200,6 +200,10 @@ impl Holding {
         Some(shortest)
     }
 
+    pub(super) fn first_lease(&self) -> Option<&LeaseView> {
+        self.all().next().map(|grant| &grant.lease)
+    }
+
     /// Restarts the stall timer of every grant.
     pub(super) fn report_progress(&self) {
         self.all().for_each(|grant| grant.lease.progress());
@@ -286,6 +290,6 @@ impl Holding {
 
     /// Returns the keyspace's signal count, or `None` if no shard is held.
     fn signals(&self) -> Option<u64> {
-        shard_signals(&self.all().next()?.lease)
+        shard_signals(self.first_lease()?)
     }
 }

@@ -78,7 +78,15 @@ pub(super) async fn supervise(
     changed: impl Future<Output = ()>,
 ) -> Result<End, Aborted> {
     let ttl = supervisor.options.ttl;
-    let launch_permit = supervisor.shared.launches.acquire().await.ok();
+    let turn = supervisor.shared.launches.acquire();
+    let launch_permit = match invocation.item.as_ref().and(holding.first_lease()) {
+        // Thousands of items can be queued. Launching each just to stop it would delay a handoff.
+        Some(item) => match item.until_drain(turn).await {
+            Some(permit) => permit.ok(),
+            None => return Ok(End::Drained(0)),
+        },
+        None => turn.await.ok(),
+    };
     // If the lease is already close to expiring, wait until it is either renewed or lost.
     while is_expiring(holding, ttl) {
         if holding.trust_left() == Some(Duration::ZERO) {
