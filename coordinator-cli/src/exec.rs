@@ -5,6 +5,7 @@
 //! A fourth, the releaser, frees the lease if the supervisor is killed.
 
 mod options;
+mod profile;
 mod settings;
 #[cfg(unix)]
 mod unix;

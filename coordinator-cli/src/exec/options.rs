@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{Arg, ArgGroup, ValueEnum, ValueHint};
 use coordinator_node::Semaphore;
 
+use super::profile::ProfileOptions;
 use super::settings::{MemberOptions, ScheduleOptions};
 use crate::values::{duration, positive_duration};
 
@@ -68,7 +69,7 @@ Exits with the program's exit code (128+N if killed by signal N), or:
     override_usage = "coordinator exec <MODE> [OPTIONS] -- <PROGRAM>...",
     group = ArgGroup::new("mode").required(true),
     group = ArgGroup::new("item_source"),
-    mut_args = restrict_schedule_flag,
+    mut_args = restrict_to_modes,
 )]
 #[cfg_attr(not(unix), allow(dead_code, reason = "`exec` is Unix-only"))]
 pub(crate) struct Options {
@@ -186,6 +187,8 @@ pub(crate) struct Options {
     pub(super) on_change: OnChange,
     #[command(flatten)]
     pub(super) settings: MemberOptions,
+    #[command(flatten)]
+    pub(super) profile: ProfileOptions,
 
     /// The name of the schedule; required with --every
     #[arg(long, help_heading = ScheduleOptions::HEADING)]
@@ -223,9 +226,14 @@ fn modes_except(allowed: &[&str]) -> impl Iterator<Item = &'static str> {
     modes.copied().filter(|mode| !allowed.contains(mode))
 }
 
-fn restrict_schedule_flag(flag: Arg) -> Arg {
+fn restrict_to_modes(flag: Arg) -> Arg {
     if flag.get_help_heading() == Some(ScheduleOptions::HEADING) {
         flag.conflicts_with_all(modes_except(&["every"]))
+    } else if flag.get_id() == "metadata" {
+        flag.conflicts_with_all(LOCK_MODES)
+    } else if flag.get_help_heading() == Some(ProfileOptions::HEADING) {
+        // This also keeps `--zone` from being mistaken for a schedule's `--time-zone`.
+        flag.conflicts_with_all(modes_except(&["shards", "dense", "items"]))
     } else {
         flag
     }

@@ -80,7 +80,10 @@ pub(crate) async fn run(target: &Target, options: &Options) -> anyhow::Result<Ex
         Role::Lock
     } else {
         // Omit the arguments, which may contain secrets.
-        Role::Program(options.program[0].to_string_lossy().into())
+        Role::Program(
+            options.program[0].to_string_lossy().into(),
+            options.profile.clone(),
+        )
     };
     let work = async |supervisor: &Supervisor| match mode {
         Mode::Elect(name) => elect(supervisor, options, name).await,
