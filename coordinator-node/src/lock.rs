@@ -8,6 +8,7 @@ mod multi;
 mod read_write;
 mod request;
 mod semaphore;
+mod watch;
 
 use std::fmt;
 use std::future::poll_fn;

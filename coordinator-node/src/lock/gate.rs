@@ -6,15 +6,14 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use coordinator_core::Key;
 use coordinator_core::machine::lease::Patience;
-use coordinator_core::{Backoff, Holder, Key};
 use rand::RngExt;
 
 use super::Lock;
 use super::request::Request;
-use crate::errors::AcquireError;
+use super::watch::grant_ended;
 use crate::lease::{CampaignResult, Role};
-use crate::runtime::backend_call::hint_or_never;
 
 /// The number of tickets. Any further waiters compete for them in no particular order.
 const TICKETS: u16 = 32;
@@ -22,11 +21,6 @@ const TICKETS: u16 = 32;
 /// How long `try_acquire` waits for other callers to pass the gate. It only waits this long if the
 /// gate's holder is stuck or dead.
 pub(super) const PASS_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Returns the delays between checks on another waiter.
-pub(super) fn poll_backoff() -> Backoff {
-    Backoff::new(Duration::from_millis(4), Duration::from_millis(500))
-}
 
 pub(super) struct Gate {
     pub(super) key: Key,
@@ -73,21 +67,4 @@ impl Gate {
         }
         campaign(patience).await
     }
-}
-
-async fn grant_ended(request: &Request<'_>, key: &Key, grant: &Holder) -> Result<(), AcquireError> {
-    let mut backoff = poll_backoff();
-    while (request.holder(key).await?).is_some_and(|holder| holder.token == grant.token) {
-        let changed = async {
-            hint_or_never(request.store.changed(key)).await;
-            // Hints may be spurious, so limit their rate.
-            request.sleep(&mut poll_backoff()).await;
-        };
-        tokio::select! {
-            biased;
-            () = changed => {}
-            () = request.sleep(&mut backoff) => {}
-        }
-    }
-    Ok(())
 }

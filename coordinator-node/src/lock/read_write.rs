@@ -12,9 +12,10 @@ use coordinator_core::machine::lease::Patience;
 use futures_util::future::try_join_all;
 use rand::RngExt;
 
-use super::gate::{Gate, PASS_TIMEOUT, poll_backoff};
+use super::gate::{Gate, PASS_TIMEOUT};
 use super::keys::{OwnerTag, READER, RW_GATE, RW_QUEUE, WRITER};
 use super::request::Request;
+use super::watch::{poll_backoff, wait_for_slot};
 use super::{Lock, LockConfig, Mode};
 use crate::errors::AcquireError;
 use crate::lease::{CampaignResult, Role};
@@ -141,7 +142,7 @@ async fn take_reader_slot(request: &Request<'_>, patience: Patience) -> Campaign
     let holders = request.holders(&slots).await?;
     match patience {
         Patience::Once => request.first_free(&slots, &holders, Role::Slot).await,
-        Patience::Wait => request.wait_for_any(&slots, &holders, Role::Slot).await,
+        Patience::Wait => wait_for_slot(request, &slots, holders).await,
     }
 }
 

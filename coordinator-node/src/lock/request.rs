@@ -101,21 +101,6 @@ impl<'a> Request<'a> {
         Ok(None)
     }
 
-    /// Like [`Self::first_free`], but then waits for any of the keys, which must not be empty.
-    pub(super) async fn wait_for_any(
-        &self,
-        keys: &[Key],
-        holders: &[Option<Holder>],
-        role: Role,
-    ) -> CampaignResult {
-        if let Some(held) = self.first_free(keys, holders, role).await? {
-            return Ok(Some(held));
-        }
-        let wait = |key| Box::pin(self.campaign(key, role, Patience::Wait));
-        // Dropping the other campaigns releases any extra grants.
-        select_all(keys.iter().map(wait)).await.0
-    }
-
     /// Reads a lease's holder. A store that has lost data reports held leases as free, so mutual
     /// exclusion must never depend on the result.
     pub(super) async fn holder(&self, key: &Key) -> Result<Option<Holder>, AcquireError> {

@@ -6,10 +6,11 @@ use coordinator_core::machine::lease::Patience;
 use coordinator_core::{Holder, Key};
 use futures_util::future::try_join;
 
-use super::gate::{Gate, PASS_TIMEOUT, poll_backoff};
+use super::gate::{Gate, PASS_TIMEOUT};
 use super::keys::{OwnerTag, PERMIT, SEMAPHORE_GATE, SEMAPHORE_QUEUE, split_slot};
 use super::methods::impl_lock_methods;
 use super::request::Request;
+use super::watch::{poll_backoff, wait_for_slot};
 use super::{Lock, LockConfig, LockGuard, Mode};
 use crate::errors::AcquireError;
 use crate::lease::{CampaignResult, Role, impl_lease_guard};
@@ -118,7 +119,7 @@ impl PermitRequest<'_> {
         };
         let permit = Box::pin(async {
             let (_, holders) = self.read().await?;
-            request.wait_for_any(slots, &holders, Role::Slot).await
+            wait_for_slot(request, slots, holders).await
         });
         request.while_holding(&[gate], permit).await
     }

@@ -10,15 +10,12 @@ use coordinator_core::{
 use futures_util::FutureExt;
 
 use super::Driver;
-use crate::lease::settings::Role;
-use crate::runtime::backend_call::{catch_backend_panic, hint_or_never};
+use crate::runtime::backend_call::catch_backend_panic;
 use crate::telemetry;
 
 /// The interval of the hints that replace a store's notifications. The state machine backs off after
 /// the first few.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How often a campaign outside the store's queue retries, in case it missed a change.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Driver {
     pub(super) fn acquire(&mut self, request: u64, floor: Option<FencingToken>, deadline: Moment) {
@@ -92,32 +89,10 @@ impl Driver {
             );
             self.turn
                 .start(async move { clock.sleep_until(Some(at)).map(Ok).await });
-        } else if self.config.role == Role::Slot && self.locks.capabilities().fair {
-            self.watch_without_queuing();
         } else {
             let turn = self.call(|locks, claim| async move { locks.wait_turn(&claim).await });
             self.turn.start(turn);
         }
-    }
-
-    /// Waits for the lease to change without joining the store's queue. A caller waits for many
-    /// slots but only takes one, and the queue could leave the others reserved for it (P2).
-    fn watch_without_queuing(&mut self) {
-        let (clock, recheck_at) = (
-            self.context.clock.clone(),
-            self.context.now() + RECHECK_INTERVAL,
-        );
-        let changed = self.call(move |locks, claim| async move {
-            tokio::select! {
-                biased;
-                () = hint_or_never(locks.changed(&claim.key)) => {}
-                // The lease may have been released before we started watching.
-                Ok(None) = locks.holder(&claim.key) => {}
-                () = clock.sleep_until(Some(recheck_at)) => {}
-            }
-            Ok(())
-        });
-        self.turn.start(changed);
     }
 
     /// Starts listening for this grant's alarm, if not already listening.
