@@ -44,6 +44,7 @@ mod sharded_topics;
 mod shards;
 mod shards_at_the_edge;
 mod shards_under_faults;
+mod shared_locks;
 mod shutdown;
 mod transfer;
 mod unconfirmed;

@@ -6,6 +6,7 @@ pub(crate) mod elections;
 mod locks;
 mod members;
 pub(crate) mod shards;
+mod shared_locks;
 
 use crate::kit::{Member, Tested, first_of};
 

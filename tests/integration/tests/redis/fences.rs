@@ -382,3 +382,37 @@ async fn an_items_writes_share_its_checkpoint_and_fence() {
         "{error:?}"
     );
 }
+
+/// Q5.
+#[tokio::test]
+async fn readers_and_writers_fence_each_other() {
+    let Some(sandbox) = Sandbox::new(CLIENTS[0]).await else {
+        return;
+    };
+    let node = Node::builder(group()).backend(sandbox.parts.clone());
+    let node = node.start().await.unwrap();
+    let write = |guard: &dyn LeaseGuard| {
+        sandbox
+            .backend
+            .fenced(guard)
+            .set(sandbox.key("k"), "v")
+            .apply()
+    };
+    let (lock, mut stale) = (node.rw_lock("index"), None);
+    for side in [lock.read(), lock.write(), lock.read()] {
+        let held = side.acquire().await.unwrap();
+        write(&held).await.unwrap();
+        let lease = held.lease().unwrap();
+        if let Some(stale) = stale.replace(sandbox.guard(lease.key.clone(), lease.token)) {
+            assert!(matches!(
+                write(&stale).await,
+                Err(FenceError::Refused { .. })
+            ));
+        }
+    }
+    write(&node.semaphore("gpu", 2).acquire().await.unwrap())
+        .await
+        .unwrap();
+    let both = node.locks(["x", "y"]).acquire().await.unwrap();
+    write(&both.view_of("y").unwrap()).await.unwrap();
+}
