@@ -6,6 +6,7 @@ use std::fs;
 use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM};
 
 use crate::lab::{Lab, Process, binary};
+use crate::startup::start_redis;
 
 const FILE: &str = "--items-file list";
 const COMMAND: &str = "--items-command cat_list";
@@ -80,8 +81,12 @@ fn a_new_owner_gets_a_higher_token_and_the_last_checkpoint() {
 
 #[test]
 fn a_suspended_member_loses_its_item_and_can_get_it_back() {
+    // On SQLite, the process could be suspended while it holds the write lock.
+    let Some((_server, url)) = start_redis() else {
+        return;
+    };
     let lab = lab_with("a\n");
-    let options = format!("{FILE} --ttl 3s");
+    let options = format!("{FILE} --backend {url} --ttl 3s");
     let mut first = start(&lab, &options, POLL);
     assert_starts(&mut first, &["a"]);
     first.child.signal(SIGSTOP);

@@ -3,6 +3,7 @@
 use nix::sys::signal::Signal::{SIGCONT, SIGSTOP};
 
 use crate::lab::{Lab, Process};
+use crate::startup::start_redis;
 
 /// Starts a holder that exits when it receives a line. Also returns its slot, if it has one.
 fn hold(lab: &Lab, options: &str) -> (Process, String) {
@@ -95,6 +96,10 @@ fn tokens_are_listed_in_flag_order() {
 
 #[test]
 fn a_suspended_holder_loses_its_lock_and_exits_with_76() {
+    // On SQLite, the process could be suspended while it holds the write lock.
+    let Some((_server, url)) = start_redis() else {
+        return;
+    };
     let lab = Lab::new();
     let modes = [
         ("--semaphore a --limit 1", "--semaphore a --limit 1"),
@@ -103,12 +108,12 @@ fn a_suspended_holder_loses_its_lock_and_exits_with_76() {
         ("--lock d --lock e", "--lock e"),
     ];
     let suspended = modes.map(|(mode, rival)| {
-        let (holder, _) = hold(&lab, &format!("{mode} --ttl 3s"));
+        let (holder, _) = hold(&lab, &format!("{mode} --backend {url} --ttl 3s"));
         holder.child.signal(SIGSTOP);
         (holder, rival)
     });
     for (mut holder, rival) in suspended {
-        lab.expect(&format!("exec {rival} true"), 0, "");
+        lab.expect(&format!("exec {rival} --backend {url} true"), 0, "");
         holder.child.signal(SIGCONT);
         assert_eq!(holder.end().code(), Some(76), "{}", holder.seen);
     }
