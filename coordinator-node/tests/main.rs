@@ -34,6 +34,7 @@ mod members;
 mod members_by_bus;
 #[cfg(feature = "metrics")]
 mod metrics;
+mod placement;
 mod planner;
 mod quiet;
 mod renamed;

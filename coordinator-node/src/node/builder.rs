@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use coordinator_core::trust::{DEFAULT_TTL, LeaseTiming, MAX_TTL, MIN_TTL};
 use coordinator_core::{
-    Backend, Backoff, BoxError, Group, Guarantee, Guarantees, MEMBER_FORMAT, MemberId, Profile,
-    without_passwords,
+    Backend, Backoff, BoxError, Group, Guarantee, Guarantees, MemberId, Profile, without_passwords,
 };
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -65,14 +64,12 @@ pub struct NodeBuilder {
 
 impl NodeBuilder {
     pub(crate) fn new(group: Group) -> Self {
-        let mut profile = Profile::new();
-        profile.format = MEMBER_FORMAT;
         Self {
             group,
             url: None,
             backend: None,
             member: None,
-            profile,
+            profile: Profile::new(),
             ttl: DEFAULT_TTL,
             drain_timeout: DRAIN_TIMEOUT,
             required: Vec::new(),

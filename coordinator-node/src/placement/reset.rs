@@ -29,7 +29,9 @@ impl Placement {
     ///
     /// Members can keep running. The current owner's saves and fenced writes fail from now on, so
     /// it can't overwrite the new position. Its work is then restarted with a higher token, even in
-    /// a frozen keyspace. This method doesn't wait for the restart.
+    /// a frozen keyspace. This method doesn't wait for the restart. Under
+    /// [`OnError::Stop`](crate::OnError::Stop), a rejected fenced write stops the run like any other
+    /// error.
     ///
     /// If the call fails or is dropped, only some checkpoints may have been reset. The affected
     /// owners still restart within a few TTLs.

@@ -209,7 +209,7 @@ fn retry_error(lease: &ShardLease, last: Option<CheckpointError>, lost: Lost) ->
 /// Ends our lease, because another owner has claimed the shard.
 fn fenced(lease: &ShardLease, operation: &'static str, by: FencingToken) -> SaveError {
     warn!(keyspace = %lease.served.keyspace, shard = %lease.shard, token = %lease.token, %by,
-        "checkpoint rejected; another member owns the shard");
+        "checkpoint rejected; the shard has a new owner or its checkpoint was reset");
     count_outcome(lease, operation, "refused");
     let error = lost(lease, LostCause::Superseded);
     lease.served.reload();

@@ -44,6 +44,11 @@ impl Directives {
         }
     }
 
+    /// Returns whether the member is cordoned.
+    pub fn is_cordoned(&self, member: &MemberId) -> bool {
+        self.cordons.contains(member)
+    }
+
     /// Returns whether a checkpoint reset has fenced off this grant (O4).
     pub(super) fn restarts(&self, slot: ShardId, token: Epoch) -> bool {
         self.fences.get(&slot).is_some_and(|fence| token < *fence)

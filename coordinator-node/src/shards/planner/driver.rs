@@ -253,6 +253,9 @@ impl Driver {
 
     fn obey(&mut self, watcher: ControlWatcher, directives: Directives) {
         self.controls.start(watcher.next());
+        if let Some(moves) = &mut self.moves {
+            moves.directives.clone_from(&directives);
+        }
         self.machine.set_directives(Some(directives));
         self.dispatch(Event::Tick);
     }

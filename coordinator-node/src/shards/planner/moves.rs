@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use coordinator_core::__private::Directives;
 use coordinator_core::machine::planner::{PlannedSwap, PlannerEvent};
 use coordinator_core::{
     Document, EndReason, Epoch, Eviction, Keyspace, Layout, MemberLife, MemberState, PlannerFence,
@@ -25,6 +26,7 @@ pub(super) struct MoveTracker {
     /// Members evicted by this planner. Snapshots only show them as `Due`.
     evicted: BTreeSet<MemberLife>,
     plan: Option<PlannedSwap>,
+    pub(super) directives: Directives,
 }
 
 impl MoveTracker {
@@ -37,6 +39,7 @@ impl MoveTracker {
             snapshot: Arc::default(),
             evicted: BTreeSet::new(),
             plan: None,
+            directives: Directives::default(),
         }
     }
 
@@ -164,6 +167,9 @@ impl MoveTracker {
             MemberState::Live { evicted: true, .. } => EndReason::Evicted,
             MemberState::Due if self.evicted.contains(owner) => EndReason::Evicted,
             MemberState::Due => EndReason::Expired,
+            MemberState::Live { .. } if self.directives.is_cordoned(id) => {
+                return Some("was cordoned");
+            }
             MemberState::Live { .. } => {
                 let serves = member.profile.keyspaces.contains(&self.keyspace);
                 return (!serves).then_some("stopped serving");

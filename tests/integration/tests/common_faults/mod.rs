@@ -5,6 +5,7 @@ mod bus;
 pub(crate) mod elections;
 mod locks;
 mod members;
+mod placement;
 pub(crate) mod shards;
 mod shared_locks;
 
