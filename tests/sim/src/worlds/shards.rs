@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use coordinator_node::core::Group;
@@ -374,12 +375,8 @@ async fn serve(mut context: ProcessContext, world: Shards, list: watch::Receiver
             drain: world.timing.drain,
             resources: world.resources.clone(),
         };
-        let part = std::sync::Mutex::new(context.fork());
-        let fork = move || {
-            part.lock()
-                .unwrap_or_else(std::sync::PoisonError::into_inner)
-                .fork()
-        };
+        let part = Arc::new(Mutex::new(context.fork()));
+        let fork = move || part.lock().unwrap_or_else(PoisonError::into_inner).fork();
         let (config, node) = (world.config(), context.node.clone());
         let items = world.catalog.is_some().then(|| {
             node.items(
