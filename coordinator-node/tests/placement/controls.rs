@@ -56,6 +56,23 @@ async fn a_cordoned_member_takes_over_only_as_a_last_resort() {
     assert!(fleet.log.held_by("a").is_empty());
 }
 
+/// S5.
+#[tokio::test(start_paused = true)]
+async fn a_cordoned_member_does_not_take_shards_reserved_for_a_restart() {
+    let fleet = Fleet::of(&[]).await;
+    let (a, b) = (node(&fleet.store, "a").await, node(&fleet.store, "b").await);
+    for node in [&a, &b] {
+        let config = orders().grace_period(Duration::from_secs(20));
+        drop(serve(node, &fleet.log, config, Duration::ZERO));
+    }
+    fleet.placement.cordon("a").await.unwrap();
+    fleet.settles_at(&[0, 12]).await;
+    b.shutdown().await.unwrap();
+    pass(15.0).await;
+    assert!(fleet.log.held_by("a").is_empty());
+    fleet.settles_at(&[12]).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn pinned_shards_count_toward_their_owners_share() {
     let mut fleet = Fleet::of(&["a", "b"]).await;

@@ -54,7 +54,7 @@ pub(super) fn wanted_split(
     current: &Document,
     participants: &[Participant],
 ) -> Vec<Participant> {
-    if view.input.directives.frozen && !current.slots.is_empty() {
+    if view.is_frozen() && !current.slots.is_empty() {
         let remaining = owners(current).map(|owner| {
             let id = owner?.id();
             let at = participants.binary_search_by(|it| it.member_key.id().cmp(id));

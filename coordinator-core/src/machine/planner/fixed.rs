@@ -92,8 +92,9 @@ pub(super) fn target(
         .map(|(pin, held)| pin.or(held.filter(stays)))
         .collect();
     let mut target = run_strategy(strategy, participants, &wanted, &pinned);
+    let is_frozen = view.is_frozen();
     for ((target, held), pin) in target.iter_mut().zip(held).zip(pinned) {
-        let frozen = held.filter(|_| view.input.directives.frozen);
+        let frozen = held.filter(|_| is_frozen);
         *target = frozen.or(pin).or(*target);
     }
     target

@@ -272,6 +272,22 @@ impl<'a> PlanningView<'a> {
         }
     }
 
+    /// Returns whether shards must stay with their holders (O1). Besides an operator's freeze, this
+    /// applies while every uncordoned member is restarting. Cordons are then ignored for failover,
+    /// but must not cost those members their reserved shards (S5).
+    pub(super) fn is_frozen(&self) -> bool {
+        let directives = self.input.directives;
+        let (mut ignores_cordon, mut has_uncordoned) = (false, false);
+        for participant in &self.participants {
+            if directives.cordons.contains(participant.member_key.id()) {
+                ignores_cordon |= !participant.cordoned;
+            } else {
+                has_uncordoned |= participant.weight > 0;
+            }
+        }
+        directives.frozen || (ignores_cordon && has_uncordoned)
+    }
+
     /// Marks the cordoned participants, unless no other member could take their shards (O1).
     fn apply_cordons(&mut self) {
         let cordons = &self.input.directives.cordons;
