@@ -200,7 +200,6 @@ impl Observation {
 pub struct Line<'a>(&'a Observation, &'a WorldState);
 
 impl fmt::Display for Line<'_> {
-    #[expect(clippy::too_many_lines, reason = "one arm per event")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self(observation, state) = self;
         let hold = |id: &HoldId| {

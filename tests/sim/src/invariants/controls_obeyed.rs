@@ -21,7 +21,7 @@ fn name(&self) -> &'static str { "CONTROLS-OBEYED" }
 fn observe(&mut self, state: &WorldState, observation: &Observation) -> Verdict {
 match (observation, state.phase) {
 (Observation::Rolls(host), _) => { self.rolling = Some(*host); Ok(()) }
-(Observation::Sample, Phase::Healed) if state.has_controls() => {
+(Observation::Sample, Phase::Healed | Phase::Settled) if state.has_controls() => {
 let bound = state.timing.balanced_within();
 if state.since(state.phase_began) <= bound.total() { return Ok(()); }
 controls::obeyed(state).map_err(|why| format!("{why}; the bound is {bound}"))

@@ -68,7 +68,7 @@ impl Catalog {
                 .observe(Observation::Lists(context.process, names));
             match self.0.iter().find(|(since, _)| *since > seen) {
                 Some((next, _)) => {
-                    sleep((*next + lag).saturating_sub(context.observer.elapsed())).await
+                    sleep((*next + lag).saturating_sub(context.observer.elapsed())).await;
                 }
                 None => pending().await,
             }

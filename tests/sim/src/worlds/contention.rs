@@ -204,7 +204,7 @@ impl Contention {
             TURN
         };
         let duration = max / 4 + context.random_duration(max * 3 / 4);
-        view.until_drain(sleep(duration)).await;
+        let _ = view.until_drain(sleep(duration)).await;
         context.while_wedged(first).await;
         context.drain_slowly(self.timing.drain).await;
         for (reporter, what, token, view) in &holds {

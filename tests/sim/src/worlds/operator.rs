@@ -64,7 +64,7 @@ impl Operators {
                         let reset =
                             placement.reset_checkpoints(self.keyspace.clone(), work, position);
                         let report = |all: BTreeMap<_, _>| {
-                            observer.observe(Observation::Resets(all.len(), to))
+                            observer.observe(Observation::Resets(all.len(), to));
                         };
                         reset.await.map(report).is_ok()
                     }

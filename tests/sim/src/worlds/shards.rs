@@ -288,7 +288,7 @@ impl World for Shards {
                 let follow = world.catalog.as_ref().map(|it| it.follow(lister, sender));
                 let operate = world.operators.as_ref().map(|it| it.run(operator));
                 tokio::join!(OptionFuture::from(follow), OptionFuture::from(operate));
-                pending().await
+                pending::<()>().await;
             };
             let work = async {
                 tokio::join!(serve(owner, world.clone(), list), lead);

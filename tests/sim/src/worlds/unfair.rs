@@ -7,6 +7,9 @@ use coordinator_node::core::{
     Acquisition, Backend, Claim, FencingToken, Guarantees, Holder, Key, LockBackend,
     LockCapabilities, LockError, MemberId, Release, Renewal, StoreId, async_trait,
 };
+use tokio::time::sleep;
+
+const HINT_DELAY: Duration = Duration::from_millis(1);
 
 /// Replaces the backend's wait queues with hints that wake every waiter.
 pub(super) fn without_queues(mut backend: Backend) -> Backend {
@@ -40,7 +43,12 @@ impl LockBackend for Unfair {
     }
 
     async fn wait_turn(&self, claim: &Claim) -> Result<(), LockError> {
-        self.changed(&claim.key).await
+        self.changed(&claim.key).await?;
+        // One member is farther from the store, so it loses every race.
+        if claim.owner.as_str().starts_with("m1") {
+            sleep(HINT_DELAY * 50).await;
+        }
+        Ok(())
     }
 
     async fn changed(&self, key: &Key) -> Result<(), LockError> {
@@ -48,7 +56,7 @@ impl LockBackend for Unfair {
             self.0.changed(key).await?;
         }
         // The process that released the lease gets a head start, as it does on a real network.
-        tokio::time::sleep(Duration::from_millis(1)).await;
+        sleep(HINT_DELAY).await;
         Ok(())
     }
 

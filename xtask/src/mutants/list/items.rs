@@ -1,27 +1,30 @@
 //! Item set and stall limit mutants.
 
-use super::{Mutant, expression};
+use super::{Mutant, expression, statement};
 
 const ITEMS: &str = "coordinator-core/src/machine/planner/items.rs";
 const SHARD_LEASE: &str = "coordinator-node/src/shards/keyspace/shard_lease.rs";
 const STALLS: &str = "coordinator-node/src/shards/keyspace/driver/stalls.rs";
-const TRANSITIONS: &str = "coordinator-core/src/document/transitions.rs";
+const TABLE: &str = "coordinator-core/src/document/item_table.rs";
 
 pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
-        name: "item-vacated-while-draining",
+        name: "item-in-two-slots",
         world: "items",
         rules: &["N1"],
-        description: "A removed item loses its slot before its owner has stopped.",
+        description: "An item that returns while it is still draining gets a second slot.",
         caught_by: &["ONE-ITEM-OWNER"],
         edits: &[
-            expression(
+            statement(
                 ITEMS,
-                "listed.is_none() && slot.owner().is_none()",
-                "listed.is_none()",
+                "add_items(&mut table, list);",
+                "add_items(&mut table, list); \
+                 for (at, slot) in start.slots.iter().enumerate() { \
+                     if let (Slot::Revoking { next: None, .. }, Some(name)) = (slot, table[at].clone()) \
+                         && list.contains(&name) { table.push(Some(name)); } \
+                 }",
             ),
-            // Otherwise LEGAL-STEP would end the run before a second owner starts.
-            expression(TRANSITIONS, "step.keeps_name(shard, from, to)", "true"),
+            expression(TABLE, "all_distinct(table.iter().flatten())", "true"),
         ],
     },
     Mutant {
