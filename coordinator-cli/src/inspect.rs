@@ -63,7 +63,7 @@ In a small terminal, each cell shows the worst state among several shards:
   ▪  All owned
   +  At least one just moved")]
     Watch(watch::Arguments),
-    /// Print the view of `watch` once
+    /// Print an overview of the group, like `watch`, and exit
     #[command(after_help = "Examples:
   coordinator status
   coordinator status --json | jq .controls
@@ -161,7 +161,7 @@ Causes:
           The holder lost its lease
   is gone, and recorded no end
           The holder crashed, is disconnected, or hasn't written its entry yet
-  joined, left, stopped serving, rebalanced, the members changed
+  joined, left, stopped serving, was cordoned, rebalanced, the members changed
           Shards moved in a clean handoff
   missed its heartbeats, died, was evicted
           Shards were reassigned from a failed member")]

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::controls;
 use super::fleet::{self, Shard, State, none, time_of};
-use super::output::{Output, age, fit, listed};
+use super::output::{Output, abridged, age};
 
 #[derive(clap::Args)]
 pub(crate) struct Items {
@@ -129,7 +129,7 @@ fn summarize(output: Output, items: &[Row<'_>], if_empty: &str) -> Result<()> {
             owner.unwrap_or_default().to_owned(),
             state.clone(),
             names.len().to_string(),
-            fit(&listed(&names), 44),
+            abridged(names, 42),
         ]
     });
     output.table(

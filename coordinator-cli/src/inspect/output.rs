@@ -202,6 +202,22 @@ pub(super) fn listed(names: &[impl AsRef<str>]) -> String {
     }
 }
 
+/// Joins as many whole names as fit in about this width. Only the first name is ever truncated.
+pub(super) fn abridged(names: impl IntoIterator<Item = impl AsRef<str>>, columns: usize) -> String {
+    let mut names = names.into_iter().map(|name| readable(name.as_ref()));
+    let mut text = fit(&names.next().unwrap_or_default(), columns)
+        .trim_end()
+        .to_owned();
+    for name in names {
+        text += ", ";
+        if width(&text) + width(&name) > columns {
+            return text + "…";
+        }
+        text += &name;
+    }
+    text
+}
+
 /// Formats metadata as `a=1 b=2`.
 pub(super) fn pairs(metadata: &BTreeMap<String, String>) -> String {
     let pairs = metadata.iter().map(|(key, value)| format!("{key}={value}"));

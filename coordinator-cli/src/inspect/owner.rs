@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use coordinator_core::__private::excerpt;
 use coordinator_node::{Operator, Owner};
 use serde::Serialize;
@@ -32,7 +32,15 @@ impl OwnerOf {
 
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
         let (keyspace, owner) = if let Some(key) = &self.key {
-            let keyspace = fleet::keyspace(operator, &self.work).await?.name;
+            let fleet::Keyspace {
+                name: keyspace,
+                item_set,
+                ..
+            } = fleet::keyspace(operator, &self.work).await?;
+            ensure!(
+                !item_set,
+                "--key only applies to shards; use `coordinator owner {keyspace}/ITEM`"
+            );
             let owner = operator.owner_of_key(&*keyspace, key).await?;
             let owner = owner.with_context(|| {
                 format!("key `{}` has no live owner in `{keyspace}`", excerpt(key))

@@ -245,6 +245,11 @@ impl Pin {
     fn target(&self, operator: &Operator, fleet: &Fleet) -> Result<PinTarget> {
         let Some(label) = &self.label else {
             let name = self.member.as_deref().unwrap_or_default();
+            ensure!(
+                self.force || !name.contains('=') || fleet.members.iter().any(|it| it.name == name),
+                "there is no live member `{}`; to pin to a label, use --label",
+                excerpt(name)
+            );
             return member_id(operator, fleet, name, self.force).map(PinTarget::Member);
         };
         ensure!(

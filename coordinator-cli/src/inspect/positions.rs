@@ -15,7 +15,7 @@ type Positions = BTreeMap<Work, Option<Position>>;
 
 #[derive(clap::Args)]
 pub(crate) struct Reset {
-    #[arg(help = WORK_HELP, required_unless_present = "all")]
+    #[arg(help = WORK_HELP, value_parser = work_name, required_unless_present = "all")]
     work: Option<WorkName>,
     /// Reset every shard of this keyspace, or every item currently in this set
     #[arg(long, value_name = "KEYSPACE", conflicts_with = "work")]
@@ -28,6 +28,11 @@ pub(crate) struct Reset {
     live: bool,
     #[command(flatten)]
     output: Output,
+}
+
+fn work_name(text: &str) -> Result<WorkName, String> {
+    text.parse()
+        .map_err(|error| format!("{error}; to reset a whole keyspace, use --all"))
 }
 
 impl Reset {
@@ -211,6 +216,6 @@ fn report(output: Output, done: &str, keyspace: &str, previous: &Positions) -> R
         &entries,
         ["WORK", "PREVIOUS POSITION"],
         rows,
-        "there were no saved positions",
+        "there were no previous positions",
     )
 }

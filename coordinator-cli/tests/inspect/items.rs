@@ -54,6 +54,7 @@ async fn items_are_addressed_by_name_even_after_removal() {
             ("shards tenants", 1, "use `coordinator items tenants`"),
             ("owner tenants/eu/1", 0, "tenants/eu/1 a "),
             ("why tenants/17", 0, "tenants/17 was assigned to a"),
+            ("owner tenants --key 17", 1, "owner tenants/ITEM"),
             ("why 17", 1, "such as tenants/17"),
             ("owner tenants/0", 1, "no item `tenants/0`"),
             ("checkpoint reset tenants/acne", 1, "no item `tenants/acne`"),
@@ -126,6 +127,7 @@ async fn the_live_views_show_permits_readers_items_and_controls() {
         .await;
     fleet
         .assert_outputs(&[
+            ("status", 0, "gpu: 2 of 3 permits a, a"),
             ("locks gp", 0, "permit (2 of 3 in use)"),
             ("pin tenants/tenant-99 a", 0, "pinned"),
             ("cordon a", 0, "cordoned"),

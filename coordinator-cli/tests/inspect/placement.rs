@@ -94,6 +94,7 @@ async fn unknown_names_require_force_and_their_controls_can_be_removed() {
             ("cordon z", 1, "choose from: a; pass --force"),
             ("uncordon z", 1, "no member `z`"),
             ("pin 0", 2, "MEMBER"),
+            ("pin 0 gpu=yes", 1, "use --label"),
             ("pin 0 z", 1, "pass --force"),
             ("pin 4 a --force", 1, "out of range"),
             ("pin orders/x a", 1, "`x` is not a shard number"),
@@ -171,6 +172,7 @@ async fn a_live_reset_restarts_the_owner_from_the_new_position() {
     fleet.until_positions(&["a"; 4]).await;
     fleet
         .assert_outputs(&[
+            ("checkpoint reset orders", 2, "use --all"),
             ("checkpoint reset --all orders", 1, "pass --live"),
             (
                 "checkpoint reset 1 --to 7 --live",

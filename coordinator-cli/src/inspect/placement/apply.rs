@@ -8,11 +8,11 @@ use coordinator_node::{Change, Move, Operator, Work};
 use serde::Serialize;
 
 use crate::inspect::controls::{ignored_by, ignored_warning};
-use crate::inspect::output::{Output, fit, listed, note, print, print_json, ranges};
+use crate::inspect::output::{Output, abridged, note, print, print_json, ranges};
 use crate::inspect::work::WorkId;
 
 /// The width of the column that lists shards or items. The JSON output has the full list.
-const WORK_COLUMNS: usize = 48;
+const WORK_COLUMNS: usize = 42;
 
 type Moves = BTreeMap<Keyspace, Vec<Move>>;
 
@@ -125,16 +125,10 @@ fn rows(moves: &Moves) -> impl Iterator<Item = [String; 5]> {
             let [from, to] = members.map(|name| name.unwrap_or_default().to_owned());
             let count = shards.len() + items.len();
             let work = if items.is_empty() {
-                ranges(&shards)
+                abridged(ranges(&shards).split(','), WORK_COLUMNS)
             } else {
-                listed(&items)
+                abridged(items, WORK_COLUMNS)
             };
-            [
-                keyspace.to_owned(),
-                from,
-                to,
-                count.to_string(),
-                fit(&work, WORK_COLUMNS),
-            ]
+            [keyspace.to_owned(), from, to, count.to_string(), work]
         })
 }

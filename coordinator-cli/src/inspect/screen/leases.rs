@@ -6,11 +6,11 @@ use ratatui::text::Line;
 use super::{Lines, Screen, short};
 use crate::inspect::fleet::Lease;
 use crate::inspect::locks::{Kind, Lock, by_lock};
-use crate::inspect::output::{age, counted};
+use crate::inspect::output::{abridged, age, counted};
 use crate::inspect::schedule_summary::ELECTION_PREFIX;
 
-/// How many holders of a shared lock or semaphore are shown.
-const MAX_HOLDERS: usize = 8;
+/// The width of the list of readers or permit holders.
+const HOLDER_COLUMNS: usize = 16;
 
 impl Screen<'_> {
     pub(super) fn leases(&self, rows: usize) -> (Line<'static>, Lines) {
@@ -44,21 +44,13 @@ impl Screen<'_> {
                 counted(first.limit.map_or(count, usize::from), "permit")
             ),
         };
-        let mut line = Line::from(vec![
+        let members = holders.iter().map(|it| &it.lease.member);
+        Line::from(vec![
             " ".into(),
             short(&first.lease.name).bold(),
             format!(": {usage} ").into(),
-        ]);
-        line.extend(
-            holders
-                .iter()
-                .take(MAX_HOLDERS)
-                .map(|it| self.mark(&it.lease.member, 1)),
-        );
-        if count > MAX_HOLDERS {
-            line.push_span("…".dim());
-        }
-        line
+            abridged(members, HOLDER_COLUMNS).dim(),
+        ])
     }
 
     fn exclusive(&self, lease: &Lease, verb: &'static str) -> Line<'static> {
