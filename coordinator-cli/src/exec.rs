@@ -5,11 +5,9 @@
 //! A fourth, the releaser, frees the lease if the supervisor is killed.
 
 mod options;
-mod profile;
 mod settings;
 #[cfg(unix)]
 mod unix;
-mod work;
 
 pub(crate) use self::options::Options;
 pub(crate) use self::settings::{MemberOptions, ScheduleOptions};
@@ -19,13 +17,12 @@ pub(crate) use self::unix::{
 };
 #[cfg(not(unix))]
 pub(crate) use self::unsupported::{request_checkpoint, run, run_as_helper};
-pub(crate) use self::work::Work;
 
 #[cfg(not(unix))]
 mod unsupported {
     use std::process::ExitCode;
 
-    use super::{Options, Work};
+    use super::Options;
     use crate::target::Target;
 
     pub(crate) async fn run(_: &Target, _: &Options) -> anyhow::Result<ExitCode> {
@@ -33,7 +30,7 @@ mod unsupported {
     }
 
     pub(crate) async fn request_checkpoint(
-        _: Work,
+        _: u16,
         _: Option<String>,
     ) -> anyhow::Result<Option<String>> {
         anyhow::bail!("this command only works under `exec`, which requires Unix")

@@ -3,7 +3,8 @@
 
 use coordinator_core::Profile;
 
-/// The mark is a zone, because stores discard the metadata of a member that has left.
+/// The mark is a zone, because stores discard the metadata of a member that has left. The commands
+/// don't otherwise set a zone.
 const ZONE: &str = "lease-releaser/killed";
 
 #[cfg(unix)]

@@ -3,8 +3,6 @@
 mod cleanup;
 mod cron;
 mod doctor;
-#[cfg(unix)]
-mod encoding;
 mod exec;
 mod failure;
 mod inspect;

@@ -61,8 +61,7 @@ impl Default for Profile {
 pub struct KeyspaceReport {
     /// The newest epoch the member has acted on. The store never lets this decrease.
     pub seen: Epoch,
-    /// Shards revoked at or before `seen` whose work is still running, and shards whose work has
-    /// stalled.
+    /// Shards revoked at or before `seen` whose work is still running.
     pub draining: BTreeSet<ShardId>,
 }
 

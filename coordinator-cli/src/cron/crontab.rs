@@ -1,6 +1,7 @@
 //! Reads a crontab into a list of jobs.
 
 mod annotation;
+mod encoding;
 mod line;
 mod lint;
 mod parser;
@@ -17,7 +18,6 @@ use anyhow::{Context as _, Result, bail, ensure};
 use self::parser::Severity;
 use super::job::Job;
 use super::options::Options;
-use crate::encoding;
 
 const MAX_MIB: u64 = 4;
 

@@ -58,7 +58,6 @@ impl Job {
             env: variables
                 .map(|(name, value)| (name.into(), value.into()))
                 .collect(),
-            item: None,
             stdin: match self.command.input.as_str() {
                 "" => Input::Null,
                 text => Input::Text(text.into()),

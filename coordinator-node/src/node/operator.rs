@@ -54,6 +54,7 @@ impl Operator {
         }
     }
 
+    #[cfg(feature = "schedule")]
     pub(crate) fn context(&self) -> &Arc<Context> {
         &self.context
     }

@@ -4,11 +4,8 @@
 //! exactly once, so a mutant cannot silently go stale when the code changes.
 
 mod bus;
-mod items;
 mod leases;
-mod locks;
 mod members;
-mod operator;
 mod shards;
 mod store;
 mod vote;
@@ -255,9 +252,6 @@ pub(crate) fn all() -> Vec<Mutant> {
         bus::MUTANTS,
         work::MUTANTS,
         vote::MUTANTS,
-        locks::MUTANTS,
-        items::MUTANTS,
-        operator::MUTANTS,
     ]
     .concat()
 }

@@ -1,7 +1,7 @@
-//! Lets a program under `--shards` or `--items` load and save checkpoints.
+//! Lets a program under `--shards` load and save checkpoints.
 //!
 //! `coordinator checkpoint load` and `save` send one line of JSON to the supervisor over a Unix
-//! socket. The supervisor calls the library with the work's guard, so fencing, ordering and the
+//! socket. The supervisor calls the library with the shard's guard, so fencing, ordering and the
 //! stored format are the library's. Each start of the program gets a new socket, which fences off
 //! any process left over from an earlier one.
 //!
@@ -17,9 +17,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
 use coordinator_core::MAX_POSITION_BYTES;
-use coordinator_node::{OwnedItem, OwnedShard, SaveError};
-use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
+use coordinator_node::{OwnedShard, SaveError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
@@ -27,7 +25,6 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
-use crate::exec::work::Work;
 use crate::failure::Failure;
 
 /// The environment variable that holds the socket's path.
@@ -39,8 +36,7 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Serialize, Deserialize)]
 struct Request {
-    #[serde(rename = "shard")]
-    work: Work,
+    shard: u16,
     /// The position to save, or `None` to load.
     save: Option<String>,
 }
@@ -54,22 +50,21 @@ enum Response {
 
 /// Saves a position through the supervisor, or loads the stored one if `save` is `None`.
 pub(crate) async fn request_checkpoint(
-    work: Work,
+    shard: u16,
     save: Option<String>,
 ) -> anyhow::Result<Option<String>> {
     let socket = std::env::var_os(VARIABLE).context(
-        "this command only works in a program started by `coordinator exec --shards` or \
-         `--items`; elsewhere, use `checkpoint show` or `checkpoint reset`",
+        "this command only works in a program started by `coordinator exec --shards`; elsewhere, \
+         use `checkpoint show` or `checkpoint reset`",
     )?;
     let size = save.as_ref().map_or(0, String::len);
     ensure!(
         size <= MAX_POSITION_BYTES,
         "the position is {size} bytes; the limit is {MAX_POSITION_BYTES}"
     );
-    let request = Request { work, save };
     let exchange = async {
         let mut stream = connect(socket.as_ref())?;
-        send(&mut stream, &request).await?;
+        send(&mut stream, &Request { shard, save }).await?;
         receive(&mut stream).await
     };
     let response = match exchange.await {
@@ -80,10 +75,7 @@ pub(crate) async fn request_checkpoint(
         Response::Done(position) => Ok(position),
         Response::Failed(message) => Err(anyhow!(message)),
         Response::NotOwned => {
-            let reason = anyhow!(
-                "this program does not own {}; stop working on it",
-                request.work
-            );
+            let reason = anyhow!("this program does not own shard {shard}; stop working on it");
             Err(reason.context(Failure::Lost))
         }
     }
@@ -108,74 +100,40 @@ fn is_closed(error: &io::Error) -> bool {
     .contains(&error.kind())
 }
 
-/// A guard that has a checkpoint.
-pub(super) trait Checkpointed: Send + Sync {
-    /// Saves a position, or loads the stored one if `save` is `None`. Saves are ordered by this
-    /// call, not by when their futures are polled.
-    fn access(self: Arc<Self>, save: Option<String>) -> Access;
-}
-
-type Access = BoxFuture<'static, Result<Option<String>, SaveError>>;
-
-macro_rules! impl_checkpointed {
-    ($guard:ty) => {
-        impl Checkpointed for $guard {
-            fn access(self: Arc<Self>, save: Option<String>) -> Access {
-                let saving = save.map(|position| self.save(position));
-                async move {
-                    match saving {
-                        Some(saving) => saving.await.map(|()| None),
-                        None => self.load().await,
-                    }
-                }
-                .boxed()
-            }
-        }
-    };
-}
-impl_checkpointed!(OwnedShard);
-impl_checkpointed!(OwnedItem);
-
-/// Looks up a program's guards, without keeping them from being released.
+/// Looks up shard guards by number, without keeping the shards from being released.
 #[derive(Clone, Default)]
-pub(super) struct Guards(Arc<Mutex<BTreeMap<Work, Weak<dyn Checkpointed>>>>);
+pub(super) struct Shards(Arc<Mutex<BTreeMap<u16, Weak<OwnedShard>>>>);
 
-impl Guards {
-    pub(super) fn insert(&self, work: Work, guard: &Arc<impl Checkpointed + 'static>) {
-        let mut guards = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let guard = Arc::downgrade(guard);
-        guards.insert(work, guard);
+impl Shards {
+    pub(super) fn insert(&self, shard: &Arc<OwnedShard>) {
+        let mut shards = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        shards.insert(shard.id().get(), Arc::downgrade(shard));
     }
 
-    fn get(&self, work: &Work) -> Option<Arc<dyn Checkpointed>> {
-        let guards = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // A program under `--shards` can inherit `COORDINATOR_ITEM` from an outer `exec`.
-        let as_shard = || match work {
-            Work::Item(name) => guards.get(&Work::Shard(name.parse().ok()?)),
-            Work::Shard(_) => None,
-        };
-        guards.get(work).or_else(as_shard)?.upgrade()
+    fn get(&self, number: u16) -> Option<Arc<OwnedShard>> {
+        let shards = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        shards.get(&number)?.upgrade()
     }
 }
 
 /// Serves requests until it is dropped.
 pub(super) struct Server {
     task: JoinHandle<()>,
-    guards: Guards,
+    shards: Shards,
 }
 
 impl Server {
-    pub(super) fn start(socket: &Path, guards: &Guards) -> io::Result<Self> {
+    pub(super) fn start(socket: &Path, shards: &Shards) -> io::Result<Self> {
         let listener = UnixListener::bind(socket)?;
         fs::set_permissions(socket, Permissions::from_mode(0o600))?;
         Ok(Self {
-            task: tokio::spawn(serve(listener, guards.clone())),
-            guards: guards.clone(),
+            task: tokio::spawn(serve(listener, shards.clone())),
+            shards: shards.clone(),
         })
     }
 
-    pub(super) fn guards(&self) -> &Guards {
-        &self.guards
+    pub(super) fn shards(&self) -> &Shards {
+        &self.shards
     }
 }
 
@@ -185,7 +143,7 @@ impl Drop for Server {
     }
 }
 
-async fn serve(listener: UnixListener, guards: Guards) {
+async fn serve(listener: UnixListener, shards: Shards) {
     let mut in_flight = JoinSet::new();
     loop {
         let Ok((mut stream, _)) = listener.accept().await else {
@@ -195,20 +153,24 @@ async fn serve(listener: UnixListener, guards: Guards) {
         // Read requests in order. A client that was killed while waiting for its response must not
         // overwrite the position that the next one saves.
         if let Ok(Ok(request)) = timeout(REQUEST_TIMEOUT, receive(&mut stream)).await {
-            let response = respond(&guards, request);
+            let response = respond(&shards, request);
             in_flight.spawn(async move { send(&mut stream, &response.await).await });
         }
         while in_flight.try_join_next().is_some() {}
     }
 }
 
-fn respond(guards: &Guards, request: Request) -> impl Future<Output = Response> + use<> {
-    let access = guards.get(&request.work).map(|it| it.access(request.save));
+fn respond(shards: &Shards, request: Request) -> impl Future<Output = Response> + use<> {
+    let shard = shards.get(request.shard);
+    // Saves are ordered by this call, not by when their futures are polled.
+    let saving = (shard.as_ref().zip(request.save)).map(|(shard, position)| shard.save(position));
     async move {
-        let Some(access) = access else {
-            return Response::NotOwned;
+        let result = match (shard, saving) {
+            (None, _) => return Response::NotOwned,
+            (Some(_), Some(saving)) => saving.await.map(|()| None),
+            (Some(shard), None) => shard.load().await,
         };
-        match access.await {
+        match result {
             Ok(position) => Response::Done(position),
             // The library retries during an outage until the lease expires.
             Err(SaveError::Lost(_) | SaveError::Unavailable { .. }) => Response::NotOwned,

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use coordinator_core::__private::Directives;
 use coordinator_core::machine::planner::{PlannedSwap, PlannerEvent};
 use coordinator_core::{
     Document, EndReason, Epoch, Eviction, Keyspace, Layout, MemberLife, MemberState, PlannerFence,
@@ -26,7 +25,6 @@ pub(super) struct MoveTracker {
     /// Members evicted by this planner. Snapshots only show them as `Due`.
     evicted: BTreeSet<MemberLife>,
     plan: Option<PlannedSwap>,
-    pub(super) directives: Directives,
 }
 
 impl MoveTracker {
@@ -39,7 +37,6 @@ impl MoveTracker {
             snapshot: Arc::default(),
             evicted: BTreeSet::new(),
             plan: None,
-            directives: Directives::default(),
         }
     }
 
@@ -118,24 +115,19 @@ impl MoveTracker {
             let token = |document: &Document| document.slots.get(usize::from(shard))?.token();
             if token(old) != token(new) {
                 let shard = ShardId::new(shard);
-                let items = (old.item(shard).is_some(), new.item(shard).is_some());
                 moves
-                    .entry((old.owner(shard), new.owner(shard), items))
+                    .entry((old.owner(shard), new.owner(shard)))
                     .or_default()
                     .push(shard);
             }
         }
-        for ((from, to, items), shards) in moves {
+        for ((from, to), shards) in moves {
             for shards in shards.chunks(MAX_SHARDS_PER_ENTRY) {
                 self.recorder.record(&HistoryEntry {
                     from: from.map(|(id, _)| id.clone()),
                     to: to.map(|(id, _)| id.clone()),
                     shards: shards.to_vec(),
-                    cause: match items {
-                        (false, true) => "items added".to_owned(),
-                        (true, false) => "items removed".to_owned(),
-                        _ => self.cause(from, to),
-                    },
+                    cause: self.cause(from, to),
                     ..HistoryEntry::new("shards", self.keyspace.as_str(), new.epoch.into())
                 });
             }
@@ -167,9 +159,6 @@ impl MoveTracker {
             MemberState::Live { evicted: true, .. } => EndReason::Evicted,
             MemberState::Due if self.evicted.contains(owner) => EndReason::Evicted,
             MemberState::Due => EndReason::Expired,
-            MemberState::Live { .. } if self.directives.is_cordoned(id) => {
-                return Some("was cordoned");
-            }
             MemberState::Live { .. } => {
                 let serves = member.profile.keyspaces.contains(&self.keyspace);
                 return (!serves).then_some("stopped serving");

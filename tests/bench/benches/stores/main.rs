@@ -29,8 +29,6 @@ mod flow;
 #[cfg(unix)]
 mod growth;
 #[cfg(unix)]
-mod items;
-#[cfg(unix)]
 mod listing;
 #[cfg(unix)]
 mod messages;
@@ -50,8 +48,6 @@ mod redis;
 mod run;
 #[cfg(unix)]
 mod schedules;
-#[cfg(unix)]
-mod semaphore;
 #[cfg(unix)]
 mod sharded_topic;
 #[cfg(unix)]

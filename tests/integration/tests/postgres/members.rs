@@ -1,7 +1,6 @@
 //! Members, assignments and checkpoints.
 
 mod costs;
-mod owners_view;
 
 use std::time::Duration;
 
