@@ -3,7 +3,7 @@
 use crate::{TestResult, documents, is_user_facing};
 
 const USER_FACING_BYTES: usize = 110_000;
-const TOTAL_BYTES: usize = 255_000;
+const TOTAL_BYTES: usize = 230_000;
 
 #[test]
 fn the_documents_fit_their_size_budgets() -> TestResult {
@@ -29,7 +29,7 @@ fn one_planted_byte_over_budget_is_found() {
         let expected = ["user-facing pages total 110001 bytes; the limit is 110000"];
         assert_eq!(over_budget(&[manual, (path, 1)]), expected);
     }
-    let expected = ["Markdown files total 255001 bytes; the limit is 255000"];
+    let expected = ["Markdown files total 230001 bytes; the limit is 230000"];
     assert_eq!(
         over_budget(&[manual, internals, ("tests/README.md", 1)]),
         expected
