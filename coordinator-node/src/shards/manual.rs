@@ -86,7 +86,7 @@ pub async fn forward_shards(
     config: ShardConfig,
     forward: impl Fn(OwnedShard) + Send + Sync + 'static,
 ) -> Result<(), AcquireError> {
-    let (layout, handler) = (config.fixed_layout(), Arc::new(Forward(forward)));
+    let (layout, handler) = (config.fixed_layout(), Arc::new(Forwarder(forward)));
     let (keyspaces, node) = (&node.inner.keyspaces, node.inner.clone());
     let service = match Service::begin(keyspaces, node, config, layout, handler, Stop::Drop).await {
         Err(AcquireError::ShuttingDown { .. }) => return Ok(()),
@@ -96,9 +96,9 @@ pub async fn forward_shards(
     ended.and(service.finish().await)
 }
 
-struct Forward<F>(F);
+struct Forwarder<F>(F);
 
-impl<F: Fn(OwnedShard) + Send + Sync + 'static> ShardHandler for Forward<F> {
+impl<F: Fn(OwnedShard) + Send + Sync + 'static> ShardHandler for Forwarder<F> {
     fn start(&self, lease: Arc<ShardLease>) {
         self.0(OwnedShard::unsupervised(lease));
     }
