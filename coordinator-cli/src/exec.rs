@@ -5,9 +5,11 @@
 //! A fourth, the releaser, frees the lease if the supervisor is killed.
 
 mod options;
+mod profile;
 mod settings;
 #[cfg(unix)]
 mod unix;
+mod work;
 
 pub(crate) use self::options::Options;
 pub(crate) use self::settings::{MemberOptions, ScheduleOptions};
@@ -17,12 +19,13 @@ pub(crate) use self::unix::{
 };
 #[cfg(not(unix))]
 pub(crate) use self::unsupported::{request_checkpoint, run, run_as_helper};
+pub(crate) use self::work::Work;
 
 #[cfg(not(unix))]
 mod unsupported {
     use std::process::ExitCode;
 
-    use super::Options;
+    use super::{Options, Work};
     use crate::target::Target;
 
     pub(crate) async fn run(_: &Target, _: &Options) -> anyhow::Result<ExitCode> {
@@ -30,7 +33,7 @@ mod unsupported {
     }
 
     pub(crate) async fn request_checkpoint(
-        _: u16,
+        _: Work,
         _: Option<String>,
     ) -> anyhow::Result<Option<String>> {
         anyhow::bail!("this command only works under `exec`, which requires Unix")

@@ -39,7 +39,7 @@ impl fmt::Display for Failure {
 /// Formats an error on one line, referring to flags instead of library settings.
 pub(crate) fn message(error: &anyhow::Error) -> String {
     if let Some(StartError::Rejected { what, source, .. }) = error.downcast_ref()
-        && matches!(*what, "group" | "member")
+        && matches!(*what, "group" | "member" | "metadata")
     {
         return format!("invalid --{what}: {}", with_causes(&**source));
     }

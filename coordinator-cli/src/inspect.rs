@@ -2,13 +2,19 @@
 
 mod bus;
 mod checkpoint;
+mod controls;
 mod fleet;
 mod history;
+mod items;
 mod lists;
+mod locks;
 mod marks;
 mod metrics;
 mod monitor;
 mod output;
+mod owner;
+mod placement;
+mod positions;
 mod requests;
 mod runs;
 mod schedule;
@@ -16,7 +22,9 @@ mod schedule_summary;
 mod schedules;
 mod screen;
 mod serve;
+mod status;
 mod watch;
+mod work;
 
 use std::io::ErrorKind;
 use std::process::ExitCode;
@@ -28,7 +36,7 @@ use crate::target::{Access, Target};
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
-    /// Show a live view of leaders, members, schedules, shards and recent changes
+    /// Show a live view of leaders, locks, members, schedules, shards and items
     ///
     /// Refreshes once a second, or less often if the store is slow. Schedules refresh less often if
     /// there are many: about every 15 seconds for 1,000. Press q to quit.
@@ -41,15 +49,27 @@ Recent runs of a schedule, oldest first:
   ✓  Succeeded    ✗  Failed or timed out    !  Interrupted
   ▸  Running      -  Skipped                ?  Unknown
 
-Shard map:
+Members show their number of shards and items; × marks a cordoned member.
+
+Shards and items:
   A  Owned by the member with this letter; inverted for 5 seconds after a move
   >  Moving: the previous owner is finishing its work
   !  Unowned
+  *  Pinned (also underlined)
+
+A large item set shows a count per owner, then its unowned, moving and pinned items.
 
 In a small terminal, each cell shows the worst state among several shards:
   ▪  All owned
   +  At least one just moved")]
     Watch(watch::Arguments),
+    /// Print an overview of the group, like `watch`, and exit
+    #[command(after_help = "Examples:
+  coordinator status
+  coordinator status --json | jq .controls
+
+See `coordinator watch --help` for the symbols.")]
+    Status(Output),
     /// List elections and their current leaders
     ///
     /// Elections decided by vote alone have no lease in the store and aren't listed.
@@ -57,6 +77,13 @@ In a small terminal, each cell shows the worst state among several shards:
   coordinator leaders --group billing
   coordinator leaders --json | jq -r '.[].member'")]
     Leaders(Output),
+    /// Show an election's leader and its metadata
+    ///
+    /// Exits with 1 if there is no leader.
+    #[command(after_help = "Examples:
+  coordinator leader scheduler
+  coordinator leader scheduler --metadata http")]
+    Leader(owner::LeaderOf),
     /// List live members
     #[command(after_help = "Examples:
   coordinator members --group billing
@@ -67,7 +94,21 @@ In a small terminal, each cell shows the worst state among several shards:
   coordinator shards
   coordinator shards orders --json | jq -r '.[0].shards[17].owner'")]
     Shards(lists::Shards),
-    /// List held locks
+    /// List named work items and their owners
+    #[command(after_help = "Examples:
+  coordinator items
+  coordinator items tenants --member web-1
+  coordinator items tenants eu- --json | jq -r '.[].item'")]
+    Items(items::Items),
+    /// Show the owner of a shard, item or routing key, and its metadata
+    ///
+    /// Exits with 1 if there is no live owner.
+    #[command(after_help = "Examples:
+  coordinator owner orders/17
+  coordinator owner orders --key customer-42
+  coordinator owner tenants/acme --metadata http")]
+    Owner(owner::OwnerOf),
+    /// List held locks, read-write locks and semaphore permits
     ///
     /// This scans every lock used in the last few minutes, so it can be slow if there are many.
     #[command(after_help = "Examples:
@@ -120,15 +161,16 @@ Causes:
           The holder lost its lease
   is gone, and recorded no end
           The holder crashed, is disconnected, or hasn't written its entry yet
-  joined, left, stopped serving, rebalanced, the members changed
+  joined, left, stopped serving, was cordoned, rebalanced, the members changed
           Shards moved in a clean handoff
   missed its heartbeats, died, was evicted
           Shards were reassigned from a failed member")]
     History(history::History),
-    /// Explain why a shard is assigned to its current owner
+    /// Explain why a shard or item is assigned to its current owner
     #[command(after_help = "Examples:
   coordinator why 17
-  coordinator why orders/17")]
+  coordinator why orders/17
+  coordinator why tenants/acme")]
     Why(history::Why),
     /// Publish or subscribe to messages
     #[command(after_help = "Examples:
@@ -154,7 +196,18 @@ Causes:
     #[command(after_help = "Examples:
   coordinator drain web-1 --timeout 2m")]
     Drain(requests::Drain),
-    /// Inspect, reset, load or save shard checkpoints
+    #[command(flatten)]
+    Placement(placement::Command),
+    /// Change the shard count of a stopped keyspace
+    ///
+    /// Stop every member that serves the keyspace, resize it, and start the members with the new
+    /// count. Keys map to different shards afterward, so you must choose where the shards start. If
+    /// they all read one log, pass the lowest position in `coordinator checkpoint list`.
+    #[command(after_help = "Examples:
+  coordinator resize orders --count 128 --from 1500
+  coordinator resize orders --count 128 --from-beginning")]
+    Resize(positions::Resize),
+    /// Inspect, reset, load or save checkpoints
     #[command(after_help = "Examples:
   coordinator checkpoint list
   coordinator checkpoint reset orders/17 --to 1500")]
@@ -202,6 +255,7 @@ impl Command {
 
     fn usage_error(&self) -> Option<String> {
         match self {
+            Self::Owner(command) => command.usage_error(),
             Self::Schedules(command) => command.usage_error(),
             Self::Schedule(schedule::Command::Next(command)) => command.usage_error(),
             _ => None,
@@ -221,6 +275,12 @@ impl Command {
             Self::Members(output) => lists::members(operator, output).await,
             Self::Watch(command) => command.run(operator).await,
             Self::Shards(command) => command.run(operator).await,
+            Self::Status(output) => status::run(operator, output).await,
+            Self::Items(command) => command.run(operator).await,
+            Self::Leader(command) => command.run(operator).await,
+            Self::Owner(command) => command.run(operator).await,
+            Self::Placement(command) => command.run(operator).await,
+            Self::Resize(command) => command.run(operator).await,
             Self::Locks(command) => command.run(operator).await,
             Self::Schedules(command) => command.run(operator).await,
             Self::Schedule(command) => command.run(operator).await,

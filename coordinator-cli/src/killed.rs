@@ -3,8 +3,7 @@
 
 use coordinator_core::Profile;
 
-/// The mark is a zone, because stores discard the metadata of a member that has left. The commands
-/// don't otherwise set a zone.
+/// The mark is a zone, because stores discard the metadata of a member that has left.
 const ZONE: &str = "lease-releaser/killed";
 
 #[cfg(unix)]

@@ -3,6 +3,8 @@
 mod cleanup;
 mod cron;
 mod doctor;
+#[cfg(unix)]
+mod encoding;
 mod exec;
 mod failure;
 mod inspect;

@@ -21,6 +21,14 @@ pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
     Ok(duration)
 }
 
+/// Like [`duration`], but rejects zero.
+pub(crate) fn positive_duration(text: &str) -> Result<Duration, &'static str> {
+    match duration(text)? {
+        Duration::ZERO => Err("the duration must be greater than zero"),
+        duration => Ok(duration),
+    }
+}
+
 /// Expands an interval such as `90m` to `@every 90m`. Other schedule expressions are unchanged,
 /// including a bare number, which could be an incomplete cron expression.
 pub(crate) fn expression(text: &str) -> String {

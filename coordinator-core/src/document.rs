@@ -1,12 +1,15 @@
 //! The assignment document, which records the owner and token of each shard in a keyspace.
 
 mod codec;
+mod item_table;
+pub(crate) mod resizing;
 mod transitions;
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 pub use codec::{BadDocument, DOCUMENT_FORMAT, MEMBER_FORMAT};
+pub(crate) use item_table::ItemTable;
 pub use transitions::{Evidence, IllegalStep};
 
 use crate::member::MAX_MEMBERS;
@@ -139,12 +142,21 @@ pub struct Mismatch {
     pub given_layout: Layout,
     /// The routing the member was configured with.
     pub given_routing: Routing,
+    /// Whether the stored keyspace is an item set.
+    pub stored_items: bool,
+    /// Whether the member was configured to serve an item set.
+    pub given_items: bool,
+    is_resizing: bool,
 }
 
 impl fmt::Display for Mismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let describe = |layout: Layout, routing: Routing| {
+        if self.is_resizing {
+            return f.write_str(resizing::RESIZE_UNFINISHED);
+        }
+        let describe = |layout: Layout, routing: Routing, items: bool| {
             let layout = match layout {
+                _ if items => return "named items".to_owned(),
                 Layout::Fixed { shards: 1 } => "1 shard".to_owned(),
                 Layout::Fixed { shards } => format!("{shards} shards"),
                 Layout::Dense => "the dense layout".to_owned(),
@@ -155,8 +167,8 @@ impl fmt::Display for Mismatch {
                 format!("{layout} with {routing} routing")
             }
         };
-        let stored = describe(self.stored_layout, self.stored_routing);
-        let given = describe(self.given_layout, self.given_routing);
+        let stored = describe(self.stored_layout, self.stored_routing, self.stored_items);
+        let given = describe(self.given_layout, self.given_routing, self.given_items);
         write!(
             f,
             "the keyspace has {stored}, but this member is configured for {given}"
@@ -186,6 +198,8 @@ pub struct Document {
     pub members: Vec<MemberLife>,
     /// The state of each shard.
     pub slots: Vec<Slot>,
+    /// The name of each slot, if the keyspace is an item set.
+    pub(crate) items: Option<ItemTable>,
 }
 
 impl Document {
@@ -202,6 +216,7 @@ impl Document {
             routing,
             members: Vec::new(),
             slots: vec![Slot::Free { reserved: None }; shards],
+            items: None,
         }
     }
 
@@ -250,9 +265,21 @@ impl Document {
     /// Checks that the document has the given layout and routing.
     ///
     /// # Errors
-    /// Returns [`Mismatch`] if either differs.
+    /// Returns [`Mismatch`] if either differs, or if the keyspace is an item set.
     pub fn agrees(&self, layout: Layout, routing: Routing) -> Result<(), Mismatch> {
-        if self.layout == layout && self.routing == routing {
+        self.agrees_with(layout, routing, false)
+    }
+
+    /// Like [`Self::agrees`], but if `items` is set, accepts any item set instead.
+    #[doc(hidden)]
+    pub fn agrees_with(
+        &self,
+        layout: Layout,
+        routing: Routing,
+        items: bool,
+    ) -> Result<(), Mismatch> {
+        let same_shards = self.layout == layout && self.routing == routing;
+        if self.is_item_set() == items && (items || same_shards) {
             return Ok(());
         }
         Err(Mismatch {
@@ -260,6 +287,9 @@ impl Document {
             stored_routing: self.routing,
             given_layout: layout,
             given_routing: routing,
+            stored_items: self.is_item_set(),
+            given_items: items,
+            is_resizing: resizing::resizing_from(self).is_some(),
         })
     }
 
@@ -289,6 +319,7 @@ impl Document {
             )?;
             require(self.has_valid_epochs(slot), "a slot has an invalid epoch")?;
         }
+        self.check_items()?;
         self.check_layout()
     }
 

@@ -38,12 +38,14 @@ mod backend;
 mod backoff;
 mod bus;
 mod checkpoint;
+mod controls;
 mod document;
 mod errors;
 mod excerpt;
 mod frame;
 mod guarantees;
 mod guard;
+mod items;
 mod lock;
 #[doc(hidden)]
 pub mod machine;
@@ -81,6 +83,7 @@ pub use checkpoint::{
     Checkpoint, CheckpointStore, Load, MAX_POSITION_BYTES, Position, Save, StoreTime,
     StoredCheckpoint,
 };
+pub use controls::{Controls, PinTarget, Work};
 pub use document::{
     BadDocument, DOCUMENT_FORMAT, Document, Layout, MAX_SHARDS, MEMBER_FORMAT, MemberIndex,
     MemberLife, Mismatch, Slot,
@@ -127,7 +130,15 @@ pub use wire::WireError;
 /// semver.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::controls::{ControlRecord, Restart, work_in};
+    pub use crate::document::resizing::{RESIZE_UNFINISHED, resize_placeholder, resizing_from};
     pub use crate::excerpt::excerpt;
+    pub use crate::items::{
+        ITEM_SET_BYTES, ItemList, MAX_ITEM_NAME_BYTES, check_item, check_item_set, checkpoint_item,
+        item_bytes, item_checkpoint,
+    };
+    pub use crate::machine::planner::directives::Directives;
+    pub use crate::machine::planner::preview::Preview;
 }
 
 use renamed::renamed;

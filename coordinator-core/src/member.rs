@@ -61,7 +61,8 @@ impl Default for Profile {
 pub struct KeyspaceReport {
     /// The newest epoch the member has acted on. The store never lets this decrease.
     pub seen: Epoch,
-    /// Shards revoked at or before `seen` whose work is still running.
+    /// Shards revoked at or before `seen` whose work is still running, and shards whose work has
+    /// stalled.
     pub draining: BTreeSet<ShardId>,
 }
 

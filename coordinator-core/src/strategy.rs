@@ -65,12 +65,18 @@ pub struct PlacementInput<'a> {
     pub candidates: &'a [Candidate<'a>],
     /// For each shard, the index of the candidate that holds it or is about to receive it.
     pub held: &'a [Option<MemberIndex>],
+    /// For each shard, the candidate it is pinned to, which `held` also lists. May be empty.
+    pub(crate) pinned: &'a [Option<MemberIndex>],
 }
 
 impl<'a> PlacementInput<'a> {
     /// Creates the input for `held.len()` shards. The candidates must be sorted by id.
     pub const fn new(candidates: &'a [Candidate<'a>], held: &'a [Option<MemberIndex>]) -> Self {
-        Self { candidates, held }
+        Self {
+            candidates,
+            held,
+            pinned: &[],
+        }
     }
 
     /// Returns the holder's index if it is in range.
@@ -92,7 +98,7 @@ impl<'a> PlacementInput<'a> {
 ///    stop moving.
 ///
 /// The planner enforces safety itself. A faulty strategy can move shards needlessly or leave them
-/// unowned, but can't give a shard two owners.
+/// unowned, but can't give a shard two owners. Operators' pins and freezes override the result.
 ///
 /// # Example
 /// You can pass [`Sticky`], [`Rendezvous`] or your own strategy to `ShardConfig::strategy`. This

@@ -3,6 +3,7 @@
 use coordinator_core::Instance;
 
 pub use crate::lease::shard_signals;
+pub use crate::lock::{LockKeys, LockLease, LockLeaseKind};
 use crate::node::Node;
 pub use crate::shards::forward_shards;
 

@@ -26,7 +26,7 @@ pub use self::leadership::{Leadership, WorkResult};
 pub use self::observer::{Observer, Term};
 use crate::election::vote::{LiveLocks, Quorum, VoteConfig, Votes};
 use crate::errors::{AcquireError, RunError};
-use crate::lease::{CampaignConfig, LeaseHandle, campaign};
+use crate::lease::{CampaignConfig, LeaseHandle, Role, campaign};
 use crate::node::inner::NodeInner;
 use crate::runtime::active_work::WorkKind;
 use crate::runtime::failures::Listed;
@@ -290,6 +290,8 @@ impl Election {
         let config = CampaignConfig {
             key: self.inner.key.clone(),
             kind: WorkKind::Ownership,
+            role: Role::Work,
+            owner: None,
             name: self.name(),
             label: self.name(),
             timing,

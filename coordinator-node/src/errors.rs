@@ -6,7 +6,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use coordinator_core::__private::excerpt;
+use coordinator_core::__private::{checkpoint_item, excerpt};
 use coordinator_core::{
     BoxError, Group, Guarantee, Key, Keyspace, LockError, Lost, MemberId, ShardId, with_causes,
 };
@@ -195,6 +195,21 @@ pub enum RunError {
     },
 }
 
+/// An error accessing one lock of a [`MultiLockGuard`](crate::MultiLockGuard).
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum NotHeldError {
+    /// One of the guard's locks was lost, so the work must stop.
+    #[error(transparent)]
+    Lost(#[from] Lost),
+    /// The name is not one of the guard's locks.
+    #[error("lock `{name}` is not held by this guard; add it to the names passed to `locks`")]
+    UnknownName {
+        /// The requested name.
+        name: String,
+    },
+}
+
 /// An error releasing a lease.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -224,7 +239,7 @@ pub enum SaveError {
     Lost(#[from] Lost),
     /// The stored position can't be parsed as the requested type. An unparsable checkpoint is never
     /// treated as a missing one.
-    #[error("cannot parse checkpoint `{found}` for shard {shard} in `{keyspace}`: {}", with_causes(&**source))]
+    #[error("cannot parse checkpoint `{found}` for {}: {}", checkpoint_owner(.keyspace, *.shard), with_causes(&**source))]
     Malformed {
         /// The keyspace.
         keyspace: Keyspace,
@@ -242,7 +257,7 @@ pub enum SaveError {
         keyspace: Keyspace,
     },
     /// The store rejected the request. Not retryable.
-    #[error("checkpoint for shard {shard} in `{keyspace}` was rejected: {}", with_causes(&**source))]
+    #[error("checkpoint for {} was rejected: {}", checkpoint_owner(.keyspace, *.shard), with_causes(&**source))]
     Rejected {
         /// The keyspace.
         keyspace: Keyspace,
@@ -253,7 +268,7 @@ pub enum SaveError {
     },
     /// The store did not confirm the request before the shard's trust window ended. The checkpoint
     /// may or may not have been saved.
-    #[error("checkpoint request for shard {shard} in `{keyspace}` failed: {}", with_causes(&**source))]
+    #[error("checkpoint request for {} failed: {}", checkpoint_owner(.keyspace, *.shard), with_causes(&**source))]
     Unavailable {
         /// The keyspace.
         keyspace: Keyspace,
@@ -262,6 +277,14 @@ pub enum SaveError {
         /// The backend's error.
         source: BoxError,
     },
+}
+
+/// Names the shard or item that a checkpoint belongs to.
+fn checkpoint_owner(keyspace: &Keyspace, shard: ShardId) -> String {
+    match checkpoint_item(keyspace.as_str()) {
+        Some((set, item)) => format!("item `{item}` in `{set}`"),
+        None => format!("shard {shard} in `{keyspace}`"),
+    }
 }
 
 /// An error transferring leadership.

@@ -11,5 +11,5 @@ mod term_record;
 pub(crate) use driver::{CampaignResult, campaign};
 pub use guard::{LeaseView, shard_signals};
 pub(crate) use guard::{impl_lease_guard, impl_lease_view};
-pub(crate) use settings::{CampaignConfig, check_settings};
+pub(crate) use settings::{CampaignConfig, Role, check_settings};
 pub(crate) use state::{HeldLease, LeaseHandle, LeaseState, SharedWindow};

@@ -17,6 +17,8 @@
 //! | Find the current leader | [`Election::observe`] | [`Observer`] |
 //! | Elect a leader using only a message bus | [`ElectionConfig::by_vote`] | [`Quorum`] |
 //! | Lock a resource and reject stale writes | [`Node::lock`] | [`Lock`], [`LockGuard`] |
+//! | Limit concurrency across processes | [`Node::semaphore`] | [`Semaphore`] |
+//! | Share a lock among readers, or hold several locks | [`Node::rw_lock`], [`Node::locks`] | [`RwLock`], [`MultiLock`] |
 //! | List live members and their metadata | [`Node::members`] | [`Members`] |
 //! | Distribute shards across processes, with checkpoints | [`Node::sharding`] | [`Sharding`], [`ShardConfig`], [`OwnedShard`], [`Strategy`] |
 //! | Give each process an index, such as 2 of 5 | [`Sharding::run_dense`] | [`DenseShard`] |
@@ -101,6 +103,7 @@ mod lease;
 mod lock;
 mod members;
 mod node;
+mod placement;
 mod runtime;
 #[cfg(feature = "schedule")]
 mod schedule;
@@ -118,9 +121,10 @@ pub use bus::{
 pub use coordinator_backend_kit::LoginRefused;
 pub use coordinator_core as core;
 pub use coordinator_core::{
-    Backend, BoxError, BusError, Bytes, Cursor, Epoch, FencingToken, Gap, GapCause, Group,
-    Guarantee, Guarantees, Key, Keyspace, Lease, LeaseGuard, Lost, LostCause, Member, MemberId,
-    Payload, Position, Rendezvous, Routing, ShardGuard, ShardId, Start, Sticky, Strategy, Topic,
+    Backend, BoxError, BusError, Bytes, Controls, Cursor, Epoch, FencingToken, Gap, GapCause,
+    Group, Guarantee, Guarantees, Key, Keyspace, Lease, LeaseGuard, Lost, LostCause, Member,
+    MemberId, Payload, PinTarget, Position, Rendezvous, Routing, ShardGuard, ShardId, Start,
+    Sticky, Strategy, Topic, Work,
 };
 /// The in-memory backend, for tests. Requires the `memory` feature.
 #[cfg(feature = "memory")]
@@ -138,11 +142,11 @@ pub use coordinator_sqlite as sqlite;
 pub use election::vote::Quorum;
 pub use election::{Election, ElectionConfig, Leadership, Observer, Term, WorkResult};
 pub use errors::{
-    AcquireError, ConnectError, ReleaseError, RunError, SaveError, ShutdownError, StartError,
-    TransferError,
+    AcquireError, ConnectError, NotHeldError, ReleaseError, RunError, SaveError, ShutdownError,
+    StartError, TransferError,
 };
 pub use lease::LeaseView;
-pub use lock::{Lock, LockConfig, LockGuard};
+pub use lock::{Lock, LockConfig, LockGuard, MultiLock, MultiLockGuard, Permit, RwLock, Semaphore};
 pub use members::{BadMetadata, MemberSource, Members};
 pub use node::Node;
 pub use node::builder::NodeBuilder;
@@ -150,6 +154,7 @@ pub use node::connect::connect;
 pub use node::drain_guard::DrainGuard;
 pub use node::health::{Health, MembershipHealth};
 pub use node::operator::Operator;
+pub use placement::{Change, Move, Owner, Placement, PlacementError, StartPositions};
 pub use runtime::active_work::FailingShard;
 pub use runtime::failures::FailedWork;
 pub use runtime::history::HistoryEntry;
@@ -160,7 +165,9 @@ pub use schedule::{
 };
 #[doc(inline)]
 pub use shards::keyspace::{DEFAULT_SHARDS, Handoff, OnError, ShardConfig};
-pub use shards::{DenseShard, OwnedShard, Router, Sharding, Shards};
+pub use shards::{
+    DenseShard, ItemConfig, ItemSource, Items, OwnedItem, OwnedShard, Router, Sharding, Shards,
+};
 
 #[doc(hidden)]
 #[expect(deprecated, reason = "kept for backward compatibility")]

@@ -1,22 +1,36 @@
-//! Distributed locks with fencing tokens.
+//! Distributed locks with fencing tokens. Semaphores, read-write locks and multi-locks are modes of
+//! [`Lock`] that differ only in which leases they acquire.
+
+mod gate;
+mod keys;
+mod methods;
+mod multi;
+mod read_write;
+mod request;
+mod semaphore;
+mod watch;
 
 use std::fmt;
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::Mutex;
 use coordinator_core::__private::excerpt;
 use coordinator_core::machine::lease::Patience;
-use coordinator_core::trust::LeaseTiming;
 use coordinator_core::{BoxError, Key};
-use futures_util::TryFutureExt;
+use futures_util::{FutureExt, TryFutureExt};
 
 use crate::errors::{AcquireError, ReleaseError, RunError};
-use crate::lease::{
-    CampaignConfig, HeldLease, LeaseState, campaign, check_settings, impl_lease_guard,
-};
+use crate::lease::{HeldLease, LeaseState, Role, impl_lease_guard};
 use crate::node::inner::NodeInner;
-use crate::runtime::active_work::WorkKind;
 use crate::runtime::failures::Listed;
+use keys::OwnerTag;
+pub use keys::{LockKeys, LockLease, LockLeaseKind};
+pub use multi::{MultiLock, MultiLockGuard};
+pub use read_write::RwLock;
+use request::Request;
+pub use semaphore::{Permit, Semaphore};
 
 /// Settings for a lock. To use the defaults, pass just the name: `node.lock("nightly-report")`.
 ///
@@ -101,14 +115,14 @@ impl From<&String> for LockConfig {
     }
 }
 
-/// A handle to a distributed lock. Cheap to clone.
+/// A handle to a distributed lock, or to one side of an [`RwLock`]. Cheap to clone.
 ///
 /// # Deadlocks
 /// Locks are not reentrant, so trying to acquire a lock you already hold causes a deadlock. Two
 /// tasks can also deadlock by acquiring the same locks in opposite order. Pass the guard down
-/// instead of reacquiring the lock, and always nest locks in the same order. A call that has been
-/// waiting for 10 s logs a warning that identifies the holder, and repeats the warning at
-/// increasing intervals.
+/// instead of reacquiring the lock, and always nest locks in the same order or use a [`MultiLock`].
+/// A call that has been waiting for 10 s logs a warning that identifies the holder, and repeats the
+/// warning at increasing intervals.
 ///
 /// # Example
 /// ```
@@ -128,16 +142,52 @@ impl From<&String> for LockConfig {
 pub struct Lock {
     node: Arc<NodeInner>,
     config: Arc<LockConfig>,
-    key: Key,
+    mode: Mode,
+}
+
+#[derive(Clone)]
+enum Mode {
+    Exclusive,
+    Permit {
+        limit: u16,
+    },
+    Read,
+    Write,
+    /// Several exclusive locks, in the order they are acquired.
+    All(Arc<[LockConfig]>),
+}
+
+impl Mode {
+    /// Returns the mode's name in keys, errors and metrics.
+    fn kind(&self) -> &'static str {
+        match self {
+            Self::Exclusive | Self::All(_) => keys::LOCK,
+            Self::Permit { .. } => keys::PERMIT,
+            Self::Read => keys::READER,
+            Self::Write => keys::WRITER,
+        }
+    }
+
+    fn tag(&self) -> Option<OwnerTag> {
+        match self {
+            Self::Exclusive | Self::All(_) => None,
+            Self::Permit { limit } => Some(OwnerTag::Limit(*limit)),
+            Self::Read => Some(OwnerTag::Reader),
+            Self::Write => Some(OwnerTag::Writer),
+        }
+    }
 }
 
 impl Lock {
     pub(crate) fn new(node: &Arc<NodeInner>, config: LockConfig) -> Self {
-        let key = Key::scoped(&node.context.group, "lock", &config.name);
+        Self::with_mode(node, config, Mode::Exclusive)
+    }
+
+    fn with_mode(node: &Arc<NodeInner>, config: LockConfig, mode: Mode) -> Self {
         Self {
             node: node.clone(),
             config: Arc::new(config),
-            key,
+            mode,
         }
     }
 
@@ -281,53 +331,51 @@ impl Lock {
         Fut: Future<Output = Result<T, BoxError>>,
     {
         let LockGuard { held, node } = guard;
-        let mut handle = held.handle.clone();
+        let handles: Vec<_> = held.each().map(|it| it.handle.clone()).collect();
         let result = held.run(|held| work(LockGuard { held, node })).await?;
         // The lock should be free when we return. If the work moved the guard elsewhere, wait up to
         // the drain timeout for the guard to be dropped.
-        handle.drain(None);
+        for handle in &handles {
+            handle.drain(None);
+        }
+        let released = async {
+            for mut handle in handles {
+                handle.finished().await;
+            }
+        };
         let max_wait = self.drain_timeout().saturating_add(self.ttl());
-        drop(tokio::time::timeout(max_wait, handle.finished()).await);
+        drop(tokio::time::timeout(max_wait, released).await);
         let name = self.name();
         result.map_err(|source| RunError::Work { name, source })
     }
 
     async fn campaign(&self, patience: Patience) -> Result<Option<LockGuard>, AcquireError> {
-        let context = &self.node.context;
-        let rejected = |source| AcquireError::rejected(self.name(), source);
-        let timing = self.check().map_err(rejected)?;
-        let Some(locks) = &context.backend.locks else {
-            return Err(AcquireError::missing_part(self.name(), "locks"));
-        };
-        let config = CampaignConfig {
-            key: self.key.clone(),
-            kind: WorkKind::Lock,
-            name: self.name(),
-            // Lock names often contain IDs, so their cardinality is too high for a label.
-            label: "lock".into(),
-            timing,
-            patience,
-            stall_limit: self.config.stall_limit,
-            drain_timeout: self.drain_timeout(),
-            floor: None,
-            changed: Arc::default(),
-        };
-        let held = campaign(context, locks, config).await?;
+        let held = match &self.mode {
+            Mode::Exclusive => {
+                let request = Request::new(self, &self.config)?;
+                request
+                    .campaign(&self.key(keys::LOCK), Role::Work, patience)
+                    .await
+            }
+            Mode::Permit { limit } => boxed(semaphore::acquire(self, *limit, patience)).await,
+            Mode::Read => boxed(read_write::read(self, patience)).await,
+            Mode::Write => boxed(read_write::write(self, patience)).await,
+            Mode::All(configs) => boxed(multi::acquire(self, configs, patience)).await,
+        }?;
         Ok(held.map(|held| LockGuard {
             held,
             node: self.node.clone(),
         }))
     }
 
-    fn check(&self) -> Result<LeaseTiming, BoxError> {
-        let config = &self.config;
-        coordinator_core::check_name("lock", &config.name)?;
-        check_settings(
-            (self.ttl(), self.node.context.lease_ttl_limit()),
-            config.margin,
-            config.drain_timeout,
-            config.stall_limit,
-        )
+    fn key(&self, kind: &str) -> Key {
+        Key::scoped(&self.node.context.group, kind, &self.config.name)
+    }
+
+    fn slots(&self, kind: &str, count: u16) -> Vec<Key> {
+        let prefix = self.key(kind);
+        let key = |slot| Key::new(format!("{}/{slot}", prefix.as_str()));
+        (0..count).map(key).collect()
     }
 
     fn ttl(&self) -> Duration {
@@ -341,14 +389,32 @@ impl Lock {
     }
 
     fn name(&self) -> String {
-        format!("lock/{}", excerpt(&self.config.name))
+        format!("{}/{}", self.mode.kind(), excerpt(&self.config.name))
+    }
+}
+
+/// Boxes a large future, so that it doesn't add to the size of a plain lock's. The result is `Sync`
+/// because the future of [`Lock::acquire`] must be.
+fn boxed<T>(future: impl Future<Output = T> + Send) -> impl Future<Output = T> + Send + Sync {
+    let future = Mutex::new(Box::pin(future));
+    poll_fn(move |context| future.lock().poll_unpin(context))
+}
+
+impl LockKeys for Lock {
+    fn keys(&self) -> Vec<Key> {
+        match &self.mode {
+            Mode::Exclusive => vec![self.key(keys::LOCK)],
+            Mode::Permit { limit } => semaphore::keys(self, *limit),
+            Mode::Read | Mode::Write => read_write::keys(self),
+            Mode::All(configs) => multi::keys(self, configs),
+        }
     }
 }
 
 impl fmt::Debug for Lock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Lock")
-            .field("key", &self.key)
+            .field("key", &self.key(self.mode.kind()))
             .finish_non_exhaustive()
     }
 }

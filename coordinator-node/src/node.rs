@@ -15,7 +15,7 @@ use coordinator_core::{Group, Guarantees, MemberId};
 use crate::bus::Bus;
 use crate::election::{Election, ElectionConfig};
 use crate::errors::ShutdownError;
-use crate::lock::{Lock, LockConfig};
+use crate::lock::{Lock, LockConfig, MultiLock, RwLock, Semaphore};
 use crate::members::Members;
 use crate::node::connect::StoreHandle;
 use crate::node::health::Health;
@@ -91,6 +91,23 @@ impl Node {
     /// time.
     pub fn lock(&self, config: impl Into<LockConfig>) -> Lock {
         Lock::new(&self.inner, config.into())
+    }
+
+    /// Returns a handle that holds all the named locks as one. They are the same locks as
+    /// [`Self::lock`]'s, and you can list them in any order.
+    pub fn locks(&self, names: impl IntoIterator<Item: Into<LockConfig>>) -> MultiLock {
+        MultiLock::new(&self.inner, names.into_iter().map(Into::into).collect())
+    }
+
+    /// Returns a handle to the named read-write lock, which has either one writer or many readers.
+    pub fn rw_lock(&self, config: impl Into<LockConfig>) -> RwLock {
+        RwLock::new(&self.inner, config.into())
+    }
+
+    /// Returns a handle to the named semaphore. At most `limit` tasks in the group hold a permit at
+    /// any time. The limit must be between 1 and [`Semaphore::MAX_LIMIT`].
+    pub fn semaphore(&self, config: impl Into<LockConfig>, limit: u16) -> Semaphore {
+        Semaphore::new(&self.inner, config.into(), limit)
     }
 
     /// Returns a handle to the group's message bus.

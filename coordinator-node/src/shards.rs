@@ -5,6 +5,8 @@
 
 mod checkpoint;
 mod guard;
+mod item_source;
+mod items;
 pub(crate) mod keyspace;
 mod manual;
 pub(crate) mod planner;
@@ -17,6 +19,8 @@ use std::future::Future;
 use coordinator_core::{BoxError, Keyspace, Layout};
 
 pub use guard::{DenseShard, OwnedShard};
+pub use item_source::ItemSource;
+pub use items::{ItemConfig, Items, OwnedItem};
 pub use manual::{Shards, forward_shards};
 pub use router::Router;
 pub use sharding::Sharding;

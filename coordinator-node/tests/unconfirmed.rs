@@ -10,8 +10,8 @@ use crate::support::{pass, within};
 use coordinator_core::async_trait;
 use coordinator_core::trust::MAX_TTL;
 use coordinator_core::{
-    Acquisition, Backend, Claim, Clock, FencingToken, Holder, Key, LockBackend, LockCapabilities,
-    LockError, MemberId, Release, Renewal, StoreId,
+    Acquisition, Backend, Claim, Clock, FencingToken, Holder, Instance, Key, LockBackend,
+    LockCapabilities, LockError, MemberId, Release, Renewal, StoreId,
 };
 use coordinator_memory::MemoryStore;
 use coordinator_node::{LeaseView, LockConfig, LostCause, Node, RunError};
@@ -35,6 +35,8 @@ struct Alarming {
     alarm: Notify,
     response: Mutex<Response>,
     renewals: Mutex<Vec<Instant>>,
+    /// A crashed process that reads still report as the holder of every free permit.
+    dead_holder: Mutex<Option<Holder>>,
 }
 
 impl Alarming {
@@ -47,6 +49,7 @@ impl Alarming {
             alarm: Notify::new(),
             response: Mutex::new(Response::Normal),
             renewals: Mutex::default(),
+            dead_holder: Mutex::default(),
         })
     }
 
@@ -96,7 +99,9 @@ impl LockBackend for Alarming {
     }
 
     async fn holder(&self, key: &Key) -> Result<Option<Holder>, LockError> {
-        self.store.holder(key).await
+        let holder = self.store.holder(key).await?;
+        let dead = self.dead_holder.lock().unwrap().clone();
+        Ok(holder.or(dead.filter(|_| key.as_str().starts_with("test/semaphore/"))))
     }
 
     async fn alarm(&self, _: &Claim, _: FencingToken) -> Result<(), LockError> {
@@ -404,4 +409,37 @@ fn a_guard_keeps_its_backend_when_the_runtime_has_ended_in_real_time() {
     );
     drop(leadership);
     assert!(kept.upgrade().is_none(), "the backend leaked");
+}
+
+/// P15.
+#[tokio::test(start_paused = true)]
+async fn a_waiter_takes_a_crashed_holders_permit_before_it_expires() {
+    let store = Alarming::new(true);
+    let (instance, token) = (Instance::from_bytes([7; 16]), FencingToken::new(1));
+    *store.dead_holder.lock().unwrap() = Some(Holder::new("b".into(), instance, token));
+    let semaphore = store.node().await.semaphore("gpu", 1);
+    drop(within(2.0, semaphore.acquire()).await.unwrap());
+}
+
+/// Q7.
+#[tokio::test(start_paused = true)]
+async fn one_unconfirmed_lock_pauses_a_whole_multi_lock() {
+    let store = Alarming::new(true);
+    let node = store.node().await;
+    let held = node.locks(["x", "y"]).acquire().await.unwrap();
+    let work = Work::default();
+    let (view, doing) = (held.view(), work.clone());
+    tokio::spawn(async move { view.run(doing.run()).await });
+    assert!(work.is_running().await);
+    // Each round alarms a different lock.
+    for _ in 0..2 {
+        store.response(Response::Unavailable);
+        store.alarm.notify_one();
+        pass(0.1).await;
+        assert!(held.token_of("x").is_err() && held.token_of("y").is_err());
+        assert!(work.is_paused().await);
+        store.response(Response::Normal);
+        pass(1.1).await;
+        assert!(work.is_running().await);
+    }
 }

@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coordinator_backend_kit::{AssignmentRequests, Refusal};
+use coordinator_core::__private::checkpoint_item;
 use coordinator_core::{
     Bytes, Document, Epoch, FencingToken, Group, Keyspace, PlannerFence, StoredDocument, Swap,
     Swapped, scoped,
 };
+use sha2::{Digest, Sha256};
 use tokio_postgres::Row;
 use uuid::Uuid;
 
@@ -29,6 +31,12 @@ const SWAP: &str = "select verdict, number, living \
 
 /// Returns a keyspace's row ID, which is also its notification subject.
 pub(crate) fn keyspace_id(group: &Group, keyspace: &Keyspace) -> Uuid {
+    if checkpoint_item(keyspace.as_str()).is_some() {
+        // An item has no assignment row to look its ID up in, so use a hash that the SQL function
+        // `item_checkpoint_id` can compute too (N3).
+        let digest = Sha256::digest(format!("{group}\0{keyspace}"));
+        return Uuid::from_bytes(std::array::from_fn(|at| digest[at]));
+    }
     id_of("keyspace", &scoped(group, "keyspace", keyspace.as_str()))
 }
 

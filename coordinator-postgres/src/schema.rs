@@ -101,6 +101,8 @@ const STEPS: &[Step] = &[
             include_str!("../sql/0003/50_messages.sql"),
             include_str!("../sql/0003/55_members.sql"),
             include_str!("../sql/0003/56_census.sql"),
+            include_str!("../sql/0003/58_items.sql"),
+            include_str!("../sql/0003/60_owners.sql"),
             include_str!("../sql/0003/80_privileges.sql"),
             include_str!("../sql/0003/90_first_start.sql"),
         ],

@@ -1,7 +1,6 @@
 //! Reads a crontab into a list of jobs.
 
 mod annotation;
-mod encoding;
 mod line;
 mod lint;
 mod parser;
@@ -18,6 +17,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use self::parser::Severity;
 use super::job::Job;
 use super::options::Options;
+use crate::encoding;
 
 const MAX_MIB: u64 = 4;
 

@@ -58,6 +58,7 @@ impl Job {
             env: variables
                 .map(|(name, value)| (name.into(), value.into()))
                 .collect(),
+            item: None,
             stdin: match self.command.input.as_str() {
                 "" => Input::Null,
                 text => Input::Text(text.into()),

@@ -1,19 +1,26 @@
 //! Command-line options for `exec`.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Arg, ArgGroup, ValueEnum, ValueHint};
+use coordinator_node::Semaphore;
 
+use super::profile::ProfileOptions;
 use super::settings::{MemberOptions, ScheduleOptions};
-use crate::values::duration;
+use crate::values::{duration, positive_duration};
 
 /// The shard list must fit in one environment variable, which Linux limits to 128 KiB.
 const MAX_SHARDS: i64 = 16_384;
 
+const LOCK_MODES: &[&str] = &["lock", "semaphore", "read_lock", "write_lock"];
+
 const EXAMPLES: &str = "Examples:
   coordinator exec --elect scheduler -- ./scheduler.py
   coordinator exec --lock deploy --wait 5m -- make deploy
+  coordinator exec --semaphore gpu --limit 3 -- ./train.py
+  coordinator exec --items tenants --items-file tenants.txt -- ./poll.sh
   coordinator exec --shards orders --count 64 -- node worker.js
   coordinator exec --dense feeds -- ./poll.sh
   coordinator exec --every '0 3 * * *' --name backup -- ./backup.sh
@@ -21,6 +28,9 @@ const EXAMPLES: &str = "Examples:
 
 Environment passed to the program:
   COORDINATOR_TOKEN     Fencing token; send it with every write
+  COORDINATOR_TOKENS    Each lock's token in flag order, such as 7,3 (--lock)
+  COORDINATOR_SLOT      The permit's zero-based slot (--semaphore)
+  COORDINATOR_ITEM      The item's name (--items)
   COORDINATOR_SHARDS    Assigned shards, such as 0,1,7 (--shards)
   COORDINATOR_INDEX     This member's zero-based index (--dense)
   COORDINATOR_COUNT     Total number of shards (--shards) or indexes (--dense)
@@ -31,18 +41,18 @@ Environment passed to the program:
   COORDINATOR_FILE      File with the current values, as NAME=value lines
   COORDINATOR_ACK       File to write the revision to (see --on-change)
   COORDINATOR_MEMBER    This process's member name
-  COORDINATOR_SOCKET    Used by `coordinator checkpoint load` and `save` (--shards)
+  COORDINATOR_SOCKET    Used by `coordinator checkpoint load` and `save` (--shards, --items)
 
 Exits with the program's exit code (128+N if killed by signal N), or:
   1    Invalid setting or other error
   2    Invalid arguments
   69   Could not connect, authenticate or write to the store at startup
-  75   Could not acquire the lock (--try, --wait)
-  76   Lost the lock while the program was running
+  75   Could not acquire the lock or permit (--try, --wait)
+  76   Lost the lock or permit while the program was running
   126  The program could not be executed
   127  The program was not found";
 
-/// Run a program as the leader, under a lock, on a set of shards, or on a schedule
+/// Run a program as the leader, under a lock or semaphore, on shards or items, or on a schedule
 ///
 /// The program receives SIGTERM when it should stop. Its process group is killed before another
 /// process can acquire the lease, even if `coordinator` itself is suspended or killed. Press Ctrl-C
@@ -58,7 +68,8 @@ Exits with the program's exit code (128+N if killed by signal N), or:
     next_help_heading = "Settings",
     override_usage = "coordinator exec <MODE> [OPTIONS] -- <PROGRAM>...",
     group = ArgGroup::new("mode").required(true),
-    mut_args = restrict_schedule_flag,
+    group = ArgGroup::new("item_source"),
+    mut_args = restrict_to_modes,
 )]
 #[cfg_attr(not(unix), allow(dead_code, reason = "`exec` is Unix-only"))]
 pub(crate) struct Options {
@@ -67,12 +78,34 @@ pub(crate) struct Options {
     /// If leadership is lost, the program is stopped and this member becomes a standby.
     #[arg(long, value_name = "NAME", group = "mode", help_heading = "Mode")]
     pub(super) elect: Option<String>,
-    /// Acquire this lock and run once
+    /// Acquire this lock and run once; repeat the flag to hold several locks
     ///
     /// If the lock is lost, the program is stopped and the exit code is 76. This mode doesn't join
     /// the group, so `members` and `drain` don't see the process.
+    ///
+    /// Several locks can't deadlock, whatever order you list them in.
+    /// $COORDINATOR_TOKEN is the token of the first lock listed.
     #[arg(long, value_name = "NAME", group = "mode", help_heading = "Mode")]
-    pub(super) lock: Option<String>,
+    pub(super) lock: Vec<String>,
+    /// Acquire one of this semaphore's --limit permits and run once
+    #[arg(long, value_name = "NAME", group = "mode", help_heading = "Mode")]
+    #[arg(requires = "limit")]
+    pub(super) semaphore: Option<String>,
+    /// Acquire this read-write lock, shared with other readers, and run once
+    #[arg(long, value_name = "NAME", group = "mode", help_heading = "Mode")]
+    pub(super) read_lock: Option<String>,
+    /// Acquire this read-write lock exclusively and run once
+    ///
+    /// A read-write lock is independent of a --lock with the same name.
+    #[arg(long, value_name = "NAME", group = "mode", help_heading = "Mode")]
+    pub(super) write_lock: Option<String>,
+    /// Spread a changing list of items across the members, and run one program per item
+    ///
+    /// A program that fails is restarted with backoff, without affecting other items. After exit
+    /// code 0, it doesn't run again until its item is reassigned.
+    #[arg(long, value_name = "NAME", group = "mode", help_heading = "Mode")]
+    #[arg(requires = "item_source")]
+    pub(super) items: Option<String>,
     /// Split --count shards across the members, and run on each member that has any
     #[arg(
         long,
@@ -99,13 +132,43 @@ pub(crate) struct Options {
     )]
     pub(super) every: Option<String>,
 
-    /// With --lock: give up after this long [default: wait indefinitely]
-    #[arg(long, value_name = "DURATION", value_parser = duration, conflicts_with_all = modes_except(&["lock"]))]
+    /// With a lock or semaphore: give up after this long [default: wait indefinitely]
+    #[arg(long, value_name = "DURATION", value_parser = duration, conflicts_with_all = modes_except(LOCK_MODES))]
     pub(super) wait: Option<Duration>,
-    /// With --lock: fail immediately if the lock is held (silently with --quiet)
-    #[arg(long = "try", conflicts_with = "wait", conflicts_with_all = modes_except(&["lock"]))]
+    /// With a lock or semaphore: fail instead of waiting (silently with --quiet)
+    #[arg(long = "try", conflicts_with = "wait", conflicts_with_all = modes_except(LOCK_MODES))]
     pub(super) try_once: bool,
-    /// With --shards: the total number of shards (1 to 16384); can't be changed later
+    /// With --semaphore: the number of permits (1 to 256), which must match in every process
+    #[arg(long, value_name = "N", conflicts_with_all = modes_except(&["semaphore"]))]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(Semaphore::MAX_LIMIT)))]
+    pub(super) limit: Option<u16>,
+    /// With --items: a file that lists one item per line
+    ///
+    /// Blank lines, surrounding whitespace and lines that start with # are ignored. Replace the file
+    /// atomically, for example with `mv`. If it becomes unreadable, invalid or zero bytes long, the
+    /// current items keep running.
+    #[arg(long, value_name = "PATH", group = "item_source", conflicts_with_all = modes_except(&["items"]))]
+    pub(super) items_file: Option<PathBuf>,
+    /// With --items: a shell command that prints one item per line
+    ///
+    /// Every member runs it at startup, and then one member repeats it. If a later run fails or takes
+    /// more than 30s, the current items keep running. Succeeding with no output removes all items.
+    #[arg(long, value_name = "COMMAND", group = "item_source", conflicts_with_all = modes_except(&["items"]))]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new(), value_hint = ValueHint::CommandString)]
+    pub(super) items_command: Option<String>,
+    /// With --items: how often to reread the file or rerun the command
+    #[arg(long, value_name = "DURATION", value_parser = positive_duration, default_value = "5s")]
+    #[arg(conflicts_with_all = modes_except(&["items"]))]
+    pub(super) refresh_every: Duration,
+    /// With --shards or --items: give up work that makes no progress for this long [default: no limit]
+    ///
+    /// The program must run `coordinator checkpoint save` or `load` at least this often for its item,
+    /// or for each of its shards, even when idle. Otherwise, it is killed and the stalled work moves
+    /// to another member if there is one.
+    #[arg(long, value_name = "DURATION", value_parser = positive_duration)]
+    #[arg(conflicts_with_all = modes_except(&["shards", "items"]))]
+    pub(super) stall_limit: Option<Duration>,
+    /// With --shards: the total number of shards (1 to 16384); change it with `resize`
     #[arg(long, value_name = "N", conflicts_with_all = modes_except(&["shards"]))]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=MAX_SHARDS))]
     pub(super) count: Option<u16>,
@@ -124,6 +187,8 @@ pub(crate) struct Options {
     pub(super) on_change: OnChange,
     #[command(flatten)]
     pub(super) settings: MemberOptions,
+    #[command(flatten)]
+    pub(super) profile: ProfileOptions,
 
     /// The name of the schedule; required with --every
     #[arg(long, help_heading = ScheduleOptions::HEADING)]
@@ -155,13 +220,20 @@ impl Options {
 }
 
 fn modes_except(allowed: &[&str]) -> impl Iterator<Item = &'static str> {
-    let modes = ["elect", "lock", "shards", "dense", "every"];
-    modes.into_iter().filter(|mode| !allowed.contains(mode))
+    let modes = ["elect", "items", "shards", "dense", "every"]
+        .iter()
+        .chain(LOCK_MODES);
+    modes.copied().filter(|mode| !allowed.contains(mode))
 }
 
-fn restrict_schedule_flag(flag: Arg) -> Arg {
+fn restrict_to_modes(flag: Arg) -> Arg {
     if flag.get_help_heading() == Some(ScheduleOptions::HEADING) {
         flag.conflicts_with_all(modes_except(&["every"]))
+    } else if flag.get_id() == "metadata" {
+        flag.conflicts_with_all(LOCK_MODES)
+    } else if flag.get_help_heading() == Some(ProfileOptions::HEADING) {
+        // This also keeps `--zone` from being mistaken for a schedule's `--time-zone`.
+        flag.conflicts_with_all(modes_except(&["shards", "dense", "items"]))
     } else {
         flag
     }

@@ -1,56 +1,52 @@
 //! The `checkpoint` commands.
 
-use std::collections::BTreeMap;
-
-use anyhow::{Context as _, Result, bail, ensure};
-use coordinator_core::{FencingToken, Position, ShardId, StoredCheckpoint};
+use anyhow::{Context as _, Result};
+use coordinator_core::StoredCheckpoint;
 use coordinator_node::Operator;
 use serde::Serialize;
 
-use super::fleet::{self, ShardName, none, part};
-use super::output::{Output, fit, print, print_data, print_json};
-use crate::exec::request_checkpoint;
+use super::fleet::{self, Keyspace, none, part};
+use super::output::{Output, fit, print_data, print_json};
+use super::positions::Reset;
+use super::work::{WORK_HELP, WorkId, WorkName};
+use crate::exec::{Work, request_checkpoint};
 
 const PROGRAM_HELP: &str = r#"Examples:
   position=$(coordinator checkpoint load "$shard" --default 0) || exit
   coordinator checkpoint save "$shard" "$((position + 100))" || exit
+  coordinator checkpoint save -- "$COORDINATOR_ITEM" "$cursor" || exit
 
-Exits with 76 if the program doesn't own the shard. Stop working on it."#;
+Exits with 76 if the program doesn't own the shard or item. Stop working on it."#;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
-    /// List each shard's saved position
+    /// List the saved positions of shards and items
     #[command(after_help = "Examples:
   coordinator checkpoint list orders")]
     List {
-        /// Only show this keyspace
+        /// Only show this keyspace or item set
         keyspace: Option<String>,
         #[command(flatten)]
         output: Output,
     },
-    /// Print a shard's full saved position
+    /// Print the full saved position of a shard or item
     #[command(after_help = "Examples:
   coordinator checkpoint show orders/17")]
     Show {
-        /// The shard, as KEYSPACE/NUMBER (or just NUMBER if there is only one keyspace)
-        shard: ShardName,
+        #[arg(help = WORK_HELP)]
+        work: WorkName,
         #[command(flatten)]
         output: Output,
     },
-    /// Clear or overwrite a shard's saved position
+    /// Clear or overwrite saved positions
     ///
-    /// The shard must not have a live owner, so stop the keyspace's members first. This fences off
-    /// all previous owners and prints the old position.
+    /// This fences off all previous owners and prints the old positions. If the work is running, pass
+    /// --live: its owner can no longer save, and the work restarts from the new position.
     #[command(after_help = "Examples:
   coordinator checkpoint reset orders/17
-  coordinator checkpoint reset orders/17 --to 1500")]
-    Reset {
-        /// The shard, as KEYSPACE/NUMBER (or just NUMBER if there is only one keyspace)
-        shard: ShardName,
-        /// The new position [default: start from the beginning]
-        #[arg(long, value_name = "POSITION", allow_negative_numbers = true)]
-        to: Option<Position>,
-    },
+  coordinator checkpoint reset tenants/acme --to 1500 --live
+  coordinator checkpoint reset --all orders --live")]
+    Reset(Reset),
     #[command(flatten)]
     Program(ProgramCommand),
 }
@@ -58,48 +54,43 @@ pub(crate) enum Command {
 // These commands go through the program's supervisor, so they don't connect to the store.
 #[derive(clap::Subcommand)]
 pub(crate) enum ProgramCommand {
-    /// Print the position to resume from, in a program under `exec --shards`
+    /// Print the position to resume from, in a program under `exec --shards` or `--items`
     ///
-    /// This also fences off the shard's previous owners, so run it before you start processing.
+    /// This also fences off previous owners, so run it before you start processing.
     #[command(after_help = PROGRAM_HELP)]
     Load {
-        /// A shard number from $COORDINATOR_SHARDS
-        #[arg(value_parser = shard_number)]
-        shard: u16,
+        /// A shard number from $COORDINATOR_SHARDS, or the name in $COORDINATOR_ITEM
+        #[arg(value_name = "SHARD|ITEM", value_parser = Work::parse)]
+        work: Work,
         /// What to print if no position has been saved [default: print nothing]
         #[arg(long, value_name = "POSITION", allow_negative_numbers = true)]
         default: Option<String>,
     },
-    /// Save a position, in a program under `exec --shards`
+    /// Save a position, in a program under `exec --shards` or `--items`
     ///
     /// You can save until the program exits or acknowledges the shard's revocation, including after
     /// SIGTERM. An earlier save never overwrites a later one. If the store is unavailable, this
-    /// retries until the shard is lost. It must run as the same user as `exec`.
+    /// retries until the shard or item is lost. It must run as the same user as `exec`.
     #[command(after_help = PROGRAM_HELP)]
     Save {
-        /// A shard number from $COORDINATOR_SHARDS
-        #[arg(value_parser = shard_number)]
-        shard: u16,
+        /// A shard number from $COORDINATOR_SHARDS, or the name in $COORDINATOR_ITEM
+        #[arg(value_name = "SHARD|ITEM", value_parser = Work::parse)]
+        work: Work,
         /// Any text, up to 64 KiB
         #[arg(allow_hyphen_values = true)]
         position: String,
     },
 }
 
-fn shard_number(text: &str) -> Result<u16, &'static str> {
-    text.parse()
-        .map_err(|_| "expected one number from $COORDINATOR_SHARDS, without the keyspace")
-}
-
 impl ProgramCommand {
     pub(super) async fn run(self) -> Result<()> {
         match self {
-            Self::Load { shard, default } => {
-                let position = request_checkpoint(shard, None).await?.or(default);
+            Self::Load { work, default } => {
+                let position = request_checkpoint(work, None).await?.or(default);
                 position.map_or(Ok(()), |position| print_data(position.as_bytes()))
             }
-            Self::Save { shard, position } => {
-                request_checkpoint(shard, Some(position)).await.map(drop)
+            Self::Save { work, position } => {
+                request_checkpoint(work, Some(position)).await.map(drop)
             }
         }
     }
@@ -107,43 +98,66 @@ impl ProgramCommand {
 
 #[derive(Serialize)]
 struct Checkpoint {
-    keyspace: String,
-    shard: u16,
+    #[serde(flatten)]
+    work: WorkId,
     token: u64,
     position: Option<String>,
+}
+
+impl Checkpoint {
+    fn new(work: WorkId, stored: StoredCheckpoint) -> Self {
+        Self {
+            work,
+            token: stored.fence.get(),
+            position: stored.position.map(|it| it.to_string()),
+        }
+    }
 }
 
 impl Command {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
         match self {
             Self::List { keyspace, output } => list(operator, keyspace.as_deref(), output).await,
-            Self::Show { shard, output } => show(operator, &shard, output).await,
-            Self::Reset { shard, to } => reset(operator, &shard, to).await,
+            Self::Show { work, output } => show(operator, &work, output).await,
+            Self::Reset(command) => command.run(operator).await,
             Self::Program(command) => command.run().await,
         }
     }
 }
 
-async fn read(operator: &Operator, keyspace: &str) -> Result<BTreeMap<u16, Checkpoint>> {
-    let store = part(operator.backend().checkpoints.as_ref())?;
-    let stored = store.list(operator.group(), &keyspace.into()).await?;
-    let checkpoints = stored.into_iter().map(|(shard, stored)| Checkpoint {
-        keyspace: keyspace.to_owned(),
-        shard: shard.get(),
-        token: stored.fence.get(),
-        position: stored.position.map(|it| it.to_string()),
-    });
-    Ok(checkpoints.map(|it| (it.shard, it)).collect())
+async fn read(operator: &Operator, keyspace: &Keyspace) -> Result<Vec<Checkpoint>> {
+    let name = keyspace.name.as_str();
+    let stored = if keyspace.item_set {
+        operator.placement().checkpoints(name).await?
+    } else {
+        // Include shards beyond the current count, which a keyspace that shrank leaves behind.
+        let store = part(operator.backend().checkpoints.as_ref())?;
+        let stored = store.list(operator.group(), &name.into()).await?;
+        stored
+            .into_iter()
+            .map(|(shard, it)| (shard.into(), it))
+            .collect()
+    };
+    let checkpoints = stored
+        .into_iter()
+        .map(|(work, it)| Checkpoint::new(WorkId::new(name, &work), it));
+    Ok(checkpoints.collect())
 }
 
 async fn list(operator: &Operator, keyspace: Option<&str>, output: Output) -> Result<()> {
     let mut all = Vec::new();
-    for keyspace in fleet::keyspaces(operator, keyspace).await? {
-        all.extend(read(operator, &keyspace.name).await?.into_values());
+    let keyspaces = fleet::keyspaces(operator, keyspace).await?;
+    for keyspace in &keyspaces {
+        all.extend(read(operator, keyspace).await?);
     }
+    let what = if keyspaces.iter().any(|it| it.item_set) {
+        "WORK"
+    } else {
+        "SHARD"
+    };
     let rows = all.iter().map(|it| {
         [
-            format!("{}/{}", it.keyspace, it.shard),
+            it.work.to_string(),
             it.token.to_string(),
             fit(it.position.as_deref().unwrap_or("-"), 48),
         ]
@@ -152,48 +166,24 @@ async fn list(operator: &Operator, keyspace: Option<&str>, output: Output) -> Re
         Some(name) => format!("keyspace `{name}` has no checkpoints"),
         None => none(operator, "checkpoints"),
     };
-    output.table(&all, ["SHARD", "TOKEN", "POSITION"], rows, &if_empty)
+    output.table(&all, [what, "TOKEN", "POSITION"], rows, &if_empty)
 }
 
-async fn show(operator: &Operator, name: &ShardName, output: Output) -> Result<()> {
-    let (keyspace, shard) = name.find(operator).await?;
-    let checkpoint = read(operator, &keyspace).await?.remove(&shard.number);
+async fn show(operator: &Operator, name: &WorkName, output: Output) -> Result<()> {
+    let located = name.locate(operator).await?;
+    let stored = operator
+        .placement()
+        .checkpoint(&*located.keyspace.name, located.work.clone())
+        .await?;
+    if stored.is_none() {
+        located.current()?;
+    }
+    let checkpoint = stored.map(|it| Checkpoint::new(located.id(), it));
     if output.json {
         return print_json(&checkpoint);
     }
     let position = checkpoint
         .and_then(|it| it.position)
-        .with_context(|| format!("{keyspace}/{} has no saved position", shard.number))?;
+        .with_context(|| format!("{} has no saved position", located.id()))?;
     print_data(position.as_bytes())
-}
-
-async fn reset(operator: &Operator, name: &ShardName, position: Option<Position>) -> Result<()> {
-    let (keyspace, shard) = name.find(operator).await?;
-    let label = format!("{keyspace}/{}", shard.number);
-    let old = read(operator, &keyspace).await?.remove(&shard.number);
-    // Include the epoch, to also fence off a former owner that was paused before it could claim the
-    // shard.
-    let epoch = fleet::keyspaces(operator, Some(&keyspace)).await?[0].epoch;
-    let fence = FencingToken::new(old.as_ref().map_or(epoch, |it| it.token.max(epoch)) + 1);
-    // Check for an owner after computing the fence, so a later owner is never fenced off. That
-    // owner either claims the shard first, causing the reset to fail, or loads the new position.
-    if let Some(owner) = name.find(operator).await?.1.owner {
-        bail!(
-            "cannot reset {label} while {owner} owns it; stop or drain all members that \
-             serve `{keyspace}` first"
-        );
-    }
-    let (new, shard) = (
-        StoredCheckpoint { fence, position },
-        ShardId::new(shard.number),
-    );
-    let store = part(operator.backend().checkpoints.as_ref())?;
-    let is_replaced = store
-        .replace(operator.group(), &keyspace.into(), shard, &new)
-        .await?;
-    ensure!(is_replaced, "cannot reset {label} because it is in use");
-    print(&match old.and_then(|it| it.position) {
-        Some(old) => format!("reset {label}; previous position: {old}"),
-        None => format!("reset {label}; it had no saved position"),
-    })
 }

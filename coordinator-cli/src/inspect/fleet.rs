@@ -1,13 +1,12 @@
 //! Reads a group's state from the store. These types define the `--json` output.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::str::FromStr;
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Context as _, Result, anyhow};
 use coordinator_core::__private::excerpt;
-use coordinator_core::{Document, Key, Layout, Slot, Snapshot};
-use coordinator_node::Operator;
+use coordinator_core::{Document, Holder, Key, Layout, Slot, Snapshot};
+use coordinator_node::{Operator, Work};
 use jiff::Timestamp;
 use serde::Serialize;
 
@@ -21,6 +20,17 @@ pub(super) struct Lease {
     pub(super) since: Timestamp,
 }
 
+impl Lease {
+    pub(super) fn new(name: &str, holder: &Holder) -> Self {
+        Self {
+            name: name.to_owned(),
+            member: holder.owner.to_string(),
+            token: holder.token.get(),
+            since: time_of(holder.token.get()),
+        }
+    }
+}
+
 #[derive(Clone, PartialEq, Serialize)]
 pub(super) struct Member {
     pub(super) name: String,
@@ -28,14 +38,32 @@ pub(super) struct Member {
     pub(super) zone: Option<String>,
     pub(super) weight: u32,
     pub(super) shards: usize,
+    pub(super) items: usize,
+    pub(super) cordoned: bool,
     pub(super) metadata: BTreeMap<String, String>,
+}
+
+impl Member {
+    /// Returns a phrase such as `3 shards and 1 item`, or `None` if the member owns nothing.
+    pub(super) fn workload(&self) -> Option<String> {
+        let (shards, items) = (counted(self.shards, "shard"), counted(self.items, "item"));
+        match (self.shards, self.items) {
+            (0, 0) => None,
+            (_, 0) => Some(shards),
+            (0, _) => Some(items),
+            _ => Some(format!("{shards} and {items}")),
+        }
+    }
 }
 
 #[derive(Clone, PartialEq, Serialize)]
 pub(super) struct Keyspace {
     pub(super) name: String,
     pub(super) dense: bool,
+    pub(super) item_set: bool,
+    pub(super) frozen: bool,
     pub(super) epoch: u64,
+    /// The shards in order, or an item set's occupied slots, sorted by item name.
     pub(super) shards: Vec<Shard>,
 }
 
@@ -48,6 +76,11 @@ pub(super) struct Shard {
     /// The member that the shard is moving to or reserved for.
     pub(super) next: Option<String>,
     pub(super) token: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) item: Option<String>,
+    /// The member or label that the shard is pinned to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) pin: Option<String>,
 }
 
 /// Ordered from best to worst.
@@ -72,6 +105,10 @@ impl State {
 }
 
 impl Shard {
+    pub(super) fn work(&self) -> Work {
+        self.item.clone().map_or(self.number.into(), Work::Item)
+    }
+
     pub(super) fn describe_state(&self) -> String {
         match (self.state, &self.next) {
             (State::Moving, Some(next)) => format!("moving to {next}"),
@@ -105,14 +142,46 @@ impl Keyspace {
                     .and_then(|at| document.member(at))
                     .map(|entry| entry.0.to_string()),
                 token: owner.and(slot.token()).map(u64::from),
+                item: document.item(shard).map(str::to_owned),
+                pin: None,
             }
         });
+        let item_set = document.is_item_set();
+        let mut shards: Vec<_> = shards.collect();
+        if item_set {
+            shards.retain(|it| it.item.is_some());
+            shards.sort_by(|a, b| a.item.cmp(&b.item));
+        }
         Self {
             name,
             dense: document.layout == Layout::Dense,
+            item_set,
+            frozen: false,
             epoch: document.epoch.get(),
-            shards: shards.collect(),
+            shards,
         }
+    }
+
+    pub(super) fn noun(&self) -> &'static str {
+        if self.item_set { "item" } else { "shard" }
+    }
+
+    pub(super) fn find(&self, work: &Work) -> Option<&Shard> {
+        let at = match work {
+            Work::Shard(shard) => (!self.item_set).then_some(shard.get().into()),
+            Work::Item(item) => self
+                .shards
+                .binary_search_by_key(&Some(item), |it| it.item.as_ref())
+                .ok(),
+        };
+        self.shards.get(at?)
+    }
+
+    pub(super) fn owned_by(&self, member: &str) -> usize {
+        self.shards
+            .iter()
+            .filter(|it| it.owner.as_deref() == Some(member))
+            .count()
     }
 
     pub(super) fn count(&self, state: State) -> usize {
@@ -130,18 +199,14 @@ pub(super) fn time_of(number: u64) -> Timestamp {
     Timestamp::from_millisecond(number.cast_signed()).unwrap_or(Timestamp::MAX)
 }
 
-pub(super) async fn leases(operator: &Operator, kind: &str, prefix: &str) -> Result<Vec<Lease>> {
-    let start = Key::scoped(operator.group(), kind, prefix);
-    let scope = start.as_str().len() - prefix.len();
+pub(super) async fn leaders(operator: &Operator) -> Result<Vec<Lease>> {
+    let scope = Key::scoped(operator.group(), "election", "");
     let holders = part(operator.backend().locks.as_ref())?
-        .holders(&start)
+        .holders(&scope)
         .await?;
-    let leases = holders.iter().map(|(key, holder)| Lease {
-        name: key.as_str()[scope..].to_owned(),
-        member: holder.owner.to_string(),
-        token: holder.token.get(),
-        since: time_of(holder.token.get()),
-    });
+    let leases = holders
+        .iter()
+        .map(|(key, holder)| Lease::new(&key.as_str()[scope.as_str().len()..], holder));
     Ok(leases.collect())
 }
 
@@ -150,53 +215,111 @@ pub(super) async fn snapshot(operator: &Operator) -> Result<Snapshot> {
     Ok(store.snapshot(operator.group()).await?)
 }
 
-pub(super) async fn members_and_keyspaces(
+/// Finds a live member by its full name or the short form shown in tables.
+pub(super) fn live_member<'a>(
     operator: &Operator,
-) -> Result<(Vec<Member>, Vec<Keyspace>)> {
-    let store = part(operator.backend().assignments.as_ref())?;
-    let mut documents = Vec::new();
-    for name in store.keyspaces(operator.group()).await? {
-        if let Some(stored) = store.load(operator.group(), &name).await? {
-            let document = Document::decode(stored.epoch, &stored.document)
-                .with_context(|| format!("cannot read keyspace `{name}`"))?;
-            documents.push((name, document));
-        }
-    }
-    // Read members last, so the snapshot includes every owner.
-    let snapshot = snapshot(operator).await?;
-    let members = snapshot.live().map(|member| {
-        let entry = (member.id.clone(), member.incarnation);
-        Member {
-            name: member.id.to_string(),
-            since: time_of(member.incarnation.get()),
-            zone: member.profile.zone.clone(),
-            weight: member.profile.weight,
-            shards: documents
-                .iter()
-                .map(|(_, it)| it.shards_of(&entry).count())
-                .sum(),
-            metadata: member.profile.metadata.clone(),
-        }
-    });
-    let keyspaces = documents
-        .iter()
-        .map(|(name, it)| Keyspace::new(name.to_string(), it, &snapshot));
-    Ok((members.collect(), keyspaces.collect()))
+    all: &'a Snapshot,
+    name: &str,
+) -> Result<&'a coordinator_core::Member> {
+    let exact = all.live().find(|it| it.id.as_str() == name);
+    let found = exact.or_else(|| all.live().find(|it| readable(it.id.as_str()) == name));
+    let names = all.live().map(|it| it.id.as_str());
+    found.ok_or_else(|| unknown(operator, "live member", name, names))
 }
 
-/// Returns all keyspaces, or only the named one. Fails if the name is unknown.
-pub(super) async fn keyspaces(operator: &Operator, name: Option<&str>) -> Result<Vec<Keyspace>> {
-    let (_, mut all) = members_and_keyspaces(operator).await?;
-    let Some(name) = name else { return Ok(all) };
-    match all.iter().position(|it| it.name == name) {
-        Some(at) => Ok(vec![all.swap_remove(at)]),
-        None => Err(unknown(
-            operator,
-            "keyspace",
-            name,
-            all.iter().map(|it| &*it.name),
-        )),
+/// A group's members and their work.
+pub(super) struct Fleet {
+    pub(super) members: Vec<Member>,
+    pub(super) keyspaces: Vec<Keyspace>,
+    pub(super) snapshot: Snapshot,
+}
+
+impl Fleet {
+    /// Reads the fleet without its controls, so nothing is marked as cordoned, pinned or frozen.
+    pub(super) async fn read(operator: &Operator) -> Result<Self> {
+        let store = part(operator.backend().assignments.as_ref())?;
+        let mut documents = Vec::new();
+        for name in store.keyspaces(operator.group()).await? {
+            if let Some(stored) = store.load(operator.group(), &name).await? {
+                let document = Document::decode(stored.epoch, &stored.document)
+                    .with_context(|| format!("cannot read keyspace `{name}`"))?;
+                documents.push((name, document));
+            }
+        }
+        // Read members last, so the snapshot includes every owner.
+        let snapshot = snapshot(operator).await?;
+        let members = snapshot.live().map(|member| {
+            let entry = (member.id.clone(), member.incarnation);
+            let owned = |item_sets| {
+                let documents = documents
+                    .iter()
+                    .filter(|(_, it)| it.is_item_set() == item_sets);
+                documents.map(|(_, it)| it.shards_of(&entry).count()).sum()
+            };
+            Member {
+                name: member.id.to_string(),
+                since: time_of(member.incarnation.get()),
+                zone: member.profile.zone.clone(),
+                weight: member.profile.weight,
+                shards: owned(false),
+                items: owned(true),
+                cordoned: false,
+                metadata: member.profile.metadata.clone(),
+            }
+        });
+        let keyspaces = documents
+            .iter()
+            .map(|(name, it)| Keyspace::new(name.to_string(), it, &snapshot));
+        Ok(Self {
+            members: members.collect(),
+            keyspaces: keyspaces.collect(),
+            snapshot,
+        })
     }
+
+    pub(super) fn keyspace(&self, name: &str) -> Option<&Keyspace> {
+        self.keyspaces.iter().find(|it| it.name == name)
+    }
+
+    pub(super) fn is_cordoned(&self, member: &str) -> bool {
+        self.members
+            .iter()
+            .any(|it| it.cordoned && it.name == member)
+    }
+
+    /// Returns the live members that serve a keyspace.
+    pub(super) fn serving(
+        &self,
+        keyspace: &str,
+    ) -> impl Iterator<Item = &coordinator_core::Member> {
+        let keyspace = coordinator_core::Keyspace::from(keyspace);
+        self.snapshot
+            .live()
+            .filter(move |it| it.profile.keyspaces.contains(&keyspace))
+    }
+
+    /// Returns all keyspaces, or only the named one. Fails if the name is unknown.
+    pub(super) fn select(self, operator: &Operator, name: Option<&str>) -> Result<Vec<Keyspace>> {
+        let mut all = self.keyspaces;
+        let Some(name) = name else { return Ok(all) };
+        match all.iter().position(|it| it.name == name) {
+            Some(at) => Ok(vec![all.swap_remove(at)]),
+            None => Err(unknown(
+                operator,
+                "keyspace",
+                name,
+                all.iter().map(|it| &*it.name),
+            )),
+        }
+    }
+}
+
+pub(super) async fn keyspaces(operator: &Operator, name: Option<&str>) -> Result<Vec<Keyspace>> {
+    Fleet::read(operator).await?.select(operator, name)
+}
+
+pub(super) async fn keyspace(operator: &Operator, name: &str) -> Result<Keyspace> {
+    Ok(keyspaces(operator, Some(name)).await?.swap_remove(0))
 }
 
 pub(super) fn none(operator: &Operator, what: &str) -> String {
@@ -225,48 +348,4 @@ pub(super) fn unknown(
         "there is no {what} `{name}`; choose from: {}",
         known.join(", ")
     )
-}
-
-/// A shard argument such as `orders/17`, or just `17` if the group has only one keyspace.
-#[derive(Clone)]
-pub(crate) struct ShardName {
-    keyspace: Option<String>,
-    number: u16,
-}
-
-impl FromStr for ShardName {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let parts = text.rsplit_once('/');
-        let number = parts.map_or(text, |parts| parts.1).parse();
-        Ok(Self {
-            keyspace: parts.map(|parts| parts.0.to_owned()),
-            number: number.map_err(|_| "expected KEYSPACE/NUMBER, such as orders/17")?,
-        })
-    }
-}
-
-impl ShardName {
-    /// Returns the keyspace name and the shard's current state.
-    pub(super) async fn find(&self, operator: &Operator) -> Result<(String, Shard)> {
-        let (all, number) = (
-            keyspaces(operator, self.keyspace.as_deref()).await?,
-            self.number,
-        );
-        let Some(Keyspace { name, shards, .. }) = all.first() else {
-            bail!(none(operator, "keyspaces"));
-        };
-        ensure!(
-            all.len() == 1,
-            "the group has multiple keyspaces; specify one, such as {name}/{number}"
-        );
-        let Some(shard) = shards.get(usize::from(number)) else {
-            bail!(
-                "shard {number} is out of range; keyspace `{name}` has {}, numbered from 0",
-                counted(shards.len(), "shard")
-            );
-        };
-        Ok((name.clone(), shard.clone()))
-    }
 }

@@ -9,8 +9,10 @@ use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
 use serde_json::json;
 
-use super::fleet::{ShardName, none, time_of};
+use super::controls;
+use super::fleet::{self, Keyspace, none, time_of};
 use super::output::{Output, counted, date_time, print, print_json, ranges, readable};
+use super::work::{WORK_HELP, WorkName};
 
 pub(super) const HISTORY_HINT: &str =
     "only `coordinator exec` and nodes built with `keep_history()` record changes";
@@ -30,9 +32,13 @@ struct Change {
 }
 
 impl Change {
-    fn subject(&self) -> String {
+    fn subject(&self, keyspaces: &[Keyspace]) -> String {
         match ranges(&self.shards) {
             shards if shards.is_empty() => format!("{} {}", self.kind, self.name),
+            // History records an item's slot, which may belong to another item by now.
+            _ if is_item_set(keyspaces, &self.name) => {
+                format!("{}, {}", self.name, counted(self.shards.len(), "item"))
+            }
             shards if shards.len() <= 12 => format!("{}/{shards}", self.name),
             _ => format!("{}, {}", self.name, counted(self.shards.len(), "shard")),
         }
@@ -42,6 +48,10 @@ impl Change {
         let mut names = self.from.iter().chain(&self.to);
         names.any(|name| name == member || readable(name) == member)
     }
+}
+
+pub(super) fn is_item_set(keyspaces: &[Keyspace], name: &str) -> bool {
+    keyspaces.iter().any(|it| it.item_set && it.name == name)
 }
 
 /// Returns the changes, oldest first.
@@ -67,6 +77,8 @@ pub(super) struct Summary {
     pub(super) kind: String,
     pub(super) name: String,
     pub(super) shards: BTreeSet<u16>,
+    /// Whether `shards` are the slots of an item set.
+    pub(super) item_set: bool,
     pub(super) from: BTreeSet<String>,
     pub(super) to: BTreeSet<String>,
     pub(super) cause: String,
@@ -102,6 +114,7 @@ pub(super) async fn summaries(operator: &Operator, limit: usize) -> Result<Vec<S
                 kind,
                 name,
                 shards: shards.into_iter().collect(),
+                item_set: false,
                 from: from.into_iter().collect(),
                 to: to.into_iter().collect(),
                 cause,
@@ -111,11 +124,17 @@ pub(super) async fn summaries(operator: &Operator, limit: usize) -> Result<Vec<S
     Ok(summaries)
 }
 
-fn table(output: Output, changes: &[Change], if_empty: &str) -> Result<()> {
+fn table(output: Output, changes: &[Change], keyspaces: &[Keyspace], if_empty: &str) -> Result<()> {
     let rows = changes.iter().map(|change| {
         let time = date_time(change.at);
         let [from, to] = [&change.from, &change.to].map(|it| it.clone().unwrap_or_default());
-        [time, change.subject(), from, to, change.cause.clone()]
+        [
+            time,
+            change.subject(keyspaces),
+            from,
+            to,
+            change.cause.clone(),
+        ]
     });
     output.table(
         &changes,
@@ -152,26 +171,34 @@ impl History {
         changes.retain(|it| self.name.as_ref().is_none_or(|name| it.name == *name));
         changes.retain(|it| self.member.as_ref().is_none_or(|name| it.concerns(name)));
         let first = changes.len().saturating_sub(self.limit.get());
-        table(self.output, &changes[first..], &if_empty)
+        // The keyspaces only affect the wording, so show the history even if they are unreadable.
+        let keyspaces = fleet::keyspaces(operator, None).await.unwrap_or_default();
+        table(self.output, &changes[first..], &keyspaces, &if_empty)
     }
 }
 
 #[derive(clap::Args)]
 pub(crate) struct Why {
-    /// The shard, as KEYSPACE/NUMBER (or just NUMBER if there is only one keyspace)
-    shard: ShardName,
+    #[arg(help = WORK_HELP)]
+    work: WorkName,
     #[command(flatten)]
     output: Output,
 }
 
 impl Why {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
-        let (keyspace, shard) = self.shard.find(operator).await?;
+        let located = self.work.locate(operator).await?;
+        let (keyspace, mut shard) = (located.keyspace.name.as_str(), located.current()?.clone());
+        let fleet = controls::marked_fleet(operator).await?;
+        let marked = fleet.keyspace(keyspace);
+        shard.pin = marked.and_then(|it| it.find(&located.work)?.pin.clone());
         let mut moves = changes(operator).await?;
         moves.retain_mut(|it| {
             it.shards.retain(|number| *number == shard.number);
             it.name == keyspace && !it.shards.is_empty()
         });
+        // Earlier grants of an item's slot may have been for other items.
+        moves.retain(|it| shard.item.is_none() || Some(it.token) == shard.token);
         let grant = moves.iter().find(|it| Some(it.token) == shard.token);
         let cause = grant.map(|it| it.cause.as_str());
         if self.output.json {
@@ -179,7 +206,7 @@ impl Why {
                 &json!({ "keyspace": keyspace, "now": shard, "cause": cause, "history": moves }),
             );
         }
-        let name = format!("{keyspace}/{}", shard.number);
+        let name = located.id();
         if let (Some(owner), Some(token)) = (&shard.owner, shard.token) {
             let since = date_time(time_of(token));
             let cause = cause.unwrap_or("no cause was recorded");
@@ -192,8 +219,17 @@ impl Why {
         if shard.next.is_some() {
             print(&format!("it is {}", shard.describe_state()))?;
         }
+        if let Some(target) = &shard.pin {
+            print(&format!("it is pinned to {target}"))?;
+        }
+        if marked.is_some_and(|it| it.frozen) {
+            print(&format!("`{keyspace}` is frozen"))?;
+        }
+        if shard.item.is_some() {
+            return Ok(());
+        }
         print("")?;
         let if_empty = format!("no moves found; old entries are discarded, and {HISTORY_HINT}");
-        table(self.output, &moves, &if_empty)
+        table(self.output, &moves, &[], &if_empty)
     }
 }

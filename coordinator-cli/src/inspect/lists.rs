@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use coordinator_node::Operator;
 
 use super::fleet::{self, Lease, none};
-use super::output::{Output, age, ranges};
+use super::output::{Output, age, pairs, ranges};
+use super::{controls, locks};
 
 pub(super) async fn leaders(operator: &Operator, output: Output) -> Result<()> {
-    let leaders = fleet::leases(operator, "election", "").await?;
+    let leaders = fleet::leaders(operator).await?;
     let (header, rows) = (
         ["ELECTION", "LEADER", "AGE", "TOKEN"],
         leaders.iter().map(row),
@@ -27,23 +28,30 @@ fn row(lease: &Lease) -> [String; 4] {
 }
 
 pub(super) async fn members(operator: &Operator, output: Output) -> Result<()> {
-    let (members, _) = fleet::members_and_keyspaces(operator).await?;
+    let members = controls::marked_fleet(operator).await?.members;
+    let has_items = members.iter().any(|it| it.items > 0);
     let rows = members.iter().map(|member| {
-        let metadata = member
-            .metadata
-            .iter()
-            .map(|(key, value)| format!("{key}={value}"));
         [
             member.name.clone(),
             age(member.since),
             member.shards.to_string(),
+            if has_items {
+                member.items.to_string()
+            } else {
+                String::new()
+            },
             member.weight.to_string(),
             member.zone.clone().unwrap_or_default(),
-            metadata.collect::<Vec<_>>().join(" "),
+            if member.cordoned { "cordoned" } else { "" }.to_owned(),
+            pairs(&member.metadata),
         ]
     });
-    let header = ["MEMBER", "AGE", "SHARDS", "WEIGHT", "ZONE", "METADATA"];
-    output.table(&members, header, rows, &none(operator, "members"))
+    let header = [
+        "MEMBER", "AGE", "SHARDS", "ITEMS", "WEIGHT", "ZONE", "STATUS", "METADATA",
+    ];
+    output
+        .optional(&["ITEMS", "STATUS"])
+        .table(&members, header, rows, &none(operator, "members"))
 }
 
 #[derive(clap::Args)]
@@ -56,13 +64,21 @@ pub(crate) struct Locks {
 
 impl Locks {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
-        let locks = fleet::leases(operator, "lock", self.prefix.as_deref().unwrap_or("")).await?;
+        let locks = locks::read(operator, self.prefix.as_deref().unwrap_or("")).await?;
         let if_empty = match self.prefix {
             Some(prefix) => format!("no held locks start with `{prefix}`"),
             None => none(operator, "held locks"),
         };
-        let (header, rows) = (["LOCK", "HOLDER", "AGE", "TOKEN"], locks.iter().map(row));
-        self.output.table(&locks, header, rows, &if_empty)
+        let rows = locks::by_lock(&locks).flat_map(|holders| {
+            holders.iter().map(|lock| {
+                let [name, member, age, token] = row(&lock.lease);
+                [name, member, age, token, lock.describe_kind(holders.len())]
+            })
+        });
+        let header = ["LOCK", "HOLDER", "AGE", "TOKEN", "KIND"];
+        self.output
+            .optional(&["KIND"])
+            .table(&locks, header, rows, &if_empty)
     }
 }
 
@@ -76,25 +92,45 @@ pub(crate) struct Shards {
 
 impl Shards {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
-        let keyspaces = fleet::keyspaces(operator, self.keyspace.as_deref()).await?;
+        let fleet = controls::marked_fleet(operator).await?;
+        let all = fleet.select(operator, self.keyspace.as_deref())?;
+        let (sets, keyspaces): (Vec<_>, Vec<_>) = all.into_iter().partition(|it| it.item_set);
+        if let Some(name) = &self.keyspace {
+            ensure!(
+                sets.is_empty(),
+                "`{name}` is an item set; use `coordinator items {name}`"
+            );
+        }
+        let if_empty = if sets.is_empty() {
+            none(operator, "shards")
+        } else {
+            "the group only has item sets; use `coordinator items`".to_owned()
+        };
         let mut rows = BTreeMap::<_, Vec<_>>::new();
         for keyspace in &keyspaces {
             for shard in &keyspace.shards {
-                let key = (&keyspace.name, &shard.owner, shard.describe_state());
+                let key = (
+                    &keyspace.name,
+                    &shard.owner,
+                    shard.describe_state(),
+                    &shard.pin,
+                );
                 rows.entry(key).or_default().push(shard.number);
             }
         }
-        let rows = rows.into_iter().map(|((name, owner, state), shards)| {
+        let rows = rows.into_iter().map(|((name, owner, state, pin), shards)| {
             [
                 name.clone(),
                 owner.clone().unwrap_or_default(),
                 state,
+                pin.clone().unwrap_or_default(),
                 shards.len().to_string(),
                 ranges(&shards),
             ]
         });
-        let header = ["KEYSPACE", "OWNER", "STATE", "COUNT", "SHARDS"];
+        let header = ["KEYSPACE", "OWNER", "STATE", "PIN", "COUNT", "SHARDS"];
         self.output
-            .table(&keyspaces, header, rows, &none(operator, "shards"))
+            .optional(&["PIN"])
+            .table(&keyspaces, header, rows, &if_empty)
     }
 }

@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use super::fleet::State;
 use super::monitor::Overview;
 use super::schedule_summary::ScheduleSummary;
+use super::{controls, locks};
 
 pub(super) struct Metrics<'a>(pub(super) &'a Overview);
 
@@ -83,6 +84,12 @@ impl Display for Metrics<'_> {
             return Ok(());
         }
         self.gauge(f, "members", "Live members.", [(vec![], members.len())])?;
+        let (semaphores, locks): (Vec<_>, Vec<_>) =
+            locks::by_lock(locks).partition(|it| it[0].kind == locks::Kind::Permit);
+        let permits = semaphores
+            .iter()
+            .map(|it| (vec![("semaphore", &*it[0].lease.name)], it.len()));
+        self.gauge(f, "permits", "Held permits.", permits)?;
         self.gauge(f, "locks", "Held locks.", [(vec![], locks.len())])?;
         let terms = leaders.iter().map(|it| {
             let labels = vec![("election", &*it.name), ("member", &*it.member)];
@@ -100,11 +107,22 @@ impl Display for Metrics<'_> {
                 (labels, it.count(state))
             })
         });
-        self.gauge(f, "shards", "Shards by state.", shards)?;
+        self.gauge(f, "shards", "Shards or items by state.", shards)?;
         let owned = members
             .iter()
-            .map(|it| (vec![("member", &*it.name)], it.shards));
-        self.gauge(f, "member_shards", "Shards owned by the member.", owned)?;
+            .map(|it| (vec![("member", &*it.name)], it.shards + it.items));
+        self.gauge(
+            f,
+            "member_shards",
+            "Shards and items owned by the member.",
+            owned,
+        )?;
+        let report = &self.0.controls;
+        if report.controls_error.is_none() {
+            let counts =
+                controls::Kind::ALL.map(|kind| (vec![("kind", kind.word())], report.count(kind)));
+            self.gauge(f, "controls", "Operator controls by kind.", counts)?;
+        }
         self.schedules(f)
     }
 }

@@ -11,8 +11,10 @@ use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::controls::{self, Report};
 use super::fleet::{self, Keyspace, Lease, Member};
 use super::history::{self, Summary};
+use super::locks::{self, Lock};
 use super::marks::Marks;
 use super::schedule_summary::{ELECTION_PREFIX, ScheduleSummary, summarize};
 
@@ -38,8 +40,10 @@ pub(super) struct Overview {
     /// Each member's color index, which stays stable as others join and leave.
     pub(super) marks: BTreeMap<String, usize>,
     pub(super) leaders: Vec<Lease>,
-    pub(super) locks: Vec<Lease>,
+    pub(super) locks: Vec<Lock>,
     pub(super) keyspaces: Vec<Keyspace>,
+    #[serde(flatten)]
+    pub(super) controls: Report,
     /// Recent changes, newest first.
     pub(super) changes: Vec<Summary>,
     /// Schedules, with problems first. `None` until they have been read.
@@ -49,6 +53,13 @@ pub(super) struct Overview {
 }
 
 impl Overview {
+    fn empty(operator: &Operator) -> Self {
+        Self {
+            group: operator.group().to_string(),
+            ..Self::default()
+        }
+    }
+
     /// Removes the leases of spread schedules, which only last for one run.
     fn hide_run_leases(&mut self) {
         let spread = self.schedules.iter().flatten().filter(|it| it.spread);
@@ -65,10 +76,7 @@ impl Overview {
 pub(super) async fn start(
     operator: &Operator,
 ) -> Result<(watch::Receiver<Overview>, impl Future<Output = Infallible>)> {
-    let (sender, mut receiver) = watch::channel(Overview {
-        group: operator.group().to_string(),
-        ..Overview::default()
-    });
+    let (sender, mut receiver) = watch::channel(Overview::empty(operator));
     let mut marks = Marks::default();
     refresh_fleet(operator, &sender, &mut marks).await?;
     let mut updates = Box::pin(async move {
@@ -83,6 +91,15 @@ pub(super) async fn start(
         () = sleep(SCHEDULES_STARTUP_WAIT) => {}
     }
     Ok((receiver, updates))
+}
+
+pub(super) async fn read_once(operator: &Operator) -> Result<Overview> {
+    let state = watch::Sender::new(Overview::empty(operator));
+    refresh_fleet(operator, &state, &mut Marks::default()).await?;
+    let mut overview = state.borrow().clone();
+    overview.schedules = Some(read_schedules(operator).await?);
+    overview.hide_run_leases();
+    Ok(overview)
 }
 
 async fn poll_fleet(
@@ -112,24 +129,29 @@ async fn refresh_fleet(
 ) -> Result<()> {
     let parts = timeout(READ_TIMEOUT, async {
         tokio::try_join!(
-            fleet::members_and_keyspaces(operator),
-            fleet::leases(operator, "election", ""),
-            fleet::leases(operator, "lock", ""),
+            controls::read(operator),
+            fleet::leaders(operator),
+            locks::read(operator, ""),
             history::summaries(operator, MAX_CHANGES),
         )
     });
-    let ((members, keyspaces), leaders, locks, changes) = parts
+    let ((fleet, controls), leaders, locks, mut changes) = parts
         .await
         .ok()
         .context("timed out reading from the store")??;
+    for change in &mut changes {
+        change.item_set =
+            !change.shards.is_empty() && history::is_item_set(&fleet.keyspaces, &change.name);
+    }
     state.send_modify(|it| {
         it.error = None;
         it.login_refused = false;
-        it.marks = marks.assign(&members.iter().map(|member| &*member.name).collect());
-        it.members = members;
+        it.marks = marks.assign(&fleet.members.iter().map(|member| &*member.name).collect());
+        it.members = fleet.members;
         it.leaders = leaders;
         it.locks = locks;
-        it.keyspaces = keyspaces;
+        it.keyspaces = fleet.keyspaces;
+        it.controls = controls;
         it.changes = changes;
         it.hide_run_leases();
     });

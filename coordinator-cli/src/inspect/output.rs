@@ -1,5 +1,6 @@
 //! Table and JSON output, and terminal-safe escaping.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::{IsTerminal as _, Write as _, stdout};
 use std::time::Duration;
@@ -19,9 +20,16 @@ pub(crate) struct Output {
     /// Print JSON
     #[arg(long)]
     pub(super) json: bool,
+    #[arg(skip)]
+    optional: &'static [&'static str],
 }
 
 impl Output {
+    /// Omits these columns from a table if all their cells are empty.
+    pub(super) fn optional(self, optional: &'static [&'static str]) -> Self {
+        Self { optional, ..self }
+    }
+
     /// Prints `value` as JSON or `rows` as a table. If the table is empty, prints `if_empty` to
     /// stderr instead.
     pub(super) fn table<const N: usize>(
@@ -34,8 +42,14 @@ impl Output {
         if self.json {
             return print_json(value);
         }
+        let rows: Vec<_> = rows.collect();
+        let is_shown = |&column: &usize| {
+            !self.optional.contains(&header[column])
+                || rows.iter().any(|row| !row[column].is_empty())
+        };
+        let columns: Vec<_> = (0..N).filter(is_shown).collect();
         let mut table = vec![header.map(String::from)];
-        table.extend(rows.map(|row| {
+        table.extend(rows.into_iter().map(|row| {
             row.map(|cell| {
                 if cell.is_empty() {
                     "-".to_owned()
@@ -51,7 +65,7 @@ impl Output {
         let widest = |column: usize| table.iter().map(|row| width(&row[column])).max();
         let widths: Vec<_> = (0..N).filter_map(widest).collect();
         for (number, row) in table.iter().enumerate() {
-            let cells = row.iter().zip(&widths);
+            let cells = columns.iter().map(|&at| (&row[at], widths[at]));
             let line: String = cells.map(|(cell, width)| fit(cell, width + 2)).collect();
             if number == 0 && has_colors() {
                 writeln!(stdout(), "{}", line.trim_end().bold())?;
@@ -177,6 +191,37 @@ fn approximate(seconds: i64) -> String {
 
 pub(super) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Joins the first ten names, and counts the rest.
+pub(super) fn listed(names: &[impl AsRef<str>]) -> String {
+    let shown: Vec<_> = names.iter().take(10).map(AsRef::as_ref).collect();
+    match names.len() - shown.len() {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}
+
+/// Joins as many whole names as fit in about this width. Only the first name is ever truncated.
+pub(super) fn abridged(names: impl IntoIterator<Item = impl AsRef<str>>, columns: usize) -> String {
+    let mut names = names.into_iter().map(|name| readable(name.as_ref()));
+    let mut text = fit(&names.next().unwrap_or_default(), columns)
+        .trim_end()
+        .to_owned();
+    for name in names {
+        text += ", ";
+        if width(&text) + width(&name) > columns {
+            return text + "…";
+        }
+        text += &name;
+    }
+    text
+}
+
+/// Formats metadata as `a=1 b=2`.
+pub(super) fn pairs(metadata: &BTreeMap<String, String>) -> String {
+    let pairs = metadata.iter().map(|(key, value)| format!("{key}={value}"));
+    pairs.collect::<Vec<_>>().join(" ")
 }
 
 /// Formats ascending numbers as `0-3,7`.

@@ -10,7 +10,7 @@ use coordinator_node::{Operator, TransferError};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::fleet::{self, part, unknown};
-use super::output::{print, readable};
+use super::output::print;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often to resend a request, since the bus may drop messages.
@@ -78,7 +78,7 @@ impl<'a> Term<'a> {
                 holder,
             });
         }
-        let leaders = fleet::leases(operator, "election", "").await?;
+        let leaders = fleet::leaders(operator).await?;
         let names = leaders.iter().map(|it| &*it.name);
         Err(unknown(operator, "leader of", election, names))
     }
@@ -113,15 +113,9 @@ async fn holder(operator: &Operator, key: &Key) -> Result<Option<Holder>> {
     Ok(part(operator.backend().locks.as_ref())?.holder(key).await?)
 }
 
-/// Finds a live member by its full name or the short form shown in tables.
 async fn member(operator: &Operator, name: &str) -> Result<Member> {
     let all = fleet::snapshot(operator).await?;
-    let exact = all.live().find(|it| it.id.as_str() == name);
-    let found = exact.or_else(|| all.live().find(|it| readable(it.id.as_str()) == name));
-    let names = all.live().map(|it| it.id.as_str());
-    found
-        .cloned()
-        .ok_or_else(|| unknown(operator, "live member", name, names))
+    fleet::live_member(operator, &all, name).cloned()
 }
 
 #[derive(clap::Args)]

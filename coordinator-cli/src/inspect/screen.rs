@@ -1,5 +1,8 @@
 //! Renders the live view. Each member and its shards share a letter and a color.
 
+mod controls;
+mod items;
+mod leases;
 mod schedules;
 
 use std::collections::BTreeSet;
@@ -8,7 +11,7 @@ use jiff::{SignedDuration, Timestamp};
 use ratatui::style::{Color, Style, Stylize as _};
 use ratatui::text::{Line, Span};
 
-use super::fleet::{Keyspace, Lease, Shard, State, time_of};
+use super::fleet::{Keyspace, Member, Shard, State, time_of};
 use super::history::{HISTORY_HINT, Summary};
 use super::marks::{BLACK, COLORS, LETTERS, WHITE};
 use super::monitor::Overview;
@@ -21,6 +24,8 @@ const YELLOW: u8 = 226;
 const FRESH: SignedDuration = SignedDuration::from_secs(5);
 /// The width of the left margin, which shows each row's first shard number.
 const GUTTER: usize = 6;
+/// The maximum height of a section in `status`.
+const SUMMARY_ROWS: usize = 8;
 
 type Lines = Vec<Line<'static>>;
 
@@ -34,6 +39,7 @@ pub(super) struct Screen<'a> {
 enum Section<'a> {
     Leases,
     Members,
+    Controls,
     Schedules,
     Shards(&'a Keyspace),
     Changes,
@@ -41,16 +47,8 @@ enum Section<'a> {
 
 impl Screen<'_> {
     pub(super) fn lines(&self, rows: usize) -> Lines {
-        let mut sections = vec![Section::Leases, Section::Members];
-        let Overview {
-            schedules,
-            schedules_error,
-            keyspaces,
-            ..
-        } = self.overview;
-        if schedules.as_ref().is_none_or(|all| !all.is_empty()) || schedules_error.is_some() {
-            sections.push(Section::Schedules);
-        }
+        let mut sections = self.leading_sections();
+        let keyspaces = &self.overview.keyspaces;
         let room = (rows.saturating_sub(3 + 3 * sections.len()) / 2).max(1);
         let mut lines = self.header(keyspaces.len().saturating_sub(room));
         sections.extend(keyspaces.iter().take(room).map(Section::Shards));
@@ -65,11 +63,47 @@ impl Screen<'_> {
             let (title, body) = self.section(*section, share.max(1));
             left = left.saturating_sub(body.len());
             lines.extend(vec![Line::default(); gap]);
-            let rule = "─".repeat(self.columns.saturating_sub(title.width() + 1));
-            lines.push(title + Span::raw(" ") + rule.dim());
+            lines.push(self.heading(title));
             lines.extend(body);
         }
         lines
+    }
+
+    /// Renders every section, for output that can scroll.
+    pub(super) fn summary(&self) -> Lines {
+        let mut sections = self.leading_sections();
+        sections.extend(self.overview.keyspaces.iter().map(Section::Shards));
+        sections.push(Section::Changes);
+        let mut lines = vec![format!("group {}", readable(&self.overview.group)).into()];
+        for section in sections {
+            let (title, body) = self.section(section, SUMMARY_ROWS);
+            lines.extend([Line::default(), self.heading(title)]);
+            lines.extend(body);
+        }
+        lines
+    }
+
+    /// Returns the sections above the keyspaces.
+    fn leading_sections(&self) -> Vec<Section<'_>> {
+        let mut sections = vec![Section::Leases, Section::Members];
+        let Overview {
+            controls,
+            schedules,
+            schedules_error,
+            ..
+        } = self.overview;
+        if !controls.controls.is_empty() || controls.controls_error.is_some() {
+            sections.push(Section::Controls);
+        }
+        if schedules.as_ref().is_none_or(|all| !all.is_empty()) || schedules_error.is_some() {
+            sections.push(Section::Schedules);
+        }
+        sections
+    }
+
+    fn heading(&self, title: Line<'static>) -> Line<'static> {
+        let rule = "─".repeat(self.columns.saturating_sub(title.width() + 1));
+        title + Span::raw(" ") + rule.dim()
     }
 
     fn header(&self, hidden: usize) -> Lines {
@@ -97,65 +131,43 @@ impl Screen<'_> {
     }
 
     fn section(&self, section: Section<'_>, rows: usize) -> (Line<'static>, Lines) {
-        let Overview { members, locks, .. } = self.overview;
+        let members = &self.overview.members;
         let (title, body) = match section {
-            Section::Leases => {
-                let counts = [
-                    counted(self.leaders().count(), "leader"),
-                    counted(locks.len(), "lock"),
-                ];
-                (counts.join(", "), self.leases(rows))
-            }
+            Section::Leases => return self.leases(rows),
+            Section::Controls => return self.controls(rows),
             Section::Members => (counted(members.len(), "member"), self.members(rows)),
             Section::Schedules => return self.schedules(rows),
+            Section::Shards(set) if set.item_set => return self.items(set, rows),
             Section::Shards(keyspace) => return self.shards(keyspace, rows),
             Section::Changes => ("recent changes".to_owned(), self.changes(rows)),
         };
         (title.bold().into(), body)
     }
 
-    /// Returns the leaders, except those of schedules, which have their own section.
-    fn leaders(&self) -> impl Iterator<Item = &Lease> {
-        let leaders = self.overview.leaders.iter();
-        leaders.filter(|it| !it.name.starts_with(ELECTION_PREFIX))
-    }
-
-    fn leases(&self, rows: usize) -> Lines {
-        let leaders = self.leaders().map(|it| (it, " leads "));
-        let locks = self.overview.locks.iter().map(|it| (it, " holds "));
-        let items = leaders.chain(locks).map(|(lease, verb)| {
-            let short = |name| fit(&readable(name), 30).trim_end().to_owned();
-            Line::from(vec![
-                self.mark(&lease.member, 3),
-                format!(" {}", short(&lease.member)).into(),
-                verb.dim(),
-                short(&lease.name).bold(),
-                format!(" {:3}", age(lease.since)).dim(),
-            ])
-        });
-        self.grid(items.collect(), rows)
-    }
-
     fn members(&self, rows: usize) -> Lines {
         let members = &self.overview.members;
         let names = members.iter().map(|it| width(&readable(&it.name)));
         let name_width = names.max().unwrap_or(0).min(30);
-        let most = members.iter().map(|it| it.shards).max().unwrap_or(0);
+        let load = |member: &Member| member.shards + member.items;
+        let most = members.iter().map(load).max().unwrap_or(0);
         let digits = most.to_string().len();
-        let is_roomy = members.len() <= rows * (self.columns / (name_width + digits + 27));
+        let is_roomy = members.len() <= rows * (self.columns / (name_width + digits + 28));
         let items = members.iter().map(|member| {
             let name = format!(" {}", fit(&readable(&member.name), name_width));
             let mut item =
                 Line::from(self.mark(&member.name, if is_roomy { 3 } else { 1 })) + Span::raw(name);
             if most > 0 {
-                item.push_span(format!(" {:digits$}", member.shards).bold());
+                item.push_span(format!(" {:digits$}", load(member)).bold());
             }
             if is_roomy && most > 0 {
-                let bar = "━".repeat((member.shards * 10).div_ceil(most));
+                let bar = "━".repeat((load(member) * 10).div_ceil(most));
                 let color = item.spans[0].style.bg.unwrap_or_default();
                 item.push_span(format!(" {bar:10}").fg(color));
             }
-            if is_roomy {
+            if member.cordoned {
+                let label = if is_roomy { "cordoned" } else { "×" };
+                item.extend([" ".into(), Span::styled(label, self.warning_style())]);
+            } else if is_roomy {
                 item.push_span(format!(" up {:4}", age(member.since)).dim());
             }
             item
@@ -165,8 +177,7 @@ impl Screen<'_> {
 
     /// Lays out items in as many columns as will fit, and replaces any overflow with a count.
     fn grid(&self, mut items: Lines, rows: usize) -> Lines {
-        let cell = items.iter().map(Line::width).max().unwrap_or(0) + 2;
-        let per_row = (self.columns / cell).max(1);
+        let (cell, per_row) = self.grid_layout(&items);
         if items.len() > per_row * rows {
             let hidden = items.split_off(per_row * rows - 1).len();
             items.push(format!("+{hidden} more").dim().into());
@@ -181,6 +192,31 @@ impl Screen<'_> {
             .collect()
     }
 
+    /// Returns the width of a grid's cells, and how many fit in a row.
+    fn grid_layout(&self, items: &[Line<'_>]) -> (usize, usize) {
+        let cell = items.iter().map(Line::width).max().unwrap_or(0) + 2;
+        (cell, (self.columns / cell).max(1))
+    }
+
+    fn keyspace_title(&self, keyspace: &Keyspace, legend: &str) -> Line<'static> {
+        let count = counted(keyspace.shards.len(), keyspace.noun());
+        let mut title = Line::from(format!("{}: {count}", readable(&keyspace.name)).bold());
+        if let pinned @ 1.. = keyspace.shards.iter().filter(|it| it.pin.is_some()).count() {
+            title.push_span(format!(", {pinned} pinned").dim());
+        }
+        title.push_span(legend.to_owned().dim());
+        if keyspace.frozen {
+            title.extend([" ".into(), Span::styled(" frozen ", self.warning_style())]);
+        }
+        for (state, sign) in [(State::Moving, '>'), (State::Unowned, '!')] {
+            if let count @ 1.. = keyspace.count(state) {
+                let text = format!(" {sign} {count} {} ", state.word());
+                title.extend([" ".into(), Span::styled(text, self.style_of(state))]);
+            }
+        }
+        title
+    }
+
     /// Draws the widest cells that fit. If there are too many shards, each cell represents several
     /// shards and shows their worst state.
     fn shards(&self, keyspace: &Keyspace, rows: usize) -> (Line<'static>, Lines) {
@@ -192,20 +228,8 @@ impl Screen<'_> {
             .find(|width| count <= per_row(*width) * rows)
             .unwrap_or(1);
         let per_cell = count.div_ceil(per_row(1) * rows).next_power_of_two();
-        let mut title =
-            Line::from(format!("{}: {}", readable(&keyspace.name), counted(count, "shard")).bold());
-        if per_cell > 1 {
-            title.push_span(format!(", {per_cell} per cell, + just moved").dim());
-        }
-        for (state, sign) in [(State::Moving, '>'), (State::Unowned, '!')] {
-            if let count @ 1.. = keyspace.count(state) {
-                title.push_span(Span::raw(" "));
-                title.push_span(Span::styled(
-                    format!(" {sign} {count} {} ", state.word()),
-                    self.style_of(state),
-                ));
-            }
-        }
+        let legend = format!(", {per_cell} per cell, + just moved");
+        let title = self.keyspace_title(keyspace, if per_cell > 1 { &legend } else { "" });
         let lines = keyspace
             .shards
             .chunks(per_row(cell_width) * per_cell)
@@ -232,14 +256,22 @@ impl Screen<'_> {
 
     fn cell(&self, shard: &Shard, width: usize) -> Span<'static> {
         let sign = |sign| Span::styled(format!("{sign:^width$}"), self.style_of(shard.state));
-        match (shard.state, &shard.owner) {
+        let mut cell = match (shard.state, &shard.owner) {
             (State::Owned, Some(owner)) if is_fresh(shard) => {
                 self.mark(owner, width).bold().reversed()
             }
             (State::Owned, Some(owner)) => self.mark(owner, width),
             (State::Moving, _) => sign('>'),
             (State::Unowned | State::Owned, _) => sign('!'),
+        };
+        if shard.pin.is_none() {
+            return cell;
         }
+        if width > 1 {
+            let letter = cell.content.trim_end();
+            cell.content = format!("{:width$}", format!("{letter}*")).into();
+        }
+        cell.underlined()
     }
 
     fn changes(&self, rows: usize) -> Lines {
@@ -311,6 +343,7 @@ fn describe(change: &Summary) -> [String; 2] {
     let subject = match change.shards.len() {
         0 if change.name.starts_with(ELECTION_PREFIX) => change.name.clone(),
         0 => format!("{} {}", change.kind, change.name),
+        count if change.item_set => format!("{}, {}", change.name, counted(count, "item")),
         count => format!("{}, {}", change.name, counted(count, "shard")),
     };
     let side = |names: &BTreeSet<String>| match names.len() {
@@ -319,6 +352,11 @@ fn describe(change: &Summary) -> [String; 2] {
     };
     let holders = format!("{} → {}", side(&change.from), side(&change.to));
     [readable(&subject), readable(&holders)]
+}
+
+/// Escapes a name and limits its width.
+fn short(name: &str) -> String {
+    fit(&readable(name), 30).trim_end().to_owned()
 }
 
 fn is_fresh(shard: &Shard) -> bool {

@@ -65,6 +65,10 @@ impl Arguments {
                 "/schedules.js",
                 file("text/javascript", include_str!("page/schedules.js")),
             )
+            .route(
+                "/items.js",
+                file("text/javascript", include_str!("page/items.js")),
+            )
             .route("/healthz", file("text/plain", "ok\n"))
             .route("/readyz", get(ready))
             .route("/metrics", get(metrics))

@@ -15,7 +15,7 @@ use super::screen::Screen;
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Only show shards in this keyspace
+    /// Only show this keyspace or item set
     keyspace: Option<String>,
     /// Print the full state as a line of JSON whenever it changes
     #[arg(long)]

@@ -77,6 +77,19 @@ fn files_deleted_by_a_tmp_cleaner_are_restored() {
 }
 
 #[test]
+fn a_program_that_saves_nothing_is_killed_at_the_stall_limit() {
+    let lab = Lab::new();
+    let mut owner = start(&lab, "--count 1 --stall-limit 1s", "sleep 1000");
+    owner.after("saved no checkpoint for shard 0 within --stall-limit");
+}
+
+#[test]
+fn an_inherited_item_does_not_hide_the_shards() {
+    let script = "export COORDINATOR_ITEM=outer; checkpoint save 0 1";
+    assert!(start(&Lab::new(), "--count 1", script).end().success());
+}
+
+#[test]
 fn mistakes_are_explained() {
     let lab = Lab::new();
     lab.expect("checkpoint load 0", 1, "exec --shards");

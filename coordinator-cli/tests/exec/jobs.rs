@@ -64,6 +64,19 @@ fn a_contended_lock_waits_or_fails_and_reports_its_holder() {
 }
 
 #[test]
+fn a_member_publishes_its_weight_zone_and_metadata() {
+    let lab = Lab::new();
+    let options = "--shards a --count 1 --weight 3 --zone east --metadata http=/?a=b";
+    let mut member = lab.exec(options, LEAD);
+    member.after("token=");
+    let output = lab.command("members --json").output().unwrap();
+    let members: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(members[0]["weight"], 3);
+    assert_eq!(members[0]["zone"], "east");
+    assert_eq!(members[0]["metadata"]["http"], "/?a=b");
+}
+
+#[test]
 fn programs_are_restarted_with_their_new_shards() {
     let lab = Lab::new();
     let start = || {
@@ -291,6 +304,33 @@ fn errors_explain_how_to_fix_mistakes() {
         ("--lock a echo_hello", 127, "sh -c"),
         ("--lock a --wait soon true", 2, "30s"),
         ("--lock= true", 1, "name must not be empty"),
+        ("--lock a --lock= true", 1, "invalid --lock: "),
+        ("--lock a --limit 2 true", 2, "cannot be used with"),
+        ("--lock a --read-lock b true", 2, "cannot be used with"),
+        ("--write-lock= true", 1, "invalid --write-lock: "),
+        ("--semaphore a true", 2, "--limit"),
+        ("--semaphore a --limit 0 true", 2, "1..=256"),
+        ("--items a true", 2, "--items-file"),
+        ("--items= --items-file f true", 1, "invalid --items: "),
+        (
+            "--items a --items-file f --items-command c true",
+            2,
+            "cannot be used with",
+        ),
+        (
+            "--items a --items-file f --refresh-every 0 true",
+            2,
+            "greater than zero",
+        ),
+        ("--elect a --stall-limit 1s true", 2, "cannot be used with"),
+        ("--elect a --metadata ssd true", 2, "expected KEY=VALUE"),
+        ("--elect a --metadata version=2 true", 2, "sets this key"),
+        ("--lock a --metadata a=b true", 2, "cannot be used with"),
+        (
+            "--every 1h --name a --zone UTC true",
+            2,
+            "cannot be used with",
+        ),
         ("--shards a true", 2, "--count"),
         ("--shards a --count 0 true", 2, "1..=16384"),
         ("--dense a --count 2 true", 2, "cannot be used with"),

@@ -50,6 +50,10 @@ fn a_standby_takes_over_in_every_mode(url: &str) {
     for mode in [
         "--elect a",
         "--lock b",
+        "--lock e --lock f",
+        "--semaphore g --limit 1",
+        "--write-lock h",
+        "--items i --items-command echo_x",
         "--shards c --count 1",
         "--every *_*_*_*_*_* --name d --drain-timeout 100ms",
     ] {
@@ -81,6 +85,28 @@ fn a_standby_takes_over_on_redis() {
     if let Some((_server, url)) = start_redis() {
         a_standby_takes_over_in_every_mode(&url);
     }
+}
+
+/// W9.
+#[test]
+fn a_killed_reader_and_a_killed_waiting_writer_do_not_block_the_next_writer() {
+    let lab = Lab::new();
+    let (read, write) = (
+        options(SQLITE, "--read-lock a"),
+        options(SQLITE, "--write-lock a"),
+    );
+    let mut reader = lab.exec(&read, EXCLUSIVE);
+    reader.after("ready");
+    let mut writer = lab.exec(&write, EXCLUSIVE);
+    // New readers are turned away once the writer is waiting.
+    let began = Instant::now();
+    while lab.exec(&format!("{read} --try"), "true").end().success() {
+        assert!(began.elapsed() < MAX_WAIT);
+    }
+    writer.child.signal(SIGKILL);
+    writer.end();
+    reader.child.signal(SIGKILL);
+    assert_takes_over(&mut lab.exec(&write, EXCLUSIVE));
 }
 
 #[test]

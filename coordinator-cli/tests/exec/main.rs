@@ -15,10 +15,12 @@ mod command;
 mod cron;
 mod deployment;
 mod forced_changes;
+mod items;
 mod jobs;
 mod killed;
 mod lab;
 mod load;
+mod locks;
 #[path = "../support/postgres.rs"]
 #[allow(dead_code, reason = "shared with other test targets")]
 mod postgres;

@@ -105,15 +105,31 @@ impl Fleet {
         text
     }
 
+    /// Runs [`Self::assert_output`] for each command in order.
+    pub(crate) async fn assert_outputs(&self, steps: &[(&str, i32, &str)]) {
+        for &(line, code, part) in steps {
+            self.assert_output(line, code, part).await;
+        }
+    }
+
+    pub(crate) async fn json(&self, line: &str) -> Value {
+        let output = with_timeout(self.command(line).arg("--json").output())
+            .await
+            .unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        serde_json::from_slice(&output.stdout).unwrap()
+    }
+
+    pub(crate) async fn until_positions(&self, wanted: &[&str]) {
+        self.until("checkpoint list", |all| {
+            all.iter().map(|it| &it["position"]).eq(wanted)
+        })
+        .await;
+    }
+
     /// Waits until the JSON output of a command satisfies `wanted`.
     pub(crate) async fn until(&self, line: &str, wanted: impl Fn(&[Value]) -> bool) {
-        let read = async || {
-            let output = with_timeout(self.command(line).arg("--json").output())
-                .await
-                .unwrap();
-            assert!(output.status.success(), "{line}: {output:?}");
-            String::from_utf8(output.stdout).unwrap()
-        };
+        let read = async || self.json(line).await.to_string();
         eventually(read, |text| {
             wanted(&serde_json::from_str::<Vec<_>>(text).unwrap())
         })

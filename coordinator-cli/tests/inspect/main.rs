@@ -5,11 +5,13 @@
 #[path = "../support/command.rs"]
 mod command;
 mod fixture;
+mod items;
 mod limits;
 mod live;
 mod live_schedules;
 mod logins;
 mod mistakes;
+mod placement;
 mod retention;
 mod scene;
 mod schedules;

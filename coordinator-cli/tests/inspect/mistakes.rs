@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::fixture::{Fleet, ODD_NAME, with_timeout};
 
 /// Each command's expected exit code and message for an empty group.
-pub(crate) const COMMANDS: [(&str, i32, &str); 14] = [
+pub(crate) const COMMANDS: [(&str, i32, &str); 26] = [
     ("leaders", 0, "no leaders (check --group"),
     ("members", 0, "no members (check --group"),
     ("shards", 0, "no shards (check --group"),
@@ -21,6 +21,18 @@ pub(crate) const COMMANDS: [(&str, i32, &str); 14] = [
     ("resign x", 1, "no leader of `x` (check --group"),
     ("transfer x a", 1, "no leader of `x` (check --group"),
     ("drain a", 1, "no live member `a` (check --group"),
+    ("status", 0, "0 members"),
+    ("items", 0, "no items (check --group"),
+    ("owner 0", 1, "no keyspaces (check --group"),
+    ("leader x", 1, "no leader of `x` (check --group"),
+    ("controls", 0, "no controls (check --group"),
+    ("cordon a --force", 1, "no shards or items (check --group"),
+    ("uncordon a", 1, "no member `a` (check --group"),
+    ("pin 0 a", 1, "no keyspaces (check --group"),
+    ("unpin 0", 1, "no keyspaces (check --group"),
+    ("freeze", 1, "no shards or items (check --group"),
+    ("unfreeze", 0, "no freezes (check --group"),
+    ("resize x --count 2 --from 0", 1, "no keyspace `x` (check"),
     ("checkpoint list", 0, "no checkpoints (check --group"),
     ("checkpoint show 0", 1, "no keyspaces (check --group"),
     ("checkpoint reset 0", 1, "no keyspaces (check --group"),

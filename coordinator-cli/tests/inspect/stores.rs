@@ -94,6 +94,7 @@ async fn tour(fleet: Fleet) {
     fleet.assert_output("drain b", 0, "left").await;
     bus(&fleet).await;
     reset(&fleet).await;
+    controls(&fleet).await;
     locks(&fleet).await;
     schedules(&fleet).await;
 }
@@ -152,6 +153,24 @@ async fn reset(fleet: &Fleet) {
         .await;
 }
 
+async fn controls(fleet: &Fleet) {
+    fleet
+        .assert_output("checkpoint reset 2 --to 7 --live", 0, "reset orders/2")
+        .await;
+    fleet
+        .until("checkpoint list", |all| all[2]["position"] == "7c")
+        .await;
+    let _f = fleet.worker("f").await;
+    fleet
+        .assert_outputs(&[
+            ("cordon c --wait 80s", 0, "c owns no shards"),
+            ("controls", 0, "cordon c - in effect"),
+            ("controls --group Shop", 0, "has no controls"),
+            ("controls --clear", 0, "removed all controls"),
+        ])
+        .await;
+}
+
 /// Uses enough locks to span multiple Redis pages, with names long enough to be hashed on SQLite.
 async fn locks(fleet: &Fleet) {
     let node = fleet.builder("d").start().await.unwrap();
@@ -163,6 +182,10 @@ async fn locks(fleet: &Fleet) {
         let table = fleet.assert_output(line, 0, "x248 d ").await;
         assert_eq!(table.lines().count(), 1 + rows);
     }
+    let _permit = node.semaphore("gpu", 3).acquire().await.unwrap();
+    fleet
+        .assert_output("locks gpu", 0, "permit (1 of 3 in use)")
+        .await;
 }
 
 async fn schedules(fleet: &Fleet) {

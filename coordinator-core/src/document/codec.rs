@@ -14,18 +14,22 @@
 //! ```
 //!
 //! An assignment with few distinct epochs takes just over two bytes per shard.
+//!
+//! Item sets use format 4, which appends each slot's name length and name. A vacant slot's name is
+//! empty.
 
 use bytes::Bytes;
 
 use super::{Document, Layout, MemberIndex, MemberLife, Slot};
 use crate::assignment::MAX_DOCUMENT_BYTES;
+use crate::items::MAX_ITEM_NAME_BYTES;
 use crate::member::MAX_MEMBERS;
 use crate::names::{MAX_NAME_BYTES, MemberId};
 use crate::numbers::{Epoch, FencingToken, Incarnation, NUMBER_LIMIT};
 use crate::routing::Routing;
 use crate::wire::{Reader, WireError, Writer};
 
-/// The newest document format this version can read and write.
+/// The newest format this version can read and write for a keyspace of numbered shards.
 // See S10.
 pub const DOCUMENT_FORMAT: u16 = 1;
 /// The format version advertised by members running this release.
@@ -34,6 +38,9 @@ pub const DOCUMENT_FORMAT: u16 = 1;
 /// incarnation as the fencing token when they rejoin and reclaim their dense shard.
 // See S5.
 pub const MEMBER_FORMAT: u16 = 2;
+/// The format of item sets. Older releases reject it, so they never run items as numbered shards.
+/// Formats 2 and 3 are taken by member profiles (P10).
+const ITEMS_FORMAT: u8 = 4;
 
 /// The sentinel index that represents `None`. The member table never grows large enough to reach
 /// it.
@@ -45,8 +52,8 @@ const NO_MEMBER: MemberIndex = MemberIndex::MAX;
 pub enum BadDocument {
     /// This version does not support the format.
     #[error(
-        "unsupported assignment format {found}; this version supports formats 1 to \
-         {DOCUMENT_FORMAT}"
+        "unsupported assignment format {found}; this version supports formats {DOCUMENT_FORMAT} \
+         and {ITEMS_FORMAT}"
     )]
     Format {
         /// The format that was found or requested.
@@ -91,6 +98,7 @@ impl Document {
     }
 
     /// Encodes the document in `format`, which should be the newest format all readers support.
+    /// An item set is always written in the variant of that format that includes names.
     ///
     /// # Errors
     /// Returns the same errors as [`Self::encode`], or [`BadDocument::Format`] if the format is
@@ -101,10 +109,13 @@ impl Document {
         }
         self.check()?;
         let mut out = Writer::with_capacity(64 + self.members.len() * 48 + self.slots.len() * 3);
-        out.byte(1);
+        out.byte(if self.is_item_set() { ITEMS_FORMAT } else { 1 });
         self.write_head(&mut out);
         self.write_members(&mut out);
         self.write_slots(&mut out);
+        for name in self.items.as_deref().unwrap_or_default() {
+            out.text(name.as_deref().unwrap_or_default());
+        }
         if out.len() > MAX_DOCUMENT_BYTES {
             return Err(BadDocument::TooLarge { bytes: out.len() });
         }
@@ -123,10 +134,11 @@ impl Document {
         let mut input = Reader::new(bytes);
         let bad = |error| decode_error(&error);
         let version = u16::from(input.byte("version").map_err(bad)?);
-        if version != DOCUMENT_FORMAT {
+        let has_items = version == u16::from(ITEMS_FORMAT);
+        if version != DOCUMENT_FORMAT && !has_items {
             return Err(BadDocument::Format { found: version });
         }
-        let document = read_document(input).map_err(bad)?.stamped(epoch);
+        let document = read_document(input, has_items).map_err(bad)?.stamped(epoch);
         document.check()?;
         Ok(document)
     }
@@ -243,7 +255,7 @@ fn decode_error(error: &WireError) -> BadDocument {
 }
 
 /// Reads the fields that follow the version byte.
-fn read_document(mut input: Reader<'_>) -> Result<Document, WireError> {
+fn read_document(mut input: Reader<'_>, has_items: bool) -> Result<Document, WireError> {
     let planner = FencingToken::new(input.number("planner token", NUMBER_LIMIT - 1)?);
     let layout = input.byte("layout")?;
     let routing = match input.byte("routing")? {
@@ -266,6 +278,13 @@ fn read_document(mut input: Reader<'_>) -> Result<Document, WireError> {
     let mut document = Document::new(planner, layout, routing);
     document.members = read_members(&mut input)?;
     document.slots = read_slots(&mut input, usize::from(shards))?;
+    if has_items {
+        let names = (0..shards).map(|_| {
+            let name = input.text("item name", 0..=MAX_ITEM_NAME_BYTES)?;
+            Ok((!name.is_empty()).then(|| name.into()))
+        });
+        document.items = Some(names.collect::<Result<_, WireError>>()?);
+    }
     input.close()?;
     Ok(document)
 }

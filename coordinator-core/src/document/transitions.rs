@@ -57,8 +57,12 @@ impl Document {
         let shards = previous.slots.len().max(self.slots.len());
         for (shard, at) in (0..=u16::MAX).map(ShardId::new).zip(0..shards) {
             let (from, to) = (previous.slots.get(at), self.slots.get(at));
-            let legal = match (from, to) {
-                (Some(from), Some(to)) => step.is_legal(shard, from, to),
+            // An item set grows and shrinks, so its missing slots count as free.
+            let missing = self.is_item_set().then_some(&Slot::Free { reserved: None });
+            let legal = match (from.or(missing), to.or(missing)) {
+                (Some(from), Some(to)) => {
+                    step.is_legal(shard, from, to) && step.keeps_name(shard, from, to)
+                }
                 (None, _) | (_, None) => false,
             };
             if !legal {
@@ -125,6 +129,12 @@ impl Transition<'_> {
                 },
             ) => before == after && token == now && since == still,
         }
+    }
+
+    /// Returns `false` if a slot is renamed while a grant is in effect (N1).
+    fn keeps_name(&self, shard: ShardId, from: &Slot, to: &Slot) -> bool {
+        let same_grant = from.token().is_some() && from.token() == to.token();
+        !same_grant || self.previous.item(shard) == self.next.item(shard)
     }
 
     /// Validates the grant of a new dense split.

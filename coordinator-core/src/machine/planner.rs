@@ -35,13 +35,18 @@
 //! owner acks the revocation or the owner's incarnation ends, and neither can be undone. The store
 //! also verifies the token, the epoch and the ended incarnations during the swap.
 //!
-//! `term` tracks requests and timers, `view` joins the document with the members, and `fixed` and
-//! `dense` propose new documents.
+//! `term` tracks requests and timers, `view` joins the document with the members, and `fixed`,
+//! `dense` and `items` propose new documents.
 
 mod dense;
+pub(crate) mod directives;
 mod fixed;
+mod items;
 mod next_deadline;
+mod pins;
+pub(crate) mod preview;
 mod proposal;
+mod stalls;
 mod term;
 mod view;
 
@@ -53,6 +58,7 @@ use bytes::Bytes;
 use crate::assignment::{PlannerFence, StoredDocument, Swapped};
 use crate::document::{BadDocument, Document, Layout, MemberLife, Mismatch};
 use crate::errors::ErrorKind;
+use crate::items::ItemList;
 use crate::member::{Eviction, Snapshot};
 use crate::names::Keyspace;
 use crate::names::MemoryId;
@@ -61,6 +67,7 @@ use crate::routing::Routing;
 use crate::strategy::Strategy;
 use crate::time::Moment;
 use crate::trust::LeaseTiming;
+use directives::Directives;
 use term::PlannerTerm;
 
 /// How a dense keyspace switches to a new set of shards when its members change.
@@ -98,6 +105,10 @@ pub struct PlannerConfig {
     pub drain_timeout: Duration,
     /// The membership TTL, from which the planner derives its own timeouts. Defaults to 10 s.
     pub ttl: Duration,
+    /// Whether the keyspace is an item set, in which case the layout's shard count is ignored.
+    pub items: bool,
+    /// The members' stall limit, which determines how long a stall is penalized (N4).
+    pub stall_limit: Option<Duration>,
 }
 
 impl PlannerConfig {
@@ -112,6 +123,8 @@ impl PlannerConfig {
             grace_period: Duration::ZERO,
             drain_timeout: Duration::from_secs(10),
             ttl: crate::trust::DEFAULT_TTL,
+            items: false,
+            stall_limit: None,
         }
     }
 }
@@ -241,12 +254,14 @@ pub struct Summary {
     pub revoked: usize,
     /// Shards left without an owner.
     pub freed: usize,
+    /// Whether items were added to or removed from an item set.
+    pub items_changed: bool,
 }
 
 impl Summary {
     /// Returns whether the plan changes nothing, in which case it isn't written (S6).
     pub const fn is_empty(&self) -> bool {
-        self.granted == 0 && self.revoked == 0 && self.freed == 0
+        self.granted == 0 && self.revoked == 0 && self.freed == 0 && !self.items_changed
     }
 }
 
@@ -350,6 +365,22 @@ impl Planner {
         self.recovery_ends_at = self.recovery_ends_at.max(recovery_ends_at);
     }
 
+    /// Sets the items that the set should contain. The list is discarded when the term ends, since
+    /// another planner may store a newer one (N2). Deliver [`PlannerEvent::Tick`] afterward.
+    pub fn set_items(&mut self, list: ItemList) {
+        if let Some(term) = &mut self.term {
+            term.set_items(list);
+        }
+    }
+
+    /// Sets the operator controls for the current term. `None` postpones planning until they are
+    /// known (O2). Deliver [`PlannerEvent::Tick`] afterward.
+    pub fn set_directives(&mut self, directives: Option<Directives>) {
+        if let Some(term) = &mut self.term {
+            term.set_directives(directives);
+        }
+    }
+
     /// Returns whether this is the active planner.
     pub fn is_leading(&self) -> bool {
         self.term.is_some()
@@ -451,7 +482,8 @@ impl Planner {
         if let Some(StoredDocument { epoch, document }) = stored {
             self.floor = self.floor.max(Some(epoch));
             let document = Document::decode(epoch, &document).map_err(ResignCause::Document)?;
-            let agreement = document.agrees(self.config.layout, self.config.routing);
+            let config = &self.config;
+            let agreement = document.agrees_with(config.layout, config.routing, config.items);
             agreement.map_err(ResignCause::Mismatch)?;
             self.last_document = Some(document);
         }

@@ -2,9 +2,10 @@
 //! stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::document::{Document, Layout, MemberIndex, Slot};
+use crate::document::{Document, ItemTable, Layout, MemberIndex, Slot};
 use crate::guard::LostCause;
 use crate::member::KeyspaceReport;
 use crate::names::{MemberId, MemoryId};
@@ -131,6 +132,7 @@ struct AssignedShards {
     count: u16,
     /// Whether the layout is dense, in which case any two shards from different splits may overlap.
     dense: bool,
+    items: Option<ItemTable>,
 }
 
 impl AssignedShards {
@@ -173,6 +175,8 @@ pub struct ShardRunner {
     /// The new store identity, if it has changed and the document hasn't been reread yet.
     unread: Option<MemoryId>,
     runs: BTreeMap<(ShardId, Epoch), RunState>,
+    /// Grants whose work stalled, and when to restart each one if it hasn't been revoked (N4).
+    stalled: BTreeMap<(ShardId, Epoch), Moment>,
     reported: KeyspaceReport,
     /// Actions collected during the current step.
     actions: Vec<ShardRunnerAction>,
@@ -192,6 +196,7 @@ impl ShardRunner {
             assigned: AssignedShards::default(),
             unread: None,
             runs: BTreeMap::new(),
+            stalled: BTreeMap::new(),
             reported: KeyspaceReport::default(),
             actions: Vec::new(),
         }
@@ -226,7 +231,10 @@ impl ShardRunner {
                 self.serving = false;
                 self.drain_where(now + within, |_, _| true);
             }
-            ShardRunnerEvent::Tick => self.cancel_overrun(now),
+            ShardRunnerEvent::Tick => {
+                self.cancel_overrun(now);
+                self.restart_stalled(now);
+            }
         }
         std::mem::take(&mut self.actions)
     }
@@ -240,6 +248,27 @@ impl ShardRunner {
         std::mem::take(&mut self.actions)
     }
 
+    /// Cancels stalled work and asks the planner to move it. If the planner hasn't revoked a shard
+    /// by `restart_at`, its work restarts on this member (N4).
+    #[must_use]
+    pub fn step_stalled(
+        &mut self,
+        now: Moment,
+        runs: &BTreeSet<(ShardId, Epoch)>,
+        restart_at: Moment,
+    ) -> Vec<ShardRunnerAction> {
+        self.expire(now);
+        let running = runs
+            .iter()
+            .filter(|run| self.runs.get(run) == Some(&RunState::Running));
+        self.stalled.extend(running.map(|run| (*run, restart_at)));
+        self.cancel_where(LostCause::Stalled, |shard, token, run| {
+            run == RunState::Running && runs.contains(&(shard, token))
+        });
+        self.report();
+        std::mem::take(&mut self.actions)
+    }
+
     /// Returns when the driver must next deliver [`ShardRunnerEvent::Tick`].
     pub fn deadline(&self) -> Option<Moment> {
         let drains = self.runs.values().filter_map(|run| match run {
@@ -247,8 +276,18 @@ impl ShardRunner {
             RunState::Running | RunState::Canceled => None,
         });
         drains
+            .chain(self.stopped_stalls().map(|(_, restart_at)| restart_at))
             .chain(self.membership.map(|membership| membership.until))
             .min()
+    }
+
+    /// Returns the item in `slot`, according to the document that the current grants came from.
+    pub fn item(&self, slot: ShardId) -> Option<Arc<str>> {
+        self.assigned
+            .items
+            .as_ref()?
+            .get(usize::from(slot.get()))?
+            .clone()
     }
 
     /// Returns the report to include in heartbeats.
@@ -337,6 +376,7 @@ impl ShardRunner {
         self.unread = None;
         self.assigned = AssignedShards::default();
         self.acted = false;
+        self.stalled.clear();
         self.cancel_where(cause, |_, _, _| true);
     }
 
@@ -372,6 +412,8 @@ impl ShardRunner {
         });
         let deadline = now + self.config.drain_timeout;
         self.drain_where(deadline, |shard, token| !assigned.grants(shard, token));
+        self.stalled
+            .retain(|&(shard, token), _| assigned.grants(shard, token));
         self.assigned = assigned;
         self.start_granted(now);
         self.seen = document.epoch;
@@ -387,6 +429,7 @@ impl ShardRunner {
         let mut assigned = AssignedShards {
             count: u16::try_from(document.slots.len()).unwrap_or(u16::MAX),
             dense: document.layout == Layout::Dense,
+            items: document.items.clone(),
             ..AssignedShards::default()
         };
         let Some(me) = self.own_index_in(document) else {
@@ -459,7 +502,9 @@ impl ShardRunner {
     /// Returns whether older work must stop before this shard can start. In the dense layout, this
     /// includes work on other shards.
     fn is_blocked(&self, shard: ShardId, token: Epoch) -> bool {
-        if self.config.overlap {
+        if self.stalled.contains_key(&(shard, token)) {
+            true
+        } else if self.config.overlap {
             self.runs.contains_key(&(shard, token))
         } else if self.assigned.dense {
             !self.runs.is_empty()
@@ -486,6 +531,24 @@ impl ShardRunner {
         }
     }
 
+    /// Returns the stalled grants whose work has stopped, and their restart times. Work that can't
+    /// be canceled stays in the report until it is revoked.
+    fn stopped_stalls(&self) -> impl Iterator<Item = ((ShardId, Epoch), Moment)> {
+        let stalls = self.stalled.iter().map(|(run, at)| (*run, *at));
+        stalls.filter(|(run, _)| !self.runs.contains_key(run))
+    }
+
+    fn restart_stalled(&mut self, now: Moment) {
+        let due: Vec<_> = self.stopped_stalls().filter(|(_, at)| now >= *at).collect();
+        for &((shard, token), _) in &due {
+            self.stalled.remove(&(shard, token));
+            self.start(now, shard);
+        }
+        if !due.is_empty() {
+            self.report();
+        }
+    }
+
     fn cancel_overrun(&mut self, now: Moment) {
         self.cancel_where(
             LostCause::Overran,
@@ -506,7 +569,8 @@ impl ShardRunner {
         }
     }
 
-    /// Reports which revoked shards still have work running, even from an earlier incarnation.
+    /// Reports which revoked shards still have work running, even from an earlier incarnation, and
+    /// which shards have stalled.
     fn report(&mut self) {
         if self.membership.is_none() {
             return; // The next incarnation will send its own report.
@@ -517,6 +581,7 @@ impl ShardRunner {
             seen: self.seen,
             draining: revoked
                 .filter(|shard| old_split_running || self.is_busy(*shard))
+                .chain(self.stalled.keys().map(|(shard, _)| *shard))
                 .collect(),
         };
         if report != self.reported {

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
-use super::{PlacementInput, Strategy, index};
+use super::{Candidate, PlacementInput, Strategy, index};
 use crate::document::MemberIndex;
 
 /// Balances shards by weight while moving as few as possible.
@@ -42,6 +42,9 @@ impl Sticky {
 
 impl Strategy for Sticky {
     fn target(&self, input: &PlacementInput<'_>) -> Vec<Option<MemberIndex>> {
+        if input.pinned.iter().any(Option::is_some) {
+            return target_with_pins(input);
+        }
         let mut left = Self::quotas(input);
         // Each member keeps its lowest-numbered shards, up to its quota.
         let mut target: Vec<Option<MemberIndex>> = input
@@ -67,6 +70,48 @@ impl Strategy for Sticky {
             }
         }
         target
+    }
+}
+
+/// Balances the unpinned shards, counting pinned ones toward their owners' quotas (O1).
+fn target_with_pins(input: &PlacementInput<'_>) -> Vec<Option<MemberIndex>> {
+    let candidates = without_overloaded(input);
+    let pin = |shard: &usize| input.holder(input.pinned[*shard]);
+    let mut order: Vec<_> = (0..input.held.len())
+        .filter(|shard| pin(shard).is_none_or(|at| candidates[at].weight > 0))
+        .collect();
+    // Members keep the shards that come first.
+    order.sort_by_key(|shard| pin(shard).is_none());
+    let held: Vec<_> = order.iter().map(|shard| input.held[*shard]).collect();
+    let placed = Sticky.target(&PlacementInput::new(&candidates, &held));
+    let mut target = input.pinned.to_vec();
+    for (shard, owner) in order.into_iter().zip(placed) {
+        target[shard] = target[shard].or(owner);
+    }
+    target
+}
+
+/// Zeroes the weight of each candidate whose pins alone exceed its share, except the last receiver.
+fn without_overloaded<'a>(input: &PlacementInput<'a>) -> Vec<Candidate<'a>> {
+    let mut candidates = input.candidates.to_vec();
+    let mut pins = vec![0_u128; candidates.len()];
+    for at in input.pinned.iter().filter_map(|pin| input.holder(*pin)) {
+        pins[at] += 1;
+    }
+    let mut shards = input.held.len() as u128;
+    // Removing a candidate lowers the others' shares, so repeat until nothing changes.
+    loop {
+        let weights: u128 = candidates.iter().map(|it| u128::from(it.weight)).sum();
+        let receivers = candidates.iter().filter(|it| it.receives && it.weight > 0);
+        let overloaded = candidates
+            .iter()
+            .zip(&pins)
+            .position(|(it, pins)| pins * weights > shards * u128::from(it.weight));
+        let Some(at) = overloaded.filter(|_| receivers.count() > 1) else {
+            return candidates;
+        };
+        shards -= std::mem::take(&mut pins[at]);
+        candidates[at].weight = 0;
     }
 }
 

@@ -130,7 +130,7 @@ impl Driver {
     ) -> Self {
         let claim = Claim::new(
             config.key.clone(),
-            context.member_id.clone(),
+            config.owner.as_ref().unwrap_or(&context.member_id).clone(),
             context.instance,
             context.next_claim(),
             config.timing.ttl(),
@@ -197,10 +197,8 @@ impl Driver {
         self.dispatch(Event::Tick);
         while self.finished.borrow().is_none() {
             let waiting = !withdrawn && self.state.is_none();
-            let deadlines = [
-                self.machine.deadline(),
-                waiting.then_some(self.wait.warn_at),
-            ];
+            let warns = waiting && self.config.role.warns_of_long_wait();
+            let deadlines = [self.machine.deadline(), warns.then_some(self.wait.warn_at)];
             let deadline = deadlines.into_iter().flatten().min();
             tokio::select! {
                 biased;
@@ -213,7 +211,7 @@ impl Driver {
                     }
                 }
                 alarm = self.alarm.response() => self.handle_alarm(&alarm),
-                () = self.context.clock.sleep_until(deadline) => self.tick(waiting),
+                () = self.context.clock.sleep_until(deadline) => self.tick(warns),
                 () = self.work_stopped.cancelled(), if !stopped => {
                     stopped = true;
                     self.dispatch(Event::WorkStopped);
@@ -328,8 +326,8 @@ impl Driver {
         self.dispatch(Event::Progress { at });
     }
 
-    fn tick(&mut self, waiting: bool) {
-        if waiting && self.context.now() >= self.wait.warn_at {
+    fn tick(&mut self, warns: bool) {
+        if warns && self.context.now() >= self.wait.warn_at {
             (self.wait).warn(&self.context, self.config.kind, &self.config.key);
         }
         if let Some(state) = &self.state {
@@ -343,6 +341,9 @@ impl Driver {
     fn drain(&mut self, next: Option<MemberId>) {
         if let Some(record) = &mut self.record {
             record.drain(&self.context, next.as_ref());
+        }
+        if !self.config.role.is_work() {
+            return;
         }
         let within = self.config.drain_timeout;
         self.dispatch(Event::Drain { within, next });

@@ -18,7 +18,18 @@ macro_rules! impl_lease_view {
             pub fn token(&self) -> Result<coordinator_core::FencingToken, coordinator_core::Lost> {
                 self.state().token()
             }
+        }
 
+        impl coordinator_core::LeaseGuard for $guard {
+            fn lease(&self) -> Result<&coordinator_core::Lease, coordinator_core::Lost> {
+                self.state().lease()
+            }
+        }
+
+        $crate::lease::impl_lease_view!(@without_token $guard);
+    };
+    (@without_token $guard:ty) => {
+        impl $guard {
             /// Returns the time left in the trust window, or zero if the lease is lost or
             /// unconfirmed. Use it as the timeout for your next operation.
             pub fn trust_left(&self) -> std::time::Duration {
@@ -66,22 +77,22 @@ macro_rules! impl_lease_view {
                 self.state().progress();
             }
         }
-
-        impl coordinator_core::LeaseGuard for $guard {
-            fn lease(&self) -> Result<&coordinator_core::Lease, coordinator_core::Lost> {
-                self.state().lease()
-            }
-        }
     };
 }
 pub(crate) use impl_lease_view;
 
-/// Implements the view methods, plus `tick` and `view`, for `Leadership`, `LockGuard`, `OwnedShard`
-/// and `DenseShard`.
+/// Implements the view methods, plus `tick` and `view`. Use `@without_token` for a guard that has
+/// more than one token.
 macro_rules! impl_lease_guard {
     ($guard:ty) => {
         $crate::lease::impl_lease_view!($guard);
-
+        $crate::lease::impl_lease_guard!(@tick_and_view $guard);
+    };
+    (@without_token $guard:ty) => {
+        $crate::lease::impl_lease_view!(@without_token $guard);
+        $crate::lease::impl_lease_guard!(@tick_and_view $guard);
+    };
+    (@tick_and_view $guard:ty) => {
         impl $guard {
             /// Waits for the next tick, or returns `false` if the work is asked to drain or the
             /// lease is lost. Cancel safe.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coordinator_core::machine::lease::Patience;
 use coordinator_core::trust::LeaseTiming;
-use coordinator_core::{BoxError, FencingToken, Key};
+use coordinator_core::{BoxError, FencingToken, Key, MemberId};
 use tokio::sync::Notify;
 
 use crate::runtime::active_work::WorkKind;
@@ -13,6 +13,9 @@ use crate::runtime::active_work::WorkKind;
 pub(crate) struct CampaignConfig {
     pub(crate) key: Key,
     pub(crate) kind: WorkKind,
+    pub(crate) role: Role,
+    /// The owner to record in the store, if it isn't just this member's name.
+    pub(crate) owner: Option<MemberId>,
     /// The name shown in errors and logs, such as `election/scheduler`.
     pub(crate) name: String,
     /// The metrics label. Unlike `name`, it must have low cardinality.
@@ -26,14 +29,54 @@ pub(crate) struct CampaignConfig {
     pub(crate) changed: Arc<Notify>,
 }
 
+/// What a lease is used for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// An election or lock that work runs under.
+    Work,
+    /// The lease that work runs under in a semaphore or read-write lock.
+    Slot,
+    /// One of a multi-lock's locks, other than the last.
+    Part,
+    /// An internal lease that keeps readers and writers apart.
+    Barrier,
+    /// An internal lease that only orders waiters.
+    Queue,
+}
+
+impl Role {
+    /// Returns `true` if holding the lease means that work is running. Other leases may belong to
+    /// a waiter, so they don't stall, drain or delay a shutdown.
+    pub(crate) fn is_work(self) -> bool {
+        matches!(self, Self::Work | Self::Slot)
+    }
+
+    pub(crate) fn is_internal(self) -> bool {
+        matches!(self, Self::Barrier | Self::Queue)
+    }
+
+    /// Returns `true` if a long wait suggests a deadlock.
+    pub(super) fn warns_of_long_wait(self) -> bool {
+        matches!(self, Self::Work | Self::Part | Self::Barrier)
+    }
+
+    /// Returns `true` if other callers queue behind the campaign, so it must notice a release soon
+    /// even if the store sends no notifications.
+    pub(super) fn polls_eagerly(self) -> bool {
+        matches!(self, Self::Slot | Self::Barrier | Self::Queue)
+    }
+}
+
 impl CampaignConfig {
-    /// Returns `true` for a single-attempt election, whose term covers one scheduled run. These
-    /// terms are frequent, so they are left out of the history and logged at debug level.
+    /// Returns `true` for an internal lease, or a single-attempt election, whose term covers one
+    /// scheduled run. These terms are frequent, so they are left out of the history and logged at
+    /// debug level.
     pub(super) fn is_short_term(&self) -> bool {
-        matches!(
-            (self.kind, self.patience),
-            (WorkKind::Ownership, Patience::Once)
-        )
+        self.role.is_internal()
+            || matches!(
+                (self.kind, self.patience),
+                (WorkKind::Ownership, Patience::Once)
+            )
     }
 }
 

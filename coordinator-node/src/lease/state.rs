@@ -1,5 +1,6 @@
 //! The state of a held lease or shard, shared by its guard, views and driver.
 
+mod set;
 mod shared_window;
 
 use std::future::poll_fn;
@@ -24,6 +25,7 @@ use crate::runtime::clock::WatchedClock;
 use crate::runtime::context::Context;
 use crate::runtime::failures::PanicReporter;
 use crate::runtime::watch;
+use set::LeaseSet;
 pub(crate) use shared_window::SharedWindow;
 
 /// A held lease. Dropping it signals that the work has stopped, and releases the lease.
@@ -33,6 +35,8 @@ pub(crate) struct HeldLease {
     /// Notifies the driver on drop that the work has stopped, even during a panic (W5).
     /// [`Self::run`] may keep it alive longer than the guard.
     pub(super) work_stopped: Arc<DropGuard>,
+    /// The other leases of the same guard. See [`Self::join`].
+    pub(super) parts: Option<Arc<Vec<Self>>>,
     pub(super) ttl: Duration,
     /// Keeps the backend's connections open, since the store uses them to detect that this process
     /// is alive. Work that outlives the async runtime still relies on them.
@@ -56,21 +60,31 @@ impl HeldLease {
     {
         let (state, context) = (self.state.clone(), self.context.clone());
         let work_stopped = self.work_stopped.clone();
+        let parts = self.parts.clone();
         let work = work(self);
         // A closure like `|_| async { … }` drops the guard before its future starts. In that case,
         // hold the lease here until the future is dropped (W5).
         let _in_place_of_guard = Arc::into_inner(work_stopped);
+        let _parts = parts.and_then(Arc::into_inner);
         state.run_until_lost(&context.stopping, work).await
     }
 
     /// Releases the lease and waits for the store to confirm.
-    pub(crate) async fn release(mut self) -> Result<(), ReleaseError> {
+    pub(crate) async fn release(self) -> Result<(), ReleaseError> {
         let trusted = self.state.trusted_until();
         // Cancel explicitly because `run` may hold another reference to the drop guard.
-        self.work_stopped.token().cancel();
-        let outcome = self.handle.finished().await;
-        trusted?;
-        let ends_within = match outcome {
+        for lease in self.each() {
+            lease.work_stopped.token().cancel();
+        }
+        let mut result = trusted.map(drop).map_err(ReleaseError::from);
+        for lease in self.each() {
+            result = result.and(lease.released().await);
+        }
+        result
+    }
+
+    async fn released(&self) -> Result<(), ReleaseError> {
+        let ends_within = match self.handle.clone().finished().await {
             Some(Outcome::Unconfirmed { by }) => by.since(self.context.now()),
             None => LeaseTiming::with_drift(self.ttl),
             Some(_) => return Ok(()),
@@ -118,6 +132,8 @@ pub(crate) struct LeaseState {
     parent: Option<Arc<Self>>,
     /// If set, this window's deadline applies instead of `until`.
     window: Option<Arc<SharedWindow>>,
+    /// Set if the guard holds other leases too.
+    set: OnceLock<Arc<LeaseSet>>,
     clock: Arc<WatchedClock>,
     stall_limit: Option<Duration>,
     /// The trust deadline, in nanoseconds since the clock's origin.
@@ -158,6 +174,7 @@ impl LeaseState {
             lease,
             parent: None,
             window: None,
+            set: OnceLock::new(),
             clock,
             stall_limit,
             until: AtomicU64::new(nanos(until)),
@@ -223,6 +240,13 @@ impl LeaseState {
     }
 
     fn end_trust(&self, cause: LostCause) -> LostCause {
+        if let Some(set) = self.set.get() {
+            set.end(self.lost_by(cause));
+        }
+        self.end_own_trust(cause)
+    }
+
+    fn end_own_trust(&self, cause: LostCause) -> LostCause {
         let first = *self.cause.get_or_init(|| cause);
         self.lost.cancel();
         self.resumed.notify_waiters();
@@ -241,16 +265,31 @@ impl LeaseState {
         self.progress();
         self.paused.store(false, Ordering::Release);
         self.resumed.notify_waiters();
+        for lease in self.linked() {
+            lease.resumed.notify_waiters();
+        }
     }
 
     /// Returns `true` if the work is paused and the lease has not been lost.
     pub(crate) fn is_paused(&self) -> bool {
         let root = self.root();
-        root.paused.load(Ordering::Acquire) && root.cause.get().is_none()
+        root.is_unconfirmed() && root.cause.get().is_none()
+    }
+
+    fn is_unconfirmed(&self) -> bool {
+        let paused = |lease: &Self| lease.paused.load(Ordering::Acquire);
+        paused(self) || self.linked().any(|lease| paused(&lease))
     }
 
     /// Asks the work to drain.
     pub(crate) fn drain(&self) {
+        self.drain_own();
+        for lease in self.linked() {
+            lease.drain_own();
+        }
+    }
+
+    fn drain_own(&self) {
         self.draining_since.get_or_init(|| self.clock.now());
         self.draining.cancel();
         self.count_signal();
@@ -259,7 +298,15 @@ impl LeaseState {
     /// Returns when the work last made progress. Waiting for input or being paused counts as
     /// progress.
     pub(crate) fn last_progress(&self) -> Moment {
-        if self.waiting.load(Ordering::Acquire) > 0 || self.is_paused() {
+        if self.is_paused() {
+            return self.clock.now();
+        }
+        let linked = self.linked().map(|lease| lease.own_progress());
+        linked.fold(self.own_progress(), Moment::max)
+    }
+
+    fn own_progress(&self) -> Moment {
+        if self.waiting.load(Ordering::Acquire) > 0 {
             return self.clock.now();
         }
         Moment::since_origin(Duration::from_nanos(self.progress.load(Ordering::Acquire)))
@@ -290,7 +337,8 @@ impl LeaseState {
     }
 
     pub(crate) fn progress(&self) {
-        self.progress
+        self.progress_tracker()
+            .progress
             .fetch_max(nanos(self.clock.now()), Ordering::AcqRel);
     }
 
@@ -412,8 +460,9 @@ impl LeaseState {
     /// Waits until `f` completes, the work is asked to drain, or the lease is lost. Never returns
     /// while the work is paused, because the caller's cleanup code also relies on the lease.
     pub(crate) async fn until_drain<F: Future>(&self, f: F) -> Option<F::Output> {
-        self.waiting.fetch_add(1, Ordering::AcqRel);
-        let _waiting = Waiting(self);
+        let tracker = self.progress_tracker();
+        tracker.waiting.fetch_add(1, Ordering::AcqRel);
+        let _waiting = Waiting(tracker);
         let f = pin!(f);
         let wait = async {
             tokio::select! {
@@ -447,7 +496,7 @@ impl LeaseState {
         let until = self.trusted_until()?;
         // Don't use `is_paused`, which returns `false` if another thread has just ended the lease
         // (P17).
-        if self.root().paused.load(Ordering::Acquire) {
+        if self.root().is_unconfirmed() {
             return Err(self.lost_by(LostCause::Unconfirmed));
         }
         Ok(until)
@@ -455,6 +504,13 @@ impl LeaseState {
 
     /// Returns the trust deadline, or an error if the lease is lost. Ignores pauses.
     fn trusted_until(&self) -> Result<Moment, Lost> {
+        match self.set.get() {
+            Some(set) => set.trusted_until(self),
+            None => self.own_trusted_until(),
+        }
+    }
+
+    fn own_trusted_until(&self) -> Result<Moment, Lost> {
         if let Some(cause) = self.cause.get() {
             return Err(self.lost_by(*cause));
         }
@@ -481,6 +537,13 @@ impl LeaseState {
     /// Returns the state that the driver updates.
     fn root(&self) -> &Self {
         self.parent.as_deref().unwrap_or(self)
+    }
+
+    /// Returns the state that records progress. A keyspace's driver watches the shard's state, not
+    /// those of its attempts (N4).
+    fn progress_tracker(&self) -> &Self {
+        let root = self.root();
+        if root.window.is_some() { root } else { self }
     }
 
     fn stalled(&self, now: Moment) -> bool {

@@ -8,14 +8,12 @@ use std::time::Duration;
 
 use coordinator_core::trust::{DEFAULT_TTL, LeaseTiming, MAX_TTL, MIN_TTL};
 use coordinator_core::{
-    Backend, Backoff, BoxError, Group, Guarantee, Guarantees, MEMBER_FORMAT, MemberId, Profile,
-    without_passwords,
+    Backend, Backoff, BoxError, Group, Guarantee, Guarantees, MemberId, Profile, without_passwords,
 };
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use crate::election::handover::successor::PROBE_FORMAT;
 use crate::errors::{ConnectError, StartError};
 use crate::members::check_metadata;
 use crate::node::Node;
@@ -23,6 +21,7 @@ use crate::node::connect::{StoreHandle, connect_store};
 use crate::node::inner::NodeInner;
 use crate::node::operator::Operator;
 use crate::runtime::context::{Context, DRAIN_TIMEOUT, guarantees};
+use crate::runtime::profile_format;
 
 type Shutdown = Pin<Box<dyn Future<Output = ()> + Send + 'static>>;
 
@@ -65,14 +64,12 @@ pub struct NodeBuilder {
 
 impl NodeBuilder {
     pub(crate) fn new(group: Group) -> Self {
-        let mut profile = Profile::new();
-        profile.format = MEMBER_FORMAT;
         Self {
             group,
             url: None,
             backend: None,
             member: None,
-            profile,
+            profile: Profile::new(),
             ttl: DEFAULT_TTL,
             drain_timeout: DRAIN_TIMEOUT,
             required: Vec::new(),
@@ -209,9 +206,7 @@ impl NodeBuilder {
         self.check_parts(&backend)?;
         let shutdown_on = self.shutdown_on.take();
         let mut profile = std::mem::take(&mut self.profile);
-        if backend.bus.is_some() {
-            profile.format = PROBE_FORMAT;
-        }
+        profile.format = profile_format::advertised(&backend);
         let context = self.into_context(backend, timing)?;
         let inner = Arc::new(NodeInner::start(context, profile).await?);
         let node = Node { inner, store };

@@ -54,7 +54,6 @@ impl Operator {
         }
     }
 
-    #[cfg(feature = "schedule")]
     pub(crate) fn context(&self) -> &Arc<Context> {
         &self.context
     }

@@ -18,6 +18,8 @@ pub struct FailingShard {
     pub keyspace: Keyspace,
     /// The shard.
     pub shard: ShardId,
+    /// The item's name, if the keyspace is an item set. `shard` is then its internal slot.
+    pub item: Option<String>,
     /// The number of consecutive failures.
     pub failures: u32,
     /// The last error, with its causes.

@@ -13,6 +13,7 @@ use coordinator_core::{
 };
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
+use tokio::sync::Semaphore;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::errors::AcquireError;
@@ -27,6 +28,10 @@ use crate::runtime::tasks::{Tasks, TokioExecutor};
 
 /// The default drain timeout.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Checkpoints may share a connection with heartbeats, which must not queue behind the requests of
+/// thousands of items.
+const MAX_ITEM_CHECKPOINT_REQUESTS: usize = 32;
 
 /// State shared by every part of a node.
 pub(crate) struct Context {
@@ -64,6 +69,8 @@ pub(crate) struct Context {
     pub(crate) claims: LocalClaims,
     pub(crate) failures: Arc<Failures>,
     pub(crate) logins: Logins,
+    /// Limits the checkpoint requests in flight for items.
+    pub(crate) item_checkpoints: Semaphore,
     /// The names of any work that was canceled for exceeding its drain timeout during shutdown.
     cut_short: Mutex<Vec<String>>,
     /// When the store's quarantine ends, as last reported.
@@ -115,6 +122,7 @@ impl Context {
             claims: LocalClaims::default(),
             failures,
             logins: Logins::new(clock),
+            item_checkpoints: Semaphore::new(MAX_ITEM_CHECKPOINT_REQUESTS),
             cut_short: Mutex::default(),
             quarantined_until: Mutex::default(),
             next_claim_id: AtomicU64::new(1),

@@ -48,8 +48,8 @@ impl OwnedShard {
                 .as_str()
                 .parse::<P>()
                 .map_err(|error| SaveError::Malformed {
-                    keyspace: self.lease.served.keyspace.clone(),
-                    shard: self.lease.shard,
+                    keyspace: self.lease.checkpoint_keyspace.clone(),
+                    shard: self.lease.checkpoint_shard,
                     found: position.as_str().chars().take(120).collect(),
                     source: error.into(),
                 })
@@ -87,8 +87,8 @@ fn outcome<T>(lease: &ShardLease, ended: Ended<Result<T, SaveError>>) -> Result<
         Ended::Done(outcome) => outcome,
         Ended::Cancelled => Err(lost(lease, LostCause::Released)),
         Ended::Panicked(message) => Err(SaveError::Unavailable {
-            keyspace: lease.served.keyspace.clone(),
-            shard: lease.shard,
+            keyspace: lease.checkpoint_keyspace.clone(),
+            shard: lease.checkpoint_shard,
             source: format!("the checkpoint store panicked: {message}").into(),
         }),
     }
@@ -99,7 +99,14 @@ async fn claim(lease: &Arc<ShardLease>) -> Result<Option<Position>, SaveError> {
     let store = store(lease)?;
     let context = &lease.served.context;
     let token = FencingToken::from(lease.token);
-    let load = || store.load(&context.group, &lease.served.keyspace, lease.shard, token);
+    let load = || {
+        store.load(
+            &context.group,
+            &lease.checkpoint_keyspace,
+            lease.checkpoint_shard,
+            token,
+        )
+    };
     match retry(lease, "load", load).await? {
         Load::Loaded(position) => {
             lease.claimed.store(true, Ordering::Release);
@@ -117,9 +124,10 @@ async fn save(lease: &Arc<ShardLease>, number: u64, position: Position) -> Resul
     }
     let store = store(lease)?;
     let group = lease.served.context.group.clone();
-    let keyspace = lease.served.keyspace.clone();
+    let keyspace = lease.checkpoint_keyspace.clone();
     let token = FencingToken::from(lease.token);
-    let checkpoint = Checkpoint::new(group, keyspace, lease.shard, token, position).number(number);
+    let checkpoint =
+        Checkpoint::new(group, keyspace, lease.checkpoint_shard, token, position).number(number);
     match retry(lease, "save", || store.save(&checkpoint)).await? {
         // `Superseded` means a later position is already stored.
         Save::Saved | Save::Superseded => {
@@ -152,12 +160,22 @@ where
     let mut random = context.fork_random();
     let mut last: Option<CheckpointError> = None;
     loop {
-        let response = lease.state.run(timeout(CALL_TIMEOUT, call())).await;
+        let request = async {
+            let _permit = match lease.item {
+                Some(_) => context.item_checkpoints.acquire().await.ok(),
+                None => None,
+            };
+            timeout(CALL_TIMEOUT, call()).await
+        };
+        let response = lease.state.run(request).await;
         if let Ok(Ok(response)) = &response {
             context.logins.observe(Request::Checkpoint, response);
         }
         let error = match response {
-            Ok(Ok(Ok(response))) => return Ok(response),
+            Ok(Ok(Ok(response))) => {
+                lease.state.progress();
+                return Ok(response);
+            }
             Ok(Ok(Err(error))) => error,
             Ok(Err(_)) => {
                 CheckpointError::indeterminate(operation, &lease.served.keyspace, "timed out")
@@ -180,8 +198,8 @@ where
 fn retry_error(lease: &ShardLease, last: Option<CheckpointError>, lost: Lost) -> SaveError {
     match last {
         Some(error) if lost.cause == LostCause::Expired => SaveError::Unavailable {
-            keyspace: lease.served.keyspace.clone(),
-            shard: lease.shard,
+            keyspace: lease.checkpoint_keyspace.clone(),
+            shard: lease.checkpoint_shard,
             source: error.into(),
         },
         Some(_) | None => SaveError::Lost(lost),
@@ -191,7 +209,7 @@ fn retry_error(lease: &ShardLease, last: Option<CheckpointError>, lost: Lost) ->
 /// Ends our lease, because another owner has claimed the shard.
 fn fenced(lease: &ShardLease, operation: &'static str, by: FencingToken) -> SaveError {
     warn!(keyspace = %lease.served.keyspace, shard = %lease.shard, token = %lease.token, %by,
-        "checkpoint rejected; another member owns the shard");
+        "checkpoint rejected; the shard has a new owner or its checkpoint was reset");
     count_outcome(lease, operation, "refused");
     let error = lost(lease, LostCause::Superseded);
     lease.served.reload();
@@ -205,8 +223,8 @@ fn lost(lease: &ShardLease, cause: LostCause) -> SaveError {
 
 fn rejected(lease: &ShardLease, source: BoxError) -> SaveError {
     SaveError::Rejected {
-        keyspace: lease.served.keyspace.clone(),
-        shard: lease.shard,
+        keyspace: lease.checkpoint_keyspace.clone(),
+        shard: lease.checkpoint_shard,
         source,
     }
 }

@@ -130,7 +130,7 @@ macro_rules! guard {
                 topic.subscribe(split, self.lease.shard, start).await
             }
 
-            fn state(&self) -> &Arc<LeaseState> {
+            pub(super) fn state(&self) -> &Arc<LeaseState> {
                 &self.state
             }
         }
@@ -156,7 +156,7 @@ impl OwnedShard {
     /// Creates a guard for work that the application runs itself.
     pub(super) fn unsupervised(lease: Arc<ShardLease>) -> Self {
         let (served, state) = (&lease.served, lease.state.clone());
-        let name = format!("shard {}/{}", served.keyspace, lease.shard);
+        let name = served.work_name(lease.shard, None);
         Self {
             _panic_reporter: Some(served.context.failures.on_panic(name, Listed::Briefly)),
             ..Self::of(lease, state).0

@@ -1,6 +1,7 @@
 //! Shard planning. Each keyspace has a task that campaigns for the planner lease and assigns shards
 //! while holding that lease.
 
+mod controls;
 mod driver;
 mod moves;
 
@@ -10,6 +11,7 @@ use coordinator_core::Strategy;
 use coordinator_core::machine::planner::PlannerConfig;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::item_source::SourceConfig;
 use crate::members::Membership;
 use crate::runtime::context::Context;
 use driver::Driver;
@@ -23,9 +25,10 @@ pub(crate) fn serve(
     membership: &Arc<Membership>,
     config: PlannerConfig,
     strategy: Arc<dyn Strategy>,
+    source: Option<SourceConfig>,
 ) -> Option<DropGuard> {
     let end = CancellationToken::new();
-    let driver = Driver::new(context, membership, config, strategy, end.clone())?;
+    let driver = Driver::new(context, membership, config, strategy, source, end.clone())?;
     // The task exits when the guard is dropped, or when the node drains or stops.
     drop(context.tasks.spawn(driver.run()));
     Some(end.drop_guard())

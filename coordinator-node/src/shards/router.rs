@@ -13,7 +13,7 @@ use crate::runtime::context::Context;
 use crate::runtime::watch;
 
 /// Looks up which member owns a key. Cheap to clone. Any node can use a router, even if it doesn't
-/// serve the keyspace.
+/// serve the keyspace. In an item set, the key is the item's name.
 ///
 /// Lookups use the latest assignment this node has read. The shard may move before your request
 /// arrives, so the receiving member must use its guard to check that it still owns the shard.
@@ -98,6 +98,9 @@ impl std::fmt::Debug for Router {
 }
 
 fn shard_of(document: &Document, key: &[u8]) -> Option<ShardId> {
+    if document.is_item_set() {
+        return document.slot_of(std::str::from_utf8(key).ok()?);
+    }
     let count = u16::try_from(document.slots.len()).ok()?;
     Some(document.routing.shard_of(key, NonZeroU16::new(count)?))
 }

@@ -1,4 +1,4 @@
-//! Runs one task per owned shard, for `run_shards` and `run_dense`.
+//! Runs one task per owned shard, for `run_shards`, `run_dense` and `items`.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -38,7 +38,12 @@ where
     F: Fn(G) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = Result<(), BoxError>> + Send + 'static,
 {
-    let name = format!("shards/{}", excerpt(config.name.as_str()));
+    let kind = if config.items.is_some() {
+        "items"
+    } else {
+        "shards"
+    };
+    let name = format!("{kind}/{}", excerpt(config.name.as_str()));
     let runner = Arc::new(Runner {
         work,
         config,
@@ -140,13 +145,14 @@ where
                 (backoff, failures) = (new_backoff(), 0);
             }
             failures = failures.saturating_add(1);
-            warn!(%keyspace, %shard, failures, %error, "shard work failed");
+            warn!(%keyspace, %shard, item = lease.item.as_deref(), failures, %error, "shard work failed");
             if self.config.on_error == OnError::Stop {
                 return self.fail(&lease, source);
             }
             let failure = FailingShard {
                 keyspace: keyspace.into(),
                 shard,
+                item: lease.item.as_deref().map(str::to_owned),
                 failures,
                 error,
             };
@@ -185,7 +191,10 @@ where
     }
 
     fn fail(&self, lease: &ShardLease, source: BoxError) {
-        let name = format!("{}/{}", lease.served.keyspace, lease.shard);
+        let name = match &lease.item {
+            Some(item) => format!("{}/{item}", lease.served.keyspace),
+            None => format!("{}/{}", lease.served.keyspace, lease.shard),
+        };
         self.record_failure(RunError::Work { name, source });
         self.failed.cancel();
     }

@@ -10,7 +10,7 @@ begin
         where c.oid = '{schema}.row_lease'::pg_catalog.regclass
     loop
         execute pg_catalog.format(
-            'grant %s on {schema}.deleted_token, {schema}.name_sweep, {schema}.provenance, {schema}.member_census to %s',
+            'grant %s on {schema}.deleted_token, {schema}.name_sweep, {schema}.provenance, {schema}.member_census, {schema}.owners to %s',
             granted.privilege, granted.role
         );
     end loop;
@@ -24,7 +24,8 @@ begin
                 'schema_version_3', 'near_future', 'max_ttl', 'shorten_leases', 'shorten_members', 'lease_view', 'delete_free_names',
                 'name_tables', 'sweep_names', 'compact_table', 'database_id', 'raise_empty_schema', 'reconnect_grace', 'start_grace',
                 'check_database', 'check_continuity', 'check_data', 'record_truncation', 'record_load', 'require_prompt_commit',
-                'may_be_superseded', 'name_batch', 'store_time', 'acquire_lease', 'release_lease'
+                'may_be_superseded', 'name_batch', 'store_time', 'acquire_lease', 'release_lease', 'item_checkpoint_id',
+                'read_varint', 'read_string', 'read_runs', 'document_slots'
             )
             and (added.proacl is not null or p.proacl is not null)
     loop

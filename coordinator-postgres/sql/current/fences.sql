@@ -62,7 +62,7 @@ begin
     select a.id into the_id from {schema}.assignment as a
         where a.group_name = at.its_group and a.keyspace = at.its_keyspace;
     if not found then
-        perform {schema}.refuse_unknown(the_key);
+        the_id := {schema}.item_checkpoint_id(the_key, at.its_group, at.its_keyspace);
     end if;
     select c.token into announced from {schema}.claiming as c
         where c.keyspace_id = the_id and c.shard = at.its_shard;
@@ -91,7 +91,7 @@ begin
     select a.id into the_id from {schema}.assignment as a
         where a.group_name = its_group and a.keyspace = its_keyspace;
     if not found then
-        perform {schema}.refuse_unknown(the_key);
+        the_id := {schema}.item_checkpoint_id(the_key, its_group, its_keyspace);
     end if;
     select c.token into announced from {schema}.claiming as c
         where c.keyspace_id = the_id and c.shard = its_shard;
@@ -111,6 +111,22 @@ begin
         perform {schema}.refuse(the_key, its_token, known);
     end if;
     return the_id;
+end $$;
+
+-- Returns the ID of an item's checkpoint keyspace, `$item/set/name`, as clients compute it (N3).
+-- Raises `CO003` if the keyspace isn't an item's, or if its set is unknown.
+create function {schema}.item_checkpoint_id(the_key text, its_group text, its_keyspace text)
+returns uuid language plpgsql volatile as $$
+declare
+    its_set text := replace(replace(split_part(its_keyspace, '/', 2), '%2F', '/'), '%25', '%');
+begin
+    if its_keyspace not like '$item/%/%' or not exists (select from {schema}.assignment as a
+        where a.group_name = its_group and a.keyspace = its_set)
+    then
+        perform {schema}.refuse_unknown(the_key);
+    end if;
+    return left(encode(sha256(convert_to(its_group, 'UTF8') || decode('00', 'hex')
+        || convert_to(its_keyspace, 'UTF8')), 'hex'), 32)::uuid;
 end $$;
 
 -- Parses a `group/shard/keyspace/number` key. Returns nulls for any other key.

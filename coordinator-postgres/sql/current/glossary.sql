@@ -10,6 +10,7 @@
 --   liveness.sql       crash detection
 --   members.sql        joins, heartbeats and evictions
 --   shards.sql         assignments and checkpoints
+--   documents.sql      decoding of assignments for the `owners` view
 --   fences.sql         fencing for application transactions
 --   bus.sql            publishing from SQL and reading the durable log
 --   topic_ids.sql      the hash function for topic IDs

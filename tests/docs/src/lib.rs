@@ -22,6 +22,8 @@ mod pages {
     mod guarantees {}
     #[doc = include_str!("../../../docs/metrics.md")]
     mod metrics {}
+    #[doc = include_str!("../../../docs/items.md")]
+    mod items {}
     #[doc = include_str!("../../../docs/operations.md")]
     mod operations {}
     #[doc = include_str!("../../../docs/other-languages.md")]

@@ -63,6 +63,10 @@ pub struct Timing {
     pub keyspaces: usize,
     /// Whether a settled fleet may still hand leadership to a higher-priority member.
     pub has_priorities: bool,
+    /// How long the callers ahead of a waiter can take in a healthy fleet.
+    pub queue: Duration,
+    /// The number of tasks that acquire a write lock.
+    pub writers: usize,
 }
 
 impl Default for Timing {
@@ -84,6 +88,8 @@ impl Default for Timing {
             shards: 8,
             keyspaces: 1,
             has_priorities: false,
+            queue: Duration::ZERO,
+            writers: 0,
         }
     }
 }
@@ -193,6 +199,14 @@ impl Timing {
             .and("drain", self.drain)
             .and("eviction (S4)", self.ttl * 2)
             .and("heartbeats", self.ttl)
+    }
+
+    /// Bounds the wait for a permit or locks, if it starts `healed_for` after the last fault.
+    pub fn admitted_within(&self, healed_for: Duration) -> Bound {
+        let recovery = self.elected_within().total().saturating_sub(healed_for);
+        Bound::new()
+            .and("the rest of the recovery", recovery)
+            .and("earlier callers", self.queue)
     }
 
     /// Bounds how long work takes to drain, unless its process is frozen.

@@ -385,7 +385,7 @@ impl Chaos {
             let former = |id: &usize| {
                 let hold = &state.holds[*id];
                 let later = &state.holds[id + 1..];
-                matches!(hold.kind, HoldKind::Shard { .. })
+                matches!(hold.kind, HoldKind::Shard { .. } | HoldKind::Item)
                     && hold.lost.is_some()
                     && later
                         .iter()
@@ -404,10 +404,11 @@ impl Chaos {
         else {
             return false;
         };
-        let mut parts = what.split('/');
-        let (Some(group), Some(keyspace), Some(Ok(shard))) =
-            (parts.next(), parts.next(), parts.next().map(str::parse))
-        else {
+        let location = what.split_once('/').and_then(|(group, rest)| {
+            let (keyspace, shard) = rest.rsplit_once('/')?;
+            Some((group, keyspace, shard.parse().ok()?))
+        });
+        let Some((group, keyspace, shard)) = location else {
             return false;
         };
         let checkpoint = Checkpoint::new(

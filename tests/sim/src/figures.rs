@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinator_memory::Event;
-use coordinator_node::core::{Key, Slot};
+use coordinator_node::core::{Key, LostCause, Slot};
 
 use super::faults::Class;
 use super::observation::{Call, Observation};
@@ -39,6 +39,14 @@ pub struct Figures {
     pub published_in_drain: u64,
     /// Shutdowns that returned while the application still held a drain guard.
     pub guards_cut_short: u64,
+    /// Leases acquired as a permit, a read or write lock, or part of a multi-lock.
+    pub admitted: u64,
+    /// Guards that were lost because their work stalled.
+    pub stalls: u64,
+    /// Changes to the stored operator controls.
+    pub controls: u64,
+    /// Successful calls to reset checkpoints.
+    pub resets: u64,
     /// The number of invariant checks.
     pub checks: u64,
     /// The simulated time.
@@ -115,6 +123,10 @@ impl Figures {
             Observation::ShutDown(process, _) => {
                 self.guards_cut_short += u64::from(state.drain_guards.contains(process));
             }
+            Observation::Admitted(..) => self.admitted += 1,
+            Observation::Lost(_, LostCause::Stalled) => self.stalls += 1,
+            Observation::Controlled(_) => self.controls += 1,
+            Observation::Resets(..) => self.resets += 1,
             Observation::Handles(..) => self.handled += 1,
             Observation::Receives(..) => self.received += 1,
             Observation::Misses(..) => self.gaps += 1,
@@ -183,6 +195,10 @@ impl Figures {
         self.locked_in_drain += other.locked_in_drain;
         self.published_in_drain += other.published_in_drain;
         self.guards_cut_short += other.guards_cut_short;
+        self.admitted += other.admitted;
+        self.stalls += other.stalls;
+        self.controls += other.controls;
+        self.resets += other.resets;
         self.checks += other.checks;
         self.simulated += other.simulated;
         self.leaderless.add(other.leaderless);

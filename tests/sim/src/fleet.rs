@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use super::bounds::SUPERVISOR;
+use super::controls::{RACK, rack};
 use super::observation::Observation;
 use super::observer::Observer;
 use super::state::Process;
@@ -213,6 +214,7 @@ impl Fleet {
             .backend(backend)
             .ttl(timing.ttl)
             .drain_timeout(timing.drain)
+            .metadata(RACK, rack(at))
             .weight(host.plan.weight);
         if let Some(zone) = host.plan.zone {
             builder = builder.zone(zone);

@@ -30,6 +30,11 @@
 //! | `votes` | An election with a fixed voter list. Voting and membership use only the bus. |
 //! | `live` | An election with `Quorum::Live`, backed by a store. |
 //! | `weighted` | Fixed shards with weights and zones. Runs only with `--only weighted`. |
+//! | `semaphore` | Callers that reacquire in a tight loop, sometimes with conflicting limits or on a store that isn't FIFO. |
+//! | `rw-lock` | Overlapping readers and occasional writers, sometimes on a store that isn't FIFO. |
+//! | `multi-lock` | Overlapping sets of locks named in random order, mixed with a plain lock. |
+//! | `items` | A changing list that members see at different times, with failing sources and stall limits. |
+//! | `operator` | Shards or items under concurrent cordons, pins, freezes and live checkpoint resets. |
 //!
 //! The simulation doesn't cover work that leaks its guard, or manually driven shards. Those cases
 //! are covered by the randomized tests in `coordinator-node`.
@@ -50,6 +55,7 @@
 
 pub mod bounds;
 pub mod chaos;
+pub mod controls;
 pub mod faults;
 pub mod figures;
 pub mod fleet;

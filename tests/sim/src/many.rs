@@ -13,8 +13,9 @@ use super::run::{Plan, run};
 use super::trace::{History, Keep};
 use super::worlds::Kind;
 
-/// Every `SAMPLE`th seed is rerun twice with tracing, and the two traces must match.
-pub const SAMPLE: u64 = 100;
+/// Every `SAMPLE`th seed is rerun twice with tracing, and the two traces must match. The number is
+/// prime so that the sample covers every kind of world.
+pub const SAMPLE: u64 = 101;
 
 /// The parameters of a batch of runs.
 #[derive(Debug, Clone)]

@@ -6,9 +6,10 @@ use coordinator_memory::Event;
 use coordinator_node::core::{
     Document, Group, Keyspace, LostCause, Member, MemberId, MemberLife, Snapshot,
 };
+use coordinator_node::{Change, Controls, Work};
 
 use super::faults::Class;
-use super::state::{HoldId, Process, WorldState};
+use super::state::{Access, HoldId, Process, RequestId, WorldState};
 
 /// An event observed during a simulation.
 #[derive(Debug, Clone)]
@@ -41,6 +42,22 @@ pub enum Observation {
     Frozen(usize),
     /// A frozen member resumes.
     Thawed(usize),
+    /// The process asks for a permit or locks.
+    Requests(Process, Access),
+    /// The request has acquired a lease. A multi-lock reports each of its leases.
+    Admitted(RequestId, HoldId),
+    /// The request has failed or been canceled, or its guard was dropped.
+    Finishes(RequestId),
+    /// The process has a new list of items.
+    Lists(Process, Vec<String>),
+    /// The process starts an operator action.
+    Operates(Process, Action),
+    /// The action has ended. The flag is `true` if it succeeded.
+    Operated(Process, bool),
+    /// A call reports that it has reset this many checkpoints to this position.
+    Resets(usize, u64),
+    /// The stored controls have changed.
+    Controlled(Box<Controls>),
     /// Work begins under a guard.
     Begins(HoldId),
     /// The work is asked to drain.
@@ -113,6 +130,15 @@ pub enum Observation {
     Waits(String),
     /// A periodic sample.
     Sample,
+}
+
+/// An operator's action.
+#[derive(Debug, Clone)]
+pub enum Action {
+    /// Changes the controls.
+    Change(Change),
+    /// Resets one checkpoint, or all of them, to a position.
+    Reset(Option<Work>, u64),
 }
 
 /// An operation that must remain available while a node drains.
@@ -204,6 +230,19 @@ impl fmt::Display for Line<'_> {
             Observation::Crashed(process) => write!(f, "{process} is killed"),
             Observation::Frozen(host) => write!(f, "m{host} is frozen"),
             Observation::Thawed(host) => write!(f, "m{host} resumes"),
+            Observation::Requests(process, access) => write!(f, "{process} requests {access:?}"),
+            Observation::Admitted(request, id) => {
+                write!(f, "{} serves request {request}", hold(id))
+            }
+            Observation::Finishes(id) => {
+                write!(f, "{} finishes request {id}", state.requests[*id].process)
+            }
+            Observation::Lists(process, items) => write!(f, "{process} lists {items:?}"),
+            Observation::Operates(process, action) => write!(f, "{process} starts {action:?}"),
+            Observation::Operated(process, true) => write!(f, "{process} completes its action"),
+            Observation::Operated(process, false) => write!(f, "{process} abandons its action"),
+            Observation::Resets(count, to) => write!(f, "{count} checkpoints were reset to {to}"),
+            Observation::Controlled(controls) => write!(f, "store: {controls:?}"),
             Observation::Begins(id) => write!(f, "{} begins", hold(id)),
             Observation::Drains(id) => write!(f, "{} is asked to drain", hold(id)),
             Observation::Lost(id, cause) => write!(f, "{} is lost: {cause}", hold(id)),
@@ -319,6 +358,9 @@ fn write_swap(f: &mut fmt::Formatter<'_>, swap: &Swap) -> fmt::Result {
             }
             Some((owner, _)) => write!(f, " {shard}={owner}")?,
             None => write!(f, " {shard}=-")?,
+        }
+        if let Some(item) = next.item(shard) {
+            write!(f, "({item})")?;
         }
     }
     if !swap.ended.is_empty() {

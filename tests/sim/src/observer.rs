@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use coordinator_memory::{Event, Observed};
 use coordinator_node::LeaseView;
+use coordinator_node::core::__private::ControlRecord;
 use coordinator_node::core::{
     Document, Group, Incarnation, Keyspace, Lost, LostCause, Member, MemberId, Snapshot,
 };
@@ -19,12 +20,17 @@ use tokio::time::Instant;
 use super::figures::Figures;
 use super::invariants::Invariant;
 use super::observation::{Observation, Swap};
-use super::state::{HeldName, Hold, HoldId, HoldKind, Phase, Process, WorldState};
+use super::state::{
+    Access, HeldName, Hold, HoldId, HoldKind, Phase, Process, Request, RequestId, WorldState,
+};
 use super::trace::{History, Keep, Trace};
 
 /// How long to keep sampling a guard after its work has ended. This checks that the guard never
 /// becomes valid again.
 const WATCH_AFTER_STOP: Duration = Duration::from_secs(3);
+
+/// The reserved group that stores operator controls, with one keyspace per real group.
+const CONTROLS: &str = "coordinator:controls";
 
 /// A violation of an invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -159,6 +165,19 @@ impl Observer {
         })
     }
 
+    /// Records the start of a call to acquire a permit or locks.
+    pub fn requests(&self, process: Process, access: Access) -> RequestId {
+        let mut inner = self.lock();
+        let id = inner.state.requests.len();
+        inner.observe(&Observation::Requests(process, access));
+        id
+    }
+
+    /// Returns the true time since the start of the run.
+    pub fn elapsed(&self) -> Duration {
+        self.lock().began.elapsed()
+    }
+
     /// Samples every guard.
     pub fn sample(&self) {
         let mut inner = self.lock();
@@ -266,6 +285,7 @@ impl Inner {
             stuck: None,
             claimed: false,
             kept: false,
+            request: None,
         });
         let draining = view.draining();
         let watch = GuardWatch {
@@ -333,6 +353,7 @@ impl Inner {
     fn observe_store(&mut self, observed: &Observed<'_>) {
         let event = &observed.entry().event;
         match event {
+            Event::Swapped { group, .. } if group.as_str() == CONTROLS => {}
             Event::Swapped {
                 group,
                 keyspace,
@@ -389,6 +410,24 @@ impl Inner {
             }
             other => self.observe(&Observation::Store(other.clone())),
         }
+        if matches!(event, Event::Swapped { .. } | Event::MemoryLost { .. }) {
+            self.read_controls(observed);
+        }
+    }
+
+    fn read_controls(&mut self, observed: &Observed<'_>) {
+        let stored = observed.assignment(&CONTROLS.into(), &"g".into());
+        let record = stored.and_then(|stored| ControlRecord::decode(&stored.document).ok());
+        let ControlRecord { controls, restarts } = record.unwrap_or_default();
+        self.state.restart_pending = restarts.iter().any(|restart| {
+            let mut slots = self.documents.values().flat_map(Document::numbered);
+            slots.any(|(shard, slot)| {
+                restart.slots.contains(&shard) && slot.token().is_some_and(|it| it < restart.fence)
+            })
+        });
+        if controls != self.state.controls {
+            self.observe(&Observation::Controlled(Box::new(controls)));
+        }
     }
 }
 
@@ -424,6 +463,25 @@ impl WorldState {
                 self.hosts[*host].frozen = false;
                 self.hosts[*host].running_since = now;
             }
+            Observation::Requests(process, access) => self.requests.push(Request {
+                process: *process,
+                access: *access,
+                began: now,
+                admitted: false,
+                finished: None,
+            }),
+            Observation::Admitted(request, hold) => {
+                self.requests[*request].admitted = true;
+                self.holds[*hold].request = Some(*request);
+            }
+            Observation::Operates(process, _) => {
+                self.operating.insert(*process);
+            }
+            Observation::Operated(process, _) => {
+                self.operating.remove(process);
+            }
+            Observation::Controlled(controls) => self.controls.clone_from(controls),
+            Observation::Finishes(request) => self.requests[*request].finished = Some(now),
             Observation::Begins(id) => self.open.push(*id),
             Observation::Drains(id) => {
                 self.holds[*id].draining.get_or_insert(now);

@@ -52,6 +52,13 @@ impl fmt::Display for Summary<'_> {
             "while draining: {} locks acquired, {} messages published, {} drain guards cut short",
             figures.locked_in_drain, figures.published_in_drain, figures.guards_cut_short
         )?;
+        writeln!(f, "permits and shared locks acquired: {}", figures.admitted)?;
+        writeln!(f, "stalls detected: {}", figures.stalls)?;
+        let (controls, resets) = (figures.controls, figures.resets);
+        writeln!(
+            f,
+            "controls changed: {controls}, checkpoint resets: {resets}"
+        )?;
         write_longest(f, "leaderless", figures.leaderless)?;
         write_longest(f, "unowned", figures.unowned)?;
         let settled = figures.settled_within;

@@ -6,12 +6,26 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_node::core::{Key, LostCause, MemberId};
+use coordinator_node::core::__private::item_checkpoint;
+use coordinator_node::core::{Controls, Group, Key, Keyspace, LostCause, MemberId};
 
 use super::bounds::Timing;
 
 /// The name of a lease (`g/leader`), a shard (`g/orders/3`) or a whole dense keyspace (`g/mails`).
 pub type HeldName = Arc<str>;
+
+/// Returns an item's [`HeldName`]. As for a shard, this is the location of its checkpoint.
+pub fn item_name(group: &Group, set: &Keyspace, item: &str) -> HeldName {
+    let (keyspace, shard) = item_checkpoint(set, item);
+    format!("{group}/{keyspace}/{shard}").into()
+}
+
+/// Operators reset checkpoints to multiples of this number, and owners count up from there. A
+/// position therefore identifies the reset that it descends from.
+pub const RESET_STEP: u64 = 1_000_000;
+
+/// The index of a request in [`WorldState::requests`].
+pub type RequestId = usize;
 
 /// The index of a hold in [`WorldState::holds`].
 pub type HoldId = usize;
@@ -43,6 +57,8 @@ pub enum HoldKind {
         /// The shard's number.
         number: u16,
     },
+    /// A named item.
+    Item,
     /// One part of a dense keyspace.
     Part {
         /// The epoch of the split. A member that reclaims its part gets a higher token than this.
@@ -79,6 +95,8 @@ pub struct Hold {
     pub claimed: bool,
     /// Whether the workload holds the guard where the runtime can't drop it.
     pub kept: bool,
+    /// The request that acquired it, in worlds that track requests.
+    pub request: Option<RequestId>,
 }
 
 impl Hold {
@@ -104,6 +122,37 @@ impl Hold {
                 _ => true,
             }
     }
+}
+
+/// What a [`Request`] asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    /// A permit of the world's semaphore.
+    Permit {
+        /// The largest limit that any process uses.
+        limit: u16,
+    },
+    /// Shared access to the world's read-write lock.
+    Read,
+    /// Exclusive access to the world's read-write lock.
+    Write,
+    /// One or more locks.
+    Locks,
+}
+
+/// A call to acquire a permit, a read-write lock or a multi-lock.
+#[derive(Debug, Clone)]
+pub struct Request {
+    /// The caller.
+    pub process: Process,
+    /// What the caller asked for.
+    pub access: Access,
+    /// When the call was made.
+    pub began: Duration,
+    /// Whether the call has returned a guard.
+    pub admitted: bool,
+    /// When the caller gave up or dropped the guard.
+    pub finished: Option<Duration>,
 }
 
 /// The known state of one member's host.
@@ -155,6 +204,8 @@ pub struct WorldState {
     pub holds: Vec<Hold>,
     /// The holds whose work is still running.
     pub open: Vec<HoldId>,
+    /// Every request so far, oldest first.
+    pub requests: Vec<Request>,
     /// The state of each member, by host index.
     pub hosts: Vec<HostState>,
     /// The elections and shards that must have a holder in a healthy fleet.
@@ -165,6 +216,12 @@ pub struct WorldState {
     pub wall_ahead: i64,
     /// When the store last lost some or all of its data.
     pub data_lost: Option<Duration>,
+    /// The operator controls in the store.
+    pub controls: Controls,
+    /// Whether a checkpoint reset has asked for a grant to be replaced, and it still exists.
+    pub restart_pending: bool,
+    /// The processes that are in the middle of an operator action.
+    pub operating: BTreeSet<Process>,
 }
 
 impl WorldState {
@@ -178,17 +235,50 @@ impl WorldState {
             timing,
             holds: Vec::new(),
             open: Vec::new(),
+            requests: Vec::new(),
             hosts: vec![HostState::default(); hosts],
             wanted,
             drain_guards: BTreeSet::new(),
             wall_ahead: 0,
             data_lost: None,
+            controls: Controls::default(),
+            restart_pending: false,
+            operating: BTreeSet::new(),
         }
     }
 
     /// Returns the holds whose work is still running.
     pub fn open_holds(&self) -> impl Iterator<Item = (HoldId, &Hold)> {
         self.open.iter().map(|id| (*id, &self.holds[*id]))
+    }
+
+    /// Returns the requests that are still waiting, oldest first.
+    pub fn waiters(&self) -> impl Iterator<Item = &Request> {
+        let requests = self.requests.iter();
+        requests.filter(|it| !it.admitted && it.finished.is_none() && self.is_alive(it.process))
+    }
+
+    /// Returns the access that a hold was requested with.
+    pub fn access(&self, hold: &Hold) -> Option<Access> {
+        Some(self.requests[hold.request?].access)
+    }
+
+    /// Counts the trusted holds that have this access.
+    pub fn holders(&self, access: Access) -> usize {
+        let trusted = self.open_holds().filter(|(_, hold)| hold.is_trusted());
+        trusted
+            .filter(|(_, hold)| self.access(hold) == Some(access))
+            .count()
+    }
+
+    /// Returns whether any cordon, pin or freeze is stored.
+    pub fn has_controls(&self) -> bool {
+        self.controls != Controls::default()
+    }
+
+    /// Returns a process's member ID, if it has joined.
+    pub fn id(&self, process: Process) -> Option<&MemberId> {
+        self.hosts[process.host].names.get(&process.generation)
     }
 
     /// Returns whether a process is alive, even if frozen.
@@ -205,7 +295,9 @@ impl WorldState {
         let mut parts = BTreeSet::new();
         for (_, hold) in self.open_holds().filter(|(_, hold)| serving(hold)) {
             match hold.kind {
-                HoldKind::Lease(_) | HoldKind::Vote | HoldKind::Shard { .. } => return true,
+                HoldKind::Lease(_) | HoldKind::Vote | HoldKind::Shard { .. } | HoldKind::Item => {
+                    return true;
+                }
                 HoldKind::Part { cut, index, count } => {
                     parts.insert((cut, count, index));
                 }

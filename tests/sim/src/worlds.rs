@@ -4,11 +4,17 @@
 //! To add a kind, implement [`World`] and add a variant to [`Kind`].
 
 mod bus;
+mod catalog;
+mod contention;
 mod drain;
 mod draw;
 mod leases;
+mod lock_handle;
+mod operator;
 mod orders;
+mod owner;
 mod shards;
+mod unfair;
 mod votes;
 mod weights;
 
@@ -56,11 +62,21 @@ pub enum Kind {
     Live,
     /// A keyspace whose members have weights and zones. It runs only when explicitly requested.
     Weighted,
+    /// A contended semaphore.
+    Semaphore,
+    /// A contended read-write lock.
+    RwLock,
+    /// Overlapping sets of locks.
+    MultiLock,
+    /// A changing set of named items.
+    Items,
+    /// Shards or items, with operators who change controls and reset checkpoints.
+    Operator,
 }
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 14] = [
         Self::Leases,
         Self::Shards,
         Self::Dense,
@@ -70,6 +86,11 @@ impl Kind {
         Self::Votes,
         Self::Live,
         Self::Weighted,
+        Self::Semaphore,
+        Self::RwLock,
+        Self::MultiLock,
+        Self::Items,
+        Self::Operator,
     ];
 
     /// Returns the display name.
@@ -84,13 +105,18 @@ impl Kind {
             Self::Votes => "votes",
             Self::Live => "live",
             Self::Weighted => "weighted",
+            Self::Semaphore => "semaphore",
+            Self::RwLock => "rw-lock",
+            Self::MultiLock => "multi-lock",
+            Self::Items => "items",
+            Self::Operator => "operator",
         }
     }
 
     /// Returns the kind that a seed selects.
     pub fn of(seed: u64) -> Self {
         // Consecutive seeds get different kinds. The most expensive kinds are the rarest.
-        const ORDER: [Kind; 16] = [
+        const ORDER: [Kind; 24] = [
             Kind::Leases,
             Kind::Shards,
             Kind::Dense,
@@ -107,6 +133,14 @@ impl Kind {
             Kind::Shards,
             Kind::Bus,
             Kind::Votes,
+            Kind::Semaphore,
+            Kind::RwLock,
+            Kind::MultiLock,
+            Kind::Items,
+            Kind::Operator,
+            Kind::Semaphore,
+            Kind::Items,
+            Kind::Operator,
         ];
         let place = seed % (ORDER.len() as u64);
         ORDER[usize::try_from(place).unwrap_or(0)]
@@ -125,6 +159,11 @@ impl Kind {
             Self::Votes => Arc::new(votes::Votes::fixed(&mut draw)),
             Self::Live => Arc::new(votes::Votes::live(&mut draw)),
             Self::Weighted => Arc::new(shards::Shards::weighted(&mut draw)),
+            Self::Semaphore => Arc::new(contention::Contention::semaphore(&mut draw)),
+            Self::RwLock => Arc::new(contention::Contention::rw_lock(&mut draw)),
+            Self::MultiLock => Arc::new(contention::Contention::multi_lock(&mut draw)),
+            Self::Items => Arc::new(shards::Shards::items(&mut draw)),
+            Self::Operator => Arc::new(shards::Shards::operated(&mut draw)),
         }
     }
 }
@@ -262,6 +301,11 @@ impl ProcessContext {
 
     fn what(&self, name: impl fmt::Display) -> HeldName {
         format!("{}/{name}", self.group).into()
+    }
+
+    /// Returns whether faults are still being injected.
+    fn has_faults(&self) -> bool {
+        self.observer.query(|state| state.healed.is_none())
     }
 
     fn random_duration(&mut self, max: Duration) -> Duration {

@@ -12,6 +12,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use coordinator_sim::faults::Class;
+use coordinator_sim::figures::Figures;
 use coordinator_sim::invariants::{Invariant, Verdict};
 use coordinator_sim::many::{Job, Progress, compare, run_all};
 use coordinator_sim::observation::Observation;
@@ -21,7 +22,8 @@ use coordinator_sim::state::WorldState;
 use coordinator_sim::trace::Keep;
 use coordinator_sim::worlds::Kind;
 
-fn clean(kind: Kind, seeds: std::ops::Range<u64>) {
+fn clean(kind: Kind, seeds: std::ops::Range<u64>) -> Figures {
+    let mut figures = Figures::default();
     for seed in seeds {
         let plan = Plan {
             only: Some(kind),
@@ -31,7 +33,9 @@ fn clean(kind: Kind, seeds: std::ops::Range<u64>) {
         assert_eq!(result.violation, None, "seed {seed} of `{kind}`");
         let simulated = result.figures.simulated;
         assert!(simulated >= MIN_RUN_TIME, "{simulated:?}");
+        figures.add(&result.figures);
     }
+    figures
 }
 
 /// E4, E5, E8, E9, E11, E12, E13, E15, E18, E19, E20, E21, L3, M4, M7.
@@ -92,6 +96,27 @@ fn two_groups_are_isolated() {
 #[test]
 fn subscribers_get_everything_or_a_gap() {
     clean(Kind::Bus, 0..2);
+}
+
+/// Q1, Q3, Q5, Q6, Q7.
+#[test]
+fn semaphores_and_shared_locks_satisfy_the_invariants() {
+    for kind in [Kind::Semaphore, Kind::RwLock, Kind::MultiLock] {
+        assert!(clean(kind, 0..2).admitted > 20, "{kind}");
+    }
+}
+
+/// N1, N2, N3.
+#[test]
+fn changing_items_satisfy_the_invariants() {
+    assert!(clean(Kind::Items, 0..2).handled > 20);
+}
+
+/// O1, O3, O4.
+#[test]
+fn operator_actions_satisfy_the_invariants() {
+    let figures = clean(Kind::Operator, 0..2);
+    assert!(figures.controls > 0 && figures.resets > 0, "{figures:?}");
 }
 
 #[test]

@@ -4,8 +4,11 @@
 //! exactly once, so a mutant cannot silently go stale when the code changes.
 
 mod bus;
+mod items;
 mod leases;
+mod locks;
 mod members;
+mod operator;
 mod shards;
 mod store;
 mod vote;
@@ -252,6 +255,9 @@ pub(crate) fn all() -> Vec<Mutant> {
         bus::MUTANTS,
         work::MUTANTS,
         vote::MUTANTS,
+        locks::MUTANTS,
+        items::MUTANTS,
+        operator::MUTANTS,
     ]
     .concat()
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::encoding::decode;
 use super::parser::{Severity, parse};
 use crate::cron::job::Job;
+use crate::encoding::decode;
 use crate::exec::ScheduleOptions;
 
 fn messages(text: &str, severity: Severity) -> String {

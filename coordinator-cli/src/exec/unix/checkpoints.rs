@@ -1,7 +1,7 @@
-//! Lets a program under `--shards` load and save checkpoints.
+//! Lets a program under `--shards` or `--items` load and save checkpoints.
 //!
 //! `coordinator checkpoint load` and `save` send one line of JSON to the supervisor over a Unix
-//! socket. The supervisor calls the library with the shard's guard, so fencing, ordering and the
+//! socket. The supervisor calls the library with the work's guard, so fencing, ordering and the
 //! stored format are the library's. Each start of the program gets a new socket, which fences off
 //! any process left over from an earlier one.
 //!
@@ -17,7 +17,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
 use coordinator_core::MAX_POSITION_BYTES;
-use coordinator_node::{OwnedShard, SaveError};
+use coordinator_node::{OwnedItem, OwnedShard, SaveError};
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
@@ -25,6 +27,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
+use crate::exec::work::Work;
 use crate::failure::Failure;
 
 /// The environment variable that holds the socket's path.
@@ -36,7 +39,8 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Serialize, Deserialize)]
 struct Request {
-    shard: u16,
+    #[serde(rename = "shard")]
+    work: Work,
     /// The position to save, or `None` to load.
     save: Option<String>,
 }
@@ -50,21 +54,22 @@ enum Response {
 
 /// Saves a position through the supervisor, or loads the stored one if `save` is `None`.
 pub(crate) async fn request_checkpoint(
-    shard: u16,
+    work: Work,
     save: Option<String>,
 ) -> anyhow::Result<Option<String>> {
     let socket = std::env::var_os(VARIABLE).context(
-        "this command only works in a program started by `coordinator exec --shards`; elsewhere, \
-         use `checkpoint show` or `checkpoint reset`",
+        "this command only works in a program started by `coordinator exec --shards` or \
+         `--items`; elsewhere, use `checkpoint show` or `checkpoint reset`",
     )?;
     let size = save.as_ref().map_or(0, String::len);
     ensure!(
         size <= MAX_POSITION_BYTES,
         "the position is {size} bytes; the limit is {MAX_POSITION_BYTES}"
     );
+    let request = Request { work, save };
     let exchange = async {
         let mut stream = connect(socket.as_ref())?;
-        send(&mut stream, &Request { shard, save }).await?;
+        send(&mut stream, &request).await?;
         receive(&mut stream).await
     };
     let response = match exchange.await {
@@ -75,7 +80,10 @@ pub(crate) async fn request_checkpoint(
         Response::Done(position) => Ok(position),
         Response::Failed(message) => Err(anyhow!(message)),
         Response::NotOwned => {
-            let reason = anyhow!("this program does not own shard {shard}; stop working on it");
+            let reason = anyhow!(
+                "this program does not own {}; stop working on it",
+                request.work
+            );
             Err(reason.context(Failure::Lost))
         }
     }
@@ -100,40 +108,74 @@ fn is_closed(error: &io::Error) -> bool {
     .contains(&error.kind())
 }
 
-/// Looks up shard guards by number, without keeping the shards from being released.
-#[derive(Clone, Default)]
-pub(super) struct Shards(Arc<Mutex<BTreeMap<u16, Weak<OwnedShard>>>>);
+/// A guard that has a checkpoint.
+pub(super) trait Checkpointed: Send + Sync {
+    /// Saves a position, or loads the stored one if `save` is `None`. Saves are ordered by this
+    /// call, not by when their futures are polled.
+    fn access(self: Arc<Self>, save: Option<String>) -> Access;
+}
 
-impl Shards {
-    pub(super) fn insert(&self, shard: &Arc<OwnedShard>) {
-        let mut shards = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        shards.insert(shard.id().get(), Arc::downgrade(shard));
+type Access = BoxFuture<'static, Result<Option<String>, SaveError>>;
+
+macro_rules! impl_checkpointed {
+    ($guard:ty) => {
+        impl Checkpointed for $guard {
+            fn access(self: Arc<Self>, save: Option<String>) -> Access {
+                let saving = save.map(|position| self.save(position));
+                async move {
+                    match saving {
+                        Some(saving) => saving.await.map(|()| None),
+                        None => self.load().await,
+                    }
+                }
+                .boxed()
+            }
+        }
+    };
+}
+impl_checkpointed!(OwnedShard);
+impl_checkpointed!(OwnedItem);
+
+/// Looks up a program's guards, without keeping them from being released.
+#[derive(Clone, Default)]
+pub(super) struct Guards(Arc<Mutex<BTreeMap<Work, Weak<dyn Checkpointed>>>>);
+
+impl Guards {
+    pub(super) fn insert(&self, work: Work, guard: &Arc<impl Checkpointed + 'static>) {
+        let mut guards = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let guard = Arc::downgrade(guard);
+        guards.insert(work, guard);
     }
 
-    fn get(&self, number: u16) -> Option<Arc<OwnedShard>> {
-        let shards = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        shards.get(&number)?.upgrade()
+    fn get(&self, work: &Work) -> Option<Arc<dyn Checkpointed>> {
+        let guards = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        // A program under `--shards` can inherit `COORDINATOR_ITEM` from an outer `exec`.
+        let as_shard = || match work {
+            Work::Item(name) => guards.get(&Work::Shard(name.parse().ok()?)),
+            Work::Shard(_) => None,
+        };
+        guards.get(work).or_else(as_shard)?.upgrade()
     }
 }
 
 /// Serves requests until it is dropped.
 pub(super) struct Server {
     task: JoinHandle<()>,
-    shards: Shards,
+    guards: Guards,
 }
 
 impl Server {
-    pub(super) fn start(socket: &Path, shards: &Shards) -> io::Result<Self> {
+    pub(super) fn start(socket: &Path, guards: &Guards) -> io::Result<Self> {
         let listener = UnixListener::bind(socket)?;
         fs::set_permissions(socket, Permissions::from_mode(0o600))?;
         Ok(Self {
-            task: tokio::spawn(serve(listener, shards.clone())),
-            shards: shards.clone(),
+            task: tokio::spawn(serve(listener, guards.clone())),
+            guards: guards.clone(),
         })
     }
 
-    pub(super) fn shards(&self) -> &Shards {
-        &self.shards
+    pub(super) fn guards(&self) -> &Guards {
+        &self.guards
     }
 }
 
@@ -143,7 +185,7 @@ impl Drop for Server {
     }
 }
 
-async fn serve(listener: UnixListener, shards: Shards) {
+async fn serve(listener: UnixListener, guards: Guards) {
     let mut in_flight = JoinSet::new();
     loop {
         let Ok((mut stream, _)) = listener.accept().await else {
@@ -153,24 +195,20 @@ async fn serve(listener: UnixListener, shards: Shards) {
         // Read requests in order. A client that was killed while waiting for its response must not
         // overwrite the position that the next one saves.
         if let Ok(Ok(request)) = timeout(REQUEST_TIMEOUT, receive(&mut stream)).await {
-            let response = respond(&shards, request);
+            let response = respond(&guards, request);
             in_flight.spawn(async move { send(&mut stream, &response.await).await });
         }
         while in_flight.try_join_next().is_some() {}
     }
 }
 
-fn respond(shards: &Shards, request: Request) -> impl Future<Output = Response> + use<> {
-    let shard = shards.get(request.shard);
-    // Saves are ordered by this call, not by when their futures are polled.
-    let saving = (shard.as_ref().zip(request.save)).map(|(shard, position)| shard.save(position));
+fn respond(guards: &Guards, request: Request) -> impl Future<Output = Response> + use<> {
+    let access = guards.get(&request.work).map(|it| it.access(request.save));
     async move {
-        let result = match (shard, saving) {
-            (None, _) => return Response::NotOwned,
-            (Some(_), Some(saving)) => saving.await.map(|()| None),
-            (Some(shard), None) => shard.load().await,
+        let Some(access) = access else {
+            return Response::NotOwned;
         };
-        match result {
+        match access.await {
             Ok(position) => Response::Done(position),
             // The library retries during an outage until the lease expires.
             Err(SaveError::Lost(_) | SaveError::Unavailable { .. }) => Response::NotOwned,

@@ -1,26 +1,60 @@
 //! Best-effort store lookups that make `exec`'s messages more specific.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use coordinator_core::{Backend, Document, Group, Key, Layout, MemberId};
+use coordinator_core::{Backend, Document, Group, Key, Layout};
+use coordinator_node::__private::{LockLease, LockLeaseKind, instance};
+use coordinator_node::Node;
+use futures_util::{StreamExt as _, stream};
 use tokio::time::timeout;
+
+use super::lock_request::LockRequest;
 
 /// A slow store shouldn't delay an error message for long.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_CONCURRENT_LOOKUPS: usize = 32;
+const MAX_LISTED_HOLDERS: usize = 3;
 
-/// Returns the member that holds a lock, or `None` if the lock is free or the lookup fails.
-pub(super) async fn lock_holder(backend: &Backend, group: &Group, name: &str) -> Option<MemberId> {
-    let key = Key::scoped(group, "lock", name);
-    let lookup = async { backend.locks.as_ref()?.holder(&key).await.ok()? };
-    Some(timeout(LOOKUP_TIMEOUT, lookup).await.ok()??.owner)
+/// Lists the members that block a request. Returns `None` if there are none or the lookup fails.
+pub(super) async fn lock_holders(
+    backend: &Backend,
+    node: &Node,
+    request: LockRequest<'_>,
+) -> Option<String> {
+    let locks = backend.locks.as_ref()?;
+    let lookup = async |key: Key| {
+        let holder = locks
+            .holder(&key)
+            .await
+            .ok()?
+            .filter(|it| it.instance != instance(node))?;
+        describe_holder(request, &LockLease::parse(&key, &holder.owner)?)
+    };
+    let lookups = stream::iter(request.keys(node))
+        .map(lookup)
+        .buffer_unordered(MAX_CONCURRENT_LOOKUPS);
+    let holders: Vec<_> = timeout(LOOKUP_TIMEOUT, lookups.collect()).await.ok()?;
+    let holders: BTreeSet<String> = holders.into_iter().flatten().collect();
+    let listed: Vec<_> = holders.iter().take(MAX_LISTED_HOLDERS).cloned().collect();
+    match holders.len() - listed.len() {
+        0 if listed.is_empty() => None,
+        0 => Some(listed.join(", ")),
+        more => Some(format!("{} and {more} more", listed.join(", "))),
+    }
 }
 
-/// Formats the "waiting for lock" message. It only mentions a holder if one is known, since the
-/// wait could also be caused by an outage.
-pub(super) fn waiting_for(name: &str, holder: Option<MemberId>) -> String {
-    match holder {
-        Some(holder) => format!("waiting for lock `{name}`, held by {holder}"),
-        None => format!("waiting for lock `{name}`"),
+/// Returns `None` for a lease that doesn't conflict with the request.
+fn describe_holder(request: LockRequest<'_>, lease: &LockLease) -> Option<String> {
+    let LockLease { name, member, .. } = lease;
+    match (lease.kind, request) {
+        (LockLeaseKind::Internal, _) | (LockLeaseKind::Reader, LockRequest::Read(_)) => None,
+        (LockLeaseKind::Lock, LockRequest::Several(_)) => {
+            Some(format!("{member} (holds `{name}`)"))
+        }
+        (LockLeaseKind::Lock | LockLeaseKind::Permit { .. }, _) => Some(member.to_string()),
+        (LockLeaseKind::Reader, _) => Some(format!("{member} (reader)")),
+        (LockLeaseKind::Writer, _) => Some(format!("{member} (writer)")),
     }
 }
 
@@ -38,6 +72,7 @@ pub(super) async fn layout_conflict(
     };
     let document = Document::decode(stored.epoch, &stored.document).ok()?;
     let conflict = match (document.layout, count) {
+        _ if document.is_item_set() => "is an item set; use --items or another name".into(),
         (Layout::Fixed { shards }, Some(count)) if shards != count => {
             let noun = if shards == 1 { "shard" } else { "shards" };
             format!("has {shards} {noun}, but --count is {count}; use {shards} or a new keyspace")
@@ -49,14 +84,4 @@ pub(super) async fn layout_conflict(
         _ => return None,
     };
     Some(format!("keyspace `{name}` {conflict}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_unknown_holder_is_not_blamed_for_a_wait() {
-        assert_eq!(waiting_for("n", None), "waiting for lock `n`");
-    }
 }

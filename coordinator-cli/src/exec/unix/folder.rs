@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use tempfile::TempDir;
 
-use super::checkpoints::{self, Server, Shards};
+use super::checkpoints::{self, Guards, Server};
 use super::holding::Variables;
 
 const STATE: &str = "state";
@@ -33,8 +33,8 @@ pub(super) struct Folder {
 impl Folder {
     /// Creates the directory in the first usable location. Containers with a read-only root
     /// filesystem often have nothing writable but `/dev/shm`.
-    pub(super) fn create(variables: &Variables, shards: Option<&Shards>) -> anyhow::Result<Self> {
-        let create = |parent: &Path| Self::create_in(parent, variables, shards);
+    pub(super) fn create(variables: &Variables, guards: Option<&Guards>) -> anyhow::Result<Self> {
+        let create = |parent: &Path| Self::create_in(parent, variables, guards);
         let mut fallbacks = ["RUNTIME_DIRECTORY", "XDG_RUNTIME_DIR"]
             .into_iter()
             .filter_map(env::var_os)
@@ -51,17 +51,17 @@ impl Folder {
     fn create_in(
         parent: &Path,
         variables: &Variables,
-        shards: Option<&Shards>,
+        guards: Option<&Guards>,
     ) -> io::Result<Self> {
         let directory = tempfile::Builder::new()
             .prefix("lease-")
             .permissions(Permissions::from_mode(MODE))
             .tempdir_in(parent)?;
-        let serve = |shards| Server::start(&directory.path().join(SOCKET), shards);
+        let serve = |guards| Server::start(&directory.path().join(SOCKET), guards);
         let folder = Self {
             lock: lock(directory.path())?,
             variables: variables.clone(),
-            checkpoints: shards.map(serve).transpose()?,
+            checkpoints: guards.map(serve).transpose()?,
             directory,
         };
         folder.write_state()?;
@@ -103,7 +103,7 @@ impl Folder {
         if let Some(server) = &mut self.checkpoints
             && !socket.exists()
         {
-            *server = Server::start(&socket, server.shards())?;
+            *server = Server::start(&socket, server.guards())?;
         }
         if !self.path().join(STATE).exists() {
             self.write_state()?;

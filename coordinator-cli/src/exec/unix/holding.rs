@@ -7,13 +7,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use coordinator_node::__private::shard_signals;
-use coordinator_node::{DenseShard, FencingToken, LeaseView, OwnedShard};
+use coordinator_node::{DenseShard, FencingToken, LeaseView, LostCause, OwnedItem, OwnedShard};
 use futures_util::FutureExt as _;
 use jiff::Timestamp;
 use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::time::Instant;
 
-use super::checkpoints::Shards;
+use super::checkpoints::Guards;
+use crate::exec::work::Work;
 
 /// Shards arrive one at a time, so wait for a quiet period before starting the program.
 const DEBOUNCE: Duration = Duration::from_millis(20);
@@ -92,7 +93,7 @@ pub(super) struct Holding {
     /// The highest token so far. One token covers all shards because shard tokens are assignment
     /// epochs and any later owner gets a higher one.
     token: FencingToken,
-    shards: Option<Shards>,
+    guards: Option<Guards>,
 }
 
 impl Holding {
@@ -100,6 +101,14 @@ impl Holding {
     pub(super) fn of(lease: LeaseView, subject: Subject) -> Self {
         let mut holding = Self::fed_by(mpsc::unbounded_channel().1);
         holding.add(Grant::new(lease, subject, ()));
+        holding
+    }
+
+    /// Tracks one item. The caller keeps its guard.
+    pub(super) fn of_item(item: &Arc<OwnedItem>) -> Self {
+        let mut holding = Self::of(item.view(), Subject::Whole);
+        let work = Work::Item(item.name().into());
+        holding.guards.get_or_insert_default().insert(work, item);
         holding
     }
 
@@ -112,7 +121,7 @@ impl Holding {
             arrivals,
             revision: 0,
             token: FencingToken::new(0),
-            shards: None,
+            guards: None,
         }
     }
 
@@ -191,9 +200,27 @@ impl Holding {
         Some(shortest)
     }
 
-    /// Returns the shards whose checkpoints the program may use, or `None` outside `--shards`.
-    pub(super) fn shards(&self) -> Option<&Shards> {
-        self.shards.as_ref()
+    pub(super) fn first_lease(&self) -> Option<&LeaseView> {
+        self.all().next().map(|grant| &grant.lease)
+    }
+
+    /// Restarts the stall timer of every grant.
+    pub(super) fn report_progress(&self) {
+        self.all().for_each(|grant| grant.lease.progress());
+    }
+
+    /// Returns the subject of a grant that exceeded `--stall-limit`, if any.
+    pub(super) fn stalled(&self) -> Option<Subject> {
+        let cause = |grant: &Grant| grant.lease.token().err().map(|lost| lost.cause);
+        let grant = self
+            .all()
+            .find(|it| cause(it) == Some(LostCause::Stalled))?;
+        Some(grant.subject)
+    }
+
+    /// Returns the guards whose checkpoints the program may use, or `None` if the mode has none.
+    pub(super) fn guards(&self) -> Option<&Guards> {
+        self.guards.as_ref()
     }
 
     pub(super) fn variables(&self) -> Variables {
@@ -241,7 +268,8 @@ impl Holding {
 
     fn add(&mut self, grant: Grant) {
         if let Ok(shard) = grant.guard.clone().downcast::<OwnedShard>() {
-            self.shards.get_or_insert_default().insert(&shard);
+            let work = Work::Shard(shard.id().get());
+            self.guards.get_or_insert_default().insert(work, &shard);
         }
         self.token = self.token.max(grant.lease.token().unwrap_or(self.token));
         self.grants.push(grant);
@@ -262,6 +290,6 @@ impl Holding {
 
     /// Returns the keyspace's signal count, or `None` if no shard is held.
     fn signals(&self) -> Option<u64> {
-        shard_signals(&self.all().next()?.lease)
+        shard_signals(self.first_lease()?)
     }
 }

@@ -11,6 +11,7 @@ use coordinator_core::trust::{MAX_TTL, MIN_TTL};
 use coordinator_node::{Backend, Node, NodeBuilder, StartError};
 use tracing::info;
 
+use crate::exec::profile::ProfileOptions;
 use crate::exec::settings::MemberOptions;
 use crate::failure::Failure;
 use crate::target::{Access, Target};
@@ -22,7 +23,7 @@ const HOST_PID_NAMESPACE: u64 = 0xEFFF_FFFC;
 #[derive(PartialEq, Eq)]
 pub(crate) enum Role {
     /// One program with this name, for as long as the member is needed.
-    Program(String),
+    Program(String, ProfileOptions),
     /// One program, once, without joining the group.
     Lock,
     /// The jobs of a crontab. Signals aren't forwarded to them.
@@ -38,7 +39,7 @@ pub(super) async fn join(
     let max_ttl = backend.locks.as_ref().map_or(MAX_TTL, |it| it.ttl_limit());
     check_ttl(options.ttl, max_ttl)?;
     let (command, program) = match role {
-        Role::Program(program) => ("exec", program.as_str()),
+        Role::Program(program, _) => ("exec", program.as_str()),
         Role::Cron => ("cron", "cron"),
         Role::Lock => {
             // Locks are often taken in a loop, and each join leaves a record for an hour. Drop the
@@ -49,7 +50,7 @@ pub(super) async fn join(
     };
     let member = options.member.clone().map_or_else(default_name, Ok)?;
     let attempt = || {
-        let builder = Node::builder(target.group.as_str())
+        let mut builder = Node::builder(target.group.as_str())
             .backend(backend.clone())
             .member(member.clone())
             .metadata("program", program)
@@ -61,6 +62,9 @@ pub(super) async fn join(
             .drain_on_request()
             .ttl(options.ttl)
             .drain_timeout(options.stop_timeout());
+        if let Role::Program(_, profile) = role {
+            builder = profile.apply(builder);
+        }
         start(builder, max_ttl)
     };
     let node = target.retry(attempt).await?;

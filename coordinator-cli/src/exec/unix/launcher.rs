@@ -41,7 +41,7 @@ const NEVER_IGNORED: [Signal; 5] = [
     Signal::SIGTTOU,
 ];
 
-/// Raises the open file limit, since each running program costs the supervisor two descriptors.
+/// Raises the open file limit, since each running program costs the supervisor a few descriptors.
 /// Programs still get the original limit, because `select` fails with a higher one.
 pub(super) fn raise_file_limit() {
     /// The highest limit that every version of macOS accepts.
@@ -72,11 +72,14 @@ pub(super) fn helper(name: &str) -> Command {
     command
 }
 
-/// Builds a command that suspends itself, then executes the program on SIGCONT.
-pub(super) fn command(argv: &[OsString], folder: &Path) -> Command {
+/// Builds a command that suspends itself, then executes the program on SIGCONT. A failure to
+/// execute it is recorded in `folder`, or printed if that is `None`.
+pub(super) fn command(argv: &[OsString], folder: Option<&Path>) -> Command {
     let mut command = helper(NAME);
     command.arg(process::id().to_string()).args(argv);
-    command.env(FAILURE_FILE_VARIABLE, folder.join(FAILURE_FILE));
+    if let Some(folder) = folder {
+        command.env(FAILURE_FILE_VARIABLE, folder.join(FAILURE_FILE));
+    }
     if let Some(limit) = INHERITED_FILE_LIMIT.get() {
         command.env(FILE_LIMIT_VARIABLE, limit.to_string());
     }

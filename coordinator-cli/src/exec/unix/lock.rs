@@ -1,4 +1,4 @@
-//! `exec --lock`: acquires a lock and runs the program once.
+//! Acquires a lock or a semaphore's permit, and runs the program once.
 
 use std::future::pending;
 use std::sync::Once;
@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use coordinator_core::{BoxError, LockError};
-use coordinator_node::{AcquireError, LockGuard, MemberId};
+use coordinator_node::AcquireError;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
-use super::diagnostics::{lock_holder, waiting_for};
+use super::diagnostics::lock_holders;
 use super::holding::Subject;
+use super::lock_request::{Held, LockRequest};
 use super::member::Outcome;
 use super::program::Invocation;
 use super::supervise::{End, supervise_lease};
@@ -20,11 +21,11 @@ use crate::failure::Failure;
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-type Attempt = Result<Option<LockGuard>, AcquireError>;
+type Attempt<'a> = Result<Option<Held<'a>>, AcquireError>;
 
 pub(super) struct LockMode<'a> {
     pub(super) supervisor: &'a Supervisor,
-    pub(super) name: &'a str,
+    pub(super) request: LockRequest<'a>,
     /// How long to wait for the lock. Zero for `--try`.
     pub(super) wait: Duration,
     /// What is left of `--wait-for-store`.
@@ -32,8 +33,10 @@ pub(super) struct LockMode<'a> {
 }
 
 impl LockMode<'_> {
-    pub(super) async fn run(&self, invocation: &Invocation) -> Outcome {
-        self.supervisor.track_lease("lock", self.name);
+    pub(super) async fn run(&self, mut invocation: Invocation) -> Outcome {
+        for key in self.request.keys(&self.supervisor.node) {
+            self.supervisor.shared.releaser.track_key(key);
+        }
         let attempt = tokio::select! {
             biased;
             () = self.supervisor.node.draining() => return Ok(None),
@@ -50,21 +53,31 @@ impl LockMode<'_> {
             Err(error @ AcquireError::Unavailable { .. }) => {
                 return Err(error).context(Failure::NoStore);
             }
+            Err(AcquireError::Rejected { source, .. })
+                if matches!(self.request, LockRequest::Permit(..)) =>
+            {
+                return Err(anyhow!(source).context(format!("cannot acquire {}", self.request)));
+            }
             Err(error) => return Err(error.into()),
         };
-        match supervise_lease(self.supervisor, invocation, guard.view(), Subject::Whole).await? {
+        let lost = || {
+            let reason = anyhow!(
+                "lost {}, possibly before the program finished",
+                self.request
+            );
+            Err(reason.context(Failure::Lost))
+        };
+        let (Ok(lease), Ok((name, value))) = (guard.view(), guard.variable()) else {
+            return lost();
+        };
+        invocation.env.push((name.into(), value.into()));
+        match supervise_lease(self.supervisor, &invocation, lease, Subject::Whole).await? {
             End::Exited(code) | End::Drained(code) => Ok(Some(code)),
-            End::Lost => {
-                let reason = anyhow!(
-                    "lost lock `{}`, possibly before the program finished",
-                    self.name
-                );
-                Err(reason.context(Failure::Lost))
-            }
+            End::Lost => lost(),
         }
     }
 
-    async fn acquire(&self) -> Attempt {
+    async fn acquire(&self) -> Attempt<'_> {
         let began = Instant::now();
         match self.first_response(began).await? {
             None if !self.time_left(began).is_zero() => {}
@@ -72,13 +85,13 @@ impl LockMode<'_> {
         }
         // Look up the holder concurrently, so that logging can't delay acquiring the lock.
         let log_holder = async {
-            info!("{}", waiting_for(self.name, self.holder().await));
+            info!("{}", self.request.waiting(self.holders().await.as_deref()));
             pending().await
         };
-        let lock = self.supervisor.node.lock(self.name);
+        let acquire = self.request.acquire(&self.supervisor.node);
         let result = tokio::select! {
             biased;
-            result = timeout(self.time_left(began), lock.acquire()) => result,
+            result = timeout(self.time_left(began), acquire) => result,
             never = log_holder => never,
         };
         match result {
@@ -92,7 +105,7 @@ impl LockMode<'_> {
     /// writes gets one TTL to recover, as it does when joining the group.
     ///
     /// A quarantine can hide that the store rejects writes, so that TTL starts when it ends.
-    async fn first_response(&self, began: Instant) -> Attempt {
+    async fn first_response(&self, began: Instant) -> Attempt<'_> {
         let recovery_deadline = || {
             let allowed = self.time_left(began).min(self.supervisor.options.ttl);
             (Instant::now() + allowed).max(began + self.wait_for_store)
@@ -100,12 +113,12 @@ impl LockMode<'_> {
         let mut deadline = recovery_deadline();
         let (log_quarantine, log_failure) = (Once::new(), Once::new());
         loop {
-            match self.supervisor.node.lock(self.name).try_acquire().await {
+            match self.request.try_acquire(&self.supervisor.node).await {
                 Err(error) if self.waits_out(&error) => {
                     if self.time_left(began).is_zero() {
                         return Ok(None);
                     }
-                    log_quarantine.call_once(|| info!("{}", waiting_for(self.name, None)));
+                    log_quarantine.call_once(|| info!("{}", self.request.waiting(None)));
                     deadline = recovery_deadline();
                 }
                 Err(error @ AcquireError::Unavailable { .. }) if Instant::now() < deadline => {
@@ -129,38 +142,35 @@ impl LockMode<'_> {
             && matches!(error, AcquireError::Unavailable { source, .. } if is_quarantine(source))
     }
 
-    async fn try_acquire(&self) -> Attempt {
-        match self.supervisor.node.lock(self.name).try_acquire().await {
+    async fn try_acquire(&self) -> Attempt<'_> {
+        match self.request.try_acquire(&self.supervisor.node).await {
             Err(error) if self.waits_out(&error) => Ok(None),
             attempt => attempt,
         }
     }
 
     async fn why_not_acquired(&self) -> anyhow::Error {
-        let Self { name, wait, .. } = self;
-        let timed_out = |holder| {
+        let Self { request, wait, .. } = self;
+        let holders = self.holders().await;
+        let timed_out = |holders| {
             format!(
                 "timed out after {wait:?} (--wait) {}",
-                waiting_for(name, holder)
+                request.waiting(holders)
             )
         };
-        match (
-            self.holder().await,
-            self.supervisor.node.health().quarantine,
-        ) {
-            (Some(holder), _) if wait.is_zero() => anyhow!("lock `{name}` is held by {holder}"),
-            (None, _) if wait.is_zero() => anyhow!("lock `{name}` is held by another process"),
+        match (holders.as_deref(), self.supervisor.node.health().quarantine) {
+            (holders, _) if wait.is_zero() => anyhow!(request.busy(holders)),
             (None, Some(left)) => anyhow!(
                 "{}; the store starts granting locks in {left:.0?}",
                 timed_out(None)
             ),
-            (holder, _) => anyhow!(timed_out(holder)),
+            (holders, _) => anyhow!(timed_out(holders)),
         }
     }
 
-    async fn holder(&self) -> Option<MemberId> {
+    async fn holders(&self) -> Option<String> {
         let Supervisor { node, backend, .. } = self.supervisor;
-        lock_holder(backend, node.group(), self.name).await
+        lock_holders(backend, node, self.request).await
     }
 }
 

@@ -1,4 +1,4 @@
-//! The five `exec` modes, which differ in how they acquire leases.
+//! The `exec` modes, which differ in how they acquire leases.
 
 use std::cell::Cell;
 use std::future::ready;
@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
+use coordinator_core::__private::check_item_set;
 use coordinator_core::check_name;
 use coordinator_node::__private::forward_shards;
 use coordinator_node::{AcquireError, Calendar, DenseShard, RunError, ShardConfig};
@@ -18,21 +19,24 @@ use tracing::info;
 
 use super::diagnostics::layout_conflict;
 use super::holding::{Grant, Holding, Subject};
+use super::item_source::Source;
 use super::join::Role;
 use super::lock::LockMode;
+use super::lock_request::LockRequest;
 use super::member::{Outcome, run_member};
 use super::program::Invocation;
 use super::signals::code_of;
 use super::supervise::{Aborted, End, supervise_lease, supervise_shards};
 use super::supervisor::Supervisor;
-use super::{launcher, scheduled};
+use super::{items, launcher, scheduled};
 use crate::exec::options::{OnChange, Options};
 use crate::target::Target;
 use crate::values;
 
 enum Mode<'a> {
     Elect(&'a str),
-    Lock(&'a str),
+    Lock(LockRequest<'a>),
+    Items(&'a str, Source),
     /// `--shards` or `--dense`.
     Shards(&'a str),
     Every {
@@ -47,9 +51,12 @@ impl<'a> Mode<'a> {
         if let Some(name) = &options.elect {
             check_name("election", name).context("invalid --elect")?;
             Ok(Self::Elect(name))
-        } else if let Some(name) = &options.lock {
-            check_name("lock", name).context("invalid --lock")?;
-            Ok(Self::Lock(name))
+        } else if let Some(request) = LockRequest::of(options)? {
+            Ok(Self::Lock(request))
+        } else if let (Some(name), Some(source)) = (&options.items, Source::of(options)) {
+            check_item_set(&name.as_str().into())
+                .map_err(|error| anyhow!("invalid --items: {error}"))?;
+            Ok(Self::Items(name, source))
         } else if let Some(name) = options.shards.as_ref().or(options.dense.as_ref()) {
             let flag = options.count.map_or("--dense", |_| "--shards");
             check_name("keyspace", name).with_context(|| format!("invalid {flag}"))?;
@@ -73,20 +80,24 @@ pub(crate) async fn run(target: &Target, options: &Options) -> anyhow::Result<Ex
         Role::Lock
     } else {
         // Omit the arguments, which may contain secrets.
-        Role::Program(options.program[0].to_string_lossy().into())
+        Role::Program(
+            options.program[0].to_string_lossy().into(),
+            options.profile.clone(),
+        )
     };
     let work = async |supervisor: &Supervisor| match mode {
         Mode::Elect(name) => elect(supervisor, options, name).await,
-        Mode::Lock(name) => {
+        Mode::Lock(request) => {
             let wait = options.wait.or(options.try_once.then_some(Duration::ZERO));
             let lock = LockMode {
                 supervisor,
-                name,
+                request,
                 wait: wait.unwrap_or(Duration::MAX),
                 wait_for_store: target.wait_left(),
             };
-            lock.run(&invocation(options)).await
+            lock.run(invocation(options)).await
         }
+        Mode::Items(name, source) => items::run(supervisor, options, name, source).await,
         Mode::Shards(name) => shards(supervisor, options, name).await,
         Mode::Every { name, expression } => every(supervisor, options, name, &expression).await,
     };
@@ -136,7 +147,8 @@ async fn elect(supervisor: &Supervisor, options: &Options, name: &str) -> Outcom
 async fn shards(supervisor: &Supervisor, options: &Options, name: &str) -> Outcome {
     let node = supervisor.node();
     supervisor.track_lease("planner", name);
-    let config = ShardConfig::from(name).drain_timeout(options.settings.stop_timeout());
+    let mut config = ShardConfig::from(name).drain_timeout(options.settings.stop_timeout());
+    config.stall_limit = options.stall_limit;
     // The channel can't grow beyond the number of shards.
     let (sender, arrivals) = mpsc::unbounded_channel();
     let forward = move |grant: Grant| drop(sender.send(grant));

@@ -20,6 +20,7 @@ use super::signals::{Received, code_of, is_caught};
 use super::supervisor::Supervisor;
 use super::terminal::Terminal;
 use super::watchdog::Watchdog;
+use crate::exec::work::ITEM_VARIABLE;
 use crate::failure::Failure;
 
 /// A command to run.
@@ -33,6 +34,8 @@ pub(crate) struct Invocation {
     pub(crate) directory: Option<PathBuf>,
     /// The name of the schedule that runs the command, if any.
     pub(crate) schedule: Option<String>,
+    /// The item that the command works on, if any.
+    pub(crate) item: Option<String>,
 }
 
 /// A command's standard input.
@@ -80,8 +83,8 @@ impl Program {
         deadline: Duration,
     ) -> anyhow::Result<Self> {
         let variables = holding.variables();
-        let folder = Folder::create(&variables, holding.shards())?;
-        let mut command = launcher::command(&invocation.argv, folder.path());
+        let folder = Folder::create(&variables, holding.guards())?;
+        let mut command = launcher::command(&invocation.argv, Some(folder.path()));
         command
             .envs(invocation.env.iter().cloned())
             .envs(variables)
@@ -90,6 +93,10 @@ impl Program {
             .stdin(invocation.stdin.open(folder.path())?);
         if let Some(name) = &invocation.schedule {
             command.env("COORDINATOR_SCHEDULE", name);
+        }
+        // Names are arbitrary text, so they stay out of the state file, which shells evaluate.
+        if let Some(name) = &invocation.item {
+            command.env(ITEM_VARIABLE, name);
         }
         if let Some(directory) = &invocation.directory {
             command.current_dir(directory);

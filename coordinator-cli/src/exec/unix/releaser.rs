@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use coordinator_core::{Backend, Group, Instance, Key};
 use coordinator_node::Node;
 use nix::sys::signal::{SigSet, Signal, killpg};
@@ -25,6 +25,7 @@ use super::children::Child;
 use super::ledger::{Entries, Ledger, Slot};
 use super::processes::{group_exists, zombie_groups};
 use super::{launcher, release};
+use crate::failure;
 use crate::target::{Access, Target};
 
 /// The releaser's process name, chosen so that `pkill coordinator` doesn't match it.
@@ -160,7 +161,9 @@ pub(super) fn main() -> anyhow::Result<ExitCode> {
     });
     // Don't wait for a blocking call, such as a DNS lookup.
     runtime.shutdown_background();
-    result.context("the supervisor was killed, and its leases are left to expire")?;
+    result
+        .map_err(|error| anyhow!(failure::message(&error)))
+        .context("the supervisor was killed, and its leases are left to expire")?;
     Ok(ExitCode::SUCCESS)
 }
 

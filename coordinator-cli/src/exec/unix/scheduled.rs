@@ -2,10 +2,10 @@
 
 use coordinator_core::BoxError;
 use coordinator_node::ScheduledRun;
-use nix::sys::signal::Signal;
 
 use super::holding::Subject;
 use super::program::Invocation;
+use super::signals::describe;
 use super::supervise::{Aborted, End, supervise_lease};
 use super::supervisor::Supervisor;
 use crate::failure::{self, Failure};
@@ -60,11 +60,4 @@ pub(super) fn report(run: &ScheduledRun, end: &Result<End, Aborted>) -> Result<(
         }
     };
     Err(detail.into())
-}
-
-fn describe(code: u8) -> String {
-    match Signal::try_from(i32::from(code) - 128) {
-        Ok(signal) => format!("exit code {code} ({signal})"),
-        Err(_) => format!("exit code {code}"),
-    }
 }

@@ -94,6 +94,14 @@ pub(super) fn code_of(signal: Signal) -> u8 {
     128 + signal as u8
 }
 
+/// Formats an exit code, along with the signal that it stands for, if any.
+pub(super) fn describe(code: u8) -> String {
+    match Signal::try_from(i32::from(code) - 128) {
+        Ok(signal) => format!("exit code {code} ({signal})"),
+        Err(_) => format!("exit code {code}"),
+    }
+}
+
 /// Re-raises the signal, so that shells break out of loops and systemd sees a clean stop.
 pub(super) fn exit_with(signal: Signal) -> ExitCode {
     // PID 1 in a container can't be killed by its own signal, and SIGQUIT would dump core.

@@ -70,7 +70,7 @@ pub(super) async fn supervise_shards(
 }
 
 /// Checks the grants periodically, and also as soon as `changed` completes.
-async fn supervise(
+pub(super) async fn supervise(
     supervisor: &Supervisor,
     invocation: &Invocation,
     holding: &mut Holding,
@@ -78,7 +78,15 @@ async fn supervise(
     changed: impl Future<Output = ()>,
 ) -> Result<End, Aborted> {
     let ttl = supervisor.options.ttl;
-    let launch_permit = supervisor.shared.launches.acquire().await.ok();
+    let turn = supervisor.shared.launches.acquire();
+    let launch_permit = match invocation.item.as_ref().and(holding.first_lease()) {
+        // Thousands of items can be queued. Launching each just to stop it would delay a handoff.
+        Some(item) => match item.until_drain(turn).await {
+            Some(permit) => permit.ok(),
+            None => return Ok(End::Drained(0)),
+        },
+        None => turn.await.ok(),
+    };
     // If the lease is already close to expiring, wait until it is either renewed or lost.
     while is_expiring(holding, ttl) {
         if holding.trust_left() == Some(Duration::ZERO) {
@@ -86,12 +94,15 @@ async fn supervise(
         }
         sleep(check_interval(ttl)).await;
     }
+    // Time spent waiting to start doesn't count toward the stall limit.
+    holding.report_progress();
     let program = deadline(holding, ttl)
         .and_then(|deadline| Program::start(invocation, supervisor, holding, deadline))
         .map_err(Aborted::NotStarted)?;
     let mut run = Run {
         supervisor,
         schedule: invocation.schedule.as_deref(),
+        item: invocation.item.as_deref(),
         holding,
         program,
         launch_permit,
@@ -135,6 +146,7 @@ enum Reason {
 struct Run<'a> {
     supervisor: &'a Supervisor,
     schedule: Option<&'a str>,
+    item: Option<&'a str>,
     holding: &'a mut Holding,
     program: Program,
     launch_permit: Option<SemaphorePermit<'a>>,
@@ -161,9 +173,7 @@ impl Run<'_> {
             }
             if !self.extend_deadline()? {
                 self.program.signal_group(Signal::SIGKILL);
-                self.warn(
-                    "the lease was not renewed in time; killed the program if it was still running",
-                );
+                self.warn_lost();
                 return Ok(End::Lost);
             }
             // The program may be a shell that exits immediately while its children are still
@@ -309,8 +319,22 @@ impl Run<'_> {
         }
     }
 
+    fn warn_lost(&self) {
+        let work =
+            match self.holding.stalled() {
+                Some(Subject::Shard(number, _)) => format!("shard {number}"),
+                Some(_) => "its item".into(),
+                None => return self.warn(
+                    "the lease was not renewed in time; killed the program if it was still running",
+                ),
+            };
+        self.warn(&format!(
+            "killed the program because it saved no checkpoint for {work} within --stall-limit"
+        ));
+    }
+
     fn warn(&self, text: &str) {
-        warn!(schedule = self.schedule, "{text}");
+        warn!(schedule = self.schedule, item = self.item, "{text}");
     }
 
     fn log_share(&self) {

@@ -22,6 +22,15 @@ export function element(tag, className, ...children) {
   return node;
 }
 
+// Returns phrases such as "64 shards", "2 moving" and "frozen".
+export function keyspaceFacts({ item_set, frozen, shards }) {
+  const counts = ["moving", "unowned", "pinned"].flatMap(word => {
+    const count = shards.filter(it => (word === "pinned" ? it.pin : it.state === word)).length;
+    return count ? [`${count} ${word}`] : [];
+  });
+  return [counted(shards.length, item_set ? "item" : "shard"), ...counts, ...(frozen ? ["frozen"] : [])];
+}
+
 export function setMarks(latest) {
   marks = latest;
 }

@@ -1,9 +1,12 @@
 // Polls state.json and renders it.
 
-import { byId, colored, counted, download, element, fill, member, setMarks, short, small, time } from "./dom.js";
+import { byId, colored, counted, download, element, fill, keyspaceFacts, member, setMarks, short, small, time } from "./dom.js";
+import { showItems } from "./items.js";
 import { showSchedules, statusCounts } from "./schedules.js";
 
 const MAX_LEASES = 30;
+const MAX_HOLDERS = 12;
+const MAX_CONTROLS = 30;
 const MAX_CHANGES = 12;
 const MAX_CELLS = 4096;
 const FRESH_MS = 5000;
@@ -16,6 +19,11 @@ let selected = null;
 
 const inState = (shards, wanted) => shards.filter(shard => shard.state === wanted);
 
+// Renders the first entries, and counts the rest.
+function capped(entries, limit, render) {
+  return [...entries.slice(0, limit).map(render), small(entries.length > limit ? `and ${entries.length - limit} more` : "")];
+}
+
 function selectable(node, name, title) {
   node.title = title;
   node.onclick = () => {
@@ -25,23 +33,54 @@ function selectable(node, name, title) {
   return node;
 }
 
+function exclusive(lease, verb) {
+  return element("div", "row", element("span", "", member(lease.member), small(verb), element("b", "", lease.name)),
+    small(`since ${time(lease.since)}`));
+}
+
+function lock(holders) {
+  const [{ kind, name, limit }] = holders;
+  if (kind === "lock" || kind === "write") return exclusive(holders[0], kind === "lock" ? " holds " : " writes ");
+  const usage = kind === "read" ? counted(holders.length, "reader") : `${holders.length} of ${counted(limit, "permit")}`;
+  return element("div", "", element("div", "row", element("b", "", name), small(usage)),
+    element("p", "chips", ...capped(holders, MAX_HOLDERS, it => member(it.member))));
+}
+
 function leases() {
   // Schedules show their own leaders.
   const leaders = state.leaders.filter(lease => !lease.name.startsWith("schedule/"));
-  const row = verb => lease => element("div", "row",
-    element("span", "", member(lease.member), small(verb), element("b", "", lease.name)),
-    small(`since ${time(lease.since)}`));
-  const rows = [...leaders.map(row(" leads ")), ...state.locks.map(row(" holds "))];
-  const hidden = rows.splice(MAX_LEASES).length;
-  const title = `${counted(leaders.length, "leader")}, ${counted(state.locks.length, "lock")}`;
-  return [element("h2", "", title), ...rows, small(hidden ? `and ${hidden} more` : "")];
+  const [semaphores, locks] = [[], []];
+  // The holders of a lock are adjacent.
+  for (const holder of state.locks) {
+    const groups = holder.kind === "permit" ? semaphores : locks;
+    const last = groups.at(-1);
+    if (last?.[0].name === holder.name && last[0].kind === holder.kind) last.push(holder);
+    else groups.push([holder]);
+  }
+  const counts = [counted(leaders.length, "leader"), counted(locks.length, "lock")];
+  if (semaphores.length) counts.push(counted(semaphores.length, "semaphore"));
+  const row = it => (Array.isArray(it) ? lock(it) : exclusive(it, " leads "));
+  return [element("h2", "", counts.join(", ")), ...capped([...leaders, ...semaphores, ...locks], MAX_LEASES, row)];
+}
+
+function controls() {
+  const older = short(state.controls_ignored_by.join(", "));
+  const warning = state.controls_error
+    ?? (older && `Controls are ignored while an older version is the planner. Upgrade ${older}.`);
+  const row = ({ kind, name, target, unmet }) => element("div", "control", small(kind), element("span", "cell",
+    element("b", "", short(name ?? "all keyspaces")), target ? ` → ${short(target)}` : "",
+    element("small", "problem", short(unmet ?? ""))));
+  const unmetFirst = state.controls.toSorted((a, b) => !a.unmet - !b.unmet);
+  return [element("h2", "", "Controls"), element("p", "problem", warning), ...capped(unmetFirst, MAX_CONTROLS, row)];
 }
 
 function members() {
   const isCompact = state.members.length > 16;
-  const rows = state.members.map(({ name, zone, shards, since, metadata }) => {
+  const rows = state.members.map(({ name, zone, shards, items, cordoned, since, metadata }) => {
+    const work = [shards && counted(shards, "shard"), items && counted(items, "item")].filter(Boolean).join(", ");
     const row = element("button", "row", member(name), small(isCompact ? "" : zone ?? ""),
-      small(isCompact ? shards || "" : shards ? counted(shards, "shard") : `since ${time(since)}`));
+      cordoned ? element("span", "tag", "cordoned") : "",
+      small(isCompact ? shards + items || "" : work || `since ${time(since)}`));
     row.id = `member:${name}`;
     row.setAttribute("aria-pressed", name === selected);
     return selectable(row, name, [name, ...Object.entries(metadata).map(pair => pair.join("="))].join("\n"));
@@ -49,36 +88,35 @@ function members() {
   return [element("h2", "", counted(rows.length, "member")), element("div", isCompact ? "many" : "", ...rows)];
 }
 
-function cell({ shard, state: condition, owner, next, token }) {
+function cell({ shard, state: condition, owner, next, token, pin }) {
   const node = colored(element("span", condition, shard), owner);
   node.classList.toggle("fresh", Date.now() - token < FRESH_MS);
   node.classList.toggle("other", selected !== null && selected !== owner);
-  return selectable(node, owner, `shard ${shard}: ${owner ?? "unowned"}${next ? ` → ${next}` : ""}`);
+  node.classList.toggle("pinned", Boolean(pin));
+  const details = `${next ? ` → ${next}` : ""}${pin ? `, pinned to ${pin}` : ""}`;
+  return selectable(node, owner, `shard ${shard}: ${owner ?? "unowned"}${details}`);
 }
 
-function keyspace({ name, shards }) {
+function keyspace({ name, frozen, shards }) {
   const perCell = Math.ceil(shards.length / MAX_CELLS);
   const map = element("div", shards.length > 128 ? "map fine" : "map");
   for (let first = 0; first < shards.length; first += perCell) {
     const some = shards.slice(first, first + perCell);
-    map.append(cell(inState(some, "unowned")[0] ?? inState(some, "moving")[0] ?? some[0]));
+    map.append(cell(inState(some, "unowned")[0] ?? inState(some, "moving")[0] ?? some.find(it => it.pin) ?? some[0]));
   }
-  const facts = [counted(shards.length, "shard")];
-  for (const condition of ["moving", "unowned"]) {
-    const count = inState(shards, condition).length;
-    if (count) facts.push(`${count} ${condition}`);
-  }
+  const facts = keyspaceFacts({ frozen, shards });
   if (perCell > 1) facts.push(`${perCell} per cell`);
   const legend = selected === null
-    ? small("Striped: moving. Red: unowned. Outlined: just moved. Click a shard to see its owner.")
+    ? small("Striped: moving. Red: unowned. Outlined: just moved. Round: pinned. Click a shard to see its owner.")
     : element("p", "", small("Highlighted: "), member(selected));
   return element("section", "", element("h2", "", name, " ", small(facts.join(" · "))), map, legend);
 }
 
 function changes() {
   const side = names => (names.length > 1 ? counted(names.length, "member") : member(names[0]));
-  const rows = state.changes.slice(0, MAX_CHANGES).map(({ at, kind, name, shards, from, to, cause }) => {
-    const detail = shards.length === 1 ? `shard ${shards}` : shards.length ? counted(shards.length, "shard") : kind;
+  const rows = state.changes.slice(0, MAX_CHANGES).map(({ at, kind, name, shards, item_set, from, to, cause }) => {
+    let detail = shards.length === 1 ? `shard ${shards}` : shards.length ? counted(shards.length, "shard") : kind;
+    if (item_set) detail = counted(shards.length, "item");
     return element("div", "change", small(time(at)), element("span", "", name, " ", small(detail)),
       element("span", "", side(from), " → ", side(to)), small(short(cause)));
   });
@@ -90,16 +128,23 @@ function draw() {
   if (!Object.hasOwn(state.marks, selected)) selected = null;
   document.title = `${state.group} · Coordinator`;
   fill("group", [state.group]);
+  byId("controls").hidden = !state.controls.length && !state.controls_error;
+  fill("controls", controls());
   fill("leases", leases());
   fill("members", members());
-  fill("keyspaces", state.keyspaces.map(keyspace));
+  fill("keyspaces", state.keyspaces.filter(it => !it.item_set).map(keyspace));
+  showItems(state, selected);
   fill("history", changes());
 }
 
 function findProblems() {
-  const unowned = inState(state.keyspaces.flatMap(it => it.shards), "unowned").length;
   const problems = state.schedules_error ? ["Schedules out of date"] : statusCounts(["failing", "overdue"], "schedule");
-  return unowned ? [...problems, `${counted(unowned, "shard")} unowned`] : problems;
+  for (const noun of ["shard", "item"]) {
+    const keyspaces = state.keyspaces.filter(it => it.item_set === (noun === "item"));
+    const unowned = inState(keyspaces.flatMap(it => it.shards), "unowned").length;
+    if (unowned) problems.push(`${counted(unowned, noun)} unowned`);
+  }
+  return problems;
 }
 
 function showStatus(error) {

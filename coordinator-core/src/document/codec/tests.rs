@@ -43,6 +43,7 @@ fn fixed() -> impl Strategy<Value = Document> {
     let parts = (1..20_u16, routing(), 0..NUMBER_LIMIT);
     parts.prop_flat_map(|(members, routing, planner)| {
         vec(slot(members), 1..200).prop_map(move |slots| Document {
+            items: None,
             epoch: EPOCH,
             planner: FencingToken::new(planner),
             layout: Layout::Fixed {
@@ -58,6 +59,7 @@ fn fixed() -> impl Strategy<Value = Document> {
 fn dense() -> impl Strategy<Value = Document> {
     (0..20_u16, routing(), vec(any::<bool>(), 20), 1..500_u64).prop_map(
         |(members, routing, revoked, token)| Document {
+            items: None,
             epoch: EPOCH,
             planner: FencingToken::new(7),
             layout: Layout::Dense,
@@ -166,7 +168,7 @@ fn an_unknown_format_is_rejected() {
     assert_eq!(error, BadDocument::Format { found: 2 });
     assert_eq!(
         error.to_string(),
-        "unsupported assignment format 2; this version supports formats 1 to 1"
+        "unsupported assignment format 2; this version supports formats 1 and 4"
     );
     assert_eq!(document.encode_in(0), Err(BadDocument::Format { found: 0 }));
 }
@@ -230,4 +232,31 @@ fn a_steady_keyspace_costs_little_more_than_two_bytes_a_shard() {
     }
     document.members.truncate(8);
     assert!(document.encode().unwrap().len() < 2 * 65_535 + 200);
+}
+
+/// N1.
+#[test]
+fn an_item_set_appends_validated_names_to_format_1() {
+    let shards = Document::new(
+        FencingToken::new(7),
+        Layout::Fixed { shards: 3 },
+        Routing::Xxh3,
+    )
+    .stamped(EPOCH);
+    let with_names = |names: &[u8]| [&[4], &shards.encode().unwrap()[1..], names].concat();
+    let items = shards
+        .clone()
+        .with_items([Some("x".into()), None, Some("yz".into())]);
+    let bytes = with_names(b"\x01x\x00\x02yz");
+    assert_eq!(items.encode().unwrap(), bytes);
+    assert_eq!(Document::decode(EPOCH, &bytes), Ok(items));
+    // A duplicate, NUL, invalid UTF-8, and a truncated name.
+    for names in [
+        b"\x01x\x00\x01x",
+        b"\x01x\x00\x01\x00",
+        b"\x01x\x00\x01\xff",
+        b"\x01x\x00\x02y",
+    ] {
+        assert!(Document::decode(EPOCH, &with_names(names)).is_err());
+    }
 }

@@ -25,7 +25,7 @@ pub(super) fn propose(
     if current.is_stable() {
         let participants = planned.update(view, next_deadline);
         // An absent member keeps its shard unless another member joins or leaves (S5).
-        let awaited = recipients(view, &participants, true);
+        let awaited = wanted_split(view, current, &participants);
         if is_split_for(current, &awaited) {
             return with_tombstones(view, current);
         }
@@ -45,6 +45,26 @@ pub(super) fn propose(
     // Include members that joined while the old split was draining.
     planned.accept(now, view.participants.clone());
     Some(new_split(current, &present, ended_owners(view, current)))
+}
+
+/// Returns the members that should have a shard, including absent ones in their grace period. A
+/// frozen split is kept for as long as all its owners remain (O1).
+pub(super) fn wanted_split(
+    view: &PlanningView<'_>,
+    current: &Document,
+    participants: &[Participant],
+) -> Vec<Participant> {
+    if view.is_frozen() && !current.slots.is_empty() {
+        let remaining = owners(current).map(|owner| {
+            let id = owner?.id();
+            let at = participants.binary_search_by(|it| it.member_key.id().cmp(id));
+            Some(participants[at.ok()?].clone())
+        });
+        if let Some(all) = remaining.collect() {
+            return all;
+        }
+    }
+    recipients(view, participants, true)
 }
 
 /// Returns the members that get a shard, in order. A flapping member can only keep or reclaim its
@@ -71,7 +91,7 @@ fn recipients(
             // Absent members are left out of a new split.
             Availability::Away => include_away && owns_shard(participant),
         };
-        part && participant.weight > 0
+        part && participant.weight > 0 && !participant.cordoned
     };
     participants.iter().filter(gets_shard).cloned().collect()
 }
@@ -184,6 +204,7 @@ fn new_split(current: &Document, members: &[Participant], ended: Vec<MemberLife>
             granted,
             revoked: 0,
             freed: current.slots.len().saturating_sub(granted),
+            items_changed: false,
         },
         document: Document {
             members: members

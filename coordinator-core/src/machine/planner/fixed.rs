@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::Summary;
 use super::proposal::Proposal;
 use super::view::{Availability, OwnerStatus, Participant, PlanningView};
+use super::{Summary, pins, stalls};
 use crate::document::{Document, Layout, MemberIndex, MemberKey, MemberLife, Slot};
 use crate::numbers::{Epoch, FencingToken, ShardId};
 use crate::strategy::{Candidate, PlacementInput, Strategy};
@@ -33,12 +33,23 @@ pub(super) fn propose(
         }
     };
     let start = view.input.document.or(last_document).unwrap_or(current);
-    let target = target(start, participants, strategy);
+    let start = stalls::without_stalled(view, start);
+    let target = target(view, &start, participants, strategy);
+    Some(advance(view, current, participants, target))
+}
+
+/// Moves each shard one step toward its target.
+pub(super) fn advance(
+    view: &PlanningView<'_>,
+    current: &Document,
+    participants: &[Participant],
+    target: Vec<Option<MemberIndex>>,
+) -> Proposal {
     let mut builder = AssignmentBuilder::new(view, current, participants);
     for ((shard, slot), target) in current.numbered().zip(target) {
         builder.add_slot(shard, slot, target);
     }
-    Some(builder.finish(current))
+    builder.finish(current)
 }
 
 /// Maps each member in the document to the participant with the same *name*, so that a member gets
@@ -55,8 +66,10 @@ fn participants_by_name(
     document.members.iter().map(find).collect()
 }
 
-/// Returns the participant that should own each shard.
-fn target(
+/// Returns the participant that should own each shard. A freeze takes precedence over cordons, and
+/// cordons over pins (O1).
+pub(super) fn target(
+    view: &PlanningView<'_>,
     document: &Document,
     participants: &[Participant],
     strategy: &dyn Strategy,
@@ -72,13 +85,36 @@ fn target(
         *participants_by_name.get(usize::from(member))?
     };
     let held: Vec<_> = document.slots.iter().map(holder).collect();
+    let pinned = pins::resolve(view, document, participants, &held);
+    let stays = |at: &MemberIndex| !participants[usize::from(*at)].cordoned;
+    let wanted = pinned.iter().zip(&held);
+    let wanted: Vec<_> = wanted
+        .map(|(pin, held)| pin.or(held.filter(stays)))
+        .collect();
+    let mut target = run_strategy(strategy, participants, &wanted, &pinned);
+    let is_frozen = view.is_frozen();
+    for ((target, held), pin) in target.iter_mut().zip(held).zip(pinned) {
+        let frozen = held.filter(|_| is_frozen);
+        *target = frozen.or(pin).or(*target);
+    }
+    target
+}
+
+fn run_strategy(
+    strategy: &dyn Strategy,
+    participants: &[Participant],
+    held: &[Option<MemberIndex>],
+    pinned: &[Option<MemberIndex>],
+) -> Vec<Option<MemberIndex>> {
     let candidates: Vec<_> = participants.iter().map(Participant::candidate).collect();
-    let mut target = strategy.target(&PlacementInput::new(&candidates, &held));
+    let mut input = PlacementInput::new(&candidates, held);
+    input.pinned = pinned;
+    let mut target = strategy.target(&input);
     // Strategies are user code, so ignore any invalid entries.
     target.resize(held.len(), None);
     for (target, held) in target.iter_mut().zip(held) {
         let participant = target.and_then(|at| participants.get(usize::from(at)));
-        if !participant.is_some_and(|participant| participant.receives || *target == held) {
+        if !participant.is_some_and(|participant| participant.receives || target == held) {
             *target = None;
         }
     }
@@ -87,7 +123,8 @@ fn target(
 
 impl Participant {
     fn candidate(&self) -> Candidate<'_> {
-        let mut candidate = Candidate::new(self.member_key.id().as_str()).weight(self.weight);
+        let weight = if self.cordoned { 0 } else { self.weight };
+        let mut candidate = Candidate::new(self.member_key.id().as_str()).weight(weight);
         candidate.zone = self.zone.as_deref();
         candidate.receives = self.receives;
         candidate
@@ -146,10 +183,13 @@ impl<'a> AssignmentBuilder<'a> {
 
     /// Appends a shard's next state, following the table of legal transitions.
     fn add_slot(&mut self, shard: ShardId, slot: &Slot, target: Option<MemberIndex>) {
+        let restarts = |token| self.view.input.directives.restarts(shard, token);
         let next = match *slot {
             Slot::Free { .. } => self.hand_over(slot, target),
             Slot::Owned { member, token } => match self.view.status(member) {
-                OwnerStatus::Live if self.is_target(target, member) => self.keep(member, token),
+                OwnerStatus::Live if self.is_target(target, member) && !restarts(token) => {
+                    self.keep(member, token)
+                }
                 OwnerStatus::Live => {
                     self.summary.revoked += 1;
                     self.urgent = true;

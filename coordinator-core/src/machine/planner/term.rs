@@ -4,15 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::directives::Directives;
 use super::next_deadline::NextDeadline;
 use super::proposal::{PlannedMembers, Proposal};
+use super::stalls::StallPenalties;
 use super::view::{OwnerStatus, PlanningInput, PlanningView, SnapshotReply};
 use super::{
     EvictCause, MIN_REFRESH_INTERVAL, PlannedSwap, Planner, PlannerAction, ResignCause, dense,
-    fixed,
+    fixed, items,
 };
 use crate::document::{BadDocument, Document, Layout, MemberLife};
 use crate::errors::ErrorKind;
+use crate::items::ItemList;
 use crate::member::{Eviction, Snapshot};
 use crate::numbers::{Epoch, FencingToken};
 use crate::time::Moment;
@@ -101,6 +104,11 @@ struct PlanState {
     /// When a plan was last stored, found unnecessary or deliberately postponed (S9).
     completed_at: Moment,
     members: PlannedMembers,
+    stalls: StallPenalties,
+    /// The operator controls, or `None` while they are being read.
+    directives: Option<Arc<Directives>>,
+    /// The latest list from an item set's source.
+    items: Option<ItemList>,
 }
 
 /// Timers for evicting unresponsive members.
@@ -126,6 +134,7 @@ impl PlannerTerm {
             },
             plan: PlanState {
                 completed_at: now,
+                directives: Some(Arc::default()),
                 ..PlanState::default()
             },
             evictions: Evictions::default(),
@@ -242,6 +251,16 @@ impl PlannerTerm {
         self.plan.dirty = true;
     }
 
+    pub(super) fn set_items(&mut self, list: ItemList) {
+        self.plan.dirty |= self.plan.items.as_ref() != Some(&list);
+        self.plan.items = Some(list);
+    }
+
+    pub(super) fn set_directives(&mut self, directives: Option<Directives>) {
+        self.plan.directives = directives.map(Arc::new);
+        self.plan.dirty = true;
+    }
+
     pub(super) fn members_read(
         &mut self,
         now: Moment,
@@ -295,6 +314,7 @@ impl PlannerTerm {
             next_deadline.at_any(match self.document.cached {
                 CachedDocument::Unread => Some(ready),
                 CachedDocument::Stored { .. } if self.members.cached.is_none() => None,
+                CachedDocument::Stored { .. } if self.plan.directives.is_none() => None,
                 CachedDocument::Stored { .. } if self.plan.dirty => Some(ready),
                 CachedDocument::Stored { .. } => self.plan.replan_at.map(|at| at.max(ready)),
             });
@@ -409,7 +429,7 @@ impl PlannerTerm {
 }
 
 impl Planner {
-    /// Computes a plan and requests a swap, provided that a plan is due and both reads have
+    /// Computes a plan and requests a swap, provided that a plan is due and all reads have
     /// completed.
     pub(super) fn plan(
         &mut self,
@@ -420,9 +440,11 @@ impl Planner {
         if !term.may_plan(now) {
             return Ok(());
         }
-        let (CachedDocument::Stored { epoch, at }, Some(reply)) =
-            (term.document.cached, term.members.cached.clone())
-        else {
+        let (CachedDocument::Stored { epoch, at }, Some(reply), Some(directives)) = (
+            term.document.cached,
+            term.members.cached.clone(),
+            term.plan.directives.clone(),
+        ) else {
             return Ok(());
         };
         let stored = self.last_document.as_ref().filter(|_| epoch.is_some());
@@ -431,6 +453,7 @@ impl Planner {
         let input = PlanningInput {
             now,
             config: &self.config,
+            directives: &directives,
             document: stored,
             known_at: at,
             reply: &reply,
@@ -441,13 +464,16 @@ impl Planner {
         next_deadline.at_any(recovery_until);
         term.evict(&view, &mut next_deadline, out);
         let proposal = match self.config.layout {
-            Layout::Fixed { shards } => fixed::propose(
-                &view,
-                &term.plan.members.update(&view, &mut next_deadline),
-                &*self.strategy,
-                shards,
-                self.last_document.as_ref(),
-            ),
+            Layout::Fixed { shards } => {
+                let members = term.plan.members.update(&view, &mut next_deadline);
+                let members = term.plan.stalls.apply(&view, members, &mut next_deadline);
+                let (strategy, last) = (&*self.strategy, self.last_document.as_ref());
+                if self.config.items {
+                    items::propose(&view, &members, strategy, term.plan.items.as_ref(), last)
+                } else {
+                    fixed::propose(&view, &members, strategy, shards, last)
+                }
+            }
             Layout::Dense => dense::propose(&view, &mut term.plan.members, &mut next_deadline),
         };
         term.refresh_by(view.refresh_at);

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::directives::Directives;
 use super::next_deadline::NextDeadline;
 use super::{MIN_REFRESH_INTERVAL, PlannerConfig};
 use crate::document::{DOCUMENT_FORMAT, Document, MemberIndex, MemberKey, MemberLife, Slot};
@@ -66,6 +67,8 @@ pub(super) struct Participant {
     pub(super) weight: u32,
     pub(super) zone: Option<String>,
     pub(super) receives: bool,
+    /// Whether an operator wants this member to give up its shards.
+    pub(super) cordoned: bool,
     pub(super) availability: Availability,
 }
 
@@ -74,6 +77,7 @@ pub(super) struct Participant {
 pub(super) struct PlanningInput<'a> {
     pub(super) now: Moment,
     pub(super) config: &'a PlannerConfig,
+    pub(super) directives: &'a Directives,
     /// The stored document.
     pub(super) document: Option<&'a Document>,
     /// When the document was last known to be current.
@@ -145,6 +149,27 @@ impl<'a> PlanningView<'a> {
         let report = self.reports.get(usize::from(member)).copied().flatten();
         self.status(member) == OwnerStatus::Live
             && report.is_some_and(|it| it.seen >= since && !it.draining.contains(&shard))
+    }
+
+    /// Returns the shards whose work has stalled, and their owners. An owner reports a stall by
+    /// listing a shard as draining before it is revoked (N4).
+    pub(super) fn stalled(&self) -> impl Iterator<Item = (ShardId, &'a MemberLife)> {
+        let reports = self.reports.iter().zip(self.input.members());
+        let reports = reports.filter_map(|(report, member)| Some(((*report)?, member)));
+        reports.flat_map(move |(report, reporter)| {
+            report.draining.iter().filter_map(move |shard| {
+                let document = self.input.document?;
+                let Slot::Owned { member, token } =
+                    *document.slots.get(usize::from(shard.get()))?
+                else {
+                    return None;
+                };
+                let is_current = document.member(member) == Some(reporter)
+                    && report.seen >= token
+                    && self.status(member) == OwnerStatus::Live;
+                is_current.then_some((*shard, reporter))
+            })
+        })
     }
 
     /// Returns the unacked revocations of live owners, as (owner, revocation epoch).
@@ -232,14 +257,48 @@ impl<'a> PlanningView<'a> {
                 weight: member.profile.weight,
                 zone: member.profile.zone.clone(),
                 receives: availability == Availability::Live && penalty_until.is_none(),
+                cordoned: false,
                 availability,
             });
         }
+        self.apply_cordons();
         // If only flapping members are left, give them shards anyway (S7).
         let receives = |participant: &Participant| participant.receives && participant.weight > 0;
         if !self.participants.iter().any(receives) {
             for participant in &mut self.participants {
-                participant.receives = participant.availability == Availability::Live;
+                participant.receives =
+                    participant.availability == Availability::Live && !participant.cordoned;
+            }
+        }
+    }
+
+    /// Returns whether shards must stay with their holders (O1). Besides an operator's freeze, this
+    /// applies while every uncordoned member is restarting. Cordons are then ignored for failover,
+    /// but must not cost those members their reserved shards (S5).
+    pub(super) fn is_frozen(&self) -> bool {
+        let directives = self.input.directives;
+        let (mut ignores_cordon, mut has_uncordoned) = (false, false);
+        for participant in &self.participants {
+            if directives.cordons.contains(participant.member_key.id()) {
+                ignores_cordon |= !participant.cordoned;
+            } else {
+                has_uncordoned |= participant.weight > 0;
+            }
+        }
+        directives.frozen || (ignores_cordon && has_uncordoned)
+    }
+
+    /// Marks the cordoned participants, unless no other member could take their shards (O1).
+    fn apply_cordons(&mut self) {
+        let cordons = &self.input.directives.cordons;
+        let is_listed = |it: &Participant| cordons.contains(it.member_key.id());
+        let can_take_over = |it: &Participant| {
+            !is_listed(it) && it.weight > 0 && it.availability != Availability::Away
+        };
+        if self.participants.iter().any(can_take_over) {
+            for participant in self.participants.iter_mut().filter(|it| is_listed(it)) {
+                participant.cordoned = true;
+                participant.receives = false;
             }
         }
     }

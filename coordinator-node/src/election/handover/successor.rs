@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use coordinator_core::__private::excerpt;
-use coordinator_core::{BoxError, Bytes, ErrorKind, Key, MEMBER_FORMAT, Member, MemberId};
+use coordinator_core::{BoxError, Bytes, ErrorKind, Key, Member, MemberId};
 use rand::RngExt as _;
 use tokio::time::{sleep, timeout};
 
@@ -16,10 +16,7 @@ use super::message::{ElectionMessage, Readiness};
 use crate::bus::{Incoming, Subscription};
 use crate::errors::TransferError;
 use crate::runtime::backend_call::call_within;
-
-/// The profile format of members that reply to probes. It implies [`MEMBER_FORMAT`].
-pub(crate) const PROBE_FORMAT: u16 = 3;
-const _: () = assert!(PROBE_FORMAT > MEMBER_FORMAT);
+use crate::runtime::profile_format::replies_to_probes;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// How many probes a silent member gets. Counting probes instead of time keeps a stall in this
@@ -57,7 +54,7 @@ impl Successor<'_> {
             return self.verdict(self.probe_locally().await);
         }
         let listed = || roster()?.into_iter().find(|it| it.id == *self.id);
-        let is_older = |member: &Member| member.profile.format < PROBE_FORMAT;
+        let is_older = |member: &Member| !replies_to_probes(member);
         // The roster can lag behind the store, but vote-based elections work without the store.
         let member = match self.look_up().await {
             Err(error @ TransferError::Unavailable { .. }) => Some(listed().ok_or(error)?),

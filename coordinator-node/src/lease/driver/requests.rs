@@ -1,6 +1,7 @@
 //! The lease driver's requests to the store.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use coordinator_core::machine::lease::Event;
 use coordinator_core::{
@@ -11,6 +12,10 @@ use futures_util::FutureExt;
 use super::Driver;
 use crate::runtime::backend_call::catch_backend_panic;
 use crate::telemetry;
+
+/// The interval of the hints that replace a store's notifications. The state machine backs off after
+/// the first few.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Driver {
     pub(super) fn acquire(&mut self, request: u64, floor: Option<FencingToken>, deadline: Moment) {
@@ -74,7 +79,17 @@ impl Driver {
     /// Starts waiting for a hint that the lease may be free. An existing wait is left running to
     /// keep its place in the queue.
     pub(super) fn wait_turn(&mut self) {
-        if self.turn.is_idle() {
+        if !self.turn.is_idle() {
+            return;
+        }
+        if self.config.role.polls_eagerly() && !self.locks.capabilities().wakes {
+            let (clock, at) = (
+                self.context.clock.clone(),
+                self.context.now() + POLL_INTERVAL,
+            );
+            self.turn
+                .start(async move { clock.sleep_until(Some(at)).map(Ok).await });
+        } else {
             let turn = self.call(|locks, claim| async move { locks.wait_turn(&claim).await });
             self.turn.start(turn);
         }

@@ -51,11 +51,12 @@ impl Driver {
         let state = LeaseState::new(lease, clock, config.stall_limit, until);
         let state = Arc::new(state.keeping(&context.backend));
         let ttl = config.timing.ttl();
-        self.work = Some(
+        let begin = || {
             context
                 .work
-                .begin(config.kind, &config.name, config.drain_timeout),
-        );
+                .begin(config.kind, &config.name, config.drain_timeout)
+        };
+        self.work = config.role.is_work().then(begin);
         self.pending_release = Some(
             context
                 .pending_releases
@@ -86,6 +87,7 @@ impl Driver {
                 finished: self.finished.subscribe(),
             },
             work_stopped: Arc::new(self.work_stopped.clone().drop_guard()),
+            parts: None,
             ttl,
             context: self.context.clone(),
             _panic_reporter: panic_reporter,
@@ -110,7 +112,7 @@ impl Driver {
         let CampaignConfig { key, label, .. } = &self.config;
         let token = state.lease_info().token;
         let (group, member) = (&self.context.group, &self.context.member_id);
-        if cause == LostCause::Overran {
+        if cause == LostCause::Overran && self.config.role.is_work() {
             warn!(%group, %member, %key, %token, "work exceeded its drain timeout; canceling it");
             self.context.cut_short(&self.config.name);
         } else if cause == LostCause::Released && self.config.is_short_term() {

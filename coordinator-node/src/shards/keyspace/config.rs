@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_core::__private::check_item_set;
 use coordinator_core::{Keyspace, Layout, Routing, Sticky, Strategy};
 
 use super::Handoff;
+use crate::shards::item_source::SourceConfig;
 
 /// The shard count used when a keyspace is configured with just a name.
 pub const DEFAULT_SHARDS: u16 = 256;
@@ -68,6 +70,16 @@ pub struct ShardConfig {
     pub restart_at_most: Duration,
     /// What to do when shard work fails or panics. Defaults to [`OnError::Restart`].
     pub on_error: OnError,
+    /// How long a shard's work may go without progress before it is canceled and the shard moves to
+    /// another member. Disabled by default. Detecting a stall can take up to 25% longer.
+    ///
+    /// Calling `progress`, completing a `load` or `save`, and waiting in `tick` or `until_drain`
+    /// all count as progress. After a stall, the member keeps its other shards but gets no new ones
+    /// for four stall limits or four TTLs, whichever is longer. If the shard can't move, as in the
+    /// dense layout, its work restarts on the same member after one TTL.
+    pub stall_limit: Option<Duration>,
+    /// Set if the keyspace is an item set.
+    pub(crate) items: Option<SourceConfig>,
 }
 
 impl ShardConfig {
@@ -85,6 +97,8 @@ impl ShardConfig {
             restart_after: Duration::from_millis(100),
             restart_at_most: Duration::from_secs(30),
             on_error: OnError::default(),
+            stall_limit: None,
+            items: None,
         }
     }
 
@@ -148,6 +162,12 @@ impl ShardConfig {
         self
     }
 
+    /// Sets [`Self::stall_limit`].
+    pub fn stall_limit(mut self, duration: Duration) -> Self {
+        self.stall_limit = Some(duration);
+        self
+    }
+
     /// Returns a fixed layout with the configured shard count.
     pub(crate) fn fixed_layout(&self) -> Layout {
         let shards = self.shards;
@@ -156,6 +176,10 @@ impl ShardConfig {
 
     /// Validates the settings.
     pub(crate) fn check(&self, layout: Layout) -> Result<(), String> {
+        if let Some(items) = &self.items {
+            check_item_set(&self.name)?;
+            items.check()?;
+        }
         self.name.check().map_err(|error| error.to_string())?;
         if layout == (Layout::Fixed { shards: 0 }) {
             return Err("shard count must be between 1 and 65535, got 0".into());
@@ -163,6 +187,7 @@ impl ShardConfig {
         let durations = [
             ("drain_timeout", self.drain_timeout),
             ("restart_after", self.restart_after),
+            ("stall_limit", self.stall_limit.unwrap_or(Duration::MAX)),
         ];
         for (field, duration) in durations {
             if duration.is_zero() {

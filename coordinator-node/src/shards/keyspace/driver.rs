@@ -4,6 +4,7 @@
 mod backlog;
 mod document;
 mod runs;
+mod stalls;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,6 +37,7 @@ use crate::shards::planner;
 /// Tracks a shard from the time it is granted to this node until it is released.
 struct Run {
     state: Arc<LeaseState>,
+    item: Option<Arc<str>>,
     /// The incarnation the shard was granted to.
     incarnation: Option<Incarnation>,
     /// When the state machine asked this run to stop. If set, the state machine is waiting for the
@@ -63,6 +65,7 @@ pub(super) struct Driver {
     /// Keeps this node's planner running while it serves the keyspace.
     planning: Option<DropGuard>,
     runs: BTreeMap<GrantId, Run>,
+    stalls_checked_at: Moment,
     backlog: Backlog,
     reading: CallSlot<(MemoryId, Read)>,
     /// Whether to read again after the in-flight read, which may have started before the latest
@@ -108,6 +111,7 @@ impl Driver {
             serving: None,
             planning: None,
             runs: BTreeMap::new(),
+            stalls_checked_at: now,
             backlog: Backlog::new(now),
             reading: CallSlot::new(),
             read_again: false,
@@ -131,7 +135,11 @@ impl Driver {
     pub(super) async fn run(mut self) {
         loop {
             let context = &self.served.context;
-            let deadlines = [self.machine_deadline, self.next_read()];
+            let deadlines = [
+                self.machine_deadline,
+                self.next_read(),
+                self.next_stall_check(),
+            ];
             let deadline = deadlines.into_iter().flatten().min();
             let running = self.shutdown == Shutdown::NotBegun;
             tokio::select! {
@@ -303,7 +311,11 @@ impl Driver {
         }
         let mut config = ShardRunnerConfig::new(request.config.drain_timeout);
         config.overlap = request.handoff() == Handoff::Immediate;
-        info!(keyspace = %self.served.keyspace, layout = %request.layout, "serving");
+        if request.config.items.is_some() {
+            info!(keyspace = %self.served.keyspace, "serving items");
+        } else {
+            info!(keyspace = %self.served.keyspace, layout = %request.layout, "serving");
+        }
         self.planning = self.plan(&request);
         self.serving = Some(request);
         self.served.state.send_modify(|state| {
@@ -325,7 +337,10 @@ impl Driver {
         config.grace_period = served.grace_period;
         config.drain_timeout = served.drain_timeout;
         config.ttl = context.timing.ttl();
-        planner::serve(context, membership, config, served.strategy.clone())
+        config.items = served.items.is_some();
+        config.stall_limit = served.stall_limit;
+        let (strategy, source) = (served.strategy.clone(), served.items.clone());
+        planner::serve(context, membership, config, strategy, source)
     }
 
     fn stop_serving(&mut self, how: Stop) {

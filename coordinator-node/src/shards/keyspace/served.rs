@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use coordinator_backend_kit::Mutex;
-use coordinator_core::{AssignmentStore, Keyspace, Layout, Mismatch, StoreId};
+use coordinator_core::{AssignmentStore, Keyspace, Layout, Mismatch, ShardId, StoreId};
 use tokio::sync::Notify;
 
 use super::ShardConfig;
@@ -151,6 +151,14 @@ impl ServedKeyspace {
 
     pub(crate) fn take_commands(&self) -> PendingCommands {
         std::mem::take(&mut *self.commands.lock())
+    }
+
+    /// Names a shard or item in health and shutdown reports.
+    pub(crate) fn work_name(&self, shard: ShardId, item: Option<&str>) -> String {
+        match item {
+            Some(item) => format!("item {}/{item}", self.keyspace),
+            None => format!("shard {}/{shard}", self.keyspace),
+        }
     }
 
     pub(crate) fn next_save(&self) -> u64 {

@@ -127,7 +127,8 @@ impl Service {
                 Ok(Some(stored)) => {
                     let document = Document::decode(stored.epoch, &stored.document);
                     let document = document.map_err(|error| rejected(error.into()))?;
-                    let agreed = document.agrees(layout, config.routing);
+                    let agreed =
+                        document.agrees_with(layout, config.routing, config.items.is_some());
                     return agreed.map_err(|mismatch| rejected(mismatch.into()));
                 }
                 Err(error @ AssignmentError::Rejected { .. }) => {

@@ -4,8 +4,9 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use coordinator_core::__private::item_checkpoint;
 use coordinator_core::{
-    Backend, Epoch, FencingToken, Incarnation, Key, Layout, Lease, Routing, ShardId,
+    Backend, Epoch, FencingToken, Incarnation, Key, Keyspace, Layout, Lease, Routing, ShardId,
 };
 
 use super::served::{KeepAlive, ServeRequest, ServedKeyspace};
@@ -30,6 +31,11 @@ pub(crate) struct ShardLease {
     pub(crate) window: Arc<SharedWindow>,
     pub(crate) shard: ShardId,
     pub(crate) token: Epoch,
+    /// The item in this slot, if the keyspace is an item set.
+    pub(crate) item: Option<Arc<str>>,
+    /// With `checkpoint_shard`, the location of the checkpoint and its fence (N3).
+    pub(crate) checkpoint_keyspace: Keyspace,
+    pub(crate) checkpoint_shard: ShardId,
     pub(crate) count: NonZeroU16,
     pub(crate) routing: Routing,
     /// The shard's keyspace. This reference also keeps the backend's liveness connections open for
@@ -50,6 +56,7 @@ impl ShardLease {
         request: &ServeRequest,
         (shard, token): GrantId,
         count: NonZeroU16,
+        item: Option<Arc<str>>,
         tenure: &Tenure,
     ) -> Arc<Self> {
         let incarnation = tenure.incarnation;
@@ -62,7 +69,13 @@ impl ShardLease {
             Layout::Dense => FencingToken::from(token).max(FencingToken::new(incarnation.get())),
         };
         let context = &served.context;
-        let name = format!("{}/{shard}", served.keyspace);
+        let (checkpoint_keyspace, checkpoint_shard) = match &item {
+            Some(item) => item_checkpoint(&served.keyspace, item),
+            None => (served.keyspace.clone(), shard),
+        };
+        let work_name = served.work_name(shard, item.as_deref());
+        // Fenced writes find the checkpoint by parsing this key.
+        let name = format!("{checkpoint_keyspace}/{checkpoint_shard}");
         let key = Key::scoped(&context.group, "shard", &name);
         let owner = context.member_id.clone();
         let lease = Lease::new(key, owner, fence, served.store_id.clone());
@@ -72,6 +85,9 @@ impl ShardLease {
             window: tenure.window.clone(),
             shard,
             token,
+            item,
+            checkpoint_keyspace,
+            checkpoint_shard,
             count,
             routing: request.config.routing,
             served: served.clone(),
@@ -79,7 +95,7 @@ impl ShardLease {
             _node: request.node.clone(),
             ticket: context
                 .work
-                .begin(WorkKind::Ownership, format!("shard {name}"), drain_timeout),
+                .begin(WorkKind::Ownership, work_name, drain_timeout),
         })
     }
 

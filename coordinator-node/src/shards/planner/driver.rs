@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_core::__private::{Directives, ItemList};
 use coordinator_core::machine::lease::Patience;
 use coordinator_core::machine::planner::{
     EvictCause, PlannedSwap, Planner, PlannerAction as Action, PlannerConfig,
@@ -20,14 +21,16 @@ use futures_util::stream::FuturesUnordered;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, trace, warn};
 
+use super::controls::ControlWatcher;
 use super::moves::MoveTracker;
-use crate::lease::{CampaignConfig, CampaignResult, HeldLease, LeaseState, campaign};
+use crate::lease::{CampaignConfig, CampaignResult, HeldLease, LeaseState, Role, campaign};
 use crate::members::{Membership, MembershipState, WantsReports};
 use crate::runtime::active_work::WorkKind;
 use crate::runtime::backend_call;
 use crate::runtime::call_slot::CallSlot;
 use crate::runtime::context::Context;
 use crate::runtime::watch;
+use crate::shards::item_source::{ItemFeed, SourceConfig};
 use crate::telemetry;
 
 enum PlannerLease {
@@ -45,12 +48,17 @@ pub(super) struct Driver {
     membership: Arc<Membership>,
     keyspace: Keyspace,
     machine: Planner,
+    source: Option<SourceConfig>,
+    /// Reads an item set's source while this member is the planner.
+    items: Option<ItemFeed>,
     locks: Arc<dyn LockBackend>,
     members: Arc<dyn MembershipStore>,
     assignments: Arc<dyn AssignmentStore>,
     in_flight: FuturesUnordered<BoxFuture<'static, Event>>,
     /// Waits for a membership change hint. Rearmed after each snapshot.
     hint: CallSlot<()>,
+    /// Waits for the operator controls to be read or to change.
+    controls: CallSlot<(ControlWatcher, Directives)>,
     /// The versions passed to the last hint request. Repeat requests for the same versions are
     /// delayed.
     last_known: Option<Versions>,
@@ -76,6 +84,7 @@ impl Driver {
         membership: &Arc<Membership>,
         config: PlannerConfig,
         strategy: Arc<dyn Strategy>,
+        source: Option<SourceConfig>,
         end: CancellationToken,
     ) -> Option<Self> {
         let mut membership_state = membership.state();
@@ -88,7 +97,10 @@ impl Driver {
             assignments: context.backend.assignments.clone()?,
             in_flight: FuturesUnordered::new(),
             hint: CallSlot::new(),
+            controls: CallSlot::new(),
             last_known: None,
+            source,
+            items: None,
             moves: context.history.clone().map(track),
             machine: Planner::new(config, strategy),
             lease: PlannerLease::CoolingDown(context.now()),
@@ -120,17 +132,20 @@ impl Driver {
                 PlannerLease::Leading { held, .. } => (None, Some(held.state.clone())),
             };
             let lost = state.as_deref().map(LeaseState::lost);
+            let items = self.items.as_mut().map(ItemFeed::next);
             tokio::select! {
                 biased;
                 () = context.stopping.cancelled() => break,
                 Some(_) = OptionFuture::from(lost) => self.lose(),
                 () = self.end.cancelled(), if !self.ending => self.stop_planning(),
                 () = context.draining.cancelled(), if !self.ending => self.stop_planning(),
+                (watcher, directives) = self.controls.response() => self.obey(watcher, directives),
                 Some(event) = self.in_flight.next() => self.on_response(event),
                 () = self.hint.response() => self.on_response(Event::Changed),
                 () = context.clock.sleep_until(deadline) => self.tick(),
                 Some(answer) = OptionFuture::from(elected) => self.elected(answer),
                 Ok(()) = self.membership_state.changed() => self.follow_membership(),
+                Some(list) = OptionFuture::from(items) => self.on_items(list),
             }
         }
     }
@@ -176,6 +191,8 @@ impl Driver {
         let config = CampaignConfig {
             key: Key::scoped(&self.context.group, "planner", self.keyspace.as_str()),
             kind: WorkKind::Ownership,
+            role: Role::Work,
+            owner: None,
             label: name.clone(),
             name,
             timing: self.context.timing,
@@ -200,7 +217,10 @@ impl Driver {
                 };
                 debug!(keyspace = %self.keyspace, member = %self.context.member_id, %token, "planning");
                 self.gauge(1.0);
+                let source = self.source.as_ref();
+                self.items = source.map(|source| source.follow(&self.context, &self.keyspace));
                 self.dispatch(Event::Leading { token });
+                self.watch_controls();
             }
             // Unreachable with `Patience::Wait`.
             Ok(None) => self.give_up_lease(self.context.timing.ttl()),
@@ -210,6 +230,34 @@ impl Driver {
                 self.give_up_lease(self.context.timing.ttl() * 3);
             }
         }
+    }
+
+    /// Applies a new list, or resigns if the source keeps failing (N2).
+    fn on_items(&mut self, list: Option<ItemList>) {
+        if let Some(list) = list {
+            self.machine.set_items(list);
+            return self.dispatch(Event::Tick);
+        }
+        warn!(keyspace = %self.keyspace, "the item source keeps failing; resigning so that another member can try");
+        self.dispatch(Event::Lost);
+        // Keep the cool-down short, because there may be no other member to handle a failover.
+        self.give_up_lease(self.context.timing.ttl());
+    }
+
+    /// Postpones the term's first plan until the operator controls have been read (O2).
+    fn watch_controls(&mut self) {
+        self.machine.set_directives(None);
+        let watcher = ControlWatcher::new(&self.context, &self.assignments, &self.keyspace);
+        self.controls.start(watcher.next());
+    }
+
+    fn obey(&mut self, watcher: ControlWatcher, directives: Directives) {
+        self.controls.start(watcher.next());
+        if let Some(moves) = &mut self.moves {
+            moves.directives.clone_from(&directives);
+        }
+        self.machine.set_directives(Some(directives));
+        self.dispatch(Event::Tick);
     }
 
     /// Handles losing the lease. An in-flight swap is still safe because the store fences it (S2).
@@ -305,7 +353,9 @@ impl Driver {
     }
 
     fn stop_listening(&mut self) {
+        self.items = None;
         self.hint.cancel();
+        self.controls.cancel();
         self.last_known = None;
     }
 

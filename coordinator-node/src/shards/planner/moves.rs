@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use coordinator_core::__private::Directives;
 use coordinator_core::machine::planner::{PlannedSwap, PlannerEvent};
 use coordinator_core::{
     Document, EndReason, Epoch, Eviction, Keyspace, Layout, MemberLife, MemberState, PlannerFence,
@@ -25,6 +26,7 @@ pub(super) struct MoveTracker {
     /// Members evicted by this planner. Snapshots only show them as `Due`.
     evicted: BTreeSet<MemberLife>,
     plan: Option<PlannedSwap>,
+    pub(super) directives: Directives,
 }
 
 impl MoveTracker {
@@ -37,6 +39,7 @@ impl MoveTracker {
             snapshot: Arc::default(),
             evicted: BTreeSet::new(),
             plan: None,
+            directives: Directives::default(),
         }
     }
 
@@ -115,19 +118,24 @@ impl MoveTracker {
             let token = |document: &Document| document.slots.get(usize::from(shard))?.token();
             if token(old) != token(new) {
                 let shard = ShardId::new(shard);
+                let items = (old.item(shard).is_some(), new.item(shard).is_some());
                 moves
-                    .entry((old.owner(shard), new.owner(shard)))
+                    .entry((old.owner(shard), new.owner(shard), items))
                     .or_default()
                     .push(shard);
             }
         }
-        for ((from, to), shards) in moves {
+        for ((from, to, items), shards) in moves {
             for shards in shards.chunks(MAX_SHARDS_PER_ENTRY) {
                 self.recorder.record(&HistoryEntry {
                     from: from.map(|(id, _)| id.clone()),
                     to: to.map(|(id, _)| id.clone()),
                     shards: shards.to_vec(),
-                    cause: self.cause(from, to),
+                    cause: match items {
+                        (false, true) => "items added".to_owned(),
+                        (true, false) => "items removed".to_owned(),
+                        _ => self.cause(from, to),
+                    },
                     ..HistoryEntry::new("shards", self.keyspace.as_str(), new.epoch.into())
                 });
             }
@@ -159,6 +167,9 @@ impl MoveTracker {
             MemberState::Live { evicted: true, .. } => EndReason::Evicted,
             MemberState::Due if self.evicted.contains(owner) => EndReason::Evicted,
             MemberState::Due => EndReason::Expired,
+            MemberState::Live { .. } if self.directives.is_cordoned(id) => {
+                return Some("was cordoned");
+            }
             MemberState::Live { .. } => {
                 let serves = member.profile.keyspaces.contains(&self.keyspace);
                 return (!serves).then_some("stopped serving");

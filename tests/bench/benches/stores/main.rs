@@ -29,6 +29,8 @@ mod flow;
 #[cfg(unix)]
 mod growth;
 #[cfg(unix)]
+mod items;
+#[cfg(unix)]
 mod listing;
 #[cfg(unix)]
 mod messages;
@@ -48,6 +50,8 @@ mod redis;
 mod run;
 #[cfg(unix)]
 mod schedules;
+#[cfg(unix)]
+mod semaphore;
 #[cfg(unix)]
 mod sharded_topic;
 #[cfg(unix)]

@@ -19,7 +19,7 @@ use coordinator_node::{Backend, Node};
 use coordinator_postgres::{PostgresBackend, PostgresConfig, Spill};
 
 use crate::run::{Effort, Group};
-use crate::{crowd, exec_shards, growth, schedules, sharded_topic};
+use crate::{crowd, exec_shards, growth, items, schedules, semaphore, sharded_topic};
 
 /// Production settings, plus a higher connection limit and the statement statistics that the idle
 /// benchmarks need.
@@ -110,6 +110,15 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
     }),
     ("exec/idle", |bench| {
         Box::pin(exec_shards::idle(bench.effort, bench.namespace("exec")))
+    }),
+    ("semaphore", |bench| {
+        Box::pin(semaphore::measure(
+            bench.effort,
+            bench.namespace("semaphore"),
+        ))
+    }),
+    ("items", |bench| {
+        Box::pin(items::measure(bench.namespace("items")))
     }),
     ("growth", |bench| {
         Box::pin(growth::measure(bench.effort, bench.url(), backend_at))

@@ -15,7 +15,7 @@ use coordinator_node::{Backend, Node};
 use coordinator_redis::{RedisBackend, RedisConfig};
 
 use crate::run::{Effort, Group};
-use crate::{crowd, growth, schedules};
+use crate::{crowd, growth, items, schedules, semaphore};
 
 /// State shared by all benchmarks.
 pub(crate) struct Bench {
@@ -32,6 +32,11 @@ impl Bench {
 
     fn url(&self) -> String {
         self.server.url()
+    }
+
+    /// Returns the URL of a namespace.
+    fn namespace(&self, name: &str) -> String {
+        format!("{}?namespace={name}&trust_empty_store=true", self.url())
     }
 
     fn rounds(&self, full: usize) -> usize {
@@ -76,6 +81,15 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("leader/resigned", |bench| {
         Box::pin(failover::resigned(bench))
     }),
+    ("semaphore", |bench| {
+        Box::pin(semaphore::measure(
+            bench.effort,
+            bench.namespace("semaphore"),
+        ))
+    }),
+    ("items", |bench| {
+        Box::pin(items::measure(bench.namespace("items")))
+    }),
     ("growth", |bench| {
         Box::pin(growth::measure(bench.effort, bench.url(), backend_at))
     }),
@@ -86,9 +100,7 @@ pub(crate) const GROUPS: &[Group<Bench>] = &[
     ("idle/lease", |bench| Box::pin(idle::by_lease(bench))),
     ("idle/many", |bench| Box::pin(idle::many_elections(bench))),
     ("schedules", |bench| {
-        Box::pin(schedules::idle(bench.effort, |name| {
-            format!("{}?namespace={name}&trust_empty_store=true", bench.url())
-        }))
+        Box::pin(schedules::idle(bench.effort, |name| bench.namespace(name)))
     }),
     // Keep this group last because its teardown saturates the machine and would disturb later
     // groups.

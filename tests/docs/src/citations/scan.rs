@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::tree;
 
 /// The letters that rule and scenario IDs start with.
-const LETTERS: &str = "TKIPRFDVGSCJUWELMHB";
+const LETTERS: &str = "TKIPQRFDVGSNCOJUWELMHB";
 
 /// Directories to skip.
 const EXCLUDED: &[&str] = &[

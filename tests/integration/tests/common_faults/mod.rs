@@ -5,7 +5,9 @@ mod bus;
 pub(crate) mod elections;
 mod locks;
 mod members;
+mod placement;
 pub(crate) mod shards;
+mod shared_locks;
 
 use crate::kit::{Member, Tested, first_of};
 

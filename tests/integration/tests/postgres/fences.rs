@@ -1,6 +1,7 @@
 //! Fenced transactions: F1 to F4, C2.
 
 mod clients;
+mod items;
 
 use std::time::{Duration, Instant};
 
@@ -478,4 +479,33 @@ async fn a_claim_waits_for_a_transaction_and_holds_up_nothing_else() {
     );
     let save = checkpoints.save(&late).await.expect("request failed");
     assert!(matches!(save, Save::Fenced { by: Some(_) }), "{save:?}");
+}
+
+/// Q5.
+#[tokio::test]
+async fn readers_and_writers_fence_each_other() {
+    let Some(sandbox) = Sandbox::new().await else {
+        return;
+    };
+    let node = coordinator_node::Node::builder("g").backend(Backend::from(sandbox.backend.clone()));
+    let node = node.start().await.unwrap();
+    let fence =
+        async |guard: &dyn LeaseGuard| guard.fence(&mut sandbox.begin(LEVELS[0]).await).await;
+    let (lock, mut stale) = (node.rw_lock("index"), None);
+    for side in [lock.read(), lock.write(), lock.read()] {
+        let held = side.acquire().await.unwrap();
+        fence(&held).await.unwrap();
+        let lease = held.lease().unwrap();
+        if let Some(stale) = stale.replace(sandbox.guard(lease.key.as_str(), lease.token.get())) {
+            assert!(matches!(
+                fence(&stale).await,
+                Err(FenceError::Refused { .. })
+            ));
+        }
+    }
+    fence(&node.semaphore("gpu", 2).acquire().await.unwrap())
+        .await
+        .unwrap();
+    let both = node.locks(["x", "y"]).acquire().await.unwrap();
+    fence(&both.view_of("y").unwrap()).await.unwrap();
 }

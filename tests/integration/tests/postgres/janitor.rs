@@ -595,3 +595,18 @@ async fn the_totals_of_an_idle_group_are_deleted() {
     sandbox.sweep().await;
     assert_eq!(sandbox.count("member_census").await, 0);
 }
+
+/// O2.
+#[tokio::test]
+async fn operator_controls_are_never_deleted() -> anyhow::Result<()> {
+    let Some(sandbox) = Sandbox::new().await else {
+        return Ok(());
+    };
+    let builder = coordinator_node::Node::builder("idle").backend(sandbox.backend.clone());
+    let placement = builder.operator().await?.placement();
+    placement.freeze_all().await?;
+    sandbox.age(24 * 365).await;
+    sandbox.sweep().await;
+    assert!(placement.controls().await?.all_frozen);
+    Ok(())
+}

@@ -29,6 +29,7 @@ mod other_languages;
 mod poolers;
 mod released_names;
 mod replaced;
+mod resets;
 mod single_leases;
 mod store;
 mod store_time;

@@ -1,6 +1,7 @@
 //! Members, assignments and checkpoints.
 
 mod costs;
+mod owners_view;
 
 use std::time::Duration;
 

@@ -6,8 +6,10 @@ use coordinator_core::{
     ShardId, StoreId, Swap, Swapped,
 };
 use coordinator_harness::redis::{Space, fresh_space};
+use coordinator_node::Node;
 use coordinator_redis::{FenceError, RedisBackend};
 use coordinator_servers::RedisConnection;
+use tokio::sync::{mpsc, watch};
 
 use coordinator_integration::redis::{CLIENTS, Change, connect};
 
@@ -340,4 +342,77 @@ async fn a_lost_or_foreign_lease_writes_nothing() {
             "{refused:?}"
         );
     }
+}
+
+/// N3.
+#[tokio::test]
+async fn an_items_writes_share_its_checkpoint_and_fence() {
+    let Some(sandbox) = Sandbox::new(CLIENTS[0]).await else {
+        return;
+    };
+    let node = Node::builder("fl/ee%t").backend(sandbox.parts.clone());
+    let node = node.start().await.expect("the node should start");
+    let names = vec!["o'neil/é%2F/7".to_owned()];
+    let (list, source) = watch::channel(names.clone());
+    let (granted, mut grants) = mpsc::unbounded_channel();
+    tokio::spawn(
+        node.items("ten/an%ts", source)
+            .run(async move |item| Ok(granted.send(item)?)),
+    );
+    let item = grants.recv().await.expect("a grant");
+    let writes = sandbox.backend.fenced_with_position(&item, 12);
+    writes.apply().await.expect("save failed");
+    assert_eq!(item.load().await.expect("load failed"), Some(12));
+    let lease = item.lease().expect("the item should be held").clone();
+
+    list.send_replace(Vec::new());
+    item.draining().await;
+    drop(item);
+    list.send_replace(names);
+    let item = grants.recv().await.expect("a grant");
+    assert_eq!(item.load().await.expect("load failed"), Some(12));
+    let stale = sandbox.guard(lease.key, lease.token);
+    let error = sandbox
+        .backend
+        .fenced_with_position(&stale, 13)
+        .apply()
+        .await;
+    assert!(
+        matches!(error, Err(FenceError::Refused { .. })),
+        "{error:?}"
+    );
+}
+
+/// Q5.
+#[tokio::test]
+async fn readers_and_writers_fence_each_other() {
+    let Some(sandbox) = Sandbox::new(CLIENTS[0]).await else {
+        return;
+    };
+    let node = Node::builder(group()).backend(sandbox.parts.clone());
+    let node = node.start().await.unwrap();
+    let write = |guard: &dyn LeaseGuard| {
+        sandbox
+            .backend
+            .fenced(guard)
+            .set(sandbox.key("k"), "v")
+            .apply()
+    };
+    let (lock, mut stale) = (node.rw_lock("index"), None);
+    for side in [lock.read(), lock.write(), lock.read()] {
+        let held = side.acquire().await.unwrap();
+        write(&held).await.unwrap();
+        let lease = held.lease().unwrap();
+        if let Some(stale) = stale.replace(sandbox.guard(lease.key.clone(), lease.token)) {
+            assert!(matches!(
+                write(&stale).await,
+                Err(FenceError::Refused { .. })
+            ));
+        }
+    }
+    write(&node.semaphore("gpu", 2).acquire().await.unwrap())
+        .await
+        .unwrap();
+    let both = node.locks(["x", "y"]).acquire().await.unwrap();
+    write(&both.view_of("y").unwrap()).await.unwrap();
 }

@@ -1,8 +1,8 @@
-use coordinator_node::core::{Document, MemberLife, MemberState, Slot};
+use coordinator_node::core::{ShardId, Document, MemberLife, MemberState, Slot};
 
 use super::{Invariant, Verdict, ensure};
 use crate::observation::{Observation, Swap};
-use crate::state::{Hold, HoldKind, WorldState};
+use crate::state::{item_name, Hold, HoldKind, WorldState};
 
 /// A shard is granted to another member only after its owner's work has stopped or its owner's
 /// incarnation has ended.
@@ -35,7 +35,7 @@ impl Invariant for AckBeforeGrant {
             if keeps || has_ended(swap, member) {
                 continue;
             }
-            let working = at_work(state, swap, shard.get(), token.get());
+            let working = at_work(state, swap, shard, token.get());
             ensure(working.is_none(), || {
                 let process = working.map(|hold| hold.process.to_string());
                 format!(
@@ -62,15 +62,18 @@ fn has_ended(swap: &Swap, member: &MemberLife) -> bool {
 }
 
 /// Returns the hold whose work is still running under this grant, if any.
-fn at_work<'a>(state: &'a WorldState, swap: &Swap, shard: u16, token: u64) -> Option<&'a Hold> {
+fn at_work<'a>(state: &'a WorldState, swap: &Swap, shard: ShardId, token: u64) -> Option<&'a Hold> {
     let keyspace = format!("{}/{}", swap.group, swap.keyspace);
     let fixed = format!("{keyspace}/{shard}");
+let item = swap.previous.as_ref().and_then(|it| it.item(shard));
+let item = item.map(|item| item_name(&swap.group, &swap.keyspace, item));
     let mut open = state.open_holds().map(|(_, hold)| hold);
     open.find(|hold| match hold.kind {
         HoldKind::Lease(_) | HoldKind::Vote => false,
         HoldKind::Shard { .. } => *hold.what == *fixed && hold.token == token,
+HoldKind::Item => item.as_ref() == Some(&hold.what) && hold.token == token,
         HoldKind::Part { cut, index, .. } => {
-            *hold.what == *keyspace && index == shard && cut == token
+            *hold.what == *keyspace && index == shard.get() && cut == token
         }
     })
 }

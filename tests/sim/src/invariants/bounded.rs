@@ -1,3 +1,5 @@
+use coordinator_node::RwLock;
+
 use super::{Invariant, Verdict, ensure};
 use crate::bounds::Timing;
 use crate::observation::Observation;
@@ -14,13 +16,17 @@ pub struct Bounded;
 const NODE: usize = 24;
 /// The task allowance per shard, including in-flight requests.
 const SHARD: usize = 8;
+/// The task allowance per campaign: its driver and a request in flight.
+const CAMPAIGN: usize = 2;
 /// The task allowance for the store itself and for in-flight requests from dead processes.
 const REST: usize = 64;
 
 fn max(timing: &Timing) -> usize {
     let shards = usize::from(timing.shards) * timing.keyspaces;
+// A writer campaigns for every reader slot concurrently (Q5).
+let writers = timing.writers * usize::from(RwLock::MAX_READERS) * CAMPAIGN;
     // A shard may briefly run in two processes, one of which has lost it.
-    timing.members * (NODE + timing.keyspaces * 4) + shards * SHARD * 2 + REST
+    timing.members * (NODE + timing.keyspaces * 4) + shards * SHARD * 2 + writers + REST
 }
 
 impl Invariant for Bounded {

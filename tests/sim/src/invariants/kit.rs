@@ -12,7 +12,7 @@ use coordinator_node::core::{
 use super::{Invariant, Verdict};
 use crate::bounds::Timing;
 use crate::observation::{Observation, Swap};
-use crate::state::{HeldName, Hold, HoldId, HoldKind, Process, WorldState};
+use crate::state::{Access, HeldName, Hold, HoldId, HoldKind, Process, WorldState};
 
 pub(crate) struct Stage {
     pub(crate) state: WorldState,
@@ -87,6 +87,7 @@ impl Stage {
             stuck: None,
             claimed: false,
             kept: false,
+            request: None,
         });
         self.state.holds.len() - 1
     }
@@ -99,6 +100,20 @@ impl Stage {
     /// Adds a shard hold whose work hasn't started yet.
     pub(crate) fn owner(&mut self, host: usize, token: u64) -> HoldId {
         self.begin(host, "g/orders/0", HoldKind::Shard { number: 0 }, token)
+    }
+
+    /// Adds an item hold whose work hasn't started yet.
+    pub(crate) fn item(&mut self, host: usize, name: &str, token: u64) -> HoldId {
+        self.begin(host, name, HoldKind::Item, token)
+    }
+
+    /// Makes a request and admits it. Fails if the admission is a violation.
+    pub(crate) fn acquire(&mut self, host: usize, access: Access) -> Result<HoldId, String> {
+        let (request, hold) = (self.state.requests.len(), self.leader(host, 1));
+        self.ok(Observation::Requests(m(host), access));
+        self.ok(Observation::Begins(hold));
+        self.observe(Observation::Admitted(request, hold))?;
+        Ok(hold)
     }
 
     /// Adds a hold on part of a dense keyspace, without starting its work.

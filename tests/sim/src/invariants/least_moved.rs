@@ -12,7 +12,7 @@ type Owners = BTreeMap<u16, MemberId>;
 ///
 /// Covers S8; H1, H2, H3, H7. Checked in a settled fleet, between two consecutive documents in
 /// which every shard is owned: only departed members' shards and shards in excess of a quota may
-/// move.
+/// move. Operator controls override the quotas.
 #[derive(Debug, Default)]
 pub struct LeastMoved {
     stable: BTreeMap<(Group, Keyspace), Owners>,
@@ -32,7 +32,7 @@ impl Invariant for LeastMoved {
         };
         let place = (swap.group.clone(), swap.keyspace.clone());
         let before = self.stable.insert(place, after.clone());
-        let Some(before) = before.filter(|_| state.phase == Phase::Settled) else {
+        let Some(before) = before.filter(|_| state.phase == Phase::Settled && !state.has_controls()) else {
             return Ok(());
         };
         let moved = before
@@ -60,6 +60,7 @@ fn owners(document: &Document) -> Option<Owners> {
     };
     document
         .numbered()
+.filter(|(shard, _)| !document.is_item_set() || document.item(*shard).is_some())
         .map(|(shard, slot)| Some((shard.get(), owner(slot)?)))
         .collect()
 }

@@ -6,7 +6,7 @@ use coordinator_node::core::{Key, LostCause};
 
 use super::{Invariant, Verdict, ensure};
 use crate::observation::Observation;
-use crate::state::{HoldKind, WorldState};
+use crate::state::{Access, HoldKind, WorldState};
 
 /// An unexpired lease is reported as superseded only if another holder has actually acquired it.
 ///
@@ -59,6 +59,8 @@ impl Invariant for LostToSomebody {
                 let HoldKind::Lease(key) = &hold.kind else {
                     return Ok(());
                 };
+// These guards report the cause of whichever lease they lost first (Q7).
+if matches!(state.access(hold), Some(Access::Write | Access::Locks)) { return Ok(()); }
                 let own = self.leases.get(key).filter(|it| it.token == hold.token);
                 let runs = own.filter(|lease| state.wall() < lease.ends);
                 ensure(runs.is_none(), || {

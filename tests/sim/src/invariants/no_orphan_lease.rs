@@ -2,7 +2,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinator_memory::Event;
-use coordinator_node::core::Key;
+use coordinator_node::__private::LockLease;
+use coordinator_node::core::{Key, MemberId};
 
 use super::{Invariant, Verdict, ensure};
 use crate::observation::Observation;
@@ -24,7 +25,7 @@ pub struct NoOrphanLease {
 }
 
 impl NoOrphanLease {
-    fn renewed(&self, state: &WorldState, key: &Key, token: u64) -> Verdict {
+    fn renewed(&self, state: &WorldState, key: &Key, owner: &MemberId, token: u64) -> Verdict {
         let guard = self.guards.get(&(key.clone(), token));
         let guard: Option<&Hold> = guard.map(|id| &state.holds[*id]);
         let idle_since = match guard {
@@ -33,7 +34,7 @@ impl NoOrphanLease {
                 .granted
                 .get(key)
                 .filter(|(granted, _)| *granted == token)
-                .map(|(_, at)| *at),
+                .and_then(|(_, at)| unneeded_since(state, key, owner, *at)),
         };
         let Some(since) = idle_since else {
             return Ok(());
@@ -70,12 +71,22 @@ impl Invariant for NoOrphanLease {
                 self.granted.insert(key.clone(), (token.get(), state.now));
                 Ok(())
             }
-            Observation::Store(Event::Renewed { key, token, .. }) if is_guarded(key) => {
-                self.renewed(state, key, token.get())
+            Observation::Store(Event::Renewed { key, owner, token, .. }) if is_guarded(key) => {
+                self.renewed(state, key, owner, token.get())
             }
             _ => Ok(()),
         }
     }
+}
+
+/// Returns when a lease without a guard stopped being needed. A request may hold a gate or part of
+/// a multi-lock until it finishes.
+fn unneeded_since(state: &WorldState, key: &Key, owner: &MemberId, granted: Duration) -> Option<Duration> {
+let member = LockLease::parse(key, owner).map(|lease| lease.member);
+let earlier = state.requests.iter().take_while(|it| it.began <= granted);
+earlier
+.filter(|it| state.is_alive(it.process) && state.id(it.process) == member.as_ref())
+.try_fold(granted, |since, it| Some(since.max(it.finished?)))
 }
 
 /// Returns `false` for planner leases, whose guards aren't visible to the observer.

@@ -1,6 +1,7 @@
 use std::time::Duration;
 
 use coordinator_memory::Event;
+use coordinator_node::LostCause;
 
 use super::{Invariant, Verdict, ensure};
 use crate::faults::Class;
@@ -12,7 +13,8 @@ use crate::state::{Phase, WorldState};
 /// Covers S6, S8, S11; H10. Every join, departure and data loss adds to the swap budget: one swap
 /// for the plan, one per owner that must ack, and some slack. Each second of canceled calls adds
 /// the same amount because stopping and resuming service also counts as a change. A settled fleet
-/// with stable membership must not swap at all.
+/// with stable membership must not swap at all. List changes, stalls and operator actions also add
+/// to the budget.
 #[derive(Debug, Default)]
 pub struct PlansBounded {
     causes: usize,
@@ -36,7 +38,7 @@ impl Invariant for PlansBounded {
                 | Event::Ended { .. }
                 | Event::Evicted { .. }
                 | Event::MemoryLost { .. },
-            ) => {
+            ) | Observation::Lists(..) | Observation::Operates(..) | Observation::Lost(_, LostCause::Stalled) => {
                 self.causes += 1;
                 Ok(())
             }

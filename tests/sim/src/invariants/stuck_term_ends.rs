@@ -1,10 +1,10 @@
 use super::{Invariant, Verdict, ensure};
 use crate::observation::Observation;
-use crate::state::{HoldKind, WorldState};
+use crate::state::WorldState;
 
-/// A leader whose work is stuck eventually loses its term.
+/// A leader or owner whose work is stuck eventually loses its lease.
 ///
-/// Covers W3; E21. Checked at every sample, if the election has a stall limit. A leader whose work
+/// Covers W3, N4; E21. Checked at every sample, if the world has a stall limit. A holder whose work
 /// makes no progress must lose its term within
 /// [`Timing::stuck_ends_within`](crate::bounds::Timing::stuck_ends_within), plus the drain timeout
 /// if it is draining.
@@ -21,11 +21,10 @@ impl Invariant for StuckTermEnds {
         else {
             return Ok(());
         };
-        let leads = |kind: &HoldKind| matches!(kind, HoldKind::Lease(_) | HoldKind::Vote);
         for (_, hold) in state.open_holds() {
             let Some(stuck) = hold
                 .stuck
-                .filter(|_| hold.is_trusted() && leads(&hold.kind))
+                .filter(|_| hold.is_trusted())
             else {
                 continue;
             };

@@ -28,7 +28,7 @@ impl TrustWithinLease {
     fn end_of(&self, state: &WorldState, hold: &Hold) -> Option<Duration> {
         match &hold.kind {
             HoldKind::Lease(key) => self.leases.get(&(key.clone(), hold.token)).map(|it| it.0),
-            HoldKind::Shard { .. } | HoldKind::Part { .. } => {
+            HoldKind::Shard { .. } | HoldKind::Item | HoldKind::Part { .. } => {
                 let process = hold.process;
                 let name = state.hosts[process.host].names.get(&process.generation)?;
                 self.members

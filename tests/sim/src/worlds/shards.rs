@@ -1,29 +1,31 @@
-//! Worlds in which one or two groups serve a fixed or dense keyspace, checkpoint their positions
+//! Worlds in which one or two groups serve a keyspace or an item set, checkpoint their positions
 //! and handle each event exactly once.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use coordinator_node::core::Group;
 use coordinator_node::{
-    AcquireError, DenseShard, ElectionConfig, LostCause, OwnedShard, RunError, ShardConfig,
-    WorkResult,
+    AcquireError, ElectionConfig, ItemConfig, LostCause, RunError, ShardConfig,
 };
-use rand::RngExt;
-use tokio::time::timeout;
+use futures_util::future::OptionFuture;
+use tokio::sync::watch;
 
 use super::super::bounds::Timing;
+use super::super::controls;
 use super::super::faults::Class;
-use super::super::observation::Observation;
-use super::super::resource::{Actor, Resources};
-use super::super::state::{HeldName, HoldKind, WorldState};
+use super::super::resource::Resources;
+use super::super::state::{HeldName, HoldKind, WorldState, item_name};
+use super::catalog::{self, Catalog};
 use super::draw::{ANY, BUS, Draw, RECORDS, WORK};
 use super::leases::{Leads, lead, leads};
+use super::operator::Operators;
+use super::owner::{Owned, PERIOD, Settings, run_dense_part, run_owner};
 use super::weights::{self, ZONES};
-use super::{FinalDisturbance, HostPlan, INJECTED_PANIC, ProcessContext, ProcessTask, World};
+use super::{FinalDisturbance, HostPlan, ProcessContext, ProcessTask, World};
 
-/// The interval between an owner's batches of events.
-const PERIOD: Duration = Duration::from_secs(3);
 /// The initial delay before failed work restarts.
 const RESTART: Duration = Duration::from_millis(200);
 
@@ -40,6 +42,9 @@ pub(super) struct Shards {
     leads: bool,
     /// The weight of each member. Empty if all are equal.
     weights: Vec<u32>,
+    /// The list of items, if the keyspace is an item set.
+    catalog: Option<Catalog>,
+    operators: Option<Operators>,
     resources: Resources,
 }
 
@@ -105,6 +110,38 @@ impl Shards {
         world
     }
 
+    /// Creates a world with a changing set of items.
+    pub(super) fn items(draw: &mut Draw) -> Self {
+        let mut world = Self::fixed(draw);
+        world.catalog = Some(Catalog::draw(draw));
+        world.timing.shards = u16::try_from(catalog::NAMES.len()).unwrap_or(u16::MAX);
+        world.draw_stall_limit(draw);
+        world
+    }
+
+    /// Creates a world in which operators change controls and reset checkpoints.
+    pub(super) fn operated(draw: &mut Draw) -> Self {
+        let mut world = match draw.number(0..8) {
+            0 => Self::dense(draw),
+            1..4 => Self::items(draw),
+            _ => Self::fixed(draw),
+        };
+        let work = if world.dense {
+            Vec::new()
+        } else if world.catalog.is_some() {
+            catalog::NAMES.map(Into::into).into()
+        } else {
+            world.draw_stall_limit(draw);
+            (0..world.timing.shards).map(Into::into).collect()
+        };
+        world.operators = Some(Operators::new(world.keyspace(), work));
+        world
+    }
+
+    fn draw_stall_limit(&mut self, draw: &mut Draw) {
+        self.timing.stall = draw.chance(0.5).then(|| self.timing.ttl / 2 + PERIOD);
+    }
+
     fn draw(draw: &mut Draw, groups: usize) -> Self {
         let members = match groups {
             1 => draw.members(),
@@ -132,17 +169,36 @@ impl Shards {
             dense: false,
             leads: false,
             weights: Vec::new(),
+            catalog: None,
+            operators: None,
             resources: Resources::default(),
         }
     }
 
     fn config(&self) -> ShardConfig {
-        ShardConfig::new(self.keyspace(), self.timing.shards)
+        let mut config = ShardConfig::new(self.keyspace(), self.timing.shards)
             .drain_timeout(self.timing.drain)
             .grace_period(self.timing.grace)
             .reshard_interval(self.timing.reshard)
             .restart_after(RESTART)
-            .restart_at_most(self.timing.work_restart)
+            .restart_at_most(self.timing.work_restart);
+        config.stall_limit = self.timing.stall;
+        config
+    }
+
+    fn item_config(&self) -> ItemConfig {
+        let config = ItemConfig::new(self.keyspace())
+            .refresh_every(PERIOD)
+            .refresh_timeout(PERIOD)
+            .drain_timeout(self.timing.drain)
+            .grace_period(self.timing.grace)
+            .reshard_interval(self.timing.reshard)
+            .restart_after(RESTART)
+            .restart_at_most(self.timing.work_restart);
+        match self.timing.stall {
+            Some(limit) => config.stall_limit(limit),
+            None => config,
+        }
     }
 
     fn keyspace(&self) -> &'static str {
@@ -183,6 +239,9 @@ impl World for Shards {
             let keyspace = format!("{group}/{}", self.keyspace());
             if self.dense {
                 wanted.insert(keyspace.into());
+            } else if let Some(catalog) = &self.catalog {
+                let set = self.keyspace().into();
+                wanted.extend(catalog.last().iter().map(|it| item_name(group, &set, it)));
             } else {
                 let shards = 0..self.timing.shards;
                 wanted.extend(shards.map(|shard| HeldName::from(format!("{keyspace}/{shard}"))));
@@ -223,13 +282,37 @@ impl World for Shards {
                     lead(leader, ElectionConfig::new("leader"), world.clone()).await;
                 }
             };
-            tokio::join!(serve(owner, world.clone()), lead);
+            let (sender, list) = watch::channel(Vec::new());
+            let (lister, operator) = (context.fork(), context.fork());
+            let background = async {
+                let follow = world.catalog.as_ref().map(|it| it.follow(lister, sender));
+                let operate = world.operators.as_ref().map(|it| it.run(operator));
+                tokio::join!(OptionFuture::from(follow), OptionFuture::from(operate));
+                pending::<()>().await;
+            };
+            let work = async {
+                tokio::join!(serve(owner, world.clone(), list), lead);
+            };
+            tokio::select! {
+                biased;
+                () = background => {}
+                () = work => {}
+            }
         })
     }
 
     fn settled(&self, state: &WorldState) -> Result<(), String> {
         for what in &state.wanted {
             leads(state, what)?;
+        }
+        if let Some((_, hold)) = state
+            .open_holds()
+            .find(|(_, it)| !state.wanted.contains(&it.what))
+        {
+            return Err(format!("{} is running but no longer listed", hold.what));
+        }
+        if self.operators.is_some() {
+            return controls::settled(state);
         }
         let each = self.members + self.reserves;
         for (at, group) in self.groups.iter().enumerate() {
@@ -267,8 +350,10 @@ fn held(state: &WorldState, hosts: std::ops::Range<usize>) -> BTreeMap<usize, u3
     let present = state.present().filter(|host| hosts.contains(host));
     let mut held: BTreeMap<usize, u32> = present.map(|host| (host, 0)).collect();
     for (_, hold) in state.open_holds().filter(|(_, hold)| hold.is_trusted()) {
-        if matches!(hold.kind, HoldKind::Shard { .. } | HoldKind::Part { .. })
-            && let Some(held) = held.get_mut(&hold.process.host)
+        if matches!(
+            hold.kind,
+            HoldKind::Shard { .. } | HoldKind::Item | HoldKind::Part { .. }
+        ) && let Some(held) = held.get_mut(&hold.process.host)
         {
             *held += 1;
         }
@@ -283,21 +368,31 @@ fn is_even(held: &BTreeMap<usize, u32>) -> bool {
 }
 
 /// Serves the keyspace until the node shuts down, restarting after each cancellation.
-async fn serve(mut context: ProcessContext, world: Shards) {
+async fn serve(mut context: ProcessContext, world: Shards, list: watch::Receiver<Vec<String>>) {
     loop {
-        let (part, settings) = (std::sync::Mutex::new(context.fork()), world.clone());
-        let fork = move || {
-            part.lock()
-                .unwrap_or_else(std::sync::PoisonError::into_inner)
-                .fork()
+        let settings = Settings {
+            keyspace: world.keyspace(),
+            drain: world.timing.drain,
+            resources: world.resources.clone(),
         };
+        let part = Arc::new(Mutex::new(context.fork()));
+        let fork = move || part.lock().unwrap_or_else(PoisonError::into_inner).fork();
         let (config, node) = (world.config(), context.node.clone());
+        let items = world.catalog.is_some().then(|| {
+            node.items(
+                world.item_config(),
+                catalog::source(&mut context, list.clone()),
+            )
+        });
         let served = async move {
-            if settings.dense {
+            if let Some(items) = items {
+                let work = move |item| run_owner(fork(), Owned::Item(item), settings.clone());
+                items.run(work).await
+            } else if world.dense {
                 let work = move |shard| run_dense_part(fork(), shard, settings.clone());
                 node.run_dense(config, work).await
             } else {
-                let work = move |shard| run_shard(fork(), shard, settings.clone());
+                let work = move |shard| run_owner(fork(), Owned::Shard(shard), settings.clone());
                 node.run_shards(config, work).await
             }
         };
@@ -315,90 +410,4 @@ async fn serve(mut context: ProcessContext, world: Shards) {
             return;
         }
     }
-}
-
-async fn run_shard(mut context: ProcessContext, shard: OwnedShard, world: Shards) -> WorkResult {
-    let number = shard.id().get();
-    let what = context.what(format_args!("{}/{number}", world.keyspace()));
-    let view = shard.view();
-    let Ok(token) = shard.token() else {
-        return Ok(());
-    };
-    let kind = HoldKind::Shard { number };
-    let begun = context
-        .observer
-        .begins(context.process, &what, kind, view.clone());
-    let Some(reporter) = begun else {
-        return Ok(());
-    };
-    let observer = context.observer.clone();
-    let actor = || Actor {
-        observer: &observer,
-        hold: reporter.hold(),
-        what: &what,
-        token: token.get(),
-        trusted: view.token().is_ok(),
-    };
-    if context.misbehavior.is(&context.misbehavior.cancels) {
-        // Cancel the call. The claim continues in the background and is repeated below.
-        let max_wait = context.random_duration(Duration::from_millis(20));
-        drop(timeout(max_wait, shard.load::<u64>()).await);
-    }
-    let position = shard.load::<u64>().await?.unwrap_or(0);
-    observer.observe(Observation::Loads(reporter.hold(), position));
-    let mut next = world.resources.write(actor())?;
-    loop {
-        context.while_wedged(&reporter).await;
-        if !shard.tick(PERIOD).await {
-            break;
-        }
-        for _ in 0..context.random.random_range(1..3) {
-            world.resources.handle(actor(), next)?;
-            next += 1;
-        }
-        let save = shard.save(next);
-        if context.misbehavior.is(&context.misbehavior.cancels) {
-            // Cancel the call: the save continues in the background.
-            drop(timeout(context.random_duration(Duration::from_millis(20)), save).await);
-        } else {
-            save.await?;
-            observer.observe(Observation::Saves(reporter.hold(), next));
-        }
-        if context.fails() {
-            assert!(context.random.random_bool(0.5), "{INJECTED_PANIC}");
-            return Err("injected failure".into());
-        }
-    }
-    context.drain_slowly(world.timing.drain).await;
-    Ok(())
-}
-
-async fn run_dense_part(
-    mut context: ProcessContext,
-    part: DenseShard,
-    world: Shards,
-) -> WorkResult {
-    let what = context.what(world.keyspace());
-    let kind = HoldKind::Part {
-        cut: part.epoch().get(),
-        index: part.index(),
-        count: part.count().get(),
-    };
-    let begun = context
-        .observer
-        .begins(context.process, &what, kind, part.view());
-    let Some(reporter) = begun else {
-        return Ok(());
-    };
-    loop {
-        context.while_wedged(&reporter).await;
-        if !part.tick(PERIOD).await {
-            break;
-        }
-        if context.fails() {
-            return Err("injected failure".into());
-        }
-    }
-    context.drain_slowly(world.timing.drain).await;
-    Ok(())
 }

@@ -26,6 +26,9 @@ impl Driver {
             self.release_all_dropped();
         }
         self.dispatch(Event::Tick);
+        if self.next_stall_check().is_some_and(|at| now >= at) {
+            self.cancel_stalled(now);
+        }
         if self.next_read().is_some_and(|at| now >= at) {
             self.begin_reading(now);
         }
@@ -85,7 +88,11 @@ impl Driver {
             }
         };
         if let (Some(document), Some(request)) = (&document, &self.serving)
-            && let Err(mismatch) = document.agrees(request.layout, request.config.routing)
+            && let Err(mismatch) = document.agrees_with(
+                request.layout,
+                request.config.routing,
+                request.config.items.is_some(),
+            )
         {
             warn!(keyspace = %self.served.keyspace, error = %mismatch, "configuration does not match the stored keyspace; draining");
             self.served

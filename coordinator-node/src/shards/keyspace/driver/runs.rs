@@ -24,10 +24,12 @@ impl Driver {
         let Some(tenure) = self.tenure.as_ref().filter(is_current) else {
             return self.served.lease_dropped((shard, token));
         };
-        let lease = ShardLease::new(&self.served, request, (shard, token), count, tenure);
-        info!(keyspace = %self.served.keyspace, %shard, %token, "shard owned");
+        let item = self.machine.item(shard);
+        let lease = ShardLease::new(&self.served, request, (shard, token), count, item, tenure);
+        info!(keyspace = %self.served.keyspace, %shard, item = lease.item.as_deref(), %token, "shard owned");
         let run = Run {
             state: lease.state.clone(),
+            item: lease.item.clone(),
             incarnation: self.incarnation,
             end_requested_at: None,
             cause: None,
@@ -47,20 +49,21 @@ impl Driver {
             return; // The run has already ended, and the state machine will be notified shortly.
         };
         let (shard, token) = id;
+        let item = run.item.as_deref();
         run.end_requested_at.get_or_insert(now);
         if let Some(cause) = cause {
             let cause = run.state.lose(cause);
             run.cause = Some(cause);
             if cause == LostCause::Overran {
-                warn!(keyspace = %self.served.keyspace, %shard, %token, "work exceeded its drain timeout; canceling it");
-                let name = format!("shard {}/{shard}", self.served.keyspace);
+                warn!(keyspace = %self.served.keyspace, %shard, item, %token, "work exceeded its drain timeout; canceling it");
+                let name = self.served.work_name(shard, item);
                 self.served.context.cut_short(&name);
             } else {
-                info!(keyspace = %self.served.keyspace, %shard, %token, %cause, "shard lost");
+                info!(keyspace = %self.served.keyspace, %shard, item, %token, %cause, "shard lost");
             }
         } else {
             self.backlog.drains.push_back(run.state.clone());
-            debug!(keyspace = %self.served.keyspace, %shard, %token, "shard draining");
+            debug!(keyspace = %self.served.keyspace, %shard, item, %token, "shard draining");
         }
         // Queue the run only once. A second entry could end a later run with the same token.
         let ended_early = take(&mut run.ended_early);
@@ -100,7 +103,7 @@ impl Driver {
             telemetry::count(telemetry::HANDOFFS, 1, &labels);
             let seconds = now.since(end_requested_at).as_secs_f64();
             telemetry::observe(telemetry::DRAIN_SECONDS, seconds, &[("keyspace", keyspace)]);
-            info!(%keyspace, %shard, %token, %cause, "shard released");
+            info!(%keyspace, %shard, item = run.item.as_deref(), %token, %cause, "shard released");
             // Any remaining views and signal futures must report the loss.
             run.state.lose(LostCause::Released);
             self.runs.remove(&id);

@@ -2,8 +2,8 @@
 
 use anyhow::{Result, ensure};
 
-/// Decodes UTF-8 or UTF-16. Invalid sequences become U+FFFD, which is only allowed in comments.
-pub(super) fn decode(bytes: &[u8]) -> Result<String> {
+/// Decodes UTF-8 or UTF-16. Invalid sequences become U+FFFD.
+pub(crate) fn decode(bytes: &[u8]) -> Result<String> {
     let text = match bytes {
         [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => utf16(bytes, u16::from_le_bytes),
         [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => utf16(bytes, u16::from_be_bytes),

@@ -1,0 +1,224 @@
+//! Reads the cordons, pins and freezes, and reports whether the fleet has complied with each.
+
+use anyhow::Result;
+use coordinator_core::with_causes;
+use coordinator_node::{Controls, Operator, PinTarget, Work};
+use serde::Serialize;
+
+use super::fleet::{Fleet, State};
+use super::output::{listed, note};
+use super::work::WorkId;
+
+#[derive(Clone, Default, PartialEq, Serialize)]
+pub(super) struct Report {
+    /// Freezes, then cordons, then pins.
+    pub(super) controls: Vec<Control>,
+    /// Live members whose version predates controls. Empty if there are no controls.
+    pub(super) controls_ignored_by: Vec<String>,
+    /// Why the controls couldn't be read. This doesn't affect the rest of the state.
+    pub(super) controls_error: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Serialize)]
+pub(super) struct Control {
+    pub(super) kind: Kind,
+    /// The argument that removes this control, or `None` for a freeze of every keyspace.
+    pub(super) name: Option<String>,
+    /// A pin's member, or its label as `KEY=VALUE`.
+    pub(super) target: Option<String>,
+    /// Why the control isn't having its full effect, or `None` if it is.
+    pub(super) unmet: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Kind {
+    Freeze,
+    Cordon,
+    Pin,
+}
+
+impl Kind {
+    pub(super) const ALL: [Self; 3] = [Self::Freeze, Self::Cordon, Self::Pin];
+
+    pub(super) fn word(self) -> &'static str {
+        match self {
+            Self::Freeze => "freeze",
+            Self::Cordon => "cordon",
+            Self::Pin => "pin",
+        }
+    }
+}
+
+impl Control {
+    pub(super) fn subject(&self) -> &str {
+        self.name.as_deref().unwrap_or("all keyspaces")
+    }
+}
+
+impl Report {
+    pub(super) fn count(&self, kind: Kind) -> usize {
+        self.controls.iter().filter(|it| it.kind == kind).count()
+    }
+
+    pub(super) fn warning(&self) -> Option<String> {
+        self.controls_error
+            .clone()
+            .or_else(|| ignored_warning(&self.controls_ignored_by))
+    }
+}
+
+pub(super) fn ignored_warning(members: &[String]) -> Option<String> {
+    (!members.is_empty()).then(|| {
+        format!(
+            "controls are ignored while an older version is the planner; upgrade {}",
+            listed(members)
+        )
+    })
+}
+
+pub(super) async fn ignored_by(operator: &Operator) -> Result<Vec<String>> {
+    let members = operator.placement().ignored_by().await?;
+    Ok(members.iter().map(ToString::to_string).collect())
+}
+
+pub(super) fn target_name(target: &PinTarget) -> String {
+    match target {
+        PinTarget::Member(member) => member.to_string(),
+        PinTarget::Label { key, value } => format!("{key}={value}"),
+    }
+}
+
+/// Reads the fleet, and marks what is cordoned, pinned or frozen.
+pub(super) async fn read(operator: &Operator) -> Result<(Fleet, Report)> {
+    let mut fleet = Fleet::read(operator).await?;
+    let mut report = Report::default();
+    match operator.placement().controls().await {
+        Ok(controls) => {
+            mark(&mut fleet, &controls);
+            report.controls = list(&fleet, &controls);
+        }
+        Err(error) => report.controls_error = Some(with_causes(&error)),
+    }
+    if !report.controls.is_empty() {
+        report.controls_ignored_by = ignored_by(operator).await?;
+    }
+    Ok((fleet, report))
+}
+
+/// Like [`read`], but prints any warning instead of returning the report.
+pub(super) async fn marked_fleet(operator: &Operator) -> Result<Fleet> {
+    let (fleet, report) = read(operator).await?;
+    if let Some(warning) = report.warning() {
+        note(&warning);
+    }
+    Ok(fleet)
+}
+
+fn mark(fleet: &mut Fleet, controls: &Controls) {
+    for member in &mut fleet.members {
+        member.cordoned = controls.cordons.iter().any(|id| id.as_str() == member.name);
+    }
+    for keyspace in &mut fleet.keyspaces {
+        let name = keyspace.name.as_str().into();
+        keyspace.frozen = controls.is_frozen(&name);
+        if let Some(pins) = controls.pins.get(&name) {
+            for shard in &mut keyspace.shards {
+                shard.pin = pins.get(&shard.work()).map(target_name);
+            }
+        }
+    }
+}
+
+fn list(fleet: &Fleet, controls: &Controls) -> Vec<Control> {
+    let frozen = controls.frozen.iter().map(|name| Some(name.to_string()));
+    let frozen = controls
+        .all_frozen
+        .then_some(None)
+        .into_iter()
+        .chain(frozen);
+    let freezes = frozen.map(|name| Control {
+        kind: Kind::Freeze,
+        name,
+        target: None,
+        unmet: None,
+    });
+    let cordons = controls.cordons.iter().map(|id| Control {
+        kind: Kind::Cordon,
+        name: Some(id.to_string()),
+        target: None,
+        unmet: match fleet.members.iter().find(|it| it.name == id.as_str()) {
+            Some(member) => member.workload().map(|work| format!("still owns {work}")),
+            None => Some("not a live member".to_owned()),
+        },
+    });
+    let pins = controls.pins.iter().flat_map(|(keyspace, pins)| {
+        pins.iter().map(move |(work, target)| Control {
+            kind: Kind::Pin,
+            name: Some(WorkId::new(keyspace.as_str(), work).to_string()),
+            target: Some(target_name(target)),
+            unmet: unmet_pin(fleet, keyspace.as_str(), work, target),
+        })
+    });
+    freezes.chain(cordons).chain(pins).collect()
+}
+
+fn unmet_pin(fleet: &Fleet, keyspace: &str, work: &Work, target: &PinTarget) -> Option<String> {
+    let Some(shard) = fleet.keyspace(keyspace).and_then(|it| it.find(work)) else {
+        return Some("not in the keyspace".to_owned());
+    };
+    let mut targets = fleet.snapshot.live().filter(|it| target.matches(it));
+    if shard.state != State::Owned {
+        Some(shard.describe_state())
+    } else if targets.any(|it| Some(it.id.as_str()) == shard.owner.as_deref()) {
+        None
+    } else {
+        pin_obstacle(fleet, keyspace, target).or_else(|| {
+            shard
+                .owner
+                .as_ref()
+                .map(|owner| format!("still on {owner}"))
+        })
+    }
+}
+
+/// Explains why work in `keyspace` can't move to `target`.
+pub(super) fn pin_obstacle(fleet: &Fleet, keyspace: &str, target: &PinTarget) -> Option<String> {
+    let targets: Vec<_> = fleet
+        .serving(keyspace)
+        .filter(|it| target.matches(it))
+        .collect();
+    if targets.is_empty() {
+        Some(format!("no matching member serves `{keyspace}`"))
+    } else if targets.iter().all(|it| fleet.is_cordoned(it.id.as_str())) {
+        Some("the target is cordoned".to_owned())
+    } else {
+        fleet
+            .keyspace(keyspace)?
+            .frozen
+            .then(|| format!("`{keyspace}` is frozen"))
+    }
+}
+
+/// Explains, for each keyspace, why a cordon can't move `member`'s work.
+pub(super) fn cordon_obstacles(fleet: &Fleet, member: &str) -> Vec<String> {
+    let owned = fleet.keyspaces.iter().filter(|it| it.owned_by(member) > 0);
+    let obstacles = owned.filter_map(|keyspace| {
+        let name = &keyspace.name;
+        let has_successor = fleet.serving(name).any(|it| {
+            it.id.as_str() != member && it.profile.weight > 0 && !fleet.is_cordoned(it.id.as_str())
+        });
+        if keyspace.frozen {
+            Some(format!(
+                "{member} keeps its work in `{name}` until you unfreeze it"
+            ))
+        } else {
+            (!has_successor).then(|| {
+                format!(
+                    "{member} keeps working on `{name}` until an uncordoned member can take over"
+                )
+            })
+        }
+    });
+    obstacles.collect()
+}

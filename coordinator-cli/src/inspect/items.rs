@@ -1,0 +1,141 @@
+//! The `items` command.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Result, ensure};
+use coordinator_node::Operator;
+use serde::Serialize;
+
+use super::controls;
+use super::fleet::{self, Shard, State, none, time_of};
+use super::output::{Output, abridged, age};
+
+#[derive(clap::Args)]
+pub(crate) struct Items {
+    /// List each item in this set [default: summarize all sets by owner]
+    set: Option<String>,
+    /// Only show items whose names start with this prefix
+    prefix: Option<String>,
+    /// Only show this member's items
+    #[arg(long)]
+    member: Option<String>,
+    #[command(flatten)]
+    output: Output,
+}
+
+#[derive(Serialize)]
+struct Row<'a> {
+    keyspace: &'a str,
+    item: &'a str,
+    state: State,
+    owner: Option<&'a str>,
+    next: Option<&'a str>,
+    token: Option<u64>,
+    pin: Option<&'a str>,
+    #[serde(skip)]
+    description: String,
+}
+
+impl<'a> Row<'a> {
+    fn new(keyspace: &'a str, slot: &'a Shard) -> Option<Self> {
+        Some(Self {
+            keyspace,
+            item: slot.item.as_deref()?,
+            state: slot.state,
+            owner: slot.owner.as_deref(),
+            next: slot.next.as_deref(),
+            token: slot.token,
+            pin: slot.pin.as_deref(),
+            description: slot.describe_state(),
+        })
+    }
+}
+
+impl Items {
+    pub(super) async fn run(self, operator: &Operator) -> Result<()> {
+        let fleet = controls::marked_fleet(operator).await?;
+        let member = match &self.member {
+            Some(name) => Some(
+                fleet::live_member(operator, &fleet.snapshot, name)?
+                    .id
+                    .clone(),
+            ),
+            None => None,
+        };
+        let sets = fleet.select(operator, self.set.as_deref())?;
+        if let Some(name) = &self.set {
+            ensure!(
+                sets[0].item_set,
+                "`{name}` has numbered shards; use `coordinator shards {name}`"
+            );
+        }
+        let mut items: Vec<_> = sets
+            .iter()
+            .flat_map(|set| {
+                set.shards
+                    .iter()
+                    .filter_map(|slot| Row::new(&set.name, slot))
+            })
+            .collect();
+        let if_empty = match &self.set {
+            _ if !items.is_empty() => "no matching items".to_owned(),
+            Some(name) => format!("item set `{name}` is empty"),
+            None => none(operator, "items"),
+        };
+        items.retain(|it| {
+            it.item
+                .starts_with(self.prefix.as_deref().unwrap_or_default())
+        });
+        items.retain(|it| {
+            member
+                .as_ref()
+                .is_none_or(|id| it.owner == Some(id.as_str()))
+        });
+        if self.set.is_some() {
+            list(self.output, &items, &if_empty)
+        } else {
+            summarize(self.output, &items, &if_empty)
+        }
+    }
+}
+
+fn list(output: Output, items: &[Row<'_>], if_empty: &str) -> Result<()> {
+    let rows = items.iter().map(|it| {
+        [
+            it.item.to_owned(),
+            it.owner.unwrap_or_default().to_owned(),
+            it.description.clone(),
+            it.token.map(time_of).map(age).unwrap_or_default(),
+            it.pin.unwrap_or_default().to_owned(),
+        ]
+    });
+    let header = ["ITEM", "OWNER", "STATE", "AGE", "PIN"];
+    output
+        .optional(&["PIN"])
+        .table(&items, header, rows, if_empty)
+}
+
+fn summarize(output: Output, items: &[Row<'_>], if_empty: &str) -> Result<()> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for it in items {
+        groups
+            .entry((it.keyspace, it.owner, &it.description))
+            .or_default()
+            .push(it.item);
+    }
+    let rows = groups.into_iter().map(|((set, owner, state), names)| {
+        [
+            set.to_owned(),
+            owner.unwrap_or_default().to_owned(),
+            state.clone(),
+            names.len().to_string(),
+            abridged(names, 42),
+        ]
+    });
+    output.table(
+        &items,
+        ["SET", "OWNER", "STATE", "COUNT", "ITEMS"],
+        rows,
+        if_empty,
+    )
+}

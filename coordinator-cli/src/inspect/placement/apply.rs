@@ -1,0 +1,134 @@
+//! Previews or applies a change to the controls, and prints what it moves.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use coordinator_core::{Keyspace, MemberId};
+use coordinator_node::{Change, Move, Operator, Work};
+use serde::Serialize;
+
+use crate::inspect::controls::{ignored_by, ignored_warning};
+use crate::inspect::output::{Output, abridged, note, print, print_json, ranges};
+use crate::inspect::work::WorkId;
+
+/// The width of the column that lists shards or items. The JSON output has the full list.
+const WORK_COLUMNS: usize = 42;
+
+type Moves = BTreeMap<Keyspace, Vec<Move>>;
+
+#[derive(Clone, Copy, clap::Args)]
+pub(crate) struct Apply {
+    /// Show what would move, without changing anything
+    ///
+    /// The preview assumes the default placement strategy.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    pub(super) output: Output,
+}
+
+#[derive(Serialize)]
+struct Outcome<'a> {
+    dry_run: bool,
+    changed: bool,
+    /// `None` if the moves couldn't be predicted.
+    moves: Option<Vec<ExpectedMove<'a>>>,
+    ignored_by: &'a [String],
+}
+
+#[derive(Serialize)]
+struct ExpectedMove<'a> {
+    #[serde(flatten)]
+    work: WorkId,
+    from: Option<&'a str>,
+    to: Option<&'a str>,
+}
+
+impl Apply {
+    /// Prints `done` if the controls changed, or `unchanged` if they were already as requested.
+    pub(super) async fn run(
+        self,
+        operator: &Operator,
+        change: Change,
+        done: &str,
+        unchanged: &str,
+    ) -> Result<()> {
+        let placement = operator.placement();
+        // Read first, so that a failed read can't hide a successful change.
+        let ignored_by = ignored_by(operator).await?;
+        let moves = match placement.preview(change.clone()).await {
+            // A failed preview must not block the change, which may be what repairs the controls.
+            Err(_) if !self.dry_run => None,
+            moves => Some(moves?),
+        };
+        let changed = !self.dry_run && placement.apply(change).await?;
+        if self.output.json {
+            print_json(&Outcome {
+                dry_run: self.dry_run,
+                changed,
+                moves: moves.as_ref().map(expected),
+                ignored_by: &ignored_by,
+            })?;
+        } else {
+            let moves = moves.unwrap_or_default();
+            let has_moves = !moves.is_empty();
+            let result = if changed { done } else { unchanged };
+            print(&match (self.dry_run, has_moves) {
+                (true, true) => "dry run; this work would move:".to_owned(),
+                (true, false) => "dry run; nothing would move".to_owned(),
+                (false, true) => format!("{result}; expected moves:"),
+                (false, false) => result.to_owned(),
+            })?;
+            if has_moves {
+                let header = ["KEYSPACE", "FROM", "TO", "COUNT", "WORK"];
+                self.output.table(&(), header, rows(&moves), "")?;
+            }
+        }
+        if let Some(warning) = ignored_warning(&ignored_by) {
+            note(&warning);
+        }
+        Ok(())
+    }
+}
+
+fn each(moves: &Moves) -> impl Iterator<Item = (&str, &Work, [Option<&str>; 2])> {
+    moves.iter().flat_map(|(keyspace, moves)| {
+        moves.iter().map(move |it| {
+            let members = [&it.from, &it.to].map(|id| id.as_ref().map(MemberId::as_str));
+            (keyspace.as_str(), &it.work, members)
+        })
+    })
+}
+
+fn expected(moves: &Moves) -> Vec<ExpectedMove<'_>> {
+    let moves = each(moves).map(|(keyspace, work, [from, to])| ExpectedMove {
+        work: WorkId::new(keyspace, work),
+        from,
+        to,
+    });
+    moves.collect()
+}
+
+/// Returns one row for each pair of members in each keyspace.
+fn rows(moves: &Moves) -> impl Iterator<Item = [String; 5]> {
+    let mut groups = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
+    for (keyspace, work, members) in each(moves) {
+        let (shards, items) = groups.entry((keyspace, members)).or_default();
+        match work {
+            Work::Shard(shard) => shards.push(shard.get()),
+            Work::Item(item) => items.push(item),
+        }
+    }
+    groups
+        .into_iter()
+        .map(|((keyspace, members), (shards, items))| {
+            let [from, to] = members.map(|name| name.unwrap_or_default().to_owned());
+            let count = shards.len() + items.len();
+            let work = if items.is_empty() {
+                abridged(ranges(&shards).split(','), WORK_COLUMNS)
+            } else {
+                abridged(items, WORK_COLUMNS)
+            };
+            [keyspace.to_owned(), from, to, count.to_string(), work]
+        })
+}

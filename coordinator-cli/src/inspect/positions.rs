@@ -1,0 +1,221 @@
+//! `checkpoint reset` and `resize`. Both overwrite saved positions, so they print the previous ones.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use coordinator_core::{FencingToken, Position, ShardId, StoredCheckpoint};
+use coordinator_node::{Operator, StartPositions, Work};
+use serde::Serialize;
+
+use super::fleet::{self, Keyspace, part};
+use super::output::{Output, counted, print, print_json};
+use super::work::{Located, WORK_HELP, WorkId, WorkName};
+
+type Positions = BTreeMap<Work, Option<Position>>;
+
+#[derive(clap::Args)]
+pub(crate) struct Reset {
+    #[arg(help = WORK_HELP, value_parser = work_name, required_unless_present = "all")]
+    work: Option<WorkName>,
+    /// Reset every shard of this keyspace, or every item currently in this set
+    #[arg(long, value_name = "KEYSPACE", conflicts_with = "work")]
+    all: Option<String>,
+    /// The new position [default: start from the beginning]
+    #[arg(long, value_name = "POSITION", allow_negative_numbers = true)]
+    to: Option<Position>,
+    /// Restart running work from the new position, instead of failing
+    #[arg(long)]
+    live: bool,
+    #[command(flatten)]
+    output: Output,
+}
+
+fn work_name(text: &str) -> Result<WorkName, String> {
+    text.parse()
+        .map_err(|error| format!("{error}; to reset a whole keyspace, use --all"))
+}
+
+impl Reset {
+    pub(super) async fn run(self, operator: &Operator) -> Result<()> {
+        if let Some(name) = &self.work {
+            return self
+                .reset_one(operator, &name.locate(operator).await?)
+                .await;
+        }
+        let name = self
+            .all
+            .as_deref()
+            .context("expected a shard, an item or --all")?;
+        let keyspace = fleet::keyspace(operator, name).await?;
+        let previous = self.reset(operator, &keyspace, None).await?;
+        let done = format!(
+            "reset {} of `{name}`",
+            counted(previous.len(), keyspace.noun())
+        );
+        report(self.output, &done, name, &previous)
+    }
+
+    async fn reset_one(&self, operator: &Operator, located: &Located) -> Result<()> {
+        let Located { keyspace, work } = located;
+        // A removed item keeps its checkpoint. Any other unknown name is probably a typo.
+        if let Err(unknown) = located.current() {
+            let stored = operator
+                .placement()
+                .checkpoint(&*keyspace.name, work.clone())
+                .await?;
+            stored.ok_or(unknown)?;
+        }
+        let previous = match work {
+            Work::Shard(shard) if !self.live => {
+                self.reset_unowned(operator, keyspace, *shard).await?
+            }
+            _ => self.reset(operator, keyspace, Some(work)).await?,
+        };
+        if self.output.json {
+            return print_json(&entries(&keyspace.name, &previous));
+        }
+        let id = located.id();
+        print(&match previous.into_values().flatten().next() {
+            Some(old) => format!("reset {id}; previous position: {old}"),
+            None => format!("reset {id}; it had no saved position"),
+        })
+    }
+
+    async fn reset(
+        &self,
+        operator: &Operator,
+        keyspace: &Keyspace,
+        work: Option<&Work>,
+    ) -> Result<Positions> {
+        if !self.live {
+            ensure_unowned(keyspace, work)?;
+        }
+        let placement = operator.placement();
+        Ok(placement
+            .reset_checkpoints(&*keyspace.name, work.cloned(), self.to.clone())
+            .await?)
+    }
+
+    /// Resets a shard without the planner's help, so this also works in a fleet of older versions.
+    async fn reset_unowned(
+        &self,
+        operator: &Operator,
+        keyspace: &Keyspace,
+        shard: ShardId,
+    ) -> Result<Positions> {
+        let (name, work) = (keyspace.name.as_str(), Work::Shard(shard));
+        let old = operator.placement().checkpoint(name, work.clone()).await?;
+        // Include the epoch, to also fence off a former owner that was paused before it could claim
+        // the shard.
+        let epoch = fleet::keyspace(operator, name).await?.epoch;
+        let fence =
+            FencingToken::new(old.as_ref().map_or(epoch, |it| it.fence.get().max(epoch)) + 1);
+        // Check for an owner after computing the fence, so a later owner is never fenced off. That
+        // owner either claims the shard first, causing the reset to fail, or loads the new position.
+        ensure_unowned(&fleet::keyspace(operator, name).await?, Some(&work))?;
+        let new = StoredCheckpoint {
+            fence,
+            position: self.to.clone(),
+        };
+        let store = part(operator.backend().checkpoints.as_ref())?;
+        let is_replaced = store
+            .replace(operator.group(), &name.into(), shard, &new)
+            .await?;
+        ensure!(
+            is_replaced,
+            "cannot reset {} because it is in use",
+            WorkId::new(name, &work)
+        );
+        Ok([(work, old.and_then(|it| it.position))].into())
+    }
+}
+
+fn ensure_unowned(keyspace: &Keyspace, work: Option<&Work>) -> Result<()> {
+    for shard in &keyspace.shards {
+        if let Some(owner) = &shard.owner
+            && work.is_none_or(|work| *work == shard.work())
+        {
+            bail!(
+                "cannot reset {} while {owner} owns it; pass --live to restart it from the new position",
+                WorkId::new(&keyspace.name, &shard.work())
+            );
+        }
+    }
+    Ok(())
+}
+
+#[derive(clap::Args)]
+pub(crate) struct Resize {
+    /// The keyspace, as shown by `coordinator shards`
+    keyspace: String,
+    /// The new number of shards
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    count: u16,
+    #[command(flatten)]
+    start: Start,
+    #[command(flatten)]
+    output: Output,
+}
+
+#[derive(clap::Args)]
+#[group(required = true, multiple = false)]
+struct Start {
+    /// Start every shard from this position
+    #[arg(long, value_name = "POSITION", allow_negative_numbers = true)]
+    from: Option<Position>,
+    /// Clear every shard's position
+    #[arg(long)]
+    from_beginning: bool,
+    /// Keep the position of each shard number; this can skip data if you route keys to shards
+    #[arg(long)]
+    keep_positions: bool,
+}
+
+impl Resize {
+    pub(super) async fn run(self, operator: &Operator) -> Result<()> {
+        let name = fleet::keyspace(operator, &self.keyspace).await?.name;
+        let start = match self.start.from {
+            Some(position) => StartPositions::At(position),
+            None if self.start.from_beginning => StartPositions::Beginning,
+            None => StartPositions::Keep,
+        };
+        let previous = operator
+            .placement()
+            .resize(&*name, self.count, start)
+            .await?;
+        let count = counted(self.count.into(), "shard");
+        let done = format!("resized `{name}` from {} to {count}", previous.len());
+        report(self.output, &done, &name, &previous)
+    }
+}
+
+#[derive(Serialize)]
+struct Entry {
+    #[serde(flatten)]
+    work: WorkId,
+    previous: Option<String>,
+}
+
+fn entries(keyspace: &str, previous: &Positions) -> Vec<Entry> {
+    let entries = previous.iter().map(|(work, position)| Entry {
+        work: WorkId::new(keyspace, work),
+        previous: position.as_ref().map(ToString::to_string),
+    });
+    entries.collect()
+}
+
+fn report(output: Output, done: &str, keyspace: &str, previous: &Positions) -> Result<()> {
+    let entries = entries(keyspace, previous);
+    if !output.json {
+        print(done)?;
+    }
+    let rows = entries
+        .iter()
+        .filter_map(|it| Some([it.work.to_string(), it.previous.clone()?]));
+    output.table(
+        &entries,
+        ["WORK", "PREVIOUS POSITION"],
+        rows,
+        "there were no previous positions",
+    )
+}

@@ -1,0 +1,65 @@
+//! The section of the live view that shows leaders, locks and semaphores.
+
+use ratatui::style::Stylize as _;
+use ratatui::text::Line;
+
+use super::{Lines, Screen, short};
+use crate::inspect::fleet::Lease;
+use crate::inspect::locks::{Kind, Lock, by_lock};
+use crate::inspect::output::{abridged, age, counted};
+use crate::inspect::schedule_summary::ELECTION_PREFIX;
+
+/// The width of the list of readers or permit holders.
+const HOLDER_COLUMNS: usize = 16;
+
+impl Screen<'_> {
+    pub(super) fn leases(&self, rows: usize) -> (Line<'static>, Lines) {
+        // Schedules show their own leaders.
+        let leaders = self.overview.leaders.iter();
+        let leaders = leaders.filter(|it| !it.name.starts_with(ELECTION_PREFIX));
+        let mut items: Lines = leaders.map(|it| self.exclusive(it, " leads ")).collect();
+        let (semaphores, locks): (Vec<_>, Vec<_>) =
+            by_lock(&self.overview.locks).partition(|holders| holders[0].kind == Kind::Permit);
+        let mut counts = vec![counted(items.len(), "leader"), counted(locks.len(), "lock")];
+        if !semaphores.is_empty() {
+            counts.push(counted(semaphores.len(), "semaphore"));
+        }
+        items.extend(
+            semaphores
+                .iter()
+                .chain(&locks)
+                .map(|holders| self.lock(holders)),
+        );
+        (counts.join(", ").bold().into(), self.grid(items, rows))
+    }
+
+    fn lock(&self, holders: &[Lock]) -> Line<'static> {
+        let (first, count) = (&holders[0], holders.len());
+        let usage = match first.kind {
+            Kind::Lock => return self.exclusive(&first.lease, " holds "),
+            Kind::Write => return self.exclusive(&first.lease, " writes "),
+            Kind::Read => counted(count, "reader"),
+            Kind::Permit => format!(
+                "{count} of {}",
+                counted(first.limit.map_or(count, usize::from), "permit")
+            ),
+        };
+        let members = holders.iter().map(|it| &it.lease.member);
+        Line::from(vec![
+            " ".into(),
+            short(&first.lease.name).bold(),
+            format!(": {usage} ").into(),
+            abridged(members, HOLDER_COLUMNS).dim(),
+        ])
+    }
+
+    fn exclusive(&self, lease: &Lease, verb: &'static str) -> Line<'static> {
+        Line::from(vec![
+            self.mark(&lease.member, 3),
+            format!(" {}", short(&lease.member)).into(),
+            verb.dim(),
+            short(&lease.name).bold(),
+            format!(" {:3}", age(lease.since)).dim(),
+        ])
+    }
+}

@@ -1,0 +1,60 @@
+//! Moves stalled work away from the member that reported it (N4).
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use super::next_deadline::NextDeadline;
+use super::view::{Participant, PlanningView};
+use crate::document::{Document, MemberLife, Slot};
+use crate::time::Moment;
+
+/// A penalty lasts for this many stall limits or TTLs, whichever is longer.
+const PENALTY_FACTOR: u32 = 4;
+
+/// When each member with recently stalled work can receive shards again.
+#[derive(Debug, Clone, Default)]
+pub(super) struct StallPenalties(BTreeMap<MemberLife, Moment>);
+
+impl StallPenalties {
+    /// Records new stalls, and stops the penalized participants from receiving shards.
+    pub(super) fn apply(
+        &mut self,
+        view: &PlanningView<'_>,
+        mut participants: Vec<Participant>,
+        next_deadline: &mut NextDeadline,
+    ) -> Vec<Participant> {
+        let (now, config) = (view.input.now, view.input.config);
+        let period = config.stall_limit.unwrap_or_default().max(config.ttl);
+        self.0.retain(|_, until| now < *until);
+        for (_, owner) in view.stalled() {
+            self.0
+                .insert(owner.clone(), now + period.saturating_mul(PENALTY_FACTOR));
+        }
+        next_deadline.at_any(self.0.values().min().copied());
+        // If every eligible member is penalized, exempt the ones that stalled the longest ago.
+        let until = |participant: &Participant| self.0.get(&participant.member_key).copied();
+        let eligible = participants
+            .iter()
+            .filter(|it| it.receives && it.weight > 0);
+        let exempt = eligible.map(until).min().flatten();
+        for participant in &mut participants {
+            participant.receives &= until(participant) <= exempt;
+        }
+        participants
+    }
+}
+
+/// Marks stalled shards as free, so that the strategy chooses new owners for them. Use the result
+/// only to compute targets: the shards must still be revoked and acked.
+pub(super) fn without_stalled<'a>(
+    view: &PlanningView<'_>,
+    document: &'a Document,
+) -> Cow<'a, Document> {
+    let mut document = Cow::Borrowed(document);
+    for (shard, _) in view.stalled() {
+        if let Some(slot) = document.to_mut().slots.get_mut(usize::from(shard.get())) {
+            *slot = Slot::Free { reserved: None };
+        }
+    }
+    document
+}

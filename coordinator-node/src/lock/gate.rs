@@ -1,0 +1,70 @@
+//! A lease that admits waiters one at a time, in arrival order.
+//!
+//! A FIFO store orders the waiters itself. On other stores, a busy process could win every race for
+//! the gate, so each waiter holds a *ticket* lease and lets earlier tickets go first (Q4).
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use coordinator_core::Key;
+use coordinator_core::machine::lease::Patience;
+use rand::RngExt;
+
+use super::Lock;
+use super::request::Request;
+use super::watch::grant_ended;
+use crate::lease::{CampaignResult, Role};
+
+/// The number of tickets. Any further waiters compete for them in no particular order.
+const TICKETS: u16 = 32;
+
+/// How long `try_acquire` waits for other callers to pass the gate. It only waits this long if the
+/// gate's holder is stuck or dead.
+pub(super) const PASS_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) struct Gate {
+    pub(super) key: Key,
+    pub(super) ticket_kind: &'static str,
+    pub(super) role: Role,
+}
+
+impl Gate {
+    /// Returns the keys of the gate and its tickets.
+    pub(super) fn keys(self, lock: &Lock) -> Vec<Key> {
+        [lock.slots(self.ticket_kind, TICKETS), vec![self.key]].concat()
+    }
+
+    /// Acquires the gate without overtaking any waiter.
+    pub(super) async fn enter(&self, request: &Request<'_>, patience: Patience) -> CampaignResult {
+        let campaign = |patience| request.campaign(&self.key, self.role, patience);
+        if request.store.capabilities().fair {
+            return campaign(patience).await;
+        }
+        let mut tickets = request.lock.slots(self.ticket_kind, TICKETS);
+        // Start at a random ticket, so that concurrent callers rarely collide.
+        let first = request.context.fork_random().random_range(0..TICKETS);
+        tickets.rotate_left(first.into());
+        // Read the tickets before taking one, so that two callers never wait for each other.
+        let earlier = request.holders(&tickets).await?;
+        if earlier.iter().all(Option::is_none)
+            && let Some(gate) = campaign(Patience::Once).await?
+        {
+            return Ok(Some(gate));
+        }
+        if patience == Patience::Once {
+            return Ok(None);
+        }
+        let _ticket = match request.first_free(&tickets, &earlier, Role::Queue).await? {
+            None => request.campaign(&tickets[0], Role::Queue, patience).await?,
+            ticket => ticket,
+        };
+        let earlier = tickets.into_iter().zip(earlier);
+        let mut earlier: Vec<_> = earlier.filter_map(|(key, it)| Some((key, it?))).collect();
+        // The newest ticket usually ends last, so watching it first avoids most wakeups.
+        earlier.sort_by_key(|(_, holder)| Reverse(holder.token));
+        for (ticket, holder) in &earlier {
+            grant_ended(request, ticket, holder).await?;
+        }
+        campaign(patience).await
+    }
+}

@@ -1,0 +1,133 @@
+//! Several locks, acquired and held as one.
+
+use std::sync::Arc;
+
+use coordinator_core::__private::excerpt;
+use coordinator_core::machine::lease::Patience;
+use coordinator_core::{FencingToken, Key};
+
+use super::keys::LOCK;
+use super::methods::impl_lock_methods;
+use super::request::Request;
+use super::{Lock, LockConfig, LockGuard, Mode};
+use crate::errors::{AcquireError, NotHeldError};
+use crate::lease::{CampaignResult, LeaseView, Role, impl_lease_guard};
+use crate::node::inner::NodeInner;
+
+/// A handle to several [`Lock`]s that are held as one. Cheap to clone.
+///
+/// The locks are acquired in order of name, so callers can't deadlock by listing them in different
+/// orders. A call keeps the earlier locks while it waits for a later one. If a name is repeated,
+/// only its first occurrence is used.
+///
+/// Each lock has its own TTL. The shortest stall limit and the longest drain timeout apply to all
+/// of them.
+///
+/// # Example
+/// ```
+/// use coordinator_node::{FencingToken, Node, RunError, WorkResult};
+/// # async fn move_funds(_: FencingToken, _: FencingToken) -> WorkResult { Ok(()) }
+///
+/// async fn transfer(node: &Node, from: &str, to: &str) -> Result<(), RunError> {
+///     node.locks([from, to])
+///         .run(async |held| move_funds(held.token_of(from)?, held.token_of(to)?).await)
+///         .await
+/// }
+/// ```
+#[derive(Debug, Clone)]
+pub struct MultiLock(Lock);
+
+impl MultiLock {
+    /// The maximum number of distinct locks.
+    pub const MAX_LOCKS: usize = 256;
+
+    pub(crate) fn new(node: &Arc<NodeInner>, mut locks: Vec<LockConfig>) -> Self {
+        // A global order rules out deadlocks (Q6).
+        locks.sort_by(|a, b| a.name.cmp(&b.name));
+        locks.dedup_by(|a, b| a.name == b.name);
+        let names: Vec<_> = locks.iter().map(|lock| lock.name.as_str()).collect();
+        let (ttl, drain) = (node.context.timing.ttl(), node.context.drain_timeout);
+        let combined = LockConfig {
+            ttl: locks.iter().map(|it| it.ttl.unwrap_or(ttl)).max(),
+            drain_timeout: locks
+                .iter()
+                .map(|it| it.drain_timeout.unwrap_or(drain))
+                .max(),
+            stall_limit: locks.iter().filter_map(|it| it.stall_limit).min(),
+            ..LockConfig::new(names.join(", "))
+        };
+        Self(Lock::with_mode(node, combined, Mode::All(locks.into())))
+    }
+}
+
+impl_lock_methods!(MultiLock, MultiLockGuard, "all the locks");
+
+/// A guard for all the locks of a [`MultiLock`]. Losing one lock loses them all, and dropping the
+/// guard releases them in the background.
+///
+/// Each lock has its own fencing token, so fence a write with [`Self::token_of`] or
+/// [`Self::view_of`]. [`Self::view`] has the token of the name that sorts first.
+#[derive(Debug)]
+#[must_use = "dropping the guard releases the locks"]
+pub struct MultiLockGuard(LockGuard);
+
+impl_lease_guard!(@without_token MultiLockGuard);
+
+impl MultiLockGuard {
+    /// Returns the named lock's fencing token.
+    ///
+    /// # Errors
+    /// Fails if any of the locks is lost or unconfirmed, or if `name` isn't one of them.
+    pub fn token_of(&self, name: &str) -> Result<FencingToken, NotHeldError> {
+        Ok(self.view_of(name)?.token()?)
+    }
+
+    /// Returns a view of the named lock, for use with a store's fenced writes.
+    ///
+    /// # Errors
+    /// Fails if `name` isn't one of the locks.
+    pub fn view_of(&self, name: &str) -> Result<LeaseView, NotHeldError> {
+        let key = Key::scoped(&self.0.node.context.group, LOCK, name);
+        let Some(held) = self.0.held.each().find(|held| *held.key() == key) else {
+            let name = excerpt(name).into_owned();
+            return Err(NotHeldError::UnknownName { name });
+        };
+        Ok(LeaseView::new(held.state.clone()))
+    }
+}
+
+pub(super) fn keys(lock: &Lock, configs: &[LockConfig]) -> Vec<Key> {
+    let key = |config: &LockConfig| Key::scoped(&lock.node.context.group, LOCK, &config.name);
+    configs.iter().map(key).collect()
+}
+
+pub(super) async fn acquire(
+    lock: &Lock,
+    configs: &[LockConfig],
+    patience: Patience,
+) -> CampaignResult {
+    let (count, max) = (configs.len(), MultiLock::MAX_LOCKS);
+    if !(1..=max).contains(&count) {
+        let error = format!("expected between 1 and {max} lock names, but got {count}");
+        return Err(AcquireError::rejected(lock.name(), error));
+    }
+    let requests = configs.iter().map(|config| Request::new(lock, config));
+    let requests = requests.collect::<Result<Vec<_>, _>>()?;
+    let keys = keys(lock, configs);
+    let attempt = || async {
+        let mut held = Vec::new();
+        for (request, key) in requests.iter().zip(&keys) {
+            // The work only starts with the last lock.
+            let is_last = held.len() + 1 == count;
+            let role = if is_last { Role::Work } else { Role::Part };
+            let next = request.campaign(key, role, patience);
+            let Some(next) = request.while_holding(&held, next).await? else {
+                request.release(held).await;
+                return Ok(None);
+            };
+            held.push(next);
+        }
+        Ok(held.pop().map(|last| last.join(held)))
+    };
+    requests[0].retry(patience, attempt).await
+}

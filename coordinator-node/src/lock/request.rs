@@ -1,0 +1,198 @@
+//! One call to acquire a lock or permit: its validated settings and its access to the store.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_core::machine::lease::Patience;
+use coordinator_core::trust::LeaseTiming;
+use coordinator_core::{Backoff, ErrorKind, Holder, Key, LockBackend, LockError};
+use futures_util::future::{join_all, select_all, try_join_all};
+use tracing::warn;
+
+use super::{Lock, LockConfig};
+use crate::errors::AcquireError;
+use crate::lease::{CampaignConfig, CampaignResult, HeldLease, Role, campaign, check_settings};
+use crate::runtime::active_work::WorkKind;
+use crate::runtime::backend_call::call_within;
+use crate::runtime::context::Context;
+use crate::runtime::logins;
+
+/// How long a call retries through an outage before it logs a warning.
+const WARN_AFTER: Duration = Duration::from_secs(10);
+
+pub(super) struct Request<'a> {
+    pub(super) lock: &'a Lock,
+    pub(super) context: &'a Arc<Context>,
+    pub(super) store: &'a Arc<dyn LockBackend>,
+    timing: LeaseTiming,
+}
+
+impl<'a> Request<'a> {
+    /// Validates `config`, which is the lock's own unless the lock has several names.
+    pub(super) fn new(lock: &'a Lock, config: &LockConfig) -> Result<Self, AcquireError> {
+        let context = &lock.node.context;
+        let rejected = |source| AcquireError::rejected(lock.name(), source);
+        coordinator_core::check_name(lock.mode.kind(), &config.name)
+            .map_err(|error| rejected(error.into()))?;
+        let ttl = config.ttl.unwrap_or(context.timing.ttl());
+        let timing = check_settings(
+            (ttl, context.lease_ttl_limit()),
+            config.margin,
+            config.drain_timeout,
+            config.stall_limit,
+        )
+        .map_err(rejected)?;
+        let Some(store) = &context.backend.locks else {
+            return Err(AcquireError::missing_part(lock.name(), "locks"));
+        };
+        Ok(Self {
+            lock,
+            context,
+            store,
+            timing,
+        })
+    }
+
+    /// Starts a campaign for one lease.
+    pub(super) fn campaign(
+        &self,
+        key: &Key,
+        role: Role,
+        patience: Patience,
+    ) -> impl Future<Output = CampaignResult> + use<> {
+        let lock = self.lock;
+        // Lock names often contain IDs, so their cardinality is too high for a label.
+        let label = if role.is_internal() {
+            "lock-queue"
+        } else {
+            lock.mode.kind()
+        };
+        let config = CampaignConfig {
+            key: key.clone(),
+            kind: WorkKind::Lock,
+            role,
+            owner: (lock.mode.tag()).map(|tag| tag.append_to(&self.context.member_id)),
+            name: lock.name(),
+            label: label.into(),
+            timing: self.timing,
+            patience,
+            stall_limit: lock.config.stall_limit.filter(|_| role.is_work()),
+            drain_timeout: lock.drain_timeout(),
+            floor: None,
+            changed: Arc::default(),
+        };
+        campaign(self.context, self.store, config)
+    }
+
+    /// Tries the keys that had no holder, in order, until one is granted.
+    pub(super) async fn first_free(
+        &self,
+        keys: &[Key],
+        holders: &[Option<Holder>],
+        role: Role,
+    ) -> CampaignResult {
+        for (key, holder) in keys.iter().zip(holders) {
+            if holder.is_none()
+                && let Some(held) = self.campaign(key, role, Patience::Once).await?
+            {
+                return Ok(Some(held));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads a lease's holder. A store that has lost data reports held leases as free, so mutual
+    /// exclusion must never depend on the result.
+    pub(super) async fn holder(&self, key: &Key) -> Result<Option<Holder>, AcquireError> {
+        let (context, name) = (self.context, self.lock.name());
+        context.check_accepts(WorkKind::Lock, &name)?;
+        let timeout = self.timing.renew_every();
+        // Don't report a guard that this node has just dropped.
+        for release in context.claims.being_released(key) {
+            context
+                .clock
+                .timeout_at(context.now() + timeout, release.cancelled())
+                .await;
+        }
+        let response = call_within(timeout, async { self.store.holder(key).await }).await;
+        let response = response.unwrap_or_else(|why| Err(LockError::unavailable("read", key, why)));
+        context.logins.observe(logins::Request::Lease, &response);
+        response.map_err(|error| {
+            if error.kind() == ErrorKind::Rejected {
+                return AcquireError::rejected(name, error);
+            }
+            let source = error.into();
+            AcquireError::Unavailable { name, source }
+        })
+    }
+
+    /// Calls [`Self::holder`] for all keys concurrently.
+    pub(super) async fn holders(&self, keys: &[Key]) -> Result<Vec<Option<Holder>>, AcquireError> {
+        try_join_all(keys.iter().map(|key| self.holder(key))).await
+    }
+
+    /// Runs `attempt`. If the caller is willing to wait, repeats it until it acquires the lock or
+    /// fails with a non-retryable error.
+    pub(super) async fn retry<F>(
+        &self,
+        patience: Patience,
+        attempt: impl Fn() -> F,
+    ) -> CampaignResult
+    where
+        F: Future<Output = CampaignResult>,
+    {
+        if patience == Patience::Once {
+            return attempt().await;
+        }
+        let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+        let mut warn_at = Some(self.context.now() + WARN_AFTER);
+        loop {
+            match attempt().await {
+                Ok(None) => {}
+                Err(AcquireError::Unavailable { name, source }) => {
+                    if warn_at.take_if(|at| self.context.now() >= *at).is_some() {
+                        warn!(%name, error = %source, "still waiting for a lock");
+                    }
+                }
+                result => return result,
+            }
+            self.sleep(&mut backoff).await;
+        }
+    }
+
+    pub(super) async fn sleep(&self, backoff: &mut Backoff) {
+        let until = self.context.now() + backoff.next(&mut self.context.fork_random());
+        self.context.clock.sleep_until(Some(until)).await;
+    }
+
+    /// Runs a step that depends on leases acquired earlier. Fails with a retryable error unless all
+    /// of them are still trusted when the step completes.
+    pub(super) async fn while_holding(
+        &self,
+        leases: &[HeldLease],
+        step: impl Future<Output = CampaignResult>,
+    ) -> CampaignResult {
+        if leases.is_empty() {
+            return step.await;
+        }
+        let losses = select_all(leases.iter().map(|held| Box::pin(held.state.lost())));
+        let lost = tokio::select! {
+            biased;
+            result = step => match leases.iter().find_map(|held| held.state.token().err()) {
+                Some(lost) => lost,
+                None => return result,
+            },
+            (lost, ..) = losses => lost,
+        };
+        let (name, source) = (self.lock.name(), lost.into());
+        Err(AcquireError::Unavailable { name, source })
+    }
+
+    /// Releases leases that no work has used. After one request timeout, the releases continue in
+    /// the background.
+    pub(super) async fn release(&self, leases: Vec<HeldLease>) {
+        let deadline = self.context.now() + self.timing.renew_every();
+        let released = join_all(leases.into_iter().map(HeldLease::release));
+        self.context.clock.timeout_at(deadline, released).await;
+    }
+}

@@ -1,0 +1,167 @@
+//! Semaphores. Each permit is a lease on a numbered slot, and a gate orders the waiters.
+
+use std::sync::Arc;
+
+use coordinator_core::machine::lease::Patience;
+use coordinator_core::{Holder, Key};
+use futures_util::future::try_join;
+
+use super::gate::{Gate, PASS_TIMEOUT};
+use super::keys::{OwnerTag, PERMIT, SEMAPHORE_GATE, SEMAPHORE_QUEUE, split_slot};
+use super::methods::impl_lock_methods;
+use super::request::Request;
+use super::watch::{poll_backoff, wait_for_slot};
+use super::{Lock, LockConfig, LockGuard, Mode};
+use crate::errors::AcquireError;
+use crate::lease::{CampaignResult, Role, impl_lease_guard};
+use crate::node::inner::NodeInner;
+
+/// A handle to a distributed semaphore, which limits how many tasks in the group hold a [`Permit`]
+/// at the same time. Cheap to clone.
+///
+/// Waiters take turns, so a task that keeps reacquiring permits can't starve the others. For the
+/// same reason, [`Self::try_acquire`] gives the first waiter up to 2 s to take a free permit.
+///
+/// # Changing the limit
+/// Every process must use the same limit. A call that finds a holder with a different limit fails
+/// with [`AcquireError::Rejected`], so change the limit while no permits are held. Even if
+/// processes disagree, the number of holders never exceeds the largest of their limits.
+///
+/// # Example
+/// ```
+/// use coordinator_node::{Node, RunError, WorkResult};
+/// # async fn render_on(_: u16) -> WorkResult { Ok(()) }
+///
+/// async fn render(node: &Node) -> Result<(), RunError> {
+///     node.semaphore("gpu", 3).run(async |permit| render_on(permit.slot()).await).await
+/// }
+/// ```
+#[derive(Debug, Clone)]
+pub struct Semaphore(Lock);
+
+impl Semaphore {
+    /// The highest supported limit. Acquiring a permit reads every slot, so its cost grows with the
+    /// limit.
+    pub const MAX_LIMIT: u16 = 256;
+
+    pub(crate) fn new(node: &Arc<NodeInner>, config: LockConfig, limit: u16) -> Self {
+        Self(Lock::with_mode(node, config, Mode::Permit { limit }))
+    }
+}
+
+impl_lock_methods!(Semaphore, Permit, "a permit");
+
+/// A guard for one of a [`Semaphore`]'s permits. Dropping it releases the permit in the background.
+#[derive(Debug)]
+#[must_use = "dropping the guard releases the permit"]
+pub struct Permit(LockGuard);
+
+impl_lease_guard!(Permit);
+
+impl Permit {
+    /// Returns the permit's number, from 0 to `limit - 1`. Each slot has one holder at a time and
+    /// its own increasing fencing tokens, so don't compare tokens across slots.
+    pub fn slot(&self) -> u16 {
+        split_slot(self.0.held.key().as_str()).map_or(0, |(_, slot)| slot)
+    }
+}
+
+pub(super) fn keys(lock: &Lock, limit: u16) -> Vec<Key> {
+    [lock.slots(PERMIT, limit), gate(lock).keys(lock)].concat()
+}
+
+fn gate(lock: &Lock) -> Gate {
+    Gate {
+        key: lock.key(SEMAPHORE_GATE),
+        ticket_kind: SEMAPHORE_QUEUE,
+        role: Role::Queue,
+    }
+}
+
+pub(super) async fn acquire(lock: &Lock, limit: u16, patience: Patience) -> CampaignResult {
+    let max = Semaphore::MAX_LIMIT;
+    if !(1..=max).contains(&limit) {
+        let error = format!("the limit must be between 1 and {max}, but is {limit}");
+        return Err(AcquireError::rejected(lock.name(), error));
+    }
+    let call = PermitRequest {
+        request: Request::new(lock, &lock.config)?,
+        gate: gate(lock),
+        // The keys don't include the limit, so callers that disagree still share slots (Q1).
+        slots: lock.slots(PERMIT, limit),
+        limit,
+    };
+    match patience {
+        Patience::Once => call.try_acquire().await,
+        Patience::Wait => call.request.retry(patience, || call.wait()).await,
+    }
+}
+
+struct PermitRequest<'a> {
+    request: Request<'a>,
+    gate: Gate,
+    slots: Vec<Key>,
+    limit: u16,
+}
+
+impl PermitRequest<'_> {
+    /// Takes a free slot if there are no waiters, and otherwise queues at the gate (Q3).
+    async fn wait(&self) -> CampaignResult {
+        let (request, slots) = (&self.request, &self.slots);
+        let (first_waiter, holders) = self.read().await?;
+        if first_waiter.is_none()
+            && let Some(permit) = request.first_free(slots, &holders, Role::Slot).await?
+        {
+            return Ok(Some(permit));
+        }
+        let Some(gate) = self.gate.enter(request, Patience::Wait).await? else {
+            return Ok(None);
+        };
+        let permit = Box::pin(async {
+            let (_, holders) = self.read().await?;
+            wait_for_slot(request, slots, holders).await
+        });
+        request.while_holding(&[gate], permit).await
+    }
+
+    /// Takes a slot that is still free after the current first waiter has been served (Q3).
+    async fn try_acquire(&self) -> CampaignResult {
+        let request = &self.request;
+        let (ahead, mut holders) = self.read().await?;
+        if let Some(ahead) = ahead {
+            let (deadline, mut backoff) = (request.context.now() + PASS_TIMEOUT, poll_backoff());
+            loop {
+                if holders.iter().all(Option::is_some) || request.context.now() >= deadline {
+                    return Ok(None);
+                }
+                request.sleep(&mut backoff).await;
+                let waiter;
+                (waiter, holders) = self.read().await?;
+                if waiter.is_none_or(|waiter| waiter.token != ahead.token) {
+                    break;
+                }
+            }
+        }
+        request.first_free(&self.slots, &holders, Role::Slot).await
+    }
+
+    /// Returns the holders of the gate and the slots. Fails if one has a different limit (Q2).
+    async fn read(&self) -> Result<(Option<Holder>, Vec<Option<Holder>>), AcquireError> {
+        let request = &self.request;
+        let (gate, slots) =
+            try_join(request.holder(&self.gate.key), request.holders(&self.slots)).await?;
+        for holder in slots.iter().flatten().chain(&gate) {
+            if let Some((member, OwnerTag::Limit(theirs))) = OwnerTag::split(&holder.owner)
+                && theirs != self.limit
+            {
+                let error = format!(
+                    "`{member}` is using it with a limit of {theirs}, not {}; use the same limit \
+                     in every process, and only change it while no permits are held",
+                    self.limit
+                );
+                return Err(AcquireError::rejected(request.lock.name(), error));
+            }
+        }
+        Ok((gate, slots))
+    }
+}

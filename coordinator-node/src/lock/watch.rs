@@ -1,0 +1,141 @@
+//! Waits for leases to change hands, without joining the store's wait queues.
+
+use std::collections::BTreeSet;
+use std::slice;
+use std::time::Duration;
+
+use coordinator_core::machine::lease::Patience;
+use coordinator_core::{Backoff, Holder, Key};
+use futures_util::future::select_all;
+
+use super::request::Request;
+use crate::errors::AcquireError;
+use crate::lease::{CampaignResult, Role};
+use crate::runtime::backend_call::hint_or_never;
+
+/// Returns the delays between reads that don't rely on change hints.
+pub(super) fn poll_backoff() -> Backoff {
+    Backoff::new(Duration::from_millis(4), Duration::from_millis(500))
+}
+
+/// Acquires one of the slots, waiting for one to be free. `holders` is a recent read of them.
+///
+/// Queuing for every slot would briefly take more than one, and could leave the others reserved
+/// for a caller that no longer needs them (P2). This watches the slots instead.
+pub(super) async fn wait_for_slot(
+    request: &Request<'_>,
+    slots: &[Key],
+    mut holders: Vec<Option<Holder>>,
+) -> CampaignResult {
+    let mut watch = Watch::new(request, slots);
+    loop {
+        if let Some(held) = request.first_free(slots, &holders, Role::Slot).await? {
+            return Ok(Some(held));
+        }
+        let latest = watch.next(&holders).await?;
+        if same_grants(&latest, &holders)
+            && let Some(held) = take_from_crashed(request, slots, &latest).await?
+        {
+            return Ok(Some(held));
+        }
+        holders = latest;
+    }
+}
+
+/// Requests one slot of each other process. A store that detects crashes may keep reporting a dead
+/// holder until a new grant replaces it (P15).
+async fn take_from_crashed(
+    request: &Request<'_>,
+    slots: &[Key],
+    holders: &[Option<Holder>],
+) -> CampaignResult {
+    if !request.store.capabilities().pauses {
+        return Ok(None);
+    }
+    let mut tried = BTreeSet::from([request.context.instance]);
+    for (slot, holder) in slots.iter().zip(holders) {
+        if holder.as_ref().is_some_and(|it| tried.insert(it.instance))
+            && let Some(held) = request.campaign(slot, Role::Slot, Patience::Once).await?
+        {
+            return Ok(Some(held));
+        }
+    }
+    Ok(None)
+}
+
+/// Waits until `grant` is no longer the lease on `key`.
+pub(super) async fn grant_ended(
+    request: &Request<'_>,
+    key: &Key,
+    grant: &Holder,
+) -> Result<(), AcquireError> {
+    let mut watch = Watch::new(request, slice::from_ref(key));
+    let mut holders = vec![request.holder(key).await?];
+    while holders.iter().flatten().any(|it| it.token == grant.token) {
+        holders = watch.next(&holders).await?;
+    }
+    Ok(())
+}
+
+struct Watch<'a> {
+    request: &'a Request<'a>,
+    /// Never empty.
+    keys: &'a [Key],
+    /// Polls in case a hint is lost or the store sends none.
+    poll: Backoff,
+    /// Limits the rate of reads if hints are spurious, as they are for renewals on some stores.
+    throttle: Backoff,
+    was_spurious: bool,
+}
+
+impl<'a> Watch<'a> {
+    fn new(request: &'a Request<'a>, keys: &'a [Key]) -> Self {
+        let poll = if request.store.capabilities().wakes {
+            Backoff::new(Duration::from_millis(500), Duration::from_secs(2))
+        } else {
+            poll_backoff()
+        };
+        let throttle = Backoff::new(Duration::from_millis(2), Duration::from_millis(50));
+        Self {
+            request,
+            keys,
+            poll,
+            throttle,
+            was_spurious: false,
+        }
+    }
+
+    /// Waits until the holders may differ from `known`, and returns them.
+    async fn next(
+        &mut self,
+        known: &[Option<Holder>],
+    ) -> Result<Vec<Option<Holder>>, AcquireError> {
+        let (request, keys) = (self.request, self.keys);
+        if self.was_spurious {
+            request.sleep(&mut self.throttle).await;
+        }
+        let hint = |key| Box::pin(hint_or_never(request.store.changed(key)));
+        let polled = async {
+            // A lease may have changed before we subscribed.
+            if same_grants(&request.holders(keys).await?, known) {
+                request.sleep(&mut self.poll).await;
+            }
+            Ok::<_, AcquireError>(())
+        };
+        let was_hinted = tokio::select! {
+            biased;
+            // The read below reports the shutdown.
+            () = request.context.work.closed().cancelled() => false,
+            _ = select_all(keys.iter().map(hint)) => true,
+            result = polled => result.map(|()| false)?,
+        };
+        let holders = request.holders(keys).await?;
+        self.was_spurious = was_hinted && same_grants(&holders, known);
+        Ok(holders)
+    }
+}
+
+fn same_grants(a: &[Option<Holder>], b: &[Option<Holder>]) -> bool {
+    let token = |holder: &Option<Holder>| holder.as_ref().map(|it| it.token);
+    a.iter().map(token).eq(b.iter().map(token))
+}

@@ -1,0 +1,148 @@
+//! Validates and applies changes to the controls.
+
+use coordinator_core::__private::{ControlRecord, excerpt};
+use coordinator_core::{
+    Controls, Keyspace, Layout, MAX_DOCUMENT_BYTES, MAX_METADATA_BYTES, MemberId, PinTarget, Work,
+    check_name,
+};
+
+use super::Result;
+use super::error::PlacementError;
+use super::store::{Store, check_work};
+
+/// The rest of the document is reserved for checkpoint resets.
+const MAX_CONTROL_BYTES: usize = MAX_DOCUMENT_BYTES / 2;
+
+/// A change to a group's [`Controls`]. The [`Placement`](crate::Placement) methods with the same
+/// names describe the effects.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Change {
+    /// Moves all work off a member.
+    Cordon(MemberId),
+    /// Removes a cordon.
+    Uncordon(MemberId),
+    /// Pins a shard or item, replacing its previous pin.
+    Pin {
+        /// The keyspace or item set.
+        keyspace: Keyspace,
+        /// The shard or item.
+        work: Work,
+        /// Where it should run.
+        target: PinTarget,
+    },
+    /// Removes a pin.
+    Unpin {
+        /// The keyspace or item set.
+        keyspace: Keyspace,
+        /// The shard or item.
+        work: Work,
+    },
+    /// Freezes one keyspace, or the whole group if `None`.
+    Freeze(Option<Keyspace>),
+    /// Removes one keyspace's freeze, or every freeze if `None`.
+    Unfreeze(Option<Keyspace>),
+    /// Removes all cordons, pins and freezes, even if the stored controls are unreadable.
+    Clear,
+}
+
+impl Change {
+    /// Validates new entries. Removals are always valid, so that stale entries can be removed.
+    pub(super) async fn check(&self, store: &Store) -> Result<()> {
+        match self {
+            Self::Cordon(member) => Ok(member.check()?),
+            Self::Freeze(Some(keyspace)) => store.document(keyspace).await.map(drop),
+            Self::Pin {
+                keyspace,
+                work,
+                target,
+            } => {
+                check_target(target)?;
+                let document = store.document(keyspace).await?;
+                if document.layout == Layout::Dense {
+                    return Err(PlacementError::rejected(format!(
+                        "cannot pin shards of `{keyspace}` because it has the dense layout"
+                    )));
+                }
+                check_work(keyspace, &document, work)
+            }
+            Self::Freeze(None)
+            | Self::Uncordon(_)
+            | Self::Unpin { .. }
+            | Self::Unfreeze(_)
+            | Self::Clear => Ok(()),
+        }
+    }
+
+    /// Returns the record to apply this change to, given the result of decoding the stored one.
+    pub(super) fn base(&self, stored: Result<ControlRecord>) -> Result<ControlRecord> {
+        match stored {
+            Err(_) if *self == Self::Clear => Ok(ControlRecord::default()),
+            stored => stored,
+        }
+    }
+
+    pub(super) fn apply_to(&self, record: &mut ControlRecord) -> Result<()> {
+        let before = record.encode().len();
+        self.edit(&mut record.controls)?;
+        let after = record.encode().len();
+        if after > before.max(MAX_CONTROL_BYTES) {
+            return Err(PlacementError::rejected(format!(
+                "the controls would be {after} bytes, but the limit is {MAX_CONTROL_BYTES}; \
+                 remove unused pins and cordons"
+            )));
+        }
+        Ok(())
+    }
+
+    fn edit(&self, controls: &mut Controls) -> Result<()> {
+        match self.clone() {
+            Self::Cordon(member) => _ = controls.cordons.insert(member),
+            Self::Uncordon(member) => _ = controls.cordons.remove(&member),
+            Self::Pin {
+                keyspace,
+                work,
+                target,
+            } => {
+                controls
+                    .pins
+                    .entry(keyspace)
+                    .or_default()
+                    .insert(work, target);
+            }
+            Self::Unpin { keyspace, work } => {
+                controls.pins.entry(keyspace).or_default().remove(&work);
+                controls.pins.retain(|_, pins| !pins.is_empty());
+            }
+            Self::Freeze(Some(keyspace)) => _ = controls.frozen.insert(keyspace),
+            Self::Freeze(None) => controls.all_frozen = true,
+            Self::Unfreeze(Some(keyspace)) if controls.all_frozen => {
+                return Err(PlacementError::rejected(format!(
+                    "cannot unfreeze only `{}` while the whole group is frozen; unfreeze all \
+                     keyspaces instead",
+                    excerpt(keyspace.as_str())
+                )));
+            }
+            Self::Unfreeze(Some(keyspace)) => _ = controls.frozen.remove(&keyspace),
+            Self::Unfreeze(None) => {
+                controls.all_frozen = false;
+                controls.frozen.clear();
+            }
+            Self::Clear => *controls = Controls::default(),
+        }
+        Ok(())
+    }
+}
+
+fn check_target(target: &PinTarget) -> Result<()> {
+    match target {
+        PinTarget::Member(member) => Ok(member.check()?),
+        PinTarget::Label { value, .. } if value.len() > MAX_METADATA_BYTES => {
+            Err(PlacementError::rejected(format!(
+                "label value is {} bytes; the limit is {MAX_METADATA_BYTES}",
+                value.len()
+            )))
+        }
+        PinTarget::Label { key, .. } => Ok(check_name("label", key)?),
+    }
+}

@@ -1,0 +1,178 @@
+//! Reads and overwrites the checkpoints of shards and items.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coordinator_core::__private::{item_checkpoint, work_in};
+use coordinator_core::{
+    Checkpoint, CheckpointError, Epoch, FencingToken, Keyspace, Load, MAX_POSITION_BYTES, Position,
+    Save, ShardId, StoredCheckpoint, Work,
+};
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use super::error::PlacementError;
+use super::store::{Store, call, check_work};
+use super::{Placement, Result};
+
+/// Limits concurrent requests, which may share a connection with this node's heartbeats.
+const CONCURRENCY: usize = 16;
+
+pub(super) type Positions = BTreeMap<Work, Option<Position>>;
+
+impl Placement {
+    /// Reads the checkpoints of a keyspace's current shards or items, without disturbing their
+    /// owners. Omits those that have never been loaded or saved.
+    pub async fn checkpoints(
+        &self,
+        keyspace: impl Into<Keyspace>,
+    ) -> Result<BTreeMap<Work, StoredCheckpoint>> {
+        let keyspace = keyspace.into();
+        let document = self.store.document(&keyspace).await?;
+        let all: Vec<_> = work_in(&document).map(|(_, work)| work).collect();
+        read(&self.store, &keyspace, all).await
+    }
+
+    /// Reads one checkpoint, which may belong to an item that is no longer in the set.
+    pub async fn checkpoint(
+        &self,
+        keyspace: impl Into<Keyspace>,
+        work: impl Into<Work>,
+    ) -> Result<Option<StoredCheckpoint>> {
+        let (keyspace, work) = (keyspace.into(), work.into());
+        check_work(&keyspace, &self.store.document(&keyspace).await?, &work)?;
+        Ok(read(&self.store, &keyspace, vec![work])
+            .await?
+            .into_values()
+            .next())
+    }
+}
+
+fn location(keyspace: &Keyspace, work: &Work) -> (Keyspace, ShardId) {
+    match work {
+        Work::Shard(shard) => (keyspace.clone(), *shard),
+        Work::Item(item) => item_checkpoint(keyspace, item),
+    }
+}
+
+async fn read(
+    store: &Store,
+    keyspace: &Keyspace,
+    wanted: Vec<Work>,
+) -> Result<BTreeMap<Work, StoredCheckpoint>> {
+    let names: BTreeSet<_> = wanted
+        .iter()
+        .map(|work| location(keyspace, work).0)
+        .collect();
+    let lists = stream::iter(names).map(|name| async move {
+        let list = store.checkpoints()?.list(store.group(), &name);
+        let list = call(list, CheckpointError::kind).await;
+        list.map(|list| (name, list))
+    });
+    let mut lists: BTreeMap<_, _> = lists.buffered(CONCURRENCY).try_collect().await?;
+    let found = wanted.into_iter().filter_map(|work| {
+        let (name, shard) = location(keyspace, &work);
+        Some((work, lists.get_mut(&name)?.remove(&shard)?))
+    });
+    Ok(found.collect())
+}
+
+pub(super) fn check_position(position: &Position) -> Result<()> {
+    match position.as_str().len() {
+        ..=MAX_POSITION_BYTES => Ok(()),
+        bytes => Err(PlacementError::rejected(format!(
+            "position is {bytes} bytes; the limit is {MAX_POSITION_BYTES}"
+        ))),
+    }
+}
+
+/// What to do with a position after fencing off its owners.
+#[derive(Clone)]
+pub(super) enum Edit {
+    Keep,
+    Clear,
+    Set(Position),
+}
+
+impl From<Option<Position>> for Edit {
+    fn from(position: Option<Position>) -> Self {
+        position.map_or(Self::Clear, Self::Set)
+    }
+}
+
+/// The progress of overwriting a set of checkpoints, which can take several attempts.
+#[derive(Default)]
+pub(super) struct Overwrite {
+    pub(super) pending: BTreeMap<Work, Edit>,
+    /// The positions that have been replaced.
+    pub(super) previous: Positions,
+    /// The highest token that has blocked a write. The next fence must be higher.
+    pub(super) floor: Epoch,
+}
+
+enum Outcome {
+    Replaced(Option<Position>),
+    Blocked(FencingToken),
+}
+
+impl Overwrite {
+    /// Tries each pending write once. `fence` must be the epoch of a [`Store::replacement`]. A write
+    /// stays pending if a newer owner has claimed the checkpoint.
+    pub(super) async fn attempt(
+        &mut self,
+        store: &Store,
+        keyspace: &Keyspace,
+        fence: Epoch,
+    ) -> Result<()> {
+        let writes = stream::iter(self.pending.clone()).map(|(work, edit)| async move {
+            let outcome = write(store, location(keyspace, &work), fence.into(), edit).await;
+            outcome.map(|outcome| (work, outcome))
+        });
+        let mut writes = writes.buffer_unordered(CONCURRENCY);
+        while let Some((work, outcome)) = writes.try_next().await? {
+            match outcome {
+                Outcome::Replaced(previous) => {
+                    self.pending.remove(&work);
+                    self.previous.insert(work, previous);
+                }
+                Outcome::Blocked(by) => self.floor = self.floor.max(Epoch::new(by.get())),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Claims a checkpoint and then writes it (O3). Unlike `replace`, the claim waits for the owner's
+/// fenced transactions, and returns the last position that the owner saved.
+async fn write(
+    store: &Store,
+    (keyspace, shard): (Keyspace, ShardId),
+    fence: FencingToken,
+    edit: Edit,
+) -> Result<Outcome> {
+    let (checkpoints, group, kind) = (store.checkpoints()?, store.group(), CheckpointError::kind);
+    // `replace` needs a higher token than the claim.
+    let claim = FencingToken::new(fence.get().saturating_sub(1));
+    let previous = match call(checkpoints.load(group, &keyspace, shard, claim), kind).await? {
+        Load::Loaded(previous) => previous,
+        Load::Fenced { by } => return Ok(Outcome::Blocked(by)),
+    };
+    let is_written = match edit {
+        Edit::Keep => true,
+        Edit::Clear if previous.is_none() => true,
+        Edit::Clear => {
+            let cleared = StoredCheckpoint {
+                fence,
+                position: None,
+            };
+            call(checkpoints.replace(group, &keyspace, shard, &cleared), kind).await?
+        }
+        Edit::Set(position) => {
+            let checkpoint = Checkpoint::new(group.clone(), keyspace, shard, fence, position);
+            call(checkpoints.save(&checkpoint), kind).await? == Save::Saved
+        }
+    };
+    Ok(if is_written {
+        Outcome::Replaced(previous)
+    } else {
+        Outcome::Blocked(fence)
+    })
+}

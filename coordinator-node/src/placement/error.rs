@@ -1,0 +1,80 @@
+//! The error type for operator controls and owner lookups.
+
+use coordinator_core::{BadName, BoxError, Keyspace, MemberId, with_causes};
+
+/// An error from a [`Placement`](crate::Placement) method, or from looking up an
+/// [`Owner`](crate::Owner).
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum PlacementError {
+    /// The backend doesn't support this operation.
+    #[error("this operation requires a backend that provides `{part}`")]
+    MissingPart {
+        /// The field of `Backend` that is `None`.
+        part: &'static str,
+    },
+    /// No member has served the keyspace or item set yet.
+    #[error("there is no keyspace or item set `{keyspace}`; check the name and the group")]
+    UnknownKeyspace {
+        /// The requested name.
+        keyspace: Keyspace,
+    },
+    /// The keyspace can't be resized while members use it.
+    #[error("cannot resize `{keyspace}` while it is in use; first stop {}", names(.members))]
+    InUse {
+        /// The keyspace.
+        keyspace: Keyspace,
+        /// The members that serve the keyspace or may still own its shards.
+        members: Vec<MemberId>,
+    },
+    /// The keyspace's planner is too old to restart owners after a checkpoint reset.
+    #[error(
+        "cannot reset checkpoints in `{keyspace}` because its planner `{member}` runs an older \
+         version; upgrade or stop that member"
+    )]
+    OlderPlanner {
+        /// The keyspace.
+        keyspace: Keyspace,
+        /// The member that is, or may be about to become, the planner.
+        member: MemberId,
+    },
+    /// An argument is invalid, or the store rejected the request. Not retryable.
+    #[error("{}", with_causes(&**source))]
+    Rejected {
+        /// Why the request was rejected.
+        source: BoxError,
+    },
+    /// The store is unavailable, quarantined or contended. The request may have taken effect, fully
+    /// or in part. Retry it.
+    #[error("{}", with_causes(&**source))]
+    Unavailable {
+        /// The underlying cause.
+        source: BoxError,
+    },
+}
+
+impl PlacementError {
+    pub(super) fn rejected(source: impl Into<BoxError>) -> Self {
+        let source = source.into();
+        Self::Rejected { source }
+    }
+
+    pub(super) fn unavailable(source: impl Into<BoxError>) -> Self {
+        let source = source.into();
+        Self::Unavailable { source }
+    }
+}
+
+impl From<BadName> for PlacementError {
+    fn from(error: BadName) -> Self {
+        Self::rejected(error)
+    }
+}
+
+fn names(members: &[MemberId]) -> String {
+    let shown: Vec<_> = members.iter().take(5).map(MemberId::as_str).collect();
+    match members.len() - shown.len() {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}

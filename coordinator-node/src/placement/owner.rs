@@ -1,0 +1,181 @@
+//! Looks up leaders and owners, along with their metadata.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU16;
+
+use coordinator_core::{
+    Document, FencingToken, Keyspace, Layout, Member, MemberId, Work, check_name,
+};
+
+use super::Result;
+use super::error::PlacementError;
+use super::store::{Store, check_work};
+use crate::node::Node;
+use crate::node::operator::Operator;
+
+/// The leader of an election, or the owner of a shard or item.
+///
+/// Ownership can change at any time. Use this to route a request, and have the receiver check its
+/// own guard.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Owner {
+    /// The member's name.
+    pub id: MemberId,
+    /// The fencing token of its term or grant.
+    pub token: FencingToken,
+    /// The member's metadata, such as its address. Empty if a leader's membership is unknown.
+    pub metadata: BTreeMap<String, String>,
+    /// The member's zone.
+    pub zone: Option<String>,
+    /// The shard or item, or `None` for an election.
+    pub work: Option<Work>,
+}
+
+impl Owner {
+    fn new(id: MemberId, token: FencingToken, member: Option<&Member>, work: Option<Work>) -> Self {
+        let profile = member.map(|it| it.profile.clone()).unwrap_or_default();
+        Self {
+            id,
+            token,
+            metadata: profile.metadata,
+            zone: profile.zone,
+            work,
+        }
+    }
+}
+
+impl Node {
+    /// Returns an election's leader and its metadata, or `None` if there is no leader.
+    ///
+    /// Each call reads the store. To follow the leader, or for a vote-based election, use
+    /// [`Election::observe`](crate::Election::observe).
+    ///
+    /// ```
+    /// # use coordinator_node::{Node, PlacementError};
+    /// async fn leader_url(node: &Node) -> Result<Option<String>, PlacementError> {
+    ///     let leader = node.leader_of("scheduler").await?;
+    ///     Ok(leader.and_then(|leader| leader.metadata.get("url").cloned()))
+    /// }
+    /// ```
+    pub async fn leader_of(&self, election: &str) -> Result<Option<Owner>> {
+        leader(&self.placement().store, election, || {
+            self.members().current()
+        })
+        .await
+    }
+
+    /// Returns the owner of a shard or item, even if that owner is draining it. Returns `None` if
+    /// there is no live owner, the item isn't in the set, or no member has served the keyspace yet.
+    ///
+    /// Each call reads the assignment and the members from the store. Use a
+    /// [`Router`](crate::Router) for frequent lookups.
+    pub async fn owner_of(
+        &self,
+        keyspace: impl Into<Keyspace>,
+        work: impl Into<Work>,
+    ) -> Result<Option<Owner>> {
+        let work = work.into();
+        owner(&self.placement().store, keyspace.into(), |_| Some(work)).await
+    }
+
+    /// Like [`Self::owner_of`], for the shard that `key` belongs to.
+    pub async fn owner_of_key(
+        &self,
+        keyspace: impl Into<Keyspace>,
+        key: impl AsRef<[u8]>,
+    ) -> Result<Option<Owner>> {
+        owner(&self.placement().store, keyspace.into(), move |it| {
+            route(it, key)
+        })
+        .await
+    }
+}
+
+impl Operator {
+    /// Returns an election's leader and its metadata. See [`Node::leader_of`].
+    pub async fn leader_of(&self, election: &str) -> Result<Option<Owner>> {
+        leader(&self.placement().store, election, Vec::new).await
+    }
+
+    /// Returns the owner of a shard or item. See [`Node::owner_of`].
+    pub async fn owner_of(
+        &self,
+        keyspace: impl Into<Keyspace>,
+        work: impl Into<Work>,
+    ) -> Result<Option<Owner>> {
+        let work = work.into();
+        owner(&self.placement().store, keyspace.into(), |_| Some(work)).await
+    }
+
+    /// Like [`Self::owner_of`], for the shard that `key` belongs to.
+    pub async fn owner_of_key(
+        &self,
+        keyspace: impl Into<Keyspace>,
+        key: impl AsRef<[u8]>,
+    ) -> Result<Option<Owner>> {
+        owner(&self.placement().store, keyspace.into(), move |it| {
+            route(it, key)
+        })
+        .await
+    }
+}
+
+/// Looks up a leader. `roster` supplies the members if the backend has no membership store.
+async fn leader(
+    store: &Store,
+    election: &str,
+    roster: impl FnOnce() -> Vec<Member>,
+) -> Result<Option<Owner>> {
+    check_name("election", election)?;
+    let Some(holder) = store.holder("election", election).await? else {
+        return Ok(None);
+    };
+    let members = match store.snapshot().await {
+        Err(PlacementError::MissingPart { .. }) => roster(),
+        snapshot => snapshot?.members,
+    };
+    // Match the instance, because a restarted process may have the same name but a new address.
+    let member = members
+        .iter()
+        .rfind(|it| it.id == holder.owner && it.instance == holder.instance);
+    Ok(Some(Owner::new(holder.owner, holder.token, member, None)))
+}
+
+async fn owner(
+    store: &Store,
+    keyspace: Keyspace,
+    select: impl FnOnce(&Document) -> Option<Work>,
+) -> Result<Option<Owner>> {
+    let document = store.find_document(&keyspace).await?;
+    let Some(document) = document.filter(|it| !it.slots.is_empty()) else {
+        return Ok(None);
+    };
+    let Some(work) = select(&document) else {
+        return Ok(None);
+    };
+    check_work(&keyspace, &document, &work)?;
+    // Read the members last, so that they include every owner.
+    let snapshot = store.snapshot().await?;
+    let slot = match &work {
+        Work::Shard(shard) => Some(*shard),
+        Work::Item(item) => document.slot_of(item),
+    };
+    Ok(slot.and_then(|slot| {
+        let (id, incarnation) = document.owner(slot)?;
+        let member = snapshot
+            .live()
+            .find(|it| it.id == *id && it.incarnation == *incarnation)?;
+        let mut token = FencingToken::from(document.slots[usize::from(slot.get())].token()?);
+        if document.layout == Layout::Dense {
+            // A member that reclaimed its shard uses its incarnation as its token (S5).
+            token = token.max(FencingToken::new(incarnation.get()));
+        }
+        Some(Owner::new(id.clone(), token, Some(member), Some(work)))
+    }))
+}
+
+fn route(document: &Document, key: impl AsRef<[u8]>) -> Option<Work> {
+    let count = NonZeroU16::new(document.slots.len().try_into().ok()?)?;
+    Some(document.routing.shard_of(key, count).into())
+}

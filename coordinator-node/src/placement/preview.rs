@@ -1,0 +1,88 @@
+//! Predicts the moves that a change would cause.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use coordinator_core::__private::{ControlRecord, Directives, Preview, work_in};
+use coordinator_core::{Keyspace, Layout, MemberId, ShardId, Sticky, Strategy, Work};
+
+use super::change::Change;
+use super::{Placement, Result};
+
+/// A move predicted by [`Placement::preview`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Move {
+    /// The shard or item.
+    pub work: Work,
+    /// Its current owner, if any.
+    pub from: Option<MemberId>,
+    /// Its new owner, or `None` if it would have none.
+    pub to: Option<MemberId>,
+}
+
+impl Placement {
+    /// Returns the moves that a change would cause, without applying it. Unaffected keyspaces are
+    /// omitted. A dense keyspace lists all its shards, because they all restart.
+    ///
+    /// The prediction assumes the default strategy and doesn't account for absent members' grace
+    /// periods. It fails for the same reasons as [`Self::apply`].
+    pub async fn preview(&self, change: Change) -> Result<BTreeMap<Keyspace, Vec<Move>>> {
+        self.preview_with(change, &Sticky::new()).await
+    }
+
+    /// Like [`Self::preview`], for members that use a different strategy.
+    pub async fn preview_with(
+        &self,
+        change: Change,
+        strategy: &dyn Strategy,
+    ) -> Result<BTreeMap<Keyspace, Vec<Move>>> {
+        change.check(&self.store).await?;
+        let before = self.store.record().await?;
+        let mut after = before.clone();
+        change.apply_to(&mut after)?;
+        let snapshot = Arc::new(self.store.snapshot().await?);
+        let served: BTreeSet<_> = snapshot
+            .live()
+            .flat_map(|it| &it.profile.keyspaces)
+            .collect();
+        let mut all = BTreeMap::new();
+        for keyspace in served {
+            if let Some(document) = &self.store.find_document(keyspace).await? {
+                let preview = Preview {
+                    keyspace,
+                    document,
+                    snapshot: &snapshot,
+                    strategy,
+                };
+                all.insert(keyspace.clone(), moves(&preview, &before, &after));
+            }
+        }
+        all.retain(|_, moves| !moves.is_empty());
+        Ok(all)
+    }
+}
+
+/// Compares the plans before and after a change, which excludes moves that would happen anyway.
+fn moves(preview: &Preview<'_>, before: &ControlRecord, after: &ControlRecord) -> Vec<Move> {
+    let owners = |record| preview.owners(&Directives::new(record, preview.keyspace));
+    let (before, after, document) = (owners(before), owners(after), preview.document);
+    let index = |slot: ShardId| usize::from(slot.get());
+    let describe = |(slot, work)| Move {
+        work,
+        from: document.owner(slot).map(|(id, _)| id.clone()),
+        to: after.get(index(slot)).cloned().flatten(),
+    };
+    match document.layout {
+        Layout::Dense if before == after => Vec::new(),
+        Layout::Dense => (0..=u16::MAX)
+            .take(after.len().max(document.slots.len()))
+            .map(|shard| describe((ShardId::new(shard), shard.into())))
+            .collect(),
+        Layout::Fixed { .. } => work_in(document)
+            .filter(|(slot, _)| before.get(index(*slot)) != after.get(index(*slot)))
+            .map(describe)
+            .filter(|it| it.from != it.to)
+            .collect(),
+    }
+}

@@ -1,0 +1,167 @@
+//! Resets checkpoints while their owners are running (O3, O4).
+//!
+//! 1. Rewrite the assignment unchanged. Its new epoch, the *fence*, separates past grants from
+//!    future ones.
+//! 2. Record that the current owners need a restart.
+//! 3. Overwrite the checkpoints under the fence.
+//! 4. Mark the restart as due, so that the planner regrants the slots. Doing this any earlier would
+//!    make step 3 race against the new owners.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coordinator_core::__private::{Restart, work_in};
+use coordinator_core::{
+    Document, Epoch, Keyspace, Layout, Position, ShardId, Slot, Snapshot, Swapped, Work,
+};
+
+use super::checkpoints::{Edit, Overwrite, check_position};
+use super::error::PlacementError;
+use super::store::{Store, check_work};
+use super::{Placement, Result};
+use crate::runtime::profile_format::obeys_controls;
+
+/// How many checkpoints to reset together. This limits how long an owner waits for its restart.
+const BATCH: usize = 1_024;
+
+impl Placement {
+    /// Overwrites one checkpoint, or those of all current shards or items if `work` is `None`. A
+    /// `position` of `None` clears them. Returns the previous positions.
+    ///
+    /// Members can keep running. The current owner's saves and fenced writes fail from now on, so
+    /// it can't overwrite the new position. Its work is then restarted with a higher token, even in
+    /// a frozen keyspace. This method doesn't wait for the restart. Under
+    /// [`OnError::Stop`](crate::OnError::Stop), a rejected fenced write stops the run like any other
+    /// error.
+    ///
+    /// If the call fails or is dropped, only some checkpoints may have been reset. The affected
+    /// owners still restart within a few TTLs.
+    ///
+    /// # Errors
+    /// Returns [`PlacementError::OlderPlanner`] if the planner's version can't restart owners. The
+    /// owners themselves can run any version.
+    pub async fn reset_checkpoints(
+        &self,
+        keyspace: impl Into<Keyspace>,
+        work: Option<Work>,
+        position: Option<Position>,
+    ) -> Result<BTreeMap<Work, Option<Position>>> {
+        let (store, keyspace) = (&self.store, &keyspace.into());
+        store.checkpoints()?;
+        position.iter().try_for_each(check_position)?;
+        let document = store.document(keyspace).await?;
+        if document.layout == Layout::Dense {
+            return Err(PlacementError::rejected(format!(
+                "`{keyspace}` has the dense layout, which has no checkpoints"
+            )));
+        }
+        let all = match work {
+            Some(work) => check_work(keyspace, &document, &work).map(|()| vec![work])?,
+            None => work_in(&document).map(|(_, work)| work).collect(),
+        };
+        let (edit, mut overwrite) = (Edit::from(position), Overwrite::default());
+        for batch in all.chunks(BATCH) {
+            overwrite.pending = batch
+                .iter()
+                .map(|work| (work.clone(), edit.clone()))
+                .collect();
+            let mut retries = store.retries();
+            loop {
+                attempt(store, keyspace, &mut overwrite).await?;
+                if overwrite.pending.is_empty() {
+                    break;
+                }
+                retries.wait().await?;
+            }
+        }
+        Ok(overwrite.previous)
+    }
+}
+
+async fn attempt(store: &Store, keyspace: &Keyspace, overwrite: &mut Overwrite) -> Result<()> {
+    let document = store.document(keyspace).await?;
+    let swap = store.replacement(keyspace, &document, overwrite.floor)?;
+    let Swapped::Stored(fence) = store.swap(swap).await? else {
+        return Ok(());
+    };
+    let snapshot = store.snapshot().await?;
+    let grants = live_grants(&document, &snapshot);
+    let slots: BTreeSet<_> = work_in(&document)
+        .filter(|(slot, work)| grants.contains_key(slot) && overwrite.pending.contains_key(work))
+        .map(|(slot, _)| slot)
+        .collect();
+    if slots.is_empty() {
+        return overwrite.attempt(store, keyspace, fence).await;
+    }
+    check_planner(store, keyspace, &snapshot).await?;
+    let mut restart = Restart {
+        keyspace: keyspace.clone(),
+        fence,
+        slots,
+        is_due: false,
+    };
+    request(store, &restart, &grants).await?;
+    // Restart the owners even after a failure, because some may already be fenced off.
+    let written = overwrite.attempt(store, keyspace, fence).await;
+    restart.is_due = true;
+    written.and(request(store, &restart, &grants).await)
+}
+
+/// Returns the token of each slot that has a live owner and isn't being revoked. The planner
+/// regrants all other slots anyway.
+fn live_grants(document: &Document, snapshot: &Snapshot) -> BTreeMap<ShardId, Epoch> {
+    let live: BTreeSet<_> = snapshot
+        .live()
+        .map(|it| (it.id.clone(), it.incarnation))
+        .collect();
+    let grants = document.numbered().filter_map(|(shard, slot)| match *slot {
+        Slot::Owned { member, token } => live
+            .contains(document.member(member)?)
+            .then_some((shard, token)),
+        Slot::Free { .. } | Slot::Revoking { .. } => None,
+    });
+    grants.collect()
+}
+
+/// Fails if the planner would ignore a restart. Between planners, checks every candidate.
+async fn check_planner(store: &Store, keyspace: &Keyspace, snapshot: &Snapshot) -> Result<()> {
+    let older: Vec<_> = snapshot
+        .live()
+        .filter(|it| it.profile.keyspaces.contains(keyspace) && !obeys_controls(it))
+        .collect();
+    if older.is_empty() {
+        return Ok(());
+    }
+    let holder = store.holder("planner", keyspace.as_str()).await?;
+    let planner = holder.filter(|holder| snapshot.live().any(|it| it.instance == holder.instance));
+    match older
+        .iter()
+        .find(|member| planner.as_ref().is_none_or(|it| it.owner == member.id))
+    {
+        Some(member) => Err(PlacementError::OlderPlanner {
+            keyspace: keyspace.clone(),
+            member: member.id.clone(),
+        }),
+        None => Ok(()),
+    }
+}
+
+/// Stores a restart, and removes the keyspace's earlier restarts if they have completed.
+async fn request(
+    store: &Store,
+    restart: &Restart,
+    grants: &BTreeMap<ShardId, Epoch>,
+) -> Result<()> {
+    let is_needed = |other: &Restart| {
+        let is_fenced = |slot| grants.get(slot).is_some_and(|token| *token < other.fence);
+        other.keyspace != restart.keyspace
+            || other.fence > restart.fence
+            || other.fence < restart.fence && other.slots.iter().any(is_fenced)
+    };
+    let update = store.update_record(|stored| {
+        let mut record = stored?;
+        record.restarts.retain(is_needed);
+        record.restarts.push(restart.clone());
+        Ok(record)
+    });
+    update.await.map(drop)
+}

@@ -1,0 +1,247 @@
+//! The store requests that operator actions are built from.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_core::__private::{
+    ControlRecord, RESIZE_UNFINISHED, check_item, excerpt, resizing_from,
+};
+use coordinator_core::{
+    AssignmentError, AssignmentStore, Backoff, CheckpointStore, Document, Epoch, ErrorKind, Group,
+    Holder, Key, Keyspace, LockError, MembershipError, MembershipStore, Snapshot, StoredDocument,
+    Swap, Swapped, Work,
+};
+
+use super::Result;
+use super::error::PlacementError;
+use crate::runtime::backend_call::{CALL_TIMEOUT, call_within};
+use crate::runtime::context::Context;
+use crate::runtime::control_store;
+
+/// How many times to retry a write that conflicts with other writers.
+const MAX_RETRIES: u32 = 20;
+
+/// One group's view of the backend.
+#[derive(Debug, Clone)]
+pub(super) struct Store {
+    context: Arc<Context>,
+}
+
+impl Store {
+    pub(super) fn new(context: &Arc<Context>) -> Self {
+        let context = context.clone();
+        Self { context }
+    }
+
+    pub(super) fn group(&self) -> &Group {
+        &self.context.group
+    }
+
+    pub(super) fn assignments(&self) -> Result<&dyn AssignmentStore> {
+        part(self.context.backend.assignments.as_deref(), "assignments")
+    }
+
+    pub(super) fn checkpoints(&self) -> Result<&dyn CheckpointStore> {
+        part(self.context.backend.checkpoints.as_deref(), "checkpoints")
+    }
+
+    pub(super) fn members(&self) -> Result<&dyn MembershipStore> {
+        part(self.context.backend.members.as_deref(), "members")
+    }
+
+    pub(super) async fn snapshot(&self) -> Result<Snapshot> {
+        call(
+            self.members()?.snapshot(self.group()),
+            MembershipError::kind,
+        )
+        .await
+    }
+
+    pub(super) async fn holder(&self, kind: &str, name: &str) -> Result<Option<Holder>> {
+        let locks = part(self.context.backend.locks.as_deref(), "locks")?;
+        let key = Key::scoped(self.group(), kind, name);
+        call(locks.holder(&key), LockError::kind).await
+    }
+
+    /// Reads a keyspace's assignment, which may be the placeholder of an unfinished resize.
+    pub(super) async fn find_document(&self, keyspace: &Keyspace) -> Result<Option<Document>> {
+        keyspace.check()?;
+        let stored = self.load(self.group(), keyspace).await?;
+        let document = stored.map(|it| Document::decode(it.epoch, &it.document));
+        document.transpose().map_err(PlacementError::rejected)
+    }
+
+    /// Reads the assignment of a keyspace that must exist and be usable.
+    pub(super) async fn document(&self, keyspace: &Keyspace) -> Result<Document> {
+        match self.find_document(keyspace).await? {
+            None => Err(PlacementError::UnknownKeyspace {
+                keyspace: keyspace.clone(),
+            }),
+            Some(document) if resizing_from(&document).is_some() => Err(PlacementError::rejected(
+                format!("cannot use `{keyspace}`: {RESIZE_UNFINISHED}"),
+            )),
+            Some(document) => Ok(document),
+        }
+    }
+
+    /// Prepares to store `document` in place of the one with the same epoch. The new epoch and the
+    /// number before it are both above `floor`, and neither is the token of any grant (O3).
+    pub(super) fn replacement(
+        &self,
+        keyspace: &Keyspace,
+        document: &Document,
+        floor: Epoch,
+    ) -> Result<Swap> {
+        let bytes = document.encode().map_err(PlacementError::rejected)?;
+        let mut swap = Swap::new(
+            self.group().clone(),
+            keyspace.clone(),
+            document.planner,
+            bytes,
+        );
+        swap.expected = Some(document.epoch);
+        swap.floor = Some(Epoch::new(
+            floor.max(document.epoch).get().saturating_add(1),
+        ));
+        Ok(swap)
+    }
+
+    /// Swaps a document under the current planner's token, so that the planner isn't deposed. The
+    /// expected epoch alone makes this safe (S2).
+    pub(super) async fn swap(&self, mut swap: Swap) -> Result<Swapped> {
+        let mut retries = self.retries();
+        loop {
+            match call(self.assignments()?.swap(&swap), AssignmentError::kind).await? {
+                Swapped::Fenced { by } => swap.token = by,
+                outcome => return Ok(outcome),
+            }
+            retries.wait().await?;
+        }
+    }
+
+    pub(super) async fn record(&self) -> Result<ControlRecord> {
+        let (group, keyspace) = control_store::location(self.group());
+        decode(self.load(&group, &keyspace).await?.as_ref())
+    }
+
+    /// Edits the control record atomically, and returns whether it changed. `edit` receives an
+    /// error if the stored record can't be decoded.
+    pub(super) async fn update_record(
+        &self,
+        edit: impl Fn(Result<ControlRecord>) -> Result<ControlRecord>,
+    ) -> Result<bool> {
+        let (group, keyspace) = control_store::location(self.group());
+        let mut retries = self.retries();
+        loop {
+            let stored = self.load(&group, &keyspace).await?;
+            let decoded = decode(stored.as_ref());
+            let before = decoded.as_ref().ok().cloned();
+            let after = edit(decoded)?;
+            if before.as_ref() == Some(&after) {
+                return Ok(false);
+            }
+            let mut swap = Swap::new(
+                group.clone(),
+                keyspace.clone(),
+                control_store::TOKEN,
+                after.encode(),
+            );
+            swap.expected = stored.map(|stored| stored.epoch);
+            if let Swapped::Stored(_) = self.swap(swap).await? {
+                return Ok(true);
+            }
+            retries.wait().await?;
+        }
+    }
+
+    pub(super) fn retries(&self) -> Retries<'_> {
+        Retries {
+            context: &self.context,
+            backoff: Backoff::new(Duration::from_millis(5), Duration::from_millis(500)),
+            left: MAX_RETRIES,
+        }
+    }
+
+    async fn load(&self, group: &Group, keyspace: &Keyspace) -> Result<Option<StoredDocument>> {
+        call(
+            self.assignments()?.load(group, keyspace),
+            AssignmentError::kind,
+        )
+        .await
+    }
+}
+
+/// Paces and limits the retries of a write that lost a race.
+pub(super) struct Retries<'a> {
+    context: &'a Context,
+    backoff: Backoff,
+    left: u32,
+}
+
+impl Retries<'_> {
+    pub(super) async fn wait(&mut self) -> Result<()> {
+        self.left = self.left.checked_sub(1).ok_or_else(|| {
+            PlacementError::unavailable("the request kept conflicting with other writes; try again")
+        })?;
+        let delay = self.backoff.next(&mut self.context.fork_random());
+        tokio::time::sleep(delay).await;
+        Ok(())
+    }
+}
+
+/// Awaits a backend call with a timeout, and classifies its error.
+pub(super) async fn call<T, E: Error + Send + Sync + 'static>(
+    request: impl Future<Output = Result<T, E>>,
+    kind_of: fn(&E) -> ErrorKind,
+) -> Result<T> {
+    match call_within(CALL_TIMEOUT, request).await {
+        Ok(Ok(response)) => Ok(response),
+        Ok(Err(error)) if kind_of(&error) == ErrorKind::Rejected => {
+            Err(PlacementError::rejected(error))
+        }
+        Ok(Err(error)) => Err(PlacementError::unavailable(error)),
+        Err(why) => Err(PlacementError::unavailable(format!(
+            "store request failed: {why}"
+        ))),
+    }
+}
+
+/// Checks that `work` can belong to the keyspace. An item doesn't have to be listed.
+pub(super) fn check_work(keyspace: &Keyspace, document: &Document, work: &Work) -> Result<()> {
+    let count = document.slots.len();
+    Err(PlacementError::rejected(match (work, document.items()) {
+        (Work::Item(item), Some(_)) => return check_item(item).map_err(PlacementError::rejected),
+        (Work::Shard(shard), None) if usize::from(shard.get()) < count => return Ok(()),
+        (Work::Shard(shard), None) => {
+            format!(
+                "shard {shard} is out of range; keyspace `{keyspace}` has {count}, numbered from 0"
+            )
+        }
+        (Work::Shard(_), Some(_)) => {
+            format!("`{keyspace}` is an item set; specify an item name instead of a shard")
+        }
+        (Work::Item(item), None) => {
+            format!(
+                "`{keyspace}` has shards; specify a shard number instead of `{}`",
+                excerpt(item)
+            )
+        }
+    }))
+}
+
+fn part<T>(found: Option<T>, part: &'static str) -> Result<T> {
+    found.ok_or(PlacementError::MissingPart { part })
+}
+
+fn decode(stored: Option<&StoredDocument>) -> Result<ControlRecord> {
+    let record = stored.map(|stored| ControlRecord::decode(&stored.document));
+    record
+        .transpose()
+        .map(Option::unwrap_or_default)
+        .map_err(|error| {
+            PlacementError::rejected(format!(
+                "cannot read the operator controls ({error}); upgrade this program or clear them"
+            ))
+        })
+}

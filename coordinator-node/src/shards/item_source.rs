@@ -1,0 +1,247 @@
+//! Where an item set's names come from, and the task that reads them for the planner.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_core::__private::{ITEM_SET_BYTES, ItemList, check_item, item_bytes};
+use coordinator_core::{BoxError, Keyspace, with_causes};
+use futures_util::future::BoxFuture;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::DropGuard;
+use tracing::warn;
+
+use crate::runtime::context::Context;
+use crate::runtime::failures::Listed;
+use crate::runtime::tasks::catch_panic;
+
+/// The names in an item set. [`Node::items`](crate::Node::items) accepts any of these:
+///
+/// - A `Vec` or array of strings, for a fixed set.
+/// - A [`watch::Receiver<Vec<String>>`], for changes that you push. Create the channel with the
+///   real list, because an empty placeholder would stop every item. If the sender is dropped, its
+///   last list stays in effect.
+/// - An async closure that returns `Result<Vec<String>, E>`. It is cloned for each call, so it can
+///   capture a connection pool. If it fails, panics or times out, the set keeps its current items.
+///
+/// Only the member that currently plans the set reads its source. Order and duplicates don't
+/// matter.
+///
+/// A name must be 1 to 400 bytes long and can't contain NUL. A set holds up to 896 KiB, counting
+/// each name's length plus 24 bytes, which is about 15,000 UUIDs. A fixed list that exceeds these
+/// limits is rejected. Other sources skip the names that are invalid or don't fit, and report the
+/// problem in [`Health::failures`](crate::Health::failures).
+#[derive(Clone)]
+pub struct ItemSource(Kind);
+
+#[derive(Clone)]
+enum Kind {
+    Fixed(Arc<[String]>),
+    Watched(watch::Receiver<Vec<String>>),
+    Polled(Arc<Fetch>),
+}
+
+type Fetch = dyn Fn() -> BoxFuture<'static, Result<Vec<String>, BoxError>> + Send + Sync;
+
+impl<T: Into<String>> FromIterator<T> for ItemSource {
+    fn from_iter<I: IntoIterator<Item = T>>(names: I) -> Self {
+        Self(Kind::Fixed(names.into_iter().map(Into::into).collect()))
+    }
+}
+
+impl<T: Into<String>> From<Vec<T>> for ItemSource {
+    fn from(names: Vec<T>) -> Self {
+        names.into_iter().collect()
+    }
+}
+
+impl<T: Into<String>, const N: usize> From<[T; N]> for ItemSource {
+    fn from(names: [T; N]) -> Self {
+        names.into_iter().collect()
+    }
+}
+
+impl From<watch::Receiver<Vec<String>>> for ItemSource {
+    fn from(names: watch::Receiver<Vec<String>>) -> Self {
+        Self(Kind::Watched(names))
+    }
+}
+
+impl<F, Fut, E> From<F> for ItemSource
+where
+    F: FnOnce() -> Fut + Clone + Send + Sync + 'static,
+    Fut: Future<Output = Result<Vec<String>, E>> + Send + 'static,
+    E: Into<BoxError>,
+{
+    fn from(fetch: F) -> Self {
+        Self(Kind::Polled(Arc::new(move || {
+            let names = fetch.clone()();
+            Box::pin(async move { names.await.map_err(Into::into) })
+        })))
+    }
+}
+
+impl std::fmt::Debug for ItemSource {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ItemSource").finish_non_exhaustive()
+    }
+}
+
+/// A source and the settings for reading it.
+#[derive(Debug, Clone)]
+pub(crate) struct SourceConfig {
+    pub(super) source: ItemSource,
+    pub(super) refresh_every: Duration,
+    pub(super) refresh_timeout: Duration,
+    pub(super) drain_timeout: Duration,
+}
+
+impl SourceConfig {
+    pub(super) fn check(&self) -> Result<(), String> {
+        if self.refresh_every.is_zero() {
+            return Err("refresh_every must be greater than zero".into());
+        }
+        if self.refresh_timeout.is_zero() {
+            return Err("refresh_timeout must be greater than zero".into());
+        }
+        match &self.source.0 {
+            Kind::Fixed(names) => validate(names).1.map_or(Ok(()), Err),
+            Kind::Watched(_) | Kind::Polled(_) => Ok(()),
+        }
+    }
+
+    /// Reads the source in its own task, so that it can't delay planning (N2).
+    pub(super) fn follow(&self, context: &Arc<Context>, set: &Keyspace) -> ItemFeed {
+        let (sender, lists) = mpsc::channel(1);
+        let reader = Reader {
+            context: context.clone(),
+            config: self.clone(),
+            name: format!("item-source/{set}"),
+            lists: sender,
+            last_problem: None,
+        };
+        ItemFeed {
+            lists,
+            _reader: context.spawn_until_dropped(reader.run()),
+        }
+    }
+}
+
+/// The lists read during one planner term. Dropping the feed stops reading.
+pub(super) struct ItemFeed {
+    lists: mpsc::Receiver<ItemList>,
+    _reader: DropGuard,
+}
+
+impl ItemFeed {
+    /// Returns the next list, or `None` once the source has failed for so long that another member
+    /// should try. Cancel safe.
+    pub(super) async fn next(&mut self) -> Option<ItemList> {
+        self.lists.recv().await
+    }
+}
+
+struct Reader {
+    context: Arc<Context>,
+    config: SourceConfig,
+    /// The source's name in logs and health reports.
+    name: String,
+    lists: mpsc::Sender<ItemList>,
+    last_problem: Option<String>,
+}
+
+impl Reader {
+    async fn run(mut self) {
+        match self.config.source.0.clone() {
+            Kind::Fixed(names) => self.publish(&names).await,
+            Kind::Watched(mut receiver) => loop {
+                let names = receiver.borrow_and_update().clone();
+                self.publish(&names).await;
+                if receiver.changed().await.is_err() {
+                    break;
+                }
+            },
+            Kind::Polled(fetch) => return self.poll(&*fetch).await,
+        }
+        // The list is final. Keep the feed open, because closing it makes the planner resign.
+        pending::<()>().await;
+    }
+
+    /// Polls until the source has been failing for too long.
+    async fn poll(&mut self, fetch: &Fetch) {
+        let ttl = self.context.timing.ttl();
+        // Each term must last long enough to evict a member that never acks (S4).
+        let patience = self.config.drain_timeout.saturating_add(ttl * 2);
+        let mut failing_since = None;
+        loop {
+            let started_at = self.context.now();
+            match self.fetch_once(fetch).await {
+                Ok(names) => {
+                    failing_since = None;
+                    self.publish(&names).await;
+                    sleep(self.config.refresh_every).await;
+                }
+                Err(error) => {
+                    self.report(format!(
+                        "cannot list the items, so the set is unchanged: {error}"
+                    ));
+                    let since = *failing_since.get_or_insert(started_at);
+                    if self.context.now().since(since) >= patience {
+                        return;
+                    }
+                    sleep(self.config.refresh_every.min(ttl)).await;
+                }
+            }
+        }
+    }
+
+    async fn fetch_once(&self, fetch: &Fetch) -> Result<Vec<String>, String> {
+        let limit = self.config.refresh_timeout;
+        // Call the closure inside the future to catch panics in the call itself.
+        match timeout(limit, catch_panic(async { fetch().await })).await {
+            Ok(Ok(names)) => names.map_err(|error| with_causes(&*error)),
+            Ok(Err(panic)) => Err(format!("panicked: {panic}")),
+            Err(_) => Err(format!("timed out after {limit:?}")),
+        }
+    }
+
+    async fn publish(&mut self, names: &[String]) {
+        let (list, problem) = validate(names);
+        match problem {
+            Some(problem) => self.report(format!("skipping some items: {problem}")),
+            None => self.last_problem = None,
+        }
+        // This only fails if the feed was dropped, which also cancels this task.
+        drop(self.lists.send(list).await);
+    }
+
+    /// Adds a problem to the health report, and logs it unless it is a repeat.
+    fn report(&mut self, error: String) {
+        self.context
+            .failures
+            .list(&self.name, &error, Listed::Briefly);
+        if self.last_problem.as_ref() != Some(&error) {
+            warn!(name = %self.name, %error, "item source error");
+        }
+        self.last_problem = Some(error);
+    }
+}
+
+/// Returns the valid names, and the reason if some items won't run. The planner decides which
+/// names of an oversized list to skip, because it knows which ones are already running.
+fn validate(names: &[String]) -> (ItemList, Option<String>) {
+    let valid = names.iter().filter(|name| check_item(name).is_ok());
+    let list: ItemList = valid.map(|name| name.as_str().into()).collect();
+    let bytes: usize = list.iter().map(|name| item_bytes(name)).sum();
+    let problem = if bytes > ITEM_SET_BYTES {
+        Some(format!(
+            "{} items need {bytes} bytes, but the limit is {ITEM_SET_BYTES}; use shorter names or \
+             several sets",
+            list.len()
+        ))
+    } else {
+        names.iter().find_map(|name| check_item(name).err())
+    };
+    (list, problem)
+}

@@ -1,0 +1,74 @@
+//! The guard passed to item work.
+
+use std::fmt::Display;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use coordinator_core::{BoxError, Keyspace, ShardGuard, ShardId};
+use tokio_util::sync::CancellationToken;
+
+use crate::errors::SaveError;
+use crate::lease::{LeaseState, impl_lease_guard};
+use crate::shards::guard::{Guard, OwnedShard};
+use crate::shards::keyspace::ShardLease;
+
+/// A guard for an item this member owns. See [`Node::items`](crate::Node::items).
+///
+/// Dropping it signals that the work has stopped, which lets a pending handoff proceed. If you drop
+/// it before being asked to drain, the item sits idle until it is revoked.
+///
+/// To commit a position atomically with your writes, use `SaveIn` on Postgres or
+/// `fenced_with_position` on Redis.
+#[must_use = "dropping the guard signals that the work has stopped"]
+#[derive(Debug)]
+pub struct OwnedItem(OwnedShard);
+
+impl OwnedItem {
+    /// Returns the item's name.
+    pub fn name(&self) -> &str {
+        self.0.lease.item.as_deref().unwrap_or_default()
+    }
+
+    /// Claims the item's checkpoint and returns the last saved position. An item keeps its
+    /// checkpoint if it is removed and added again. See [`OwnedShard::load`] for retries and errors.
+    pub async fn load<P>(&self) -> Result<Option<P>, SaveError>
+    where
+        P: FromStr,
+        P::Err: Into<BoxError>,
+    {
+        self.0.load().await
+    }
+
+    /// Saves `position` as the item's checkpoint. See [`OwnedShard::save`] for retries and errors.
+    pub fn save<P: Display>(
+        &self,
+        position: P,
+    ) -> impl Future<Output = Result<(), SaveError>> + Send + 'static + use<P> {
+        self.0.save(position)
+    }
+
+    fn state(&self) -> &Arc<LeaseState> {
+        self.0.state()
+    }
+}
+
+impl_lease_guard!(OwnedItem);
+
+/// Identifies the item's checkpoint, which is stored in a keyspace of its own.
+impl ShardGuard for OwnedItem {
+    fn keyspace(&self) -> &Keyspace {
+        &self.0.lease.checkpoint_keyspace
+    }
+
+    #[expect(clippy::misnamed_getters, reason = "`shard` is the reusable slot")]
+    fn shard(&self) -> ShardId {
+        self.0.lease.checkpoint_shard
+    }
+}
+
+impl Guard for OwnedItem {
+    fn of(lease: Arc<ShardLease>, state: Arc<LeaseState>) -> (Self, CancellationToken) {
+        let (slot, dropped) = OwnedShard::of(lease, state);
+        (Self(slot), dropped)
+    }
+}

@@ -1,0 +1,59 @@
+//! Detects work that has stopped making progress (N4).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use coordinator_core::Moment;
+
+use super::{Driver, Run};
+use crate::runtime::failures::Listed;
+
+/// Each check visits every run, so checks are periodic instead of following each run's deadline.
+const CHECKS_PER_LIMIT: u32 = 4;
+const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+
+impl Driver {
+    pub(super) fn next_stall_check(&self) -> Option<Moment> {
+        let interval = (self.stall_limit()? / CHECKS_PER_LIMIT).max(MIN_CHECK_INTERVAL);
+        Some(self.stalls_checked_at + interval)
+    }
+
+    pub(super) fn cancel_stalled(&mut self, now: Moment) {
+        let Some(limit) = self.stall_limit() else {
+            return;
+        };
+        self.stalls_checked_at = now;
+        // Work that has finished hasn't stalled.
+        self.release_all_dropped();
+        let context = &self.served.context;
+        let mut stalled = BTreeSet::new();
+        for (&(shard, token), run) in self
+            .runs
+            .iter()
+            .filter(|(_, run)| run.has_stalled(now, limit))
+        {
+            let name = self.served.work_name(shard, run.item.as_deref());
+            let error = format!("canceled after making no progress for {limit:?} (stall_limit)");
+            context.failures.report(&name, &error, Listed::Briefly);
+            stalled.insert((shard, token));
+        }
+        if !stalled.is_empty() {
+            let actions = self
+                .machine
+                .step_stalled(now, &stalled, now + context.timing.ttl());
+            self.perform_all(actions);
+        }
+    }
+
+    fn stall_limit(&self) -> Option<Duration> {
+        self.serving.as_ref()?.config.stall_limit
+    }
+}
+
+impl Run {
+    /// Draining work is subject to the drain timeout instead.
+    fn has_stalled(&self, now: Moment, limit: Duration) -> bool {
+        let is_running = self.end_requested_at.is_none() && !self.ended_early;
+        is_running && now.since(self.state.last_progress()) > limit
+    }
+}

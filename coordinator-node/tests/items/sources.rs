@@ -1,0 +1,92 @@
+//! N2: sources that change, disagree or fail.
+
+use std::future::pending;
+
+use coordinator_node::{BoxError, ItemSource, Node};
+use tokio::sync::watch;
+
+use super::fleet::{Fleet, names, numbered};
+use crate::support::fleet::until;
+use crate::support::pass;
+
+type Listing = Result<Vec<String>, BoxError>;
+
+fn reports(node: &Node, text: &str) -> bool {
+    node.health()
+        .failures
+        .iter()
+        .any(|it| it.error.contains(text))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_closure_is_polled_and_its_invalid_names_are_skipped() {
+    let fleet = Fleet::new();
+    let (list, table) = watch::channel(names(&["x", "y"]));
+    let node = fleet
+        .join("a", async move || Listing::Ok(table.borrow().clone()))
+        .await;
+    until(|| fleet.items() == ["x", "y"]).await;
+    list.send_replace(names(&["z", "", "y", "z"]));
+    until(|| fleet.items() == ["y", "z"]).await;
+    assert_eq!(fleet.starts(), 3);
+    assert!(reports(&node, "must not be empty"));
+}
+
+/// N2.
+#[tokio::test(start_paused = true)]
+async fn the_planners_list_applies_when_members_disagree() {
+    let fleet = Fleet::new();
+    let (_, closed) = watch::channel(names(&["x", "y"]));
+    let a = fleet.join("a", closed).await;
+    until(|| fleet.counts() == [2]).await;
+    fleet.join("b", ["y", "z"]).await;
+    pass(60.0).await;
+    assert_eq!(fleet.items(), ["x", "y"]);
+    assert_eq!(fleet.starts(), 3);
+    a.shutdown().await.unwrap();
+    until(|| fleet.items() == ["y", "z"]).await;
+}
+
+/// N2.
+#[tokio::test(start_paused = true)]
+async fn a_broken_source_blocks_neither_failover_nor_a_healthy_members_list() {
+    let broken: [(ItemSource, _); 3] = [
+        (
+            (async || Listing::Err("no table".into())).into(),
+            "no table",
+        ),
+        (
+            (async || -> Listing { panic!("bug") }).into(),
+            "panicked: bug",
+        ),
+        (pending::<Listing>.into(), "timed out"),
+    ];
+    for (source, error) in broken {
+        let fleet = Fleet::new();
+        fleet.join("a", numbered(4)).await;
+        until(|| fleet.counts() == [4]).await;
+        let b = fleet.join("b", source).await;
+        until(|| fleet.counts() == [2, 2]).await;
+        fleet.store.link("a").crash();
+        until(|| fleet.counts() == [4]).await;
+        until(|| reports(&b, error)).await;
+        pass(50.0).await;
+        assert_eq!(fleet.items(), numbered(4));
+        fleet.join("c", numbered(6)).await;
+        until(|| fleet.counts() == [3, 3]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_oversized_list_keeps_running_items_and_adds_those_that_fit() {
+    let fleet = Fleet::new();
+    let (list, source) = watch::channel(vec!["z".repeat(400)]);
+    let node = fleet.join("a", source).await;
+    until(|| fleet.starts() == 1).await;
+    list.send_modify(|list| list.extend((0..3_000).map(|number| format!("{number:0400}"))));
+    until(|| fleet.starts() > 1).await;
+    pass(3.0).await;
+    assert_eq!(fleet.counts(), [896 * 1024 / 424]);
+    assert_eq!(fleet.owner(&"z".repeat(400)), Some("a"));
+    assert!(reports(&node, "3001 items"));
+}

@@ -1,0 +1,144 @@
+//! O3, O4: resetting checkpoints under a live fleet.
+
+use std::time::Duration;
+
+use coordinator_node::core::{Claim, ClaimId, Instance, Join, MEMBER_FORMAT};
+use coordinator_node::{Key, PlacementError, Position, SaveError, ShardConfig};
+use tokio::time::timeout;
+
+use super::{Fleet, Starts, assert_rejected, at};
+use crate::support::fleet::until;
+use crate::support::{node, pass};
+
+const PERIOD: Duration = Duration::from_millis(100);
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_operator_restarts_only_the_reset_shard_even_if_frozen() {
+    let fleet = Fleet::of(&[]).await;
+    let starts = Starts::count(&node(&fleet.store, "a").await, 2, PERIOD);
+    pass(2.0).await;
+    fleet.placement.freeze_all().await.unwrap();
+    fleet.store.link("operator").delay(PERIOD * 2);
+    let reset = |to| {
+        fleet
+            .placement
+            .reset_checkpoints("orders", Some(1.into()), to)
+    };
+    let previous = reset(Some(at(5_000))).await.unwrap();
+    assert!(previous[&1.into()].is_some());
+    pass(1.0).await;
+    assert_eq!(starts.of(1), [0, 5_000]);
+    reset(None).await.unwrap();
+    pass(30.0).await;
+    assert_eq!((starts.of(0), starts.of(1)), (vec![0], vec![0, 5_000, 0]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_owner_that_has_not_claimed_its_checkpoint_cannot_overwrite_a_reset() {
+    let fleet = Fleet::of(&[]).await;
+    let node = node(&fleet.store, "a").await;
+    let mut shards = node.shards(ShardConfig::new("orders", 1)).await.unwrap();
+    let old = shards.next().await.unwrap();
+    fleet
+        .placement
+        .reset_checkpoints("orders", None, Some(at(7)))
+        .await
+        .unwrap();
+    assert!(matches!(old.save(99).await, Err(SaveError::Lost(_))));
+    drop(old);
+    assert_eq!(shards.next().await.unwrap().load().await.unwrap(), Some(7));
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_resumes_wherever_the_operator_crashes() {
+    for steps in 0.. {
+        let fleet = Fleet::of(&[]).await;
+        let node = node(&fleet.store, "a").await;
+        Starts::count(&node, 1, Duration::from_secs(1));
+        pass(2.0).await;
+        fleet.store.link("operator").delay(PERIOD);
+        let reset = fleet
+            .placement
+            .reset_checkpoints("orders", None, Some(at(5_000)));
+        let outcome = timeout(PERIOD * steps, reset).await;
+        pass(30.0).await;
+        let before = fleet.positions().await;
+        pass(2.0).await;
+        assert_ne!(fleet.positions().await, before, "stuck after {steps} steps");
+        node.shutdown().await.unwrap();
+        if let Ok(outcome) = outcome {
+            outcome.unwrap();
+            break;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reset_succeeds_whenever_a_handoff_interrupts_it() {
+    for steps in 0..20 {
+        let fleet = Fleet::of(&[]).await;
+        let (a, b) = (node(&fleet.store, "a").await, node(&fleet.store, "b").await);
+        Starts::count(&a, 1, PERIOD);
+        pass(1.0).await;
+        let starts = Starts::count(&b, 1, PERIOD);
+        fleet.store.link("operator").delay(PERIOD);
+        let placement = fleet.placement.clone();
+        let reset = tokio::spawn(async move {
+            placement
+                .reset_checkpoints("orders", None, Some(at(5_000)))
+                .await
+        });
+        tokio::time::sleep(PERIOD * steps).await;
+        a.shutdown().await.unwrap();
+        reset.await.unwrap().unwrap();
+        pass(2.0).await;
+        assert!(starts.of(0).last() >= Some(&5_000), "after {steps} steps");
+        b.shutdown().await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reset_of_several_batches_restarts_each_shard_once() {
+    let fleet = Fleet::of(&[]).await;
+    let starts = Starts::count(
+        &node(&fleet.store, "a").await,
+        1_100,
+        Duration::from_hours(1),
+    );
+    pass(1.0).await;
+    let reset = |to| fleet.placement.reset_checkpoints("orders", None, Some(to));
+    assert_rejected(
+        reset(Position::new("x".repeat(70_000))).await,
+        "70000 bytes",
+    );
+    assert_eq!(reset(at(7)).await.unwrap().len(), 1_100);
+    until(|| (0..1_100).all(|shard| starts.of(shard) == [0, 7])).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_older_member_is_reported_and_blocks_resets_only_as_the_planner() {
+    let fleet = Fleet::of(&["a"]).await;
+    let (backend, ttl) = (fleet.store.connect("old"), Duration::from_secs(30));
+    let mut join = Join::new("test".into(), "old".into(), Instance::from_random(1), ttl);
+    join.profile.keyspaces.insert("orders".into());
+    (join.profile.format, join.profile.weight) = (MEMBER_FORMAT, 0);
+    backend.members.unwrap().join(&join).await.unwrap();
+    assert_eq!(fleet.placement.ignored_by().await.unwrap(), ["old".into()]);
+    let reset = |to| {
+        fleet
+            .placement
+            .reset_checkpoints("orders", Some(0.into()), Some(at(to)))
+    };
+    reset(1).await.unwrap();
+    pass(1.0).await;
+
+    let key = Key::scoped(&join.group, "planner", "orders");
+    assert!(fleet.store.expire_lease(&key));
+    let claim = Claim::new(key, join.id, join.instance, ClaimId::new(1), ttl);
+    backend.locks.unwrap().acquire(&claim).await.unwrap();
+    assert!(matches!(
+        reset(2).await,
+        Err(PlacementError::OlderPlanner { .. })
+    ));
+    assert_eq!(fleet.positions().await, ["1"]);
+}

@@ -1,0 +1,79 @@
+//! Read-write locks.
+
+use std::time::Duration;
+
+use coordinator_node::RwLock;
+use futures_util::future::try_join_all;
+
+use super::{granted, two_nodes, waiting};
+use crate::support::{pass, within};
+
+/// Q5.
+#[tokio::test(start_paused = true)]
+async fn a_writer_waits_for_earlier_readers_and_blocks_later_ones() {
+    let (_store, a, b) = two_nodes().await;
+    let (a, b) = (a.rw_lock("index"), b.rw_lock("index"));
+    let (one, two) = tokio::try_join!(a.read().acquire(), b.read().acquire()).unwrap();
+    assert!(b.write().try_acquire().await.unwrap().is_none());
+    let writer = waiting(b.write().acquire()).await;
+    assert!(within(0.1, a.read().try_acquire()).await.unwrap().is_none());
+    let late = waiting(a.read().acquire()).await;
+    drop(one);
+    pass(30.0).await;
+    assert!(!writer.is_finished());
+    drop(two);
+    let writer = granted(0.1, writer).await;
+    pass(30.0).await;
+    assert!(!late.is_finished());
+    assert!(a.write().try_acquire().await.unwrap().is_none());
+    let token = writer.token().unwrap();
+    writer.release().await.unwrap();
+    drop(granted(0.1, late).await);
+    let next = a.write().try_acquire().await.unwrap().unwrap();
+    assert!(next.token().unwrap() > token);
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_try_reads_succeed_up_to_the_reader_limit() {
+    let (store, a, _) = two_nodes().await;
+    store.link("a").delay(Duration::from_millis(1));
+    let read = a.rw_lock("index").read();
+    let held = try_join_all((0..RwLock::MAX_READERS).map(|_| read.try_acquire()));
+    let mut held = held.await.unwrap();
+    assert!(held.iter().all(Option::is_some));
+    assert!(read.try_acquire().await.unwrap().is_none());
+    let extra = waiting(read.acquire()).await;
+    held.pop();
+    drop(granted(0.1, extra).await);
+}
+
+/// Q5.
+#[tokio::test(start_paused = true)]
+async fn data_loss_does_not_hide_a_reader_from_a_waiting_writer() {
+    let (store, a, b) = two_nodes().await;
+    let reader = a.rw_lock("index").read().acquire().await.unwrap();
+    let writer = waiting(b.rw_lock("index").write().acquire()).await;
+    store.forget_everything();
+    pass(60.0).await;
+    assert!(!writer.is_finished());
+    reader.release().await.unwrap();
+    drop(granted(1.0, writer).await);
+}
+
+/// Q5.
+#[tokio::test(start_paused = true)]
+async fn a_writer_that_lost_the_gate_checks_for_readers_again() {
+    let (store, a, b) = two_nodes().await;
+    let first = a.rw_lock("index").read().acquire().await.unwrap();
+    let writer = waiting(b.rw_lock("index").write().acquire()).await;
+    store.link("b").cut();
+    let second = within(15.0, a.rw_lock("index").read().acquire())
+        .await
+        .unwrap();
+    drop(first);
+    store.link("b").heal();
+    pass(30.0).await;
+    assert!(!writer.is_finished());
+    drop(second);
+    assert!(granted(1.0, writer).await.token().is_ok());
+}
