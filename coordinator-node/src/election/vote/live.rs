@@ -73,6 +73,19 @@ impl LiveLocks {
         Ok(())
     }
 
+    /// Extends a voting term that an earlier request won, so that it covers the trust window of a
+    /// new grant (V2).
+    ///
+    /// This is only called once the store has granted the lease. Otherwise, a member that can't
+    /// reach the store would keep the term for as long as it retries.
+    async fn confirm_term(&self, claim: &Claim, term: FencingToken) -> Result<(), LockError> {
+        if self.votes.renew(claim, term).await? == Renewal::Lost {
+            let error = "the voting term has ended";
+            return Err(LockError::indeterminate("acquire", &claim.key, error));
+        }
+        Ok(())
+    }
+
     /// Gives up the voting term so another member can try to acquire the lease from the store.
     async fn yield_term(&self, claim: &Claim, term: FencingToken) {
         self.state.lock().term.take_if(|(id, _)| *id == claim.id);
@@ -87,10 +100,13 @@ impl LockBackend for LiveLocks {
             Acquisition::Granted(term) => term,
             Acquisition::HeldBy(holder) => return Ok(Acquisition::HeldBy(holder)),
         };
-        self.state.lock().term = Some((claim.id, term));
+        let previous = self.state.lock().term.replace((claim.id, term));
         match self.store.acquire(claim).await {
             Ok(Acquisition::Granted(token)) => {
                 self.renew_if_reported_lost(claim, token).await?;
+                if previous == Some((claim.id, term)) {
+                    self.confirm_term(claim, term).await?;
+                }
                 Ok(Acquisition::Granted(token))
             }
             Ok(Acquisition::HeldBy(holder)) => {
@@ -188,69 +204,4 @@ impl LockBackend for LiveLocks {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use coordinator_memory::MemoryStore;
-
-    use super::*;
-    use crate::election::vote::{Quorum, VoteConfig};
-    use crate::{ElectionConfig, Node};
-
-    /// W4, T1: the node loses the vote while its lease is still valid in the store, and then
-    /// reacquires the lease. The stored lease must cover the new trust window.
-    #[tokio::test(start_paused = true)]
-    async fn a_lease_that_outlived_its_votes_is_renewed_before_reuse() {
-        let store = MemoryStore::new();
-        let backend = store.connect("a");
-        let locks = backend.locks.clone().expect("backend should have locks");
-        let node = Node::builder("g").member("a").backend(backend);
-        let node = node.start().await.expect("node should start");
-        let key = Key::from("g/election/e");
-        let timing = ElectionConfig::new("e")
-            .by_vote(Quorum::Live)
-            .check(&node.inner.context)
-            .expect("config should be valid");
-        let config = VoteConfig {
-            key: key.clone(),
-            name: "e".into(),
-            quorum: Quorum::fixed(["a"]),
-            timing,
-        };
-        let (context, membership) = (&node.inner.context, &node.inner.membership);
-        let votes = node.inner.voters.votes(context, membership, config);
-        let votes = votes.expect("voter should start");
-        let _candidacy = votes.campaign(None);
-        let live = LiveLocks::new(context, votes.clone(), locks.clone());
-        let id = context.next_claim();
-        let claim = Claim::new(key.clone(), "a".into(), context.instance, id, timing.ttl());
-        let granted = async || {
-            loop {
-                live.votes
-                    .wait_turn(&claim)
-                    .await
-                    .expect("voter should be running");
-                if let Ok(Acquisition::Granted(token)) = live.acquire(&claim).await {
-                    return token;
-                }
-            }
-        };
-        let token = granted().await;
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        // End the voting term without notifying the store.
-        let term = live
-            .term_of(&claim)
-            .expect("claim should have won the vote");
-        votes.yield_term(&claim, term).await;
-        assert_eq!(live.renew(&claim, token).await.ok(), Some(Renewal::Lost));
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        store.link("a").clock_jump(Duration::from_secs(8));
-        let again = granted().await;
-        let holder = locks.holder(&key).await.expect("store should respond");
-        let holder = holder.expect("lease should be held");
-        assert_eq!(holder.token, again);
-        let left = holder.free_in.expect("store should report the expiry");
-        assert!(left >= timing.window(), "lease expires in {left:?}");
-        assert_eq!(again, token, "the test must reacquire the same grant");
-    }
-}
+mod tests;
