@@ -6,9 +6,56 @@
 #[cfg(test)]
 mod kit;
 
+// Declared outside the macro so that rustfmt finds them.
+mod ack_before_grant;
+mod all_owned;
+mod balanced;
+mod bounded;
+mod cleanup_safe;
+mod controls_obeyed;
+mod drain_bounded;
+mod drain_stays_open;
+mod ended_stays_ended;
+mod exactly_once;
+mod fenced;
+mod flapping_rests;
+mod leaderless_bounded;
+mod least_moved;
+mod legal_step;
+mod lost_to_somebody;
+mod lost_together;
+mod names_removed;
+mod no_false_gap;
+mod no_orphan_lease;
+mod no_revival;
+mod no_silent_loss;
+mod no_starvation;
+mod no_stray_error;
+mod no_work_after_stop;
+mod one_grant;
+mod one_item_owner;
+mod one_leader;
+mod one_lost_per_term;
+mod one_owner;
+mod one_per_name;
+mod outage_grace;
+mod permits_bounded;
+mod plans_bounded;
+mod positions_never_go_back;
+mod quarantine_kept;
+mod released_after_stop;
+mod reset_kept;
+mod rolling_moves_nothing;
+mod shutdown_bounded;
+mod steady;
+mod stuck_term_ends;
+mod tokens_rise;
+mod trust_within_lease;
+mod trusted_not_refused;
+mod writer_exclusive;
+
 macro_rules! invariants {
     ($($file:ident :: $name:ident),* $(,)?) => {
-        $(mod $file;)*
         $(pub use $file::$name;)*
 
         /// Returns a fresh instance of every invariant.

@@ -1,8 +1,8 @@
-use coordinator_node::core::{ShardId, Document, MemberLife, MemberState, Slot};
+use coordinator_node::core::{Document, MemberLife, MemberState, ShardId, Slot};
 
 use super::{Invariant, Verdict, ensure};
 use crate::observation::{Observation, Swap};
-use crate::state::{item_name, Hold, HoldKind, WorldState};
+use crate::state::{Hold, HoldKind, WorldState, item_name};
 
 /// A shard is granted to another member only after its owner's work has stopped or its owner's
 /// incarnation has ended.
@@ -65,13 +65,13 @@ fn has_ended(swap: &Swap, member: &MemberLife) -> bool {
 fn at_work<'a>(state: &'a WorldState, swap: &Swap, shard: ShardId, token: u64) -> Option<&'a Hold> {
     let keyspace = format!("{}/{}", swap.group, swap.keyspace);
     let fixed = format!("{keyspace}/{shard}");
-let item = swap.previous.as_ref().and_then(|it| it.item(shard));
-let item = item.map(|item| item_name(&swap.group, &swap.keyspace, item));
+    let item = swap.previous.as_ref().and_then(|it| it.item(shard));
+    let item = item.map(|item| item_name(&swap.group, &swap.keyspace, item));
     let mut open = state.open_holds().map(|(_, hold)| hold);
     open.find(|hold| match hold.kind {
         HoldKind::Lease(_) | HoldKind::Vote => false,
         HoldKind::Shard { .. } => *hold.what == *fixed && hold.token == token,
-HoldKind::Item => item.as_ref() == Some(&hold.what) && hold.token == token,
+        HoldKind::Item => item.as_ref() == Some(&hold.what) && hold.token == token,
         HoldKind::Part { cut, index, .. } => {
             *hold.what == *keyspace && index == shard.get() && cut == token
         }

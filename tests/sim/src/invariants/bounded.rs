@@ -23,8 +23,8 @@ const REST: usize = 64;
 
 fn max(timing: &Timing) -> usize {
     let shards = usize::from(timing.shards) * timing.keyspaces;
-// A writer campaigns for every reader slot concurrently (Q5).
-let writers = timing.writers * usize::from(RwLock::MAX_READERS) * CAMPAIGN;
+    // A writer campaigns for every reader slot concurrently (Q5).
+    let writers = timing.writers * usize::from(RwLock::MAX_READERS) * CAMPAIGN;
     // A shard may briefly run in two processes, one of which has lost it.
     timing.members * (NODE + timing.keyspaces * 4) + shards * SHARD * 2 + writers + REST
 }

@@ -24,9 +24,9 @@ pub struct FlappingRests {
     active_faults: BTreeMap<usize, (u32, Duration)>,
     /// When the store's clock was set back, and by how much.
     set_back: Vec<(Duration, Duration)>,
-/// The members that have been cordoned. The planner may not have seen an uncordon yet, so they
-/// don't count as alternatives (O1, O2).
-cordoned: BTreeSet<MemberId>,
+    /// The members that have been cordoned. The planner may not have seen an uncordon yet, so they
+    /// don't count as alternatives (O1, O2).
+    cordoned: BTreeSet<MemberId>,
 }
 
 /// If the incarnation incurred a penalty, returns how long ago the incarnation ended and the length
@@ -121,7 +121,8 @@ impl FlappingRests {
         });
         let mut others = owners.filter(|(id, incarnation)| {
             let record = swap.members.get(id, *incarnation);
-            !flapping.contains(id) && !self.cordoned.contains(id)
+            !flapping.contains(id)
+                && !self.cordoned.contains(id)
                 && record.is_some_and(|it| receives(it, &swap.keyspace))
                 && self.is_healthy(state, id)
         });
@@ -193,7 +194,7 @@ impl Invariant for FlappingRests {
                 let duration = Duration::from_millis(millis.unsigned_abs());
                 self.set_back.push((state.now, duration));
             }
-Observation::Controlled(controls) => self.cordoned.extend(controls.cordons.clone()),
+            Observation::Controlled(controls) => self.cordoned.extend(controls.cordons.clone()),
             Observation::Swapped(swap) => return self.swapped(state, swap),
             _ => {}
         }

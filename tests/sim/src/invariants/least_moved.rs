@@ -32,7 +32,9 @@ impl Invariant for LeastMoved {
         };
         let place = (swap.group.clone(), swap.keyspace.clone());
         let before = self.stable.insert(place, after.clone());
-        let Some(before) = before.filter(|_| state.phase == Phase::Settled && !state.has_controls()) else {
+        let Some(before) =
+            before.filter(|_| state.phase == Phase::Settled && !state.has_controls())
+        else {
             return Ok(());
         };
         let moved = before
@@ -60,7 +62,7 @@ fn owners(document: &Document) -> Option<Owners> {
     };
     document
         .numbered()
-.filter(|(shard, _)| !document.is_item_set() || document.item(*shard).is_some())
+        .filter(|(shard, _)| !document.is_item_set() || document.item(*shard).is_some())
         .map(|(shard, slot)| Some((shard.get(), owner(slot)?)))
         .collect()
 }

@@ -59,8 +59,10 @@ impl Invariant for LostToSomebody {
                 let HoldKind::Lease(key) = &hold.kind else {
                     return Ok(());
                 };
-// These guards report the cause of whichever lease they lost first (Q7).
-if matches!(state.access(hold), Some(Access::Write | Access::Locks)) { return Ok(()); }
+                // These guards report the cause of whichever lease they lost first (Q7).
+                if matches!(state.access(hold), Some(Access::Write | Access::Locks)) {
+                    return Ok(());
+                }
                 let own = self.leases.get(key).filter(|it| it.token == hold.token);
                 let runs = own.filter(|lease| state.wall() < lease.ends);
                 ensure(runs.is_none(), || {

@@ -71,9 +71,9 @@ impl Invariant for NoOrphanLease {
                 self.granted.insert(key.clone(), (token.get(), state.now));
                 Ok(())
             }
-            Observation::Store(Event::Renewed { key, owner, token, .. }) if is_guarded(key) => {
-                self.renewed(state, key, owner, token.get())
-            }
+            Observation::Store(Event::Renewed {
+                key, owner, token, ..
+            }) if is_guarded(key) => self.renewed(state, key, owner, token.get()),
             _ => Ok(()),
         }
     }
@@ -81,12 +81,17 @@ impl Invariant for NoOrphanLease {
 
 /// Returns when a lease without a guard stopped being needed. A request may hold a gate or part of
 /// a multi-lock until it finishes.
-fn unneeded_since(state: &WorldState, key: &Key, owner: &MemberId, granted: Duration) -> Option<Duration> {
-let member = LockLease::parse(key, owner).map(|lease| lease.member);
-let earlier = state.requests.iter().take_while(|it| it.began <= granted);
-earlier
-.filter(|it| state.is_alive(it.process) && state.id(it.process) == member.as_ref())
-.try_fold(granted, |since, it| Some(since.max(it.finished?)))
+fn unneeded_since(
+    state: &WorldState,
+    key: &Key,
+    owner: &MemberId,
+    granted: Duration,
+) -> Option<Duration> {
+    let member = LockLease::parse(key, owner).map(|lease| lease.member);
+    let earlier = state.requests.iter().take_while(|it| it.began <= granted);
+    earlier
+        .filter(|it| state.is_alive(it.process) && state.id(it.process) == member.as_ref())
+        .try_fold(granted, |since, it| Some(since.max(it.finished?)))
 }
 
 /// Returns `false` for planner leases, whose guards aren't visible to the observer.

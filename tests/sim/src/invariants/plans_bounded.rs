@@ -38,7 +38,10 @@ impl Invariant for PlansBounded {
                 | Event::Ended { .. }
                 | Event::Evicted { .. }
                 | Event::MemoryLost { .. },
-            ) | Observation::Lists(..) | Observation::Operates(..) | Observation::Lost(_, LostCause::Stalled) => {
+            )
+            | Observation::Lists(..)
+            | Observation::Operates(..)
+            | Observation::Lost(_, LostCause::Stalled) => {
                 self.causes += 1;
                 Ok(())
             }

@@ -5,7 +5,7 @@ use coordinator_node::core::{Group, Keyspace, ShardId};
 
 use super::{Invariant, Verdict, ensure};
 use crate::observation::Observation;
-use crate::state::{RESET_STEP, HeldName, WorldState};
+use crate::state::{HeldName, RESET_STEP, WorldState};
 
 /// A shard's position never decreases, and a new owner resumes where the previous one stopped.
 ///
@@ -24,9 +24,9 @@ impl PositionsNeverGoBack {
         let highest = self.highest.entry(what.clone()).or_default();
         *highest = position.max(*highest);
         let last = self.stored.insert(what.clone(), position);
-let is_reset = position > 0 && position.is_multiple_of(RESET_STEP);
-// RESET-KEPT checks positions that descend from different resets.
-let last = last.filter(|last| !is_reset && last / RESET_STEP == position / RESET_STEP);
+        let is_reset = position > 0 && position.is_multiple_of(RESET_STEP);
+        // RESET-KEPT checks positions that descend from different resets.
+        let last = last.filter(|last| !is_reset && last / RESET_STEP == position / RESET_STEP);
         ensure(last.is_none_or(|last| last <= position), || {
             format!("{what} moved back to {position} from {}", last.unwrap_or(0))
         })

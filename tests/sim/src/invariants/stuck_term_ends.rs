@@ -22,10 +22,7 @@ impl Invariant for StuckTermEnds {
             return Ok(());
         };
         for (_, hold) in state.open_holds() {
-            let Some(stuck) = hold
-                .stuck
-                .filter(|_| hold.is_trusted())
-            else {
+            let Some(stuck) = hold.stuck.filter(|_| hold.is_trusted()) else {
                 continue;
             };
             let bound = match hold.draining {

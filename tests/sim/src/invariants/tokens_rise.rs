@@ -54,7 +54,10 @@ impl Invariant for TokensRise {
                 let hold = &state.holds[*id];
                 let part = match hold.kind {
                     HoldKind::Part { cut, index, .. } => Some((cut, index)),
-                    HoldKind::Lease(_) | HoldKind::Vote | HoldKind::Shard { .. } | HoldKind::Item => None,
+                    HoldKind::Lease(_)
+                    | HoldKind::Vote
+                    | HoldKind::Shard { .. }
+                    | HoldKind::Item => None,
                 };
                 let worked = self.worked.entry(hold.what.clone()).or_default();
                 // The parts of a split are disjoint, and each has its own token.
