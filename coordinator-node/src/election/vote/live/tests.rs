@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use coordinator_core::LeaseTiming;
+use coordinator_core::trust::LeaseTiming;
 use coordinator_memory::MemoryStore;
 
 use super::*;
