@@ -10,6 +10,7 @@ pub(crate) mod control_store;
 pub(crate) mod failures;
 pub(crate) mod history;
 pub(crate) mod local_claims;
+pub(crate) mod local_queues;
 pub(crate) mod logins;
 pub(crate) mod profile_format;
 pub(crate) mod resilient_subscription;

@@ -83,7 +83,7 @@ pub(crate) struct Options {
     /// If the lock is lost, the program is stopped and the exit code is 76. This mode doesn't join
     /// the group, so `members` and `drain` don't see the process.
     ///
-    /// Several locks can't deadlock, whatever order you list them in.
+    /// Locks are acquired in sorted order to prevent deadlocks.
     /// $COORDINATOR_TOKEN is the token of the first lock listed.
     #[arg(long, value_name = "NAME", group = "mode", help_heading = "Mode")]
     pub(super) lock: Vec<String>,

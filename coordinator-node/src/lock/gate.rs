@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use coordinator_core::Key;
 use coordinator_core::machine::lease::Patience;
+use futures_util::TryFutureExt;
 use rand::RngExt;
 
 use super::Lock;
@@ -63,7 +64,8 @@ impl Gate {
         // The newest ticket usually ends last, so watching it first avoids most wakeups.
         earlier.sort_by_key(|(_, holder)| Reverse(holder.token));
         for (ticket, holder) in &earlier {
-            grant_ended(request, ticket, holder).await?;
+            let ended = || grant_ended(request, ticket, holder).map_ok(Some);
+            request.retry(patience, ended).await?;
         }
         campaign(patience).await
     }

@@ -103,9 +103,8 @@ pub(super) async fn read(lock: &Lock, patience: Patience) -> CampaignResult {
         let Some(entered) = entered else {
             return Ok(None);
         };
-        request
-            .while_holding(&[entered], take_reader_slot(request, patience))
-            .await
+        let slot = request.retry(patience, || take_reader_slot(request, patience));
+        request.while_holding(&[entered], Box::pin(slot)).await
     };
     request.retry(patience, attempt).await
 }

@@ -85,20 +85,26 @@ impl<'a> Request<'a> {
     }
 
     /// Tries the keys that had no holder, in order, until one is granted.
+    ///
+    /// One failure is tolerated, because a former holder's open transaction can block a single key
+    /// (F3). A second failure suggests an outage.
     pub(super) async fn first_free(
         &self,
         keys: &[Key],
         holders: &[Option<Holder>],
         role: Role,
     ) -> CampaignResult {
-        for (key, holder) in keys.iter().zip(holders) {
-            if holder.is_none()
-                && let Some(held) = self.campaign(key, role, Patience::Once).await?
-            {
-                return Ok(Some(held));
+        let mut failure = None;
+        for (key, _) in keys.iter().zip(holders).filter(|(_, it)| it.is_none()) {
+            match self.campaign(key, role, Patience::Once).await {
+                Ok(None) => {}
+                Err(error @ AcquireError::Unavailable { .. }) if failure.is_none() => {
+                    failure = Some(error);
+                }
+                result => return result,
             }
         }
-        Ok(None)
+        failure.map_or(Ok(None), Err)
     }
 
     /// Reads a lease's holder. A store that has lost data reports held leases as free, so mutual
@@ -114,7 +120,11 @@ impl<'a> Request<'a> {
                 .timeout_at(context.now() + timeout, release.cancelled())
                 .await;
         }
-        let response = call_within(timeout, async { self.store.holder(key).await }).await;
+        let read = async {
+            let _permit = context.slot_reads.acquire().await;
+            self.store.holder(key).await
+        };
+        let response = call_within(timeout, read).await;
         let response = response.unwrap_or_else(|why| Err(LockError::unavailable("read", key, why)));
         context.logins.observe(logins::Request::Lease, &response);
         response.map_err(|error| {
@@ -131,15 +141,15 @@ impl<'a> Request<'a> {
         try_join_all(keys.iter().map(|key| self.holder(key))).await
     }
 
-    /// Runs `attempt`. If the caller is willing to wait, repeats it until it acquires the lock or
+    /// Runs `attempt`. If the caller is willing to wait, repeats it until it returns a value or
     /// fails with a non-retryable error.
-    pub(super) async fn retry<F>(
+    pub(super) async fn retry<T, F>(
         &self,
         patience: Patience,
         attempt: impl Fn() -> F,
-    ) -> CampaignResult
+    ) -> Result<Option<T>, AcquireError>
     where
-        F: Future<Output = CampaignResult>,
+        F: Future<Output = Result<Option<T>, AcquireError>>,
     {
         if patience == Patience::Once {
             return attempt().await;

@@ -19,7 +19,7 @@ use crate::node::inner::NodeInner;
 /// A handle to a distributed semaphore, which limits how many tasks in the group hold a [`Permit`]
 /// at the same time. Cheap to clone.
 ///
-/// Waiters take turns, so a task that keeps reacquiring permits can't starve the others. For the
+/// Processes take turns, so one that keeps reacquiring permits can't starve the others. For the
 /// same reason, [`Self::try_acquire`] gives the first waiter up to 2 s to take a free permit.
 ///
 /// # Changing the limit
@@ -93,7 +93,12 @@ pub(super) async fn acquire(lock: &Lock, limit: u16, patience: Patience) -> Camp
     };
     match patience {
         Patience::Once => call.try_acquire().await,
-        Patience::Wait => call.request.retry(patience, || call.wait()).await,
+        Patience::Wait => {
+            // Include the limit, so that a caller with the wrong one is rejected without waiting.
+            let queue = format!("{}/{limit}", lock.name());
+            let wait = Box::pin(call.request.retry(patience, || call.wait()));
+            call.request.context.permit_waiters.run(queue, wait).await
+        }
     }
 }
 
@@ -117,10 +122,11 @@ impl PermitRequest<'_> {
         let Some(gate) = self.gate.enter(request, Patience::Wait).await? else {
             return Ok(None);
         };
-        let permit = Box::pin(async {
+        // Retry while holding the gate, so that a failed request doesn't cost us our place.
+        let permit = Box::pin(request.retry(Patience::Wait, || async {
             let (_, holders) = self.read().await?;
             wait_for_slot(request, slots, holders).await
-        });
+        }));
         request.while_holding(&[gate], permit).await
     }
 

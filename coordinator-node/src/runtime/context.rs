@@ -23,6 +23,7 @@ use crate::runtime::clock::{SystemClock, WatchedClock};
 use crate::runtime::failures::Failures;
 use crate::runtime::history::Recorder;
 use crate::runtime::local_claims::LocalClaims;
+use crate::runtime::local_queues::LocalQueues;
 use crate::runtime::logins::Logins;
 use crate::runtime::tasks::{Tasks, TokioExecutor};
 
@@ -32,6 +33,8 @@ pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Checkpoints may share a connection with heartbeats, which must not queue behind the requests of
 /// thousands of items.
 const MAX_ITEM_CHECKPOINT_REQUESTS: usize = 32;
+/// Likewise, renewals must not queue behind a burst of callers that each read every slot.
+const MAX_SLOT_READS: usize = 128;
 
 /// State shared by every part of a node.
 pub(crate) struct Context {
@@ -71,6 +74,9 @@ pub(crate) struct Context {
     pub(crate) logins: Logins,
     /// Limits the checkpoint requests in flight for items.
     pub(crate) item_checkpoints: Semaphore,
+    /// Limits the reads in flight for semaphores and read-write locks.
+    pub(crate) slot_reads: Semaphore,
+    pub(crate) permit_waiters: LocalQueues,
     /// The names of any work that was canceled for exceeding its drain timeout during shutdown.
     cut_short: Mutex<Vec<String>>,
     /// When the store's quarantine ends, as last reported.
@@ -123,6 +129,8 @@ impl Context {
             failures,
             logins: Logins::new(clock),
             item_checkpoints: Semaphore::new(MAX_ITEM_CHECKPOINT_REQUESTS),
+            slot_reads: Semaphore::new(MAX_SLOT_READS),
+            permit_waiters: LocalQueues::default(),
             cut_short: Mutex::default(),
             quarantined_until: Mutex::default(),
             next_claim_id: AtomicU64::new(1),

@@ -1,6 +1,8 @@
 //! A backend with only the required methods, so it has no wait queue or notifications.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use coordinator_core::{
@@ -11,14 +13,27 @@ use coordinator_memory::MemoryStore;
 use coordinator_node::{Node, WorkResult};
 use futures_util::future::try_join_all;
 
-use super::waiting;
+use super::{granted, waiting};
 use crate::support::{pass, within};
 
-struct Minimal(Arc<dyn LockBackend>);
+struct Minimal(Arc<dyn LockBackend>, Arc<Probe>);
+
+/// Counts and breaks a node's requests.
+#[derive(Default)]
+struct Probe {
+    acquires: AtomicUsize,
+    reads: AtomicUsize,
+    fails_reads: AtomicBool,
+    blocks_first_slot: AtomicBool,
+}
 
 #[async_trait]
 impl LockBackend for Minimal {
     async fn acquire(&self, claim: &Claim) -> Result<Acquisition, LockError> {
+        self.1.acquires.fetch_add(1, Relaxed);
+        if self.1.blocks_first_slot.load(Relaxed) && claim.key.as_str().ends_with("/0") {
+            return Err(LockError::unavailable("acquire", &claim.key, "blocked"));
+        }
         self.0.acquire(claim).await
     }
 
@@ -36,6 +51,10 @@ impl LockBackend for Minimal {
     }
 
     async fn holder(&self, key: &Key) -> Result<Option<Holder>, LockError> {
+        self.1.reads.fetch_add(1, Relaxed);
+        if self.1.fails_reads.load(Relaxed) {
+            return Err(LockError::unavailable("read", key, "reconnecting"));
+        }
         self.0.holder(key).await
     }
 
@@ -45,8 +64,12 @@ impl LockBackend for Minimal {
 }
 
 async fn node(store: &MemoryStore, name: &str) -> Node {
+    probed(store, name, &Arc::default()).await
+}
+
+async fn probed(store: &MemoryStore, name: &str, probe: &Arc<Probe>) -> Node {
     let mut backend = store.connect(name);
-    backend.locks = Some(Arc::new(Minimal(backend.locks.unwrap())));
+    backend.locks = Some(Arc::new(Minimal(backend.locks.unwrap(), probe.clone())));
     Node::builder("test")
         .member(name)
         .backend(backend)
@@ -86,7 +109,62 @@ async fn looping_holders_do_not_starve_a_slower_process() {
 #[tokio::test(start_paused = true)]
 async fn more_waiters_than_tickets_are_all_served() {
     let store = MemoryStore::new();
-    let semaphore = node(&store, "a").await.semaphore("s", 2);
-    let jobs = (0..50).map(|_| semaphore.run(|_| job()));
+    let jobs = (0..50).map(async |number| {
+        let node = node(&store, &format!("m{number}")).await;
+        node.semaphore("s", 2).run(|_| job()).await
+    });
     within(20.0, try_join_all(jobs)).await.unwrap();
+}
+
+/// Q3.
+#[tokio::test(start_paused = true)]
+async fn a_burst_of_local_waiters_does_not_race_for_every_slot() {
+    let (store, probe) = (MemoryStore::new(), Arc::default());
+    let semaphore = probed(&store, "a", &probe).await.semaphore("s", 50);
+    store.link("a").delay(Duration::from_millis(1));
+    let _permits = try_join_all((0..50).map(|_| semaphore.acquire()))
+        .await
+        .unwrap();
+    assert_eq!(probe.acquires.load(Relaxed), 50);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_of_single_attempts_has_few_reads_in_flight() {
+    let (store, probe) = (MemoryStore::new(), Arc::default());
+    let semaphore = probed(&store, "a", &probe).await.semaphore("s", 50);
+    store.link("a").delay(Duration::from_secs(1));
+    waiting(try_join_all((0..50).map(|_| semaphore.try_acquire()))).await;
+    assert!(probe.reads.load(Relaxed) <= 256);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blocked_slot_does_not_hide_the_free_ones() {
+    let (store, probe) = (MemoryStore::new(), Arc::default());
+    let semaphore = probed(&store, "a", &probe).await.semaphore("s", 2);
+    probe.blocks_first_slot.store(true, Relaxed);
+    let permit = semaphore.try_acquire().await.unwrap().unwrap();
+    assert_eq!(permit.slot(), 1);
+    assert!(semaphore.try_acquire().await.is_err());
+}
+
+/// Q3, Q4. The flaky waiter holds the gate, the first ticket or a later ticket.
+#[tokio::test(start_paused = true)]
+async fn failed_reads_do_not_cost_a_waiter_its_place() {
+    for flaky in 0..3 {
+        let (store, probes) = (MemoryStore::new(), <[Arc<Probe>; 4]>::default());
+        let held = node(&store, "a").await.semaphore("s", 1).acquire().await;
+        let mut waiters = Vec::new();
+        for (name, probe) in ["b", "c", "d", "e"].into_iter().zip(&probes) {
+            let node = probed(&store, name, probe).await;
+            waiters.push(waiting(node.semaphore("s", 1).acquire()).await);
+        }
+        for fails in [true, false] {
+            probes[flaky].fails_reads.store(fails, Relaxed);
+            pass(3.0).await;
+        }
+        drop(held);
+        for waiter in waiters {
+            drop(granted(5.0, waiter).await);
+        }
+    }
 }

@@ -100,6 +100,9 @@ impl<'a> LockRequest<'a> {
             Self::Read(_) if holders.is_none() => {
                 format!("cannot acquire {self}: a writer is waiting, or it has too many readers")
             }
+            Self::Permit(name, _) if holders.is_none() => {
+                format!("another process is ahead in the queue for semaphore `{name}`")
+            }
             Self::Permit(name, _) => {
                 format!("semaphore `{name}` has no free permits; in use by {by}")
             }

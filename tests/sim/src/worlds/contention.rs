@@ -76,7 +76,9 @@ impl Contention {
         timing.stall = draw.chance(0.5).then(|| timing.ttl / 2 + TURN);
         let tasks = u32::try_from(members + 1).unwrap_or(u32::MAX);
         timing.queue = match primitive {
-            Primitive::Semaphore { .. } | Primitive::RwLock { .. } => TURN * tasks,
+            Primitive::RwLock { .. } => TURN * tasks,
+            // Processes take turns, so the first member's two tasks need two rounds (Q3).
+            Primitive::Semaphore { .. } => TURN * (tasks - 1) * 2,
             // Each earlier waiter for the first lock may have to queue again for the second.
             Primitive::MultiLock => TURN * tasks * tasks,
         };

@@ -1,0 +1,62 @@
+//! Queues a node's own callers, so that only the first one sends requests to the store.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use coordinator_backend_kit::Mutex;
+
+type Queue = Arc<tokio::sync::Mutex<()>>;
+
+/// FIFO queues by name. A queue only exists while it has callers.
+#[derive(Default)]
+pub(crate) struct LocalQueues(Mutex<BTreeMap<String, (Queue, usize)>>);
+
+impl LocalQueues {
+    /// Runs `call` once every earlier call with this name has finished or been canceled.
+    pub(crate) async fn run<T>(&self, name: String, call: impl Future<Output = T>) -> T {
+        let queue = {
+            let mut queues = self.0.lock();
+            let (queue, callers) = queues.entry(name.clone()).or_default();
+            *callers += 1;
+            queue.clone()
+        };
+        let _caller = Caller { queues: self, name };
+        let _turn = queue.lock().await;
+        call.await
+    }
+}
+
+struct Caller<'a> {
+    queues: &'a LocalQueues,
+    name: String,
+}
+
+impl Drop for Caller<'_> {
+    fn drop(&mut self) {
+        let mut queues = self.queues.0.lock();
+        match queues.get_mut(&self.name) {
+            Some((_, callers @ 2..)) => *callers -= 1,
+            _ => drop(queues.remove(&self.name)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn a_queue_lasts_until_its_last_caller_is_gone() {
+        let queues = LocalQueues::default();
+        let runs = |name: &str| queues.run(name.into(), async {}).now_or_never().is_some();
+        let mut first = Box::pin(queues.run("a".into(), pending::<()>()));
+        assert!(first.as_mut().now_or_never().is_none());
+        assert_eq!(["a", "a", "b"].map(runs), [false, false, true]);
+        drop(first);
+        assert!(queues.0.lock().is_empty());
+    }
+}
