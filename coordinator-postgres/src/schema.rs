@@ -103,6 +103,7 @@ const STEPS: &[Step] = &[
             include_str!("../sql/0003/56_census.sql"),
             include_str!("../sql/0003/58_items.sql"),
             include_str!("../sql/0003/60_owners.sql"),
+            include_str!("../sql/0003/62_views.sql"),
             include_str!("../sql/0003/80_privileges.sql"),
             include_str!("../sql/0003/90_first_start.sql"),
         ],

@@ -133,4 +133,4 @@ create view {schema}.owners as
         left join {schema}.member as m on m.group_id = a.group_id and m.name = s.owner
             and m.incarnation = s.incarnation and m.ended_at is null
             and m.expires_at > statement_timestamp()
-    where a.epoch is not null;
+    where a.epoch is not null and a.group_name <> 'coordinator:controls';

@@ -92,3 +92,34 @@ async fn items_are_shown_with_the_tokens_that_their_work_received() {
     node.shutdown().await.unwrap();
     service.await.unwrap().unwrap();
 }
+
+#[tokio::test]
+async fn the_views_hide_controls_and_owner_suffixes() -> anyhow::Result<()> {
+    let Some(schema) = fresh_schema() else {
+        return Ok(());
+    };
+    let (backend, _, client) = backend(&schema).await;
+    let member = "a (reader)";
+    let node = Node::builder("fleet")
+        .member(member)
+        .backend(backend)
+        .start()
+        .await?;
+    node.placement().freeze_all().await?;
+    let _held = (
+        node.lock("l").acquire().await?,
+        node.semaphore("s", 2).acquire().await?,
+        node.rw_lock("r").read().acquire().await?,
+        node.rw_lock("w").write().acquire().await?,
+    );
+    let name = schema.name();
+    let select = format!(
+        "select owner from {name}.leases union select group_name from {name}.keyspaces \
+         union select group_name from {name}.owners"
+    );
+    assert_eq!(
+        client.query_one(&select, &[]).await?.get::<_, &str>(0),
+        member
+    );
+    Ok(())
+}
