@@ -14,6 +14,7 @@ use coordinator_node::StartError;
     allow(dead_code, reason = "most variants are only used by `exec`")
 )]
 pub(crate) enum Failure {
+    Usage = 2,
     NoStore = 69,
     NotAcquired = 75,
     Lost = 76,

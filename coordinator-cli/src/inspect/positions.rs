@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use coordinator_core::{FencingToken, Position, ShardId, StoredCheckpoint};
-use coordinator_node::{Operator, StartPositions, Work};
+use coordinator_node::{Operator, Placement, PlacementError, StartPositions, Work};
 use serde::Serialize;
 
 use super::fleet::{self, Keyspace, part};
-use super::output::{Output, counted, print, print_json};
+use super::output::{Output, counted, note, print, print_json};
 use super::work::{Located, WORK_HELP, WorkId, WorkName};
 
 type Positions = BTreeMap<Work, Option<Position>>;
@@ -91,9 +91,8 @@ impl Reset {
             ensure_unowned(keyspace, work)?;
         }
         let placement = operator.placement();
-        Ok(placement
-            .reset_checkpoints(&*keyspace.name, work.cloned(), self.to.clone())
-            .await?)
+        let reset = placement.reset_checkpoints(&*keyspace.name, work.cloned(), self.to.clone());
+        overwrite(&placement, &keyspace.name, work, reset).await
     }
 
     /// Resets a shard without the planner's help, so this also works in a fleet of older versions.
@@ -128,6 +127,37 @@ impl Reset {
         );
         Ok([(work, old.and_then(|it| it.position))].into())
     }
+}
+
+/// Runs a reset or resize. If it fails midway, prints the old positions, because a retry can't.
+async fn overwrite(
+    placement: &Placement,
+    keyspace: &str,
+    work: Option<&Work>,
+    change: impl Future<Output = Result<Positions, PlacementError>>,
+) -> Result<Positions> {
+    let before = match work {
+        Some(work) => (placement.checkpoint(keyspace, work.clone()).await)
+            .map(|stored| stored.map(|it| (work.clone(), it)).into_iter().collect()),
+        None => placement.checkpoints(keyspace).await,
+    };
+    let before = match before {
+        Err(error @ PlacementError::Unavailable { .. }) => return Err(error.into()),
+        // An unfinished resize makes the positions unreadable, but must be repeatable.
+        before => before.unwrap_or_default(),
+    };
+    let result = change.await;
+    if !matches!(result, Ok(_) | Err(PlacementError::InUse { .. })) {
+        for (work, stored) in before {
+            if let Some(position) = stored.position {
+                note(&format!(
+                    "{} was at {position}",
+                    WorkId::new(keyspace, &work)
+                ));
+            }
+        }
+    }
+    Ok(result?)
 }
 
 fn ensure_unowned(keyspace: &Keyspace, work: Option<&Work>) -> Result<()> {
@@ -179,10 +209,9 @@ impl Resize {
             None if self.start.from_beginning => StartPositions::Beginning,
             None => StartPositions::Keep,
         };
-        let previous = operator
-            .placement()
-            .resize(&*name, self.count, start)
-            .await?;
+        let placement = operator.placement();
+        let resize = placement.resize(&*name, self.count, start);
+        let previous = overwrite(&placement, &name, None, resize).await?;
         let count = counted(self.count.into(), "shard");
         let done = format!("resized `{name}` from {} to {count}", previous.len());
         report(self.output, &done, &name, &previous)

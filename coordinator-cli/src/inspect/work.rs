@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::fleet::{self, Keyspace, Shard, none, unknown};
 use super::output::counted;
+use crate::failure::Failure;
 
 pub(super) const WORK_HELP: &str =
     "A shard as KEYSPACE/NUMBER (or just NUMBER if there is one keyspace), or an item as SET/NAME";
@@ -71,7 +72,7 @@ impl WorkName {
     /// Finds the keyspace. A shard must exist, but an item doesn't have to be in its set.
     pub(super) async fn locate(&self, operator: &Operator) -> Result<Located> {
         let all = fleet::keyspaces(operator, None).await?;
-        let Some((head, _)) = self.0.rsplit_once('/') else {
+        let Some((head, tail)) = self.0.rsplit_once('/') else {
             let mut numbered = all.iter().filter(|it| !it.item_set);
             return match (numbered.next(), numbered.next(), all.first()) {
                 (Some(only), None, _) => Located::new(only, &self.0),
@@ -97,8 +98,16 @@ impl WorkName {
                 *length,
             )
         });
-        best.ok_or_else(|| unknown(operator, "keyspace", head, all.iter().map(|it| &it.name)))?
-            .0
+        let error = match best {
+            Some((Ok(located), _)) => return Ok(located),
+            Some((Err(error), _)) => error,
+            None => unknown(operator, "keyspace", head, all.iter().map(|it| &it.name)),
+        };
+        // An argument that is neither a shard number nor an item is a usage error.
+        Err(match tail.parse::<u16>() {
+            Ok(_) => error,
+            Err(_) => error.context(Failure::Usage),
+        })
     }
 }
 

@@ -97,7 +97,7 @@ async fn unknown_names_require_force_and_their_controls_can_be_removed() {
             ("pin 0 gpu=yes", 1, "use --label"),
             ("pin 0 z", 1, "pass --force"),
             ("pin 4 a --force", 1, "out of range"),
-            ("pin orders/x a", 1, "`x` is not a shard number"),
+            ("pin orders/x a", 2, "`x` is not a shard number"),
             ("pin 0 --label gpu", 2, "expected KEY=VALUE"),
             ("pin 0 --label gpu=yes", 1, "no live member has the label"),
             ("freeze order", 1, "choose from: orders"),
