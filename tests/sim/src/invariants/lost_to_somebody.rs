@@ -6,7 +6,7 @@ use coordinator_node::core::{Key, LostCause};
 
 use super::{Invariant, Verdict, ensure};
 use crate::observation::Observation;
-use crate::state::{Access, HoldKind, WorldState};
+use crate::state::{Access, Hold, HoldKind, WorldState};
 
 /// An unexpired lease is reported as superseded only if another holder has actually acquired it.
 ///
@@ -24,6 +24,16 @@ struct Lease {
     token: u64,
     ends: Duration,
     ttl: Duration,
+}
+
+impl LostToSomebody {
+    fn has_ended(&self, state: &WorldState, hold: &Hold) -> bool {
+        let HoldKind::Lease(key) = &hold.kind else {
+            return true;
+        };
+        let lease = self.leases.get(key);
+        lease.is_none_or(|it| it.token != hold.token || state.wall() >= it.ends)
+    }
 }
 
 impl Invariant for LostToSomebody {
@@ -59,13 +69,15 @@ impl Invariant for LostToSomebody {
                 let HoldKind::Lease(key) = &hold.kind else {
                     return Ok(());
                 };
-                // These guards report the cause of whichever lease they lost first (Q7).
-                if matches!(state.access(hold), Some(Access::Write | Access::Locks)) {
-                    return Ok(());
-                }
-                let own = self.leases.get(key).filter(|it| it.token == hold.token);
-                let runs = own.filter(|lease| state.wall() < lease.ends);
-                ensure(runs.is_none(), || {
+                // A guard reports the cause of whichever lease it lost first (Q7). The observer
+                // sees all of a multi-lock's leases, but only one of a writer's.
+                let is_justified = match state.access(hold) {
+                    Some(Access::Write) => true,
+                    Some(Access::Locks) => (state.holds.iter())
+                        .any(|it| it.request == hold.request && self.has_ended(state, it)),
+                    _ => self.has_ended(state, hold),
+                };
+                ensure(is_justified, || {
                     let (process, token) = (hold.process, hold.token);
                     format!("{process} lost {key} #{token}, but no other process holds it")
                 })

@@ -15,13 +15,16 @@ use crate::state::{HeldName, RESET_STEP, WorldState};
 #[derive(Debug, Default)]
 pub struct PositionsNeverGoBack {
     stored: BTreeMap<HeldName, u64>,
-    /// The highest position ever stored. It survives data loss in the store.
-    highest: BTreeMap<HeldName, u64>,
+    /// The highest position ever stored after each reset. It survives data loss in the store.
+    highest: BTreeMap<(HeldName, u64), u64>,
 }
 
 impl PositionsNeverGoBack {
     fn saved(&mut self, what: &HeldName, position: u64) -> Verdict {
-        let highest = self.highest.entry(what.clone()).or_default();
+        let highest = self
+            .highest
+            .entry((what.clone(), position / RESET_STEP))
+            .or_default();
         *highest = position.max(*highest);
         let last = self.stored.insert(what.clone(), position);
         let is_reset = position > 0 && position.is_multiple_of(RESET_STEP);
@@ -69,7 +72,8 @@ impl Invariant for PositionsNeverGoBack {
             }
             Observation::Saves(id, position) => {
                 let what = &state.holds[*id].what;
-                let highest = self.highest.get(what).copied().unwrap_or(0);
+                let since_reset = (what.clone(), position / RESET_STEP);
+                let highest = self.highest.get(&since_reset).copied().unwrap_or(0);
                 ensure(*position <= highest, || {
                     format!(
                         "{what} was reported as saved at {position}, but the highest stored \
