@@ -279,7 +279,8 @@ impl Document {
         items: bool,
     ) -> Result<(), Mismatch> {
         let same_shards = self.layout == layout && self.routing == routing;
-        if self.is_item_set() == items && (items || same_shards) {
+        let is_resizing = resizing::resizing_from(self).is_some();
+        if self.is_item_set() == items && (items || same_shards) && !is_resizing {
             return Ok(());
         }
         Err(Mismatch {
@@ -289,7 +290,7 @@ impl Document {
             given_routing: routing,
             stored_items: self.is_item_set(),
             given_items: items,
-            is_resizing: resizing::resizing_from(self).is_some(),
+            is_resizing,
         })
     }
 

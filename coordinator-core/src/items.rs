@@ -52,9 +52,9 @@ pub fn check_item_set(set: &Keyspace) -> Result<(), String> {
     }
 }
 
-/// Returns where an item's checkpoint is stored. The location depends only on the names, because
-/// slots are reused (N3).
+/// Returns where an item's checkpoint is stored.
 pub fn item_checkpoint(set: &Keyspace, item: &str) -> (Keyspace, ShardId) {
+    // Slots are reused, so the location depends only on the names (N3).
     let keyspace = format!("{CHECKPOINT_PREFIX}{}/{item}", escape(set));
     (keyspace.into(), ShardId::new(0))
 }

@@ -141,3 +141,23 @@ async fn a_keyspace_holds_either_items_or_shards() {
     let error = error_of(&b, "orders", ["x"]).await;
     assert!(error.contains("has 256 shards"), "{error}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_items_name_is_its_routing_key() {
+    let fleet = Fleet::new();
+    let node = fleet.join("a", ["x"]).await;
+    until(|| fleet.starts() == 1).await;
+    let owner = async |key| node.owner_of_key("set", key).await.unwrap().map(|it| it.id);
+    assert_eq!(
+        (owner("x").await, owner("y").await),
+        (Some("a".into()), None)
+    );
+}
+
+/// N3.
+#[tokio::test(start_paused = true)]
+async fn a_keyspace_cannot_share_an_items_checkpoint() {
+    let node = node(&Fleet::new().store, "a").await;
+    let error = node.shards("$item/set/x").await.unwrap_err();
+    assert!(error.to_string().contains("reserved"), "{error}");
+}

@@ -31,7 +31,7 @@ pub struct ControlRecord {
     pub restarts: Vec<Restart>,
 }
 
-/// A request to regrant slots whose owners are fenced off by a checkpoint reset (O4).
+/// A request to regrant slots whose owners are fenced off by a checkpoint reset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restart {
     /// The keyspace.

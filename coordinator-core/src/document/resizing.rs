@@ -27,3 +27,22 @@ pub fn resizing_from(document: &Document) -> Option<u16> {
         _ => None,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{FencingToken, Routing};
+
+    #[test]
+    fn no_layout_matches_the_placeholder() {
+        let (fixed, routing) = (Layout::Fixed { shards: 4 }, Routing::default());
+        let current = Document::new(FencingToken::new(1), fixed, routing);
+        for layout in [fixed, Layout::Dense] {
+            assert!(
+                resize_placeholder(&current, 4)
+                    .agrees(layout, routing)
+                    .is_err()
+            );
+        }
+    }
+}

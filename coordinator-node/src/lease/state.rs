@@ -336,6 +336,13 @@ impl LeaseState {
         self.draining.is_cancelled()
     }
 
+    /// Counts as progress until the returned guard is dropped.
+    pub(crate) fn waiting(&self) -> impl Drop {
+        let tracker = self.progress_tracker();
+        tracker.waiting.fetch_add(1, Ordering::AcqRel);
+        Waiting(tracker)
+    }
+
     pub(crate) fn progress(&self) {
         self.progress_tracker()
             .progress
@@ -460,9 +467,7 @@ impl LeaseState {
     /// Waits until `f` completes, the work is asked to drain, or the lease is lost. Never returns
     /// while the work is paused, because the caller's cleanup code also relies on the lease.
     pub(crate) async fn until_drain<F: Future>(&self, f: F) -> Option<F::Output> {
-        let tracker = self.progress_tracker();
-        tracker.waiting.fetch_add(1, Ordering::AcqRel);
-        let _waiting = Waiting(tracker);
+        let _waiting = self.waiting();
         let f = pin!(f);
         let wait = async {
             tokio::select! {

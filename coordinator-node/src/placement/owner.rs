@@ -176,6 +176,11 @@ async fn owner(
 }
 
 fn route(document: &Document, key: impl AsRef<[u8]>) -> Option<Work> {
+    if document.is_item_set() {
+        return Some(Work::Item(
+            std::str::from_utf8(key.as_ref()).ok()?.to_owned(),
+        ));
+    }
     let count = NonZeroU16::new(document.slots.len().try_into().ok()?)?;
     Some(document.routing.shard_of(key, count).into())
 }

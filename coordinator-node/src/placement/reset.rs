@@ -34,7 +34,8 @@ impl Placement {
     /// error.
     ///
     /// If the call fails or is dropped, only some checkpoints may have been reset. The affected
-    /// owners still restart within a few TTLs.
+    /// owners still restart within a few TTLs. A retry can't return the positions that are already
+    /// gone, so [read them](Self::checkpoints) first if you need them.
     ///
     /// # Errors
     /// Returns [`PlacementError::OlderPlanner`] if the planner's version can't restart owners. The

@@ -215,7 +215,7 @@ pub(super) fn check_work(keyspace: &Keyspace, document: &Document, work: &Work) 
         (Work::Shard(shard), None) if usize::from(shard.get()) < count => return Ok(()),
         (Work::Shard(shard), None) => {
             format!(
-                "shard {shard} is out of range; keyspace `{keyspace}` has {count}, numbered from 0"
+                "shard {shard} is out of range; keyspace `{keyspace}` has {count} shards, numbered from 0"
             )
         }
         (Work::Shard(_), Some(_)) => {

@@ -117,6 +117,13 @@ impl Failures {
         }
     }
 
+    /// Removes a failure that has been resolved.
+    pub(crate) fn remove(&self, name: &str) {
+        self.entries
+            .lock()
+            .retain(|entry| entry.failure.name != name);
+    }
+
     pub(crate) fn current(&self) -> Vec<FailedWork> {
         let now = self.clock.now();
         let mut entries = self.entries.lock();

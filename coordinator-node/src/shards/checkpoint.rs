@@ -162,7 +162,11 @@ where
     loop {
         let request = async {
             let _permit = match lease.item {
-                Some(_) => context.item_checkpoints.acquire().await.ok(),
+                Some(_) => {
+                    // Queuing behind other items isn't a stall.
+                    let _waiting = lease.state.waiting();
+                    context.item_checkpoints.acquire().await.ok()
+                }
                 None => None,
             };
             timeout(CALL_TIMEOUT, call()).await

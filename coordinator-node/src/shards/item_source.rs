@@ -210,7 +210,7 @@ impl Reader {
         let (list, problem) = validate(names);
         match problem {
             Some(problem) => self.report(format!("skipping some items: {problem}")),
-            None => self.last_problem = None,
+            None => self.clear_problem(),
         }
         // This only fails if the feed was dropped, which also cancels this task.
         drop(self.lists.send(list).await);
@@ -220,11 +220,23 @@ impl Reader {
     fn report(&mut self, error: String) {
         self.context
             .failures
-            .list(&self.name, &error, Listed::Briefly);
+            .list(&self.name, &error, Listed::UntilRestart);
         if self.last_problem.as_ref() != Some(&error) {
             warn!(name = %self.name, %error, "item source error");
         }
         self.last_problem = Some(error);
+    }
+
+    fn clear_problem(&mut self) {
+        if self.last_problem.take().is_some() {
+            self.context.failures.restarted(&self.name);
+        }
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.clear_problem();
     }
 }
 

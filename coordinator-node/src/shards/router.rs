@@ -1,5 +1,6 @@
 //! Maps keys to their owners using the latest known assignment.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +36,7 @@ use crate::runtime::watch;
 #[derive(Clone)]
 pub struct Router {
     keyspace: Keyspace,
-    document: watch::Receiver<Option<Arc<Document>>>,
+    document: watch::Receiver<Option<Arc<Routes>>>,
     stopping: CancellationToken,
     /// Stops the background task when the last clone is dropped.
     _task: Arc<DropGuard>,
@@ -60,8 +61,7 @@ impl Router {
 
     /// Returns the shard for `key`, or `None` if no assignment has been read yet.
     pub fn shard_of(&self, key: impl AsRef<[u8]>) -> Option<ShardId> {
-        let document = self.document.borrow();
-        shard_of(document.as_deref()?, key.as_ref())
+        self.document.borrow().as_deref()?.shard_of(key.as_ref())
     }
 
     /// Returns the member that owns `key`, even if the key's shard is draining. In the dense
@@ -70,9 +70,9 @@ impl Router {
     /// Returns `None` if the shard is unassigned or no assignment has been read yet. Wait for
     /// [`Self::changed`] and try again.
     pub fn owner_of(&self, key: impl AsRef<[u8]>) -> Option<MemberId> {
-        let document = self.document.borrow();
-        let document = document.as_deref()?;
-        let (owner, _) = document.owner(shard_of(document, key.as_ref())?)?;
+        let routes = self.document.borrow();
+        let routes = routes.as_deref()?;
+        let (owner, _) = routes.document.owner(routes.shard_of(key.as_ref())?)?;
         Some(owner.clone())
     }
 
@@ -89,7 +89,11 @@ impl Router {
 
 impl std::fmt::Debug for Router {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let epoch = self.document.borrow().as_ref().map(|known| known.epoch);
+        let epoch = self
+            .document
+            .borrow()
+            .as_ref()
+            .map(|known| known.document.epoch);
         f.debug_struct("Router")
             .field("keyspace", &self.keyspace)
             .field("epoch", &epoch)
@@ -97,19 +101,33 @@ impl std::fmt::Debug for Router {
     }
 }
 
-fn shard_of(document: &Document, key: &[u8]) -> Option<ShardId> {
-    if document.is_item_set() {
-        return document.slot_of(std::str::from_utf8(key).ok()?);
+/// An assignment, with an index of its items if it is an item set.
+struct Routes {
+    document: Document,
+    items: Option<BTreeMap<Box<[u8]>, ShardId>>,
+}
+
+impl Routes {
+    fn new(document: Document) -> Self {
+        let entry = |(slot, name): (ShardId, &str)| (name.as_bytes().into(), slot);
+        let items = document.items().map(|items| items.map(entry).collect());
+        Self { document, items }
     }
-    let count = u16::try_from(document.slots.len()).ok()?;
-    Some(document.routing.shard_of(key, NonZeroU16::new(count)?))
+
+    fn shard_of(&self, key: &[u8]) -> Option<ShardId> {
+        if let Some(items) = &self.items {
+            return items.get(key).copied();
+        }
+        let count = u16::try_from(self.document.slots.len()).ok()?;
+        Some(self.document.routing.shard_of(key, NonZeroU16::new(count)?))
+    }
 }
 
 /// Reads the document whenever it may have changed.
 async fn follow_assignment(
     context: Arc<Context>,
     keyspace: Keyspace,
-    documents: watch::Sender<Option<Arc<Document>>>,
+    documents: watch::Sender<Option<Arc<Routes>>>,
 ) {
     let Some(store) = &context.backend.assignments else {
         // Keep the sender alive, so `changed` waits until shutdown.
@@ -130,7 +148,9 @@ async fn follow_assignment(
                 listening = std::mem::take(&mut first) || epoch != known;
                 if let Some(stored) = stored.filter(|stored| Some(stored.epoch) != known) {
                     match Document::decode(stored.epoch, &stored.document) {
-                        Ok(document) => drop(documents.send_replace(Some(Arc::new(document)))),
+                        Ok(document) => {
+                            documents.send_replace(Some(Arc::new(Routes::new(document))));
+                        }
                         Err(error) => {
                             debug!(%keyspace, error = %error, "cannot decode the assignment");
                         }

@@ -51,7 +51,9 @@ where
         failure: Mutex::new(None),
         guard: std::marker::PhantomData,
     });
-    let (failures, served) = (&node.context.failures, serve(node, layout, runner));
+    // Box the future, so that it doesn't inflate the caller's.
+    let served = Box::pin(serve(node, layout, runner));
+    let failures = &node.context.failures;
     failures.restarted(&name);
     failures.supervise(name, Listed::UntilRestart, served).await
 }

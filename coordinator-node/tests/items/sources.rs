@@ -90,3 +90,14 @@ async fn an_oversized_list_keeps_running_items_and_adds_those_that_fit() {
     assert_eq!(fleet.owner(&"z".repeat(400)), Some("a"));
     assert!(reports(&node, "3001 items"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_skipped_name_is_reported_until_it_is_removed() {
+    let (fleet, (list, source)) = (Fleet::new(), watch::channel(names(&["x", ""])));
+    let node = fleet.join("a", source).await;
+    pass(300.0).await;
+    assert!(reports(&node, "must not be empty"));
+    list.send_replace(names(&["x"]));
+    pass(130.0).await;
+    assert_eq!(node.health().failures, []);
+}

@@ -115,3 +115,54 @@ async fn a_stalled_shard_whose_guard_is_never_dropped_moves_after_an_eviction() 
     );
     assert!(within(60.0, b.next()).await.unwrap().token().unwrap() > token);
 }
+
+/// N4.
+#[tokio::test(start_paused = true)]
+async fn an_item_that_hangs_everywhere_leaves_most_members_free_to_receive_work() {
+    let fleet = Fleet::new();
+    let (list, source) = tokio::sync::watch::channel(numbered(1));
+    for member in ["a", "b", "c", "d", "e", "f", "g"] {
+        let config = ItemConfig::new("set").stall_limit(LIMIT);
+        fleet.serve(
+            &node(&fleet.store, member).await,
+            member,
+            config,
+            source.clone(),
+        );
+    }
+    for starts in 1..=6 {
+        fleet.hang(ITEM);
+        until(|| fleet.starts() > starts).await;
+    }
+    list.send_replace(numbered(40));
+    until(|| fleet.items().len() == 40).await;
+    assert_eq!(fleet.counts(), [10; 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn queuing_behind_the_checkpoints_of_other_items_is_not_a_stall() {
+    let store = MemoryStore::new();
+    let node = node(&store, "a").await;
+    store.link("a").delay(LIMIT / 10);
+    let items = node.items(ItemConfig::new("set").stall_limit(LIMIT), numbered(640));
+    tokio::spawn(items.run(async |item| Ok(item.save(1).await?)));
+    pass(30.0).await;
+    assert_eq!(node.health().failures, []);
+    assert_eq!(
+        node.placement().checkpoints("set").await.unwrap().len(),
+        640
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stall_is_reported_for_as_long_as_the_work_keeps_its_guard() {
+    let node = node(&MemoryStore::new(), "a").await;
+    let config = ShardConfig::new("k", 1).stall_limit(LIMIT);
+    let mut shards = node.shards(config).await.unwrap();
+    let stuck = shards.next().await;
+    pass(300.0).await;
+    assert_eq!(node.health().failures.len(), 1);
+    drop((stuck, shards));
+    pass(130.0).await;
+    assert_eq!(node.health().failures, []);
+}

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use coordinator_node::core::{Claim, ClaimId, Instance, Join, MEMBER_FORMAT};
+use coordinator_node::core::{
+    Claim, ClaimId, FencingToken, Instance, Join, MEMBER_FORMAT, ShardId,
+};
 use coordinator_node::{Key, PlacementError, Position, SaveError, ShardConfig};
 use tokio::time::timeout;
 
@@ -141,4 +143,30 @@ async fn an_older_member_is_reported_and_blocks_resets_only_as_the_planner() {
         Err(PlacementError::OlderPlanner { .. })
     ));
     assert_eq!(fleet.positions().await, ["1"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn fenced_work_is_reported_until_the_planner_restarts_it() {
+    let fleet = Fleet::of(&[]).await;
+    let node = node(&fleet.store, "a").await;
+    let starts = Starts::count(&node, 1, PERIOD);
+    pass(2.0).await;
+    // Fence the owner without asking for a restart, as if the request had been lost.
+    let owner = node.owner_of("orders", 0).await.unwrap().unwrap();
+    let fence = FencingToken::new(owner.token.get() + 1);
+    let checkpoints = fleet.store.connect("other").checkpoints.unwrap();
+    checkpoints
+        .load(&"test".into(), &"orders".into(), ShardId::new(0), fence)
+        .await
+        .unwrap();
+    pass(300.0).await;
+    assert_eq!(node.health().failures[0].name, "shard orders/0");
+
+    fleet
+        .placement
+        .reset_checkpoints("orders", None, Some(at(7)))
+        .await
+        .unwrap();
+    until(|| starts.of(0) == [0, 7]).await;
+    assert_eq!(node.health().failures, []);
 }

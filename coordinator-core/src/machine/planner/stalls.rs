@@ -6,14 +6,19 @@ use std::collections::BTreeMap;
 use super::next_deadline::NextDeadline;
 use super::view::{Participant, PlanningView};
 use crate::document::{Document, MemberLife, Slot};
+use crate::numbers::ShardId;
 use crate::time::Moment;
 
 /// A penalty lasts for this many stall limits or TTLs, whichever is longer.
 const PENALTY_FACTOR: u32 = 4;
 
-/// When each member with recently stalled work can receive shards again.
+/// How many members one shard can penalize at a time. Without a limit, work that hangs everywhere
+/// would stop the whole fleet from receiving shards.
+const MAX_PENALTIES_PER_SHARD: usize = 3;
+
+/// The members that each shard recently stalled on, newest first, and when their penalties end.
 #[derive(Debug, Clone, Default)]
-pub(super) struct StallPenalties(BTreeMap<MemberLife, Moment>);
+pub(super) struct StallPenalties(BTreeMap<ShardId, Vec<(MemberLife, Moment)>>);
 
 impl StallPenalties {
     /// Records new stalls, and stops the penalized participants from receiving shards.
@@ -25,14 +30,27 @@ impl StallPenalties {
     ) -> Vec<Participant> {
         let (now, config) = (view.input.now, view.input.config);
         let period = config.stall_limit.unwrap_or_default().max(config.ttl);
-        self.0.retain(|_, until| now < *until);
-        for (_, owner) in view.stalled() {
-            self.0
-                .insert(owner.clone(), now + period.saturating_mul(PENALTY_FACTOR));
+        self.0.retain(|_, penalties| {
+            penalties.retain(|(_, until)| now < *until);
+            !penalties.is_empty()
+        });
+        for (shard, owner) in view.stalled() {
+            let penalties = self.0.entry(shard).or_default();
+            penalties.retain(|(member, _)| member != owner);
+            penalties.insert(
+                0,
+                (owner.clone(), now + period.saturating_mul(PENALTY_FACTOR)),
+            );
+            penalties.truncate(MAX_PENALTIES_PER_SHARD);
         }
-        next_deadline.at_any(self.0.values().min().copied());
+        let mut ends = BTreeMap::new();
+        for (member, until) in self.0.values().flatten() {
+            let end = ends.entry(member).or_insert(*until);
+            *end = (*end).max(*until);
+        }
+        next_deadline.at_any(ends.values().min().copied());
         // If every eligible member is penalized, exempt the ones that stalled the longest ago.
-        let until = |participant: &Participant| self.0.get(&participant.member_key).copied();
+        let until = |participant: &Participant| ends.get(&participant.member_key).copied();
         let eligible = participants
             .iter()
             .filter(|it| it.receives && it.weight > 0);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_core::__private::check_item_set;
+use coordinator_core::__private::{check_item_set, checkpoint_item};
 use coordinator_core::{Keyspace, Layout, Routing, Sticky, Strategy};
 
 use super::Handoff;
@@ -76,7 +76,7 @@ pub struct ShardConfig {
     /// Calling `progress`, completing a `load` or `save`, and waiting in `tick` or `until_drain`
     /// all count as progress. After a stall, the member keeps its other shards but gets no new ones
     /// for four stall limits or four TTLs, whichever is longer. If the shard can't move, as in the
-    /// dense layout, its work restarts on the same member after one TTL.
+    /// dense layout, its work restarts on the same member after one TTL, once it has stopped.
     pub stall_limit: Option<Duration>,
     /// Set if the keyspace is an item set.
     pub(crate) items: Option<SourceConfig>,
@@ -181,6 +181,9 @@ impl ShardConfig {
             items.check()?;
         }
         self.name.check().map_err(|error| error.to_string())?;
+        if checkpoint_item(self.name.as_str()).is_some() {
+            return Err("names like `$item/SET/NAME` are reserved for item checkpoints".into());
+        }
         if layout == (Layout::Fixed { shards: 0 }) {
             return Err("shard count must be between 1 and 65535, got 0".into());
         }

@@ -8,6 +8,7 @@ use tracing::{debug, info, warn};
 
 use super::super::shard_lease::{GrantId, ShardLease, Tenure};
 use super::{Driver, Run};
+use crate::runtime::failures::Listed;
 use crate::telemetry;
 
 impl Driver {
@@ -86,15 +87,27 @@ impl Driver {
             // If the guard noticed the expiry first, record the shard as lost rather than idle so
             // that the state machine handles the loss.
             let lost = run.state.lease().err().map(|lost| lost.cause);
+            let failures = &self.served.context.failures;
+            let name = || self.served.work_name(shard, run.item.as_deref());
             if lost == Some(LostCause::Expired) {
                 run.end_requested_at.get_or_insert(now);
                 run.cause.get_or_insert(LostCause::Expired);
             }
             let Some(end_requested_at) = run.end_requested_at else {
                 run.ended_early = true;
+                if lost == Some(LostCause::Superseded) {
+                    let error = "its checkpoint was reset or claimed; waiting for the planner to \
+                                 reassign it";
+                    failures.list(&name(), error, Listed::UntilRestart);
+                }
                 debug!(keyspace = %self.served.keyspace, %shard, %token, "shard is idle");
                 return false;
             };
+            match lost {
+                Some(LostCause::Superseded) => failures.remove(&name()),
+                _ if run.cause.is_some() => failures.restarted(&name()),
+                _ => {}
+            }
             let cause = run
                 .cause
                 .map_or_else(|| "drained".into(), |cause| cause.to_string());

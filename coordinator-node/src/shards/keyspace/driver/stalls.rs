@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coordinator_core::Moment;
+use tracing::warn;
 
 use super::{Driver, Run};
 use crate::runtime::failures::Listed;
@@ -34,7 +35,8 @@ impl Driver {
         {
             let name = self.served.work_name(shard, run.item.as_deref());
             let error = format!("canceled after making no progress for {limit:?} (stall_limit)");
-            context.failures.report(&name, &error, Listed::Briefly);
+            warn!(%name, %error, "work stalled");
+            context.failures.list(&name, &error, Listed::UntilRestart);
             stalled.insert((shard, token));
         }
         if !stalled.is_empty() {
