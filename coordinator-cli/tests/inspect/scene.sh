@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs a temporary fleet for checking the page and `watch` by eye, and for updating docs/serve.png.
-# After a minute, it has healthy, failing, running, paused and overdue schedules.
+# After a minute, it has healthy, failing, running, paused and overdue schedules,
+# as well as items, semaphore permits, a pin and a cordon.
 #
 # Usage: scene.sh [BINARY]
 set -euo pipefail
@@ -33,6 +34,11 @@ CRONTAB
 
 for number in 1 2; do start cron "cron-$number" "$directory/crontab"; done
 for number in 1 2 3 4 5; do start exec "web-$number" --shards orders --count 64 -- sleep 3600; done
+printf '%s\n' acme globex initech umbrella >"$directory/tenants"
+for number in 1 2; do
+  start exec "poller-$number" --items tenants --items-file "$directory/tenants" -- sleep 3600
+  start exec "train-$number" --semaphore gpu --limit 3 -- sleep 3600
+done
 start exec api-1 --elect scheduler -- sleep 3600
 start exec ci-7 --lock deploy -- sleep 3600
 start exec db-1 --every 10s --name vacuum -- sleep 1
@@ -41,6 +47,8 @@ touch "$directory/outage"
 "$coordinator" drain db-1
 "$coordinator" schedule pause send-reminders
 "$coordinator" schedule run backup
+"$coordinator" pin tenants/acme poller-2
+"$coordinator" cordon web-5
 echo "in another terminal: $coordinator watch --backend $COORDINATOR_URL --group shop"
 "$coordinator" serve --listen 0 &
 wait
