@@ -58,7 +58,10 @@ impl CheckpointRequests for Checkpoints {
             [&id, &shard, &group.as_str(), &keyspace.as_str(), &token];
         let mut retry = RowLockRetry::default();
         loop {
-            let row = self.connections.call_row(LOAD, &parameters).await?;
+            let row = self
+                .connections
+                .call_prepared_row(LOAD, &parameters)
+                .await?;
             if let Some(by) = row.read::<Option<i64>>(1)? {
                 let by = FencingToken::new(unsigned(by));
                 return Ok(Load::Fenced { by });

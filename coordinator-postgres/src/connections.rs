@@ -189,9 +189,16 @@ impl Connections {
         statement: &str,
         parameters: &[&dyn Param],
     ) -> Result<Row, StoreError> {
-        let rows = self.call(statement, parameters).await?;
-        let row = rows.into_iter().next();
-        row.ok_or_else(|| StoreError::unreadable("no rows"))
+        first_row(self.call(statement, parameters).await?)
+    }
+
+    /// Like [`call_prepared`](Self::call_prepared), but returns only the first row.
+    pub(crate) async fn call_prepared_row(
+        &self,
+        statement: &str,
+        parameters: &[&dyn Param],
+    ) -> Result<Row, StoreError> {
+        first_row(self.call_prepared(statement, parameters).await?)
     }
 
     /// Returns a waiter for notifications that arrive from now on.
@@ -319,6 +326,11 @@ pub(crate) fn resolve(
         config.credential_provider.clone(),
     )?;
     Ok((config, schema, target))
+}
+
+fn first_row(rows: Vec<Row>) -> Result<Row, StoreError> {
+    let row = rows.into_iter().next();
+    row.ok_or_else(|| StoreError::unreadable("no rows"))
 }
 
 #[cfg(test)]

@@ -274,7 +274,10 @@ impl LeaseStore {
     async fn read_holder(&self, key: &Key) -> Result<LeaseResponse, StoreError> {
         check_text("key", key.as_str())?;
         let parameters: [&dyn Param; _] = [&lease_id(key), &key.as_str()];
-        let row = self.connections.call_row(HOLDER, &parameters).await?;
+        let row = self
+            .connections
+            .call_prepared_row(HOLDER, &parameters)
+            .await?;
         let mut response = LeaseResponse::read(&row)?;
         clock_step::shorten(&self.connections, lease_id(key), &mut response).await;
         Ok(response)

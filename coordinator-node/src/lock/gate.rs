@@ -55,7 +55,7 @@ impl Gate {
         if patience == Patience::Once {
             return Ok(None);
         }
-        let _ticket = match request.first_free(&tickets, &earlier, Role::Queue).await? {
+        let ticket = match request.first_free(&tickets, &earlier, Role::Queue).await? {
             None => request.campaign(&tickets[0], Role::Queue, patience).await?,
             ticket => ticket,
         };
@@ -63,10 +63,16 @@ impl Gate {
         let mut earlier: Vec<_> = earlier.filter_map(|(key, it)| Some((key, it?))).collect();
         // The newest ticket usually ends last, so watching it first avoids most wakeups.
         earlier.sort_by_key(|(_, holder)| Reverse(holder.token));
-        for (ticket, holder) in &earlier {
-            let ended = || grant_ended(request, ticket, holder).map_ok(Some);
-            request.retry(patience, ended).await?;
-        }
-        campaign(patience).await
+        let entered = async {
+            for (ticket, holder) in &earlier {
+                let ended = || grant_ended(request, ticket, holder).map_ok(Some);
+                request.retry(patience, ended).await?;
+            }
+            campaign(patience).await
+        };
+        // Later callers only yield to tickets, so start over if ours is lost.
+        request
+            .while_holding(ticket.as_slice(), Box::pin(entered))
+            .await
     }
 }

@@ -32,7 +32,14 @@ pub(super) async fn wait_for_slot(
         if let Some(held) = request.first_free(slots, &holders, Role::Slot).await? {
             return Ok(Some(held));
         }
-        let latest = watch.next(&holders).await?;
+        let hinted = watch.wait(&holders).await?;
+        // A hint usually means a release, so save a round trip by not reading the slots first.
+        if let Some(slot) = hinted.filter(|_| !watch.was_spurious)
+            && let Some(held) = request.campaign(slot, Role::Slot, Patience::Once).await?
+        {
+            return Ok(Some(held));
+        }
+        let latest = watch.read(&holders, hinted).await?;
         if same_grants(&latest, &holders)
             && let Some(held) = take_from_crashed(request, slots, &latest).await?
         {
@@ -72,7 +79,8 @@ pub(super) async fn grant_ended(
     let mut watch = Watch::new(request, slice::from_ref(key));
     let mut holders = vec![request.holder(key).await?];
     while holders.iter().flatten().any(|it| it.token == grant.token) {
-        holders = watch.next(&holders).await?;
+        let hinted = watch.wait(&holders).await?;
+        holders = watch.read(&holders, hinted).await?;
     }
     Ok(())
 }
@@ -105,11 +113,8 @@ impl<'a> Watch<'a> {
         }
     }
 
-    /// Waits until the holders may differ from `known`, and returns them.
-    async fn next(
-        &mut self,
-        known: &[Option<Holder>],
-    ) -> Result<Vec<Option<Holder>>, AcquireError> {
+    /// Waits until the holders may differ from `known`. Returns the hinted key, if any.
+    async fn wait(&mut self, known: &[Option<Holder>]) -> Result<Option<&'a Key>, AcquireError> {
         let (request, keys) = (self.request, self.keys);
         if self.was_spurious {
             request.sleep(&mut self.throttle).await;
@@ -122,15 +127,23 @@ impl<'a> Watch<'a> {
             }
             Ok::<_, AcquireError>(())
         };
-        let was_hinted = tokio::select! {
+        tokio::select! {
             biased;
-            // The read below reports the shutdown.
-            () = request.context.work.closed().cancelled() => false,
-            _ = select_all(keys.iter().map(hint)) => true,
-            result = polled => result.map(|()| false)?,
-        };
-        let holders = request.holders(keys).await?;
-        self.was_spurious = was_hinted && same_grants(&holders, known);
+            // The next read reports the shutdown.
+            () = request.context.work.closed().cancelled() => Ok(None),
+            ((), at, _) = select_all(keys.iter().map(hint)) => Ok(Some(&keys[at])),
+            result = polled => result.map(|()| None),
+        }
+    }
+
+    /// Reads the holders after [`Self::wait`] has returned `hinted`.
+    async fn read(
+        &mut self,
+        known: &[Option<Holder>],
+        hinted: Option<&Key>,
+    ) -> Result<Vec<Option<Holder>>, AcquireError> {
+        let holders = self.request.holders(self.keys).await?;
+        self.was_spurious = hinted.is_some() && same_grants(&holders, known);
         Ok(holders)
     }
 }

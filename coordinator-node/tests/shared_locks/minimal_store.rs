@@ -13,7 +13,7 @@ use coordinator_memory::MemoryStore;
 use coordinator_node::{Node, WorkResult};
 use futures_util::future::try_join_all;
 
-use super::{granted, waiting};
+use super::{granted, leases, waiting};
 use crate::support::{pass, within};
 
 struct Minimal(Arc<dyn LockBackend>, Arc<Probe>);
@@ -167,4 +167,23 @@ async fn failed_reads_do_not_cost_a_waiter_its_place() {
             drop(granted(5.0, waiter).await);
         }
     }
+}
+
+/// Q4.
+#[tokio::test(start_paused = true)]
+async fn a_waiter_that_loses_its_ticket_takes_another() {
+    let store = MemoryStore::new();
+    let (a, b) = (node(&store, "a").await, node(&store, "b").await);
+    let _held = a.semaphore("s", 1).acquire().await.unwrap();
+    waiting(a.semaphore("s", 1).acquire()).await;
+    waiting(b.semaphore("s", 1).acquire()).await;
+    let ticket = async || {
+        leases(&store)
+            .await
+            .into_iter()
+            .find(|(_, it)| it.member == *b.id())
+    };
+    assert!(store.expire_lease(ticket().await.unwrap().0));
+    pass(10.0).await;
+    assert!(ticket().await.is_some());
 }
