@@ -161,3 +161,27 @@ async fn a_keyspace_cannot_share_an_items_checkpoint() {
     let error = node.shards("$item/set/x").await.unwrap_err();
     assert!(error.to_string().contains("reserved"), "{error}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_handoff_waits_for_queued_saves_but_not_for_queued_loads() {
+    for saves in [true, false] {
+        let store = Fleet::new().store;
+        let a = node(&store, "a").await;
+        store.link("a").delay(Duration::from_millis(50));
+        let (started, mut starts) = mpsc::unbounded_channel();
+        let service = tokio::spawn(a.items("set", numbered(640)).run(async move |item| {
+            started.send(())?;
+            if saves {
+                item.save(1).await?;
+            }
+            Ok(item.load::<u64>().await.map(drop)?)
+        }));
+        for _ in 0..640 {
+            starts.recv().await;
+        }
+        a.shutdown().await.unwrap();
+        service.await.unwrap().unwrap();
+        let claimed = node(&store, "b").await.placement().checkpoints("set").await;
+        assert_eq!(claimed.unwrap().len() == 640, saves);
+    }
+}

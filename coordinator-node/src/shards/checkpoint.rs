@@ -1,7 +1,7 @@
 //! Loads and saves fenced shard checkpoints.
 
 use std::fmt::Display;
-use std::future::Future;
+use std::future::{Future, pending};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,6 +11,7 @@ use coordinator_core::{
     Backoff, BoxError, Checkpoint, CheckpointError, CheckpointStore, ErrorKind, FencingToken, Load,
     Lost, LostCause, Position, Save,
 };
+use tokio::sync::SemaphorePermit;
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
@@ -41,7 +42,12 @@ impl OwnedShard {
     {
         let lease = self.lease.clone();
         let tasks = &self.lease.served.context.tasks;
-        let claim = tasks.spawn(async move { claim(&lease).await });
+        let purpose = if lease.claimed.load(Ordering::Acquire) {
+            Purpose::Progress
+        } else {
+            Purpose::Startup
+        };
+        let claim = tasks.spawn(async move { claim(&lease, purpose).await });
         let position = outcome(&self.lease, claim.await)?;
         let parse = |position: Position| {
             position
@@ -80,6 +86,32 @@ impl OwnedShard {
     }
 }
 
+/// Why the work makes a checkpoint request.
+#[derive(Clone, Copy, PartialEq)]
+enum Purpose {
+    /// It needs its position before it can start.
+    Startup,
+    /// It may have processed something, so a handoff must wait for the request.
+    Progress,
+}
+
+/// Waits for a turn in the node's queue of item requests. Shards don't queue.
+async fn turn(lease: &ShardLease, purpose: Purpose) -> Option<SemaphorePermit<'_>> {
+    lease.item.as_ref()?;
+    // Queuing behind other items isn't a stall.
+    let _waiting = lease.state.waiting();
+    tokio::select! {
+        biased;
+        permit = lease.served.context.item_checkpoints.acquire() => permit.ok(),
+        () = lease.state.draining(), if purpose == Purpose::Startup => {
+            // The first member of a fleet gets every item. Don't make the others wait for
+            // thousands of loads that it won't use. Ending the lease cancels this future.
+            lease.state.lose(LostCause::Released);
+            pending().await
+        }
+    }
+}
+
 /// Converts a checkpoint task's outcome. Cancellation means the node has stopped, which ends the
 /// lease.
 fn outcome<T>(lease: &ShardLease, ended: Ended<Result<T, SaveError>>) -> Result<T, SaveError> {
@@ -95,7 +127,7 @@ fn outcome<T>(lease: &ShardLease, ended: Ended<Result<T, SaveError>>) -> Result<
 }
 
 /// Raises the fence to our token and reads the position (C1).
-async fn claim(lease: &Arc<ShardLease>) -> Result<Option<Position>, SaveError> {
+async fn claim(lease: &Arc<ShardLease>, purpose: Purpose) -> Result<Option<Position>, SaveError> {
     let store = store(lease)?;
     let context = &lease.served.context;
     let token = FencingToken::from(lease.token);
@@ -107,7 +139,7 @@ async fn claim(lease: &Arc<ShardLease>) -> Result<Option<Position>, SaveError> {
             token,
         )
     };
-    match retry(lease, "load", load).await? {
+    match retry(lease, "load", purpose, load).await? {
         Load::Loaded(position) => {
             lease.claimed.store(true, Ordering::Release);
             count_outcome(lease, "load", "done");
@@ -120,7 +152,7 @@ async fn claim(lease: &Arc<ShardLease>) -> Result<Option<Position>, SaveError> {
 async fn save(lease: &Arc<ShardLease>, number: u64, position: Position) -> Result<(), SaveError> {
     if !lease.claimed.load(Ordering::Acquire) {
         // The store rejects saves for unclaimed shards.
-        claim(lease).await?;
+        claim(lease, Purpose::Progress).await?;
     }
     let store = store(lease)?;
     let group = lease.served.context.group.clone();
@@ -128,7 +160,7 @@ async fn save(lease: &Arc<ShardLease>, number: u64, position: Position) -> Resul
     let token = FencingToken::from(lease.token);
     let checkpoint =
         Checkpoint::new(group, keyspace, lease.checkpoint_shard, token, position).number(number);
-    match retry(lease, "save", || store.save(&checkpoint)).await? {
+    match retry(lease, "save", Purpose::Progress, || store.save(&checkpoint)).await? {
         // `Superseded` means a later position is already stored.
         Save::Saved | Save::Superseded => {
             count_outcome(lease, "save", "done");
@@ -150,6 +182,7 @@ async fn save(lease: &Arc<ShardLease>, number: u64, position: Position) -> Resul
 async fn retry<T, Fut>(
     lease: &ShardLease,
     operation: &'static str,
+    purpose: Purpose,
     call: impl Fn() -> Fut,
 ) -> Result<T, SaveError>
 where
@@ -161,14 +194,7 @@ where
     let mut last: Option<CheckpointError> = None;
     loop {
         let request = async {
-            let _permit = match lease.item {
-                Some(_) => {
-                    // Queuing behind other items isn't a stall.
-                    let _waiting = lease.state.waiting();
-                    context.item_checkpoints.acquire().await.ok()
-                }
-                None => None,
-            };
+            let _permit = turn(lease, purpose).await;
             timeout(CALL_TIMEOUT, call()).await
         };
         let response = lease.state.run(request).await;

@@ -31,6 +31,9 @@ impl OwnedItem {
 
     /// Claims the item's checkpoint and returns the last saved position. An item keeps its
     /// checkpoint if it is removed and added again. See [`OwnedShard::load`] for retries and errors.
+    ///
+    /// If the item moves while its first load is still queued behind other items, the work is
+    /// canceled instead of drained.
     pub async fn load<P>(&self) -> Result<Option<P>, SaveError>
     where
         P: FromStr,
