@@ -75,9 +75,10 @@ impl Reset {
             return print_json(&entries(&keyspace.name, &previous));
         }
         let id = located.id();
+        let to = self.to.as_ref().map_or("the beginning", Position::as_str);
         print(&match previous.into_values().flatten().next() {
-            Some(old) => format!("reset {id}; previous position: {old}"),
-            None => format!("reset {id}; it had no saved position"),
+            Some(old) => format!("reset {id} to {to}; previous position: {old}"),
+            None => format!("reset {id} to {to}; it had no saved position"),
         })
     }
 

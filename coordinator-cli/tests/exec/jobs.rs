@@ -95,7 +95,7 @@ fn programs_are_restarted_with_their_new_shards() {
     lab.expect(
         "exec --shards orders --count 8 true",
         1,
-        "coordinator: keyspace `orders` has 4 shards, but --count is 8; use 4 or a new keyspace\n",
+        "coordinator: keyspace `orders` has 4 shards, but --count is 8; use 4 or run `coordinator resize`\n",
     );
     lab.expect("exec --dense orders true", 1, "use --shards with --count 4");
     second.child.signal(SIGTERM);

@@ -32,7 +32,7 @@ async fn a_cordon_empties_a_member_until_it_is_removed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn history_attributes_moves_to_a_cordon() {
+async fn history_attributes_moves_to_controls() {
     let mut fleet = Fleet::of(&[]).await;
     fleet
         .join("a", coordinator_node::NodeBuilder::keep_history)
@@ -40,8 +40,32 @@ async fn history_attributes_moves_to_a_cordon() {
     fleet.join("b", |it| it).await;
     fleet.placement.cordon("b").await.unwrap();
     fleet.settles_at(&[12, 0]).await;
-    let history = fleet.operator.history().await.unwrap();
-    assert_eq!(history.last().unwrap().cause, "b was cordoned");
+    assert_eq!(last_cause(&fleet).await, "b was cordoned");
+    fleet.join("c", |it| it.weight(0)).await;
+    fleet
+        .apply_as_previewed(pin(0, PinTarget::member("c")))
+        .await;
+    assert_eq!(last_cause(&fleet).await, "pinned");
+    fleet
+        .placement
+        .reset_checkpoints("orders", None, None)
+        .await
+        .unwrap();
+    assert_eq!(last_cause(&fleet).await, "checkpoint reset");
+}
+
+async fn last_cause(fleet: &Fleet) -> String {
+    pass(10.0).await;
+    fleet.operator.history().await.unwrap().pop().unwrap().cause
+}
+
+#[tokio::test(start_paused = true)]
+async fn cordoning_the_last_member_does_not_refill_an_emptied_one() {
+    let fleet = Fleet::of(&["a", "b"]).await;
+    for member in ["a", "b"] {
+        fleet.placement.cordon(member).await.unwrap();
+        fleet.settles_at(&[0, 12]).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

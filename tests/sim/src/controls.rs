@@ -22,12 +22,17 @@ pub fn is_frozen(state: &WorldState) -> bool {
     state.controls.all_frozen || !state.controls.frozen.is_empty()
 }
 
+/// Returns whether work only moves for failover, as it also does if every member is cordoned.
+fn stays_in_place(state: &WorldState) -> bool {
+    is_frozen(state) || eligible(state).is_empty()
+}
+
 /// Checks that all work runs where the cordons and pins require. A freeze overrides both.
 ///
 /// # Errors
 /// Describes the first misplaced shard or item.
 pub fn obeyed(state: &WorldState) -> Result<(), String> {
-    if is_frozen(state) {
+    if stays_in_place(state) {
         return Ok(());
     }
     let eligible = eligible(state);
@@ -56,7 +61,7 @@ pub fn settled(state: &WorldState) -> Result<(), String> {
     if state.restart_pending || state.operating.iter().any(|it| state.is_alive(*it)) {
         return Err("an operator's action is still in progress".to_owned());
     }
-    if is_frozen(state) {
+    if stays_in_place(state) {
         return Ok(());
     }
     obeyed(state)?;
@@ -74,14 +79,11 @@ pub fn settled(state: &WorldState) -> Result<(), String> {
     }
 }
 
-/// Returns the members that may own work, by host. Cordons are ignored if they cover every member.
+/// Returns the uncordoned members, by host.
 fn eligible(state: &WorldState) -> BTreeMap<usize, &MemberId> {
     let named = |at: usize| Some((at, state.hosts[at].names.get(&state.hosts[at].generation)?));
     let mut members: BTreeMap<_, _> = state.present().filter_map(named).collect();
-    let cordons = &state.controls.cordons;
-    if members.values().any(|id| !cordons.contains(id)) {
-        members.retain(|_, id| !cordons.contains(id));
-    }
+    members.retain(|_, id| !state.controls.cordons.contains(id));
     members
 }
 

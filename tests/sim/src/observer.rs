@@ -22,6 +22,7 @@ use super::invariants::Invariant;
 use super::observation::{Observation, Swap};
 use super::state::{
     Access, HeldName, Hold, HoldId, HoldKind, Phase, Process, Request, RequestId, WorldState,
+    item_name,
 };
 use super::trace::{History, Keep, Trace};
 
@@ -412,6 +413,10 @@ impl Inner {
         }
         if matches!(event, Event::Swapped { .. } | Event::MemoryLost { .. }) {
             self.read_controls(observed);
+            self.state.removal_pending = self.documents.iter().any(|((group, set), document)| {
+                let mut items = document.items().into_iter().flatten();
+                items.any(|(_, item)| !self.state.wanted.contains(&item_name(group, set, item)))
+            });
         }
     }
 

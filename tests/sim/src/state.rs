@@ -220,6 +220,9 @@ pub struct WorldState {
     pub controls: Controls,
     /// Whether a checkpoint reset has asked for a grant to be replaced, and it still exists.
     pub restart_pending: bool,
+    /// Whether the stored assignment has an item that isn't wanted. Its slot can only be vacated
+    /// once its owner's membership has ended, which may be long after its work has stopped (N1).
+    pub removal_pending: bool,
     /// The processes that are in the middle of an operator action.
     pub operating: BTreeSet<Process>,
 }
@@ -243,6 +246,7 @@ impl WorldState {
             data_lost: None,
             controls: Controls::default(),
             restart_pending: false,
+            removal_pending: false,
             operating: BTreeSet::new(),
         }
     }

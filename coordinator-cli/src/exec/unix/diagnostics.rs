@@ -75,7 +75,9 @@ pub(super) async fn layout_conflict(
         _ if document.is_item_set() => "is an item set; use --items or another name".into(),
         (Layout::Fixed { shards }, Some(count)) if shards != count => {
             let noun = if shards == 1 { "shard" } else { "shards" };
-            format!("has {shards} {noun}, but --count is {count}; use {shards} or a new keyspace")
+            format!(
+                "has {shards} {noun}, but --count is {count}; use {shards} or run `coordinator resize`"
+            )
         }
         (Layout::Fixed { shards }, None) => {
             format!("has a fixed shard count; use --shards with --count {shards}, not --dense")

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::controls::{ControlRecord, PinTarget, Work};
+use crate::member::Member;
 use crate::names::{Keyspace, MemberId};
 use crate::numbers::{Epoch, ShardId};
 
@@ -49,8 +50,13 @@ impl Directives {
         self.cordons.contains(member)
     }
 
+    /// Returns whether the work has a pin that matches the member.
+    pub fn is_pinned_to(&self, work: &Work, member: &Member) -> bool {
+        self.pins.get(work).is_some_and(|pin| pin.matches(member))
+    }
+
     /// Returns whether a checkpoint reset has fenced off this grant (O4).
-    pub(super) fn restarts(&self, slot: ShardId, token: Epoch) -> bool {
+    pub fn restarts(&self, slot: ShardId, token: Epoch) -> bool {
         self.fences.get(&slot).is_some_and(|fence| token < *fence)
     }
 }

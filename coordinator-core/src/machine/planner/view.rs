@@ -273,19 +273,13 @@ impl<'a> PlanningView<'a> {
     }
 
     /// Returns whether shards must stay with their holders (O1). Besides an operator's freeze, this
-    /// applies while every uncordoned member is restarting. Cordons are then ignored for failover,
-    /// but must not cost those members their reserved shards (S5).
+    /// applies while only cordoned members can take shards. They are needed for failover, but must
+    /// not get shards that are running elsewhere or reserved for a restart (S5).
     pub(super) fn is_frozen(&self) -> bool {
         let directives = self.input.directives;
-        let (mut ignores_cordon, mut has_uncordoned) = (false, false);
-        for participant in &self.participants {
-            if directives.cordons.contains(participant.member_key.id()) {
-                ignores_cordon |= !participant.cordoned;
-            } else {
-                has_uncordoned |= participant.weight > 0;
-            }
-        }
-        directives.frozen || (ignores_cordon && has_uncordoned)
+        let ignores_cordon =
+            |it: &Participant| directives.is_cordoned(it.member_key.id()) && !it.cordoned;
+        directives.frozen || self.participants.iter().any(ignores_cordon)
     }
 
     /// Marks the cordoned participants, unless no other member could take their shards (O1).

@@ -7,7 +7,7 @@ use coordinator_core::__private::Directives;
 use coordinator_core::machine::planner::{PlannedSwap, PlannerEvent};
 use coordinator_core::{
     Document, EndReason, Epoch, Eviction, Keyspace, Layout, MemberLife, MemberState, PlannerFence,
-    ShardId, Slot, Snapshot, StoredDocument, Swapped,
+    ShardId, Slot, Snapshot, StoredDocument, Swapped, Work,
 };
 
 use crate::runtime::history::{HistoryEntry, Recorder};
@@ -118,28 +118,46 @@ impl MoveTracker {
             let token = |document: &Document| document.slots.get(usize::from(shard))?.token();
             if token(old) != token(new) {
                 let shard = ShardId::new(shard);
-                let items = (old.item(shard).is_some(), new.item(shard).is_some());
+                let cause = self.slot_cause(old, new, shard);
                 moves
-                    .entry((old.owner(shard), new.owner(shard), items))
+                    .entry((old.owner(shard), new.owner(shard), cause))
                     .or_default()
                     .push(shard);
             }
         }
-        for ((from, to, items), shards) in moves {
+        for ((from, to, cause), shards) in moves {
             for shards in shards.chunks(MAX_SHARDS_PER_ENTRY) {
                 self.recorder.record(&HistoryEntry {
                     from: from.map(|(id, _)| id.clone()),
                     to: to.map(|(id, _)| id.clone()),
                     shards: shards.to_vec(),
-                    cause: match items {
-                        (false, true) => "items added".to_owned(),
-                        (true, false) => "items removed".to_owned(),
-                        _ => self.cause(from, to),
-                    },
+                    cause: cause.map_or_else(|| self.cause(from, to), str::to_owned),
                     ..HistoryEntry::new("shards", self.keyspace.as_str(), new.epoch.into())
                 });
             }
         }
+    }
+
+    /// Returns the cause of a move if it concerns the slot rather than its owners.
+    fn slot_cause(&self, old: &Document, new: &Document, shard: ShardId) -> Option<&'static str> {
+        let work = match (old.item(shard), new.item(shard)) {
+            (None, Some(_)) => return Some("items added"),
+            (Some(_), None) => return Some("items removed"),
+            (Some(_), Some(item)) => Work::Item(item.to_owned()),
+            (None, None) => Work::Shard(shard),
+        };
+        if self.departure_reason(old.owner(shard)?).is_some() {
+            return None;
+        }
+        let token = old.slots.get(usize::from(shard.get()))?.token()?;
+        if self.directives.restarts(shard, token) {
+            return Some("checkpoint reset");
+        }
+        let (id, incarnation) = new.owner(shard)?;
+        let owner = self.snapshot.get(id, *incarnation)?;
+        self.directives
+            .is_pinned_to(&work, owner)
+            .then_some("pinned")
     }
 
     fn cause(&self, from: Option<&MemberLife>, to: Option<&MemberLife>) -> String {

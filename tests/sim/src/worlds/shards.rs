@@ -311,6 +311,9 @@ impl World for Shards {
         {
             return Err(format!("{} is running but no longer listed", hold.what));
         }
+        if state.removal_pending {
+            return Err("a removed item still has a slot".to_owned());
+        }
         if self.operators.is_some() {
             return controls::settled(state);
         }
