@@ -13,11 +13,13 @@
 //!   needs compare-and-swap **and a clock shared by all processes, with millisecond resolution**.
 //!   Optionally, implement `RecordCleanup` to delete released locks, and report an `Uptime` to
 //!   expire leases on a monotonic clock.
+//! - If your store has no such clock, like Kubernetes or etcd, use the `clockless` module (feature
+//!   `clockless`). Your store needs compare-and-swap and a watch.
 //! - To run the logic inside the store instead, implement [`LeaseRequests`], [`MemberRequests`],
 //!   [`AssignmentRequests`] and [`CheckpointRequests`]. [`StoreAdapter`] adds request validation and
 //!   error context.
 //!
-//! Either way, [`StoreError`] classifies failures by how the caller should handle them. While
+//! In each case, [`StoreError`] classifies failures by how the caller should handle them. While
 //! authentication is failing, return [`StoreError::unavailable`] with a [`LoginRefused`] cause, so
 //! that the node reports the failure in its health status.
 //!
@@ -62,6 +64,8 @@
 
 mod broker_feed;
 mod bus_checks;
+#[cfg(feature = "clockless")]
+pub mod clockless;
 mod credentials;
 mod dial;
 mod duration;

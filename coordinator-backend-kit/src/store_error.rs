@@ -75,6 +75,19 @@ impl StoreError {
     }
 }
 
+#[cfg(any(feature = "records", feature = "clockless"))]
+impl StoreError {
+    /// Treats a read error as `Unavailable` unless the store already classified it.
+    pub(crate) fn from_read(error: BoxError) -> Self {
+        error.downcast().map_or_else(Self::unavailable, |it| *it)
+    }
+
+    /// Treats a write error as `Indeterminate` unless the store already classified it.
+    pub(crate) fn from_write(error: BoxError) -> Self {
+        error.downcast().map_or_else(Self::indeterminate, |it| *it)
+    }
+}
+
 /// Generates one conversion per backend error type. They all have the same constructors.
 macro_rules! conversions {
     ($($method:ident: $name:ident($subject:ty);)*) => {

@@ -85,6 +85,10 @@ pub struct Holder {
     pub token: FencingToken,
     /// The time left on the lease when the store responded, if known.
     pub free_in: Option<Duration>,
+    /// Whether the holder may have died long ago. A store without a clock sets this if the lease
+    /// looks stale, but this process hasn't watched it for a full TTL yet. The lease is then
+    /// either renewed or found to have expired within `free_in`.
+    pub unconfirmed: bool,
 }
 
 impl Holder {
@@ -95,6 +99,7 @@ impl Holder {
             instance,
             token,
             free_in: None,
+            unconfirmed: false,
         }
     }
 

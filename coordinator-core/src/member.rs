@@ -264,6 +264,9 @@ pub struct Member {
     pub beat: u64,
     /// Whether the member is live.
     pub state: MemberState,
+    /// Whether a member that is reported as live may have died long ago. See
+    /// [`Holder::unconfirmed`](crate::Holder::unconfirmed).
+    pub unconfirmed: bool,
     /// The profile.
     pub profile: Profile,
     /// The member's progress in applying shard assignments.
@@ -284,6 +287,7 @@ impl Member {
                 expires_in: ttl,
                 evicted: false,
             },
+            unconfirmed: false,
             profile: Profile::new(),
             report: Report::new(),
         }

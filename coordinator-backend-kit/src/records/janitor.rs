@@ -8,7 +8,7 @@ use coordinator_core::rules::{LEASE_RETENTION, LeaseRecord};
 use tokio::task::JoinHandle;
 
 use super::namespace::{Namespace, with_timeout};
-use super::store::{LEASE_PREFIX, read_failed, swap_failed};
+use super::store::LEASE_PREFIX;
 use super::stored_record::decode;
 use crate::mutex::Mutex;
 use crate::store_error::StoreError;
@@ -87,7 +87,7 @@ async fn sweep_page(
         return Ok(None);
     };
     let page = cleanup.idle(LEASE_PREFIX, LEASE_RETENTION, offset, page_size);
-    let page = page.await.map_err(read_failed)?;
+    let page = page.await.map_err(StoreError::from_read)?;
     if page.is_empty() {
         return Ok(None);
     }
@@ -113,7 +113,10 @@ async fn sweep_page(
         if !namespace.raise_high_water(identity, highest).await? {
             return Ok(None);
         }
-        cleanup.remove(removable).await.map_err(swap_failed)?;
+        cleanup
+            .remove(removable)
+            .await
+            .map_err(StoreError::from_write)?;
     }
     Ok((found >= page_size).then_some(kept))
 }

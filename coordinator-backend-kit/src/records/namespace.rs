@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::identity::Identity;
 use super::per_runtime::PerRuntime;
-use super::store::{IDENTITY_RECORD, Record, RecordStore, USED_RECORD, read_failed, swap_failed};
+use super::store::{IDENTITY_RECORD, Record, RecordStore, USED_RECORD};
 use super::timestamp::{STEP_TOLERANCE, Timestamp};
 use crate::lenient_timeout::lenient_timeout;
 use crate::mutex::Mutex;
@@ -184,7 +184,7 @@ impl Namespace {
     }
 
     pub(super) async fn load(&self, name: &str) -> Result<Option<Record>, StoreError> {
-        self.store.load(name).await.map_err(read_failed)
+        self.store.load(name).await.map_err(StoreError::from_read)
     }
 
     pub(super) async fn swap(
@@ -194,17 +194,25 @@ impl Namespace {
         value: Bytes,
     ) -> Result<bool, StoreError> {
         let swapped = self.store.swap(name, expected, value).await;
-        swapped.map_err(swap_failed)
+        swapped.map_err(StoreError::from_write)
     }
 
     pub(super) async fn now(&self) -> Result<Timestamp, StoreError> {
-        let (wall, uptime) = self.store.now_and_uptime().await.map_err(read_failed)?;
+        let (wall, uptime) = self
+            .store
+            .now_and_uptime()
+            .await
+            .map_err(StoreError::from_read)?;
         let wall = Moment::since_origin(since_epoch(wall)?);
         Ok(Timestamp { wall, uptime })
     }
 
     async fn calendar_millis(&self) -> Result<Option<u64>, StoreError> {
-        let time = self.store.calendar_time().await.map_err(read_failed)?;
+        let time = self
+            .store
+            .calendar_time()
+            .await
+            .map_err(StoreError::from_read)?;
         let time = time.map(since_epoch).transpose()?;
         Ok(time.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX)))
     }

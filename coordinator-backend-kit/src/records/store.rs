@@ -210,15 +210,3 @@ pub trait RecordCleanup: Send + Sync {
     /// must be atomic; the batch need not be.
     async fn remove(&self, records: Vec<(String, u64)>) -> Result<(), BoxError>;
 }
-
-/// Treats a read error as `Unavailable` unless the store already classified it.
-pub(super) fn read_failed(error: BoxError) -> StoreError {
-    let classified = error.downcast();
-    classified.map_or_else(StoreError::unavailable, |classified| *classified)
-}
-
-/// Treats a write error as `Indeterminate` unless the store already classified it.
-pub(super) fn swap_failed(error: BoxError) -> StoreError {
-    let classified = error.downcast();
-    classified.map_or_else(StoreError::indeterminate, |classified| *classified)
-}

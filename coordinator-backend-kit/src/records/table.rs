@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::identity::{Identity, damaged};
 use super::namespace::{Namespace, with_timeout};
 use super::per_runtime::PerRuntime;
-use super::store::{Record, read_failed};
+use super::store::Record;
 use super::stored_record::{Kind, decode, encode};
 use super::timestamp::{STEP_TOLERANCE, Timestamp};
 use crate::mutex::Mutex;
@@ -121,11 +121,14 @@ impl<R: Kind> Table<R> {
     async fn find(&self, prefix: &str) -> Result<Vec<(String, Option<Record>)>, StoreError> {
         let store = &self.namespace.store;
         if let Some(text) = R::LISTED_TEXT
-            && let Some(found) = store.search(prefix, text).await.map_err(read_failed)?
+            && let Some(found) = store
+                .search(prefix, text)
+                .await
+                .map_err(StoreError::from_read)?
         {
             return Ok(found.into_iter().map(|it| (it.0, Some(it.1))).collect());
         }
-        let names = store.names(prefix).await.map_err(read_failed)?;
+        let names = store.names(prefix).await.map_err(StoreError::from_read)?;
         Ok(names.into_iter().map(|name| (name, None)).collect())
     }
 
@@ -141,7 +144,7 @@ impl<R: Kind> Table<R> {
         // Always time out because a watch can fail silently when its connection drops.
         let limit = limit.unwrap_or(self.namespace.max_ttl).min(MAX_TTL);
         let changed = tokio::time::timeout(limit, changed).await;
-        changed.unwrap_or(Ok(())).map_err(read_failed)
+        changed.unwrap_or(Ok(())).map_err(StoreError::from_read)
     }
 
     fn enqueue(self: &Arc<Self>, key: &[&str], request: Request<R>) {

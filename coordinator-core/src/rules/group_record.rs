@@ -181,6 +181,35 @@ impl GroupRecord {
         }
     }
 
+    /// Tombstones an incarnation if it is due, and returns whether it is known to have ended.
+    // See G7 and I2.
+    pub fn end_if_due(
+        &mut self,
+        id: &MemberId,
+        incarnation: Incarnation,
+        context: RequestContext,
+    ) -> Result<bool, Refusal> {
+        context.check_quarantine()?;
+        let member = [(id.clone(), incarnation)];
+        self.mark_due_as_ended(&member, context.now);
+        Ok(self.not_ended(&member, context.now).is_empty())
+    }
+
+    /// Deletes the oldest tombstone, to fit the record into a store with a size limit. Returns
+    /// `false` if there is none.
+    pub fn discard_oldest_tombstone(&mut self) -> bool {
+        let members = self.members.iter();
+        let ended = members.filter_map(|(key, it)| Some((it.tombstone.as_ref()?.recorded_at, key)));
+        let Some(oldest) = ended.min().map(|(_, key)| key.clone()) else {
+            return false;
+        };
+        self.members.remove(&oldest);
+        let (id, incarnation) = oldest;
+        let last = self.retired.entry(id).or_default();
+        *last = incarnation.max(*last);
+        true
+    }
+
     /// Returns all members, including those that have ended.
     pub fn snapshot(&self, now: Moment) -> Snapshot {
         let members = self.members.iter();

@@ -243,7 +243,8 @@ impl LeaseMachine {
         if self.intent.is_withdrawn() {
             return self.finish(Outcome::Withdrawn);
         }
-        if self.config.patience == Patience::Once {
+        // If every caller gave up on an unconfirmed holder, its lease would never expire (Y8).
+        if self.config.patience == Patience::Once && !holder.unconfirmed {
             return self.finish(Outcome::HeldBy(holder));
         }
         self.retry_backoff.reset();

@@ -1,0 +1,182 @@
+//! Assignment requests.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_core::rules::{AssignmentRecord, GroupRecord, Refusal};
+use coordinator_core::{
+    Epoch, FencingToken, Group, Incarnation, Keyspace, MemberId, PlannerFence, StoredDocument,
+    Swap, Swapped,
+};
+
+use super::handle::Handle;
+use super::members;
+use super::name::{Kind, RecordName};
+use super::namespace::StoreResult;
+use super::store::Revision;
+use super::update::{Body, Check, Records, View};
+use crate::mutex::Mutex;
+use crate::store_adapter::AssignmentRequests;
+use crate::store_error::StoreError;
+
+impl Body for AssignmentRecord {
+    const KIND: Kind = Kind::Assignment;
+}
+
+pub(super) struct Assignments {
+    handle: Arc<Handle>,
+    /// The last state of each record that `load` read from the store. The mirror only serves that
+    /// state, so a new identity always causes a real read (S12).
+    loaded: Mutex<BTreeMap<RecordName, State>>,
+}
+
+/// A store identity and a revision.
+type State = (u64, Option<Revision>);
+
+impl Assignments {
+    pub(super) fn new(handle: Arc<Handle>) -> Self {
+        let loaded = Mutex::default();
+        Self { handle, loaded }
+    }
+}
+
+impl AssignmentRequests for Assignments {
+    async fn load(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+    ) -> StoreResult<Option<StoredDocument>> {
+        let (records, name) = (self.handle.records(), name(group, keyspace));
+        let mut view = records.cached(&name);
+        let is_unchanged = self.loaded.lock().get(&name) == Some(&state(&view));
+        if !(is_unchanged && records.is_followed(name.as_str())) {
+            view = records.read(&name).await?;
+            check_origin(&view)?;
+            self.loaded.lock().insert(name.clone(), state(&view));
+        }
+        Ok(view.decode::<AssignmentRecord>(&name)?.load())
+    }
+
+    async fn lead(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        token: FencingToken,
+    ) -> StoreResult<PlannerFence> {
+        let (records, key) = (self.handle.records(), [group.as_str(), keyspace.as_str()]);
+        let decide = |it: &mut AssignmentRecord, _: &_| Ok(it.lead(token));
+        let fence = records.update(&key, Check::Intervention, decide).await?;
+        // The planner would evict any owner that the mirror doesn't have yet (G7).
+        let members = members::folder(group);
+        records
+            .namespace
+            .list(&members)
+            .await
+            .map_err(StoreError::indeterminate)?;
+        Ok(fence)
+    }
+
+    async fn swap(&self, swap: &Swap) -> StoreResult<Swapped> {
+        let records = self.handle.records();
+        let mut unconditional = swap.clone();
+        unconditional.ended.clear();
+        let decide = |it: &mut AssignmentRecord, view: &View| {
+            it.swap(&unconditional, &mut GroupRecord::default(), view.context())
+        };
+        if !swap.ended.is_empty() {
+            // Don't tombstone any member for a swap that is going to fail.
+            let name = name(&swap.group, &swap.keyspace);
+            let view = records.read(&name).await?;
+            let trial = decide(&mut view.decode(&name)?, &view)?;
+            if !matches!(trial, Swapped::Stored(_)) {
+                return Ok(trial);
+            }
+            let live = end_members(records, swap).await?;
+            if !live.is_empty() {
+                return Ok(Swapped::NotEnded(live));
+            }
+        }
+        let key = [swap.group.as_str(), swap.keyspace.as_str()];
+        records.update(&key, Check::Grant, decide).await
+    }
+
+    async fn changed(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        known: Option<Epoch>,
+    ) -> StoreResult<()> {
+        let (records, name) = (self.handle.records(), name(group, keyspace));
+        let _following = records.follow(name.to_string());
+        let timer = || {
+            let assignment: AssignmentRecord = records.cached(&name).decode(&name).ok()?;
+            (assignment.load().map(|it| it.epoch) == known).then_some(Duration::MAX)
+        };
+        records.wait(name.as_str(), timer).await;
+        Ok(())
+    }
+
+    async fn keyspaces(&self, group: &Group) -> StoreResult<Option<BTreeSet<Keyspace>>> {
+        let folder = Kind::Assignment.folder(&[group.as_str()]);
+        let all = self.handle.records().namespace.list(&folder).await?;
+        let names = all
+            .iter()
+            .map(|(name, it)| name.unescape().unwrap_or_else(|| it.header.key.clone()));
+        Ok(Some(names.map(Keyspace::from).collect()))
+    }
+}
+
+fn name(group: &Group, keyspace: &Keyspace) -> RecordName {
+    Kind::Assignment.name(&[group.as_str(), keyspace.as_str()])
+}
+
+fn state(view: &View) -> State {
+    let revision = view.record.as_ref().map(|it| it.entry.revision.clone());
+    (view.identity.id(), revision)
+}
+
+/// Withholds a document that a delayed swap may have written after the data loss (Y4).
+fn check_origin(view: &View) -> Result<(), Refusal> {
+    let seen = view.record.as_ref().map(|record| record.value_seen);
+    let is_new = view
+        .identity
+        .previous_read_at
+        .is_some_and(|at| seen > Some(at));
+    match view.context().quarantine {
+        Some(left) if is_new && view.is_inherited() => Err(Refusal::Quarantined(left)),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Tombstones the incarnations in `swap.ended` (Y6). Returns the ones that may still be live.
+async fn end_members(records: &Records, swap: &Swap) -> StoreResult<Vec<(MemberId, Incarnation)>> {
+    records
+        .namespace
+        .list(&members::folder(&swap.group))
+        .await?;
+    let (mut live, mut due) = (Vec::new(), Vec::new());
+    for (id, incarnation) in &swap.ended {
+        let name = Kind::Member.name(&[swap.group.as_str(), id.as_str()]);
+        let view = records.cached(&name);
+        let mut member: GroupRecord = view.decode(&name)?;
+        let before = member.versions();
+        if !member.end_if_due(id, *incarnation, view.context())? {
+            live.push((id.clone(), *incarnation));
+        } else if member.versions() != before {
+            due.push((id, *incarnation));
+        }
+    }
+    if !live.is_empty() {
+        return Ok(live);
+    }
+    for (id, incarnation) in due {
+        let decide =
+            |it: &mut GroupRecord, view: &View| it.end_if_due(id, incarnation, view.context());
+        let key = [swap.group.as_str(), id.as_str()];
+        if !records.update(&key, Check::Intervention, decide).await? {
+            return Ok(vec![(id.clone(), incarnation)]);
+        }
+    }
+    Ok(Vec::new())
+}

@@ -1,0 +1,124 @@
+//! Checkpoint requests, and the limit on their rate.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use coordinator_core::rules::CheckpointRecord;
+use coordinator_core::{
+    Checkpoint, FencingToken, Group, Keyspace, Load, Save, ShardId, StoredCheckpoint,
+};
+use tokio::time::{Instant, sleep_until};
+
+use super::handle::Handle;
+use super::name::Kind;
+use super::namespace::StoreResult;
+use super::update::{Body, Check};
+use crate::store_adapter::CheckpointRequests;
+
+/// A process may save up this much of its allowance, so that a handoff's final saves aren't delayed.
+const BURST: Duration = Duration::from_secs(30);
+
+impl Body for CheckpointRecord {
+    const KIND: Kind = Kind::Checkpoint;
+}
+
+pub(super) struct Checkpoints {
+    handle: Arc<Handle>,
+    saves_per_second: Option<NonZeroU32>,
+    /// The time by which the allowance covers all saves so far. Saves queue for this lock.
+    paid_until: tokio::sync::Mutex<Instant>,
+    has_warned: AtomicBool,
+}
+
+impl Checkpoints {
+    pub(super) fn new(handle: Arc<Handle>, saves_per_second: Option<NonZeroU32>) -> Self {
+        Self {
+            handle,
+            saves_per_second,
+            paid_until: Instant::now().into(),
+            has_warned: AtomicBool::new(false),
+        }
+    }
+
+    /// Waits until the rate limit allows another save. A canceled wait uses no allowance.
+    async fn throttle(&self) {
+        let Some(rate) = self.saves_per_second else {
+            return;
+        };
+        let mut paid_until = self.paid_until.lock().await;
+        let now = Instant::now();
+        let next = now.max(*paid_until) + Duration::from_secs(1) / rate.get();
+        let delay = (next - now).saturating_sub(BURST);
+        if !delay.is_zero() {
+            if !self.has_warned.swap(true, Ordering::Relaxed) {
+                tracing::warn!(
+                    store = %self.handle.records().namespace.id,
+                    "delaying checkpoints to {rate} per second; save less often, or keep checkpoints in another store"
+                );
+            }
+            sleep_until(now + delay).await;
+        }
+        *paid_until = next;
+    }
+
+    async fn update<T: Send>(
+        &self,
+        (group, keyspace, shard): (&Group, &Keyspace, ShardId),
+        decide: impl Fn(&mut CheckpointRecord) -> T + Send + Sync,
+    ) -> StoreResult<T> {
+        let key = [group.as_str(), keyspace.as_str(), &shard.to_string()];
+        let decide = |it: &mut _, _: &_| Ok(decide(it));
+        self.handle
+            .records()
+            .update(&key, Check::RevisionOnly, decide)
+            .await
+    }
+}
+
+impl CheckpointRequests for Checkpoints {
+    async fn load(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        token: FencingToken,
+    ) -> StoreResult<Load> {
+        self.update((group, keyspace, shard), |it| it.load(token))
+            .await
+    }
+
+    async fn save(&self, new: &Checkpoint) -> StoreResult<Save> {
+        self.throttle().await;
+        self.update((&new.group, &new.keyspace, new.shard), |it| it.save(new))
+            .await
+    }
+
+    async fn list(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+    ) -> StoreResult<Option<BTreeMap<ShardId, StoredCheckpoint>>> {
+        let (records, mut stored) = (self.handle.records(), BTreeMap::new());
+        let folder = Kind::Checkpoint.folder(&[group.as_str(), keyspace.as_str()]);
+        for (name, record) in records.namespace.list(&folder).await? {
+            let shard: Option<ShardId> = record.header.key.parse().ok();
+            let checkpoint: CheckpointRecord = records.view(Some(record)).decode(&name)?;
+            stored.extend(shard.zip(checkpoint.stored()));
+        }
+        Ok(Some(stored))
+    }
+
+    async fn replace(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        new: &StoredCheckpoint,
+    ) -> StoreResult<Option<bool>> {
+        self.update((group, keyspace, shard), |it| Some(it.replace(new)))
+            .await
+    }
+}

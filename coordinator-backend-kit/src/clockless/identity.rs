@@ -1,0 +1,298 @@
+//! Reads the store identity, and replaces it to start a quarantine after data loss (Y3).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_core::rules::RequestContext;
+use coordinator_core::trust::{LeaseTiming, MAX_TTL};
+use coordinator_core::{MemoryId, Moment};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::name::RecordName;
+use super::namespace::{Namespace, StoreResult, read};
+use super::record::{Header, Record, damaged, nanos};
+use super::time::Now;
+use crate::mutex::Mutex;
+use crate::store_error::StoreError;
+
+/// The record format version. Bump it only to lock out older releases.
+const FORMAT: u64 = 1;
+
+/// The body of the identity record. In the header, `lineage` is the identity, `held_for` is the
+/// quarantine, and `number` is the high-water mark (K3).
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct Body {
+    format: u64,
+    #[serde(with = "nanos")]
+    max_ttl: Duration,
+    /// The fleet time at which the quarantine began, or zero if it was skipped.
+    #[serde(with = "nanos")]
+    quarantined: Duration,
+    #[serde(flatten)]
+    unknown: Map<String, Value>,
+}
+
+/// One reading of the identity record.
+#[derive(Debug, Clone)]
+pub(super) struct Identity {
+    record: Record,
+    body: Body,
+    /// When the read was sent.
+    read_at: Moment,
+    /// When the last read that returned another identity was sent.
+    pub(super) previous_read_at: Option<Moment>,
+}
+
+impl Identity {
+    pub(super) fn id(&self) -> u64 {
+        self.record.header.lineage
+    }
+
+    pub(super) fn memory(&self) -> MemoryId {
+        self.id().to_string().into()
+    }
+
+    pub(super) fn high_water(&self) -> u64 {
+        self.record.header.number
+    }
+
+    pub(super) fn quarantine(&self, now: Now) -> Option<Duration> {
+        let left = self.record.held_until()?.since(now.steady);
+        (!left.is_zero()).then_some(left)
+    }
+
+    /// Returns whether the quarantine may have been over before this process started (Y8).
+    pub(super) fn is_unconfirmed(&self, now: Now) -> bool {
+        self.record.is_unconfirmed(now)
+    }
+
+    pub(super) fn context(&self, now: Now) -> RequestContext {
+        RequestContext {
+            now: now.fleet,
+            max_ttl: self.body.max_ttl,
+            quarantine: self.quarantine(now),
+        }
+    }
+
+    /// Returns whether the store can have gone from `earlier` to this reading without losing data,
+    /// or has had a quarantine since.
+    fn follows(&self, earlier: &Self) -> bool {
+        if self.id() == earlier.id() {
+            return self.record.header.sequence > earlier.record.header.sequence
+                || self.record.entry.value == earlier.record.entry.value;
+        }
+        let is_quarantined = self.record.held_until().is_some();
+        let is_newer = self.body.quarantined > earlier.record.header.written;
+        (is_quarantined || is_newer) && self.body.max_ttl >= earlier.body.max_ttl
+    }
+}
+
+/// What to do if the store has no identity when this process connects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfEmpty {
+    Quarantine,
+    Trust,
+}
+
+pub(super) struct IdentityTracker {
+    namespace: Arc<Namespace>,
+    pub(super) max_ttl: Duration,
+    last: Mutex<Arc<Identity>>,
+}
+
+impl IdentityTracker {
+    /// Reads the identity for the first time, creating it if necessary.
+    pub(super) async fn open(
+        namespace: Arc<Namespace>,
+        max_ttl: Option<Duration>,
+        if_empty: IfEmpty,
+    ) -> StoreResult<Self> {
+        let mut first = loop {
+            if let Some(found) = load(&namespace).await? {
+                break found;
+            }
+            let new = create(&namespace, max_ttl.unwrap_or(MAX_TTL), if_empty);
+            write(&namespace, None, &new).await?;
+        };
+        // A shorter quarantine could end before other processes' leases expire (I4).
+        let stored = first.body.max_ttl;
+        if let Some(ours) = max_ttl.filter(|ours| *ours != stored) {
+            return Err(StoreError::rejected(format!(
+                "max_ttl is {ours:?}, but the store was created with a different value; use {stored:?}"
+            )));
+        }
+        first.record.predates_us = true;
+        namespace.mirror.lock().identity = first.id();
+        Ok(Self {
+            namespace,
+            max_ttl: stored,
+            last: Mutex::new(Arc::new(first)),
+        })
+    }
+
+    /// Returns the most recent reading.
+    pub(super) fn last(&self) -> Arc<Identity> {
+        self.last.lock().clone()
+    }
+
+    /// Returns whether data loss has been noticed, but the identity hasn't been replaced yet.
+    pub(super) fn is_suspect(&self) -> bool {
+        self.lost_record(self.last().id()).is_some()
+    }
+
+    /// Returns whether a TTL that starts now ends before any unnoticed quarantine can (Y5).
+    pub(super) fn covers(&self, ttl: Duration) -> bool {
+        let age = self.namespace.clocks.steady().since(self.last().read_at);
+        LeaseTiming::with_drift(age + ttl) <= self.max_ttl
+    }
+
+    /// Reads the identity, first replacing it if the store has lost data.
+    pub(super) async fn read(&self) -> StoreResult<Arc<Identity>> {
+        loop {
+            let known = self.last();
+            let found = load(&self.namespace).await?;
+            let lost = match &found {
+                Some(found) if found.follows(&known) => self.lost_record(found.id()),
+                Some(_) | None => Some(RecordName::identity()),
+            };
+            if let Some(lost) = lost {
+                self.replace(found.as_ref(), &known, &lost).await?;
+            } else if let Some(identity) = found.and_then(|found| self.accept(found, &known)) {
+                return Ok(identity);
+            }
+        }
+    }
+
+    /// Records that the quarantine is over, if it is, so that new processes don't repeat it.
+    pub(super) async fn end_quarantine(&self, identity: &Identity) -> StoreResult<()> {
+        let now = self.namespace.clocks.now();
+        if identity
+            .record
+            .held_until()
+            .is_some_and(|end| end <= now.steady)
+        {
+            self.update(identity, identity.high_water()).await?;
+        }
+        Ok(())
+    }
+
+    /// Raises the high-water mark (K3). Returns `false` if the identity record has changed.
+    pub(super) async fn raise_high_water(&self, identity: &Identity, to: u64) -> StoreResult<bool> {
+        Ok(identity.high_water() >= to || self.update(identity, to).await?)
+    }
+
+    async fn update(&self, identity: &Identity, high_water: u64) -> StoreResult<bool> {
+        let now = self.namespace.clocks.now();
+        let header = Header {
+            held_for: identity.quarantine(now).unwrap_or_default(),
+            number: high_water,
+            ..identity.record.header.next(now)
+        };
+        write(
+            &self.namespace,
+            Some(identity),
+            &(header, identity.body.clone()),
+        )
+        .await
+    }
+
+    fn lost_record(&self, id: u64) -> Option<RecordName> {
+        let loss = self.namespace.mirror.lock().loss.clone();
+        loss.filter(|it| it.0 == id).map(|it| it.1)
+    }
+
+    /// Makes `found` the last reading. Returns `None` if a concurrent read found something else,
+    /// because either response may be the newer one.
+    fn accept(&self, mut found: Identity, known: &Identity) -> Option<Arc<Identity>> {
+        let mut last = self.last.lock();
+        if last.record.entry != known.record.entry && last.record.entry != found.record.entry {
+            return None;
+        }
+        found.record.inherit_age(&last.record);
+        if found.id() == last.id() {
+            found.previous_read_at = last.previous_read_at;
+            found.read_at = found.read_at.max(last.read_at);
+        } else {
+            found.previous_read_at = Some(last.read_at);
+        }
+        if (found.id(), found.record.held_until()) != (last.id(), last.record.held_until()) {
+            let mut mirror = self.namespace.mirror.lock();
+            mirror.identity = found.id();
+            mirror.wake_all();
+        }
+        *last = Arc::new(found);
+        Some(last.clone())
+    }
+
+    async fn replace(
+        &self,
+        found: Option<&Identity>,
+        known: &Identity,
+        lost: &RecordName,
+    ) -> StoreResult<()> {
+        let other = found.unwrap_or(known);
+        let max_ttl = known.body.max_ttl.max(other.body.max_ttl);
+        let mut new = create(&self.namespace, max_ttl, IfEmpty::Quarantine);
+        new.0.number = known.high_water().max(other.high_water());
+        if write(&self.namespace, found, &new).await? {
+            tracing::warn!(
+                store = %self.namespace.id,
+                record = %lost,
+                "a record was deleted or restored; no new leases for {max_ttl:?}"
+            );
+        }
+        Ok(())
+    }
+}
+
+fn create(namespace: &Namespace, max_ttl: Duration, if_empty: IfEmpty) -> (Header, Body) {
+    let mut header = Header::new("", namespace.random_id()).next(namespace.clocks.now());
+    let mut body = Body {
+        format: FORMAT,
+        max_ttl,
+        quarantined: Duration::ZERO,
+        unknown: Map::new(),
+    };
+    if if_empty == IfEmpty::Quarantine {
+        (header.held_for, body.quarantined) = (max_ttl, header.written);
+    }
+    (header, body)
+}
+
+async fn load(namespace: &Namespace) -> StoreResult<Option<Identity>> {
+    let (name, read_at) = (RecordName::identity(), namespace.clocks.steady());
+    let Some(entry) = read(namespace.store.load(&name)).await? else {
+        return Ok(None);
+    };
+    let record = namespace.receive(entry);
+    let body = record.body.as_deref().unwrap_or_default();
+    let body: Body = serde_json::from_slice(body).map_err(|_| damaged(&name))?;
+    if body.format != FORMAT {
+        return Err(StoreError::rejected(
+            "the store was written by a newer version of Coordinator; upgrade to use it",
+        ));
+    }
+    Ok(Some(Identity {
+        record,
+        body,
+        read_at,
+        previous_read_at: None,
+    }))
+}
+
+async fn write(
+    namespace: &Namespace,
+    expected: Option<&Identity>,
+    (header, body): &(Header, Body),
+) -> StoreResult<bool> {
+    let value = header.encode(&serde_json::to_vec(body).map_err(StoreError::rejected)?)?;
+    let (name, expected) = (
+        RecordName::identity(),
+        expected.map(|it| &it.record.entry.revision),
+    );
+    Ok(namespace
+        .write(&name, expected, value, None)
+        .await?
+        .is_some())
+}

@@ -1,0 +1,227 @@
+//! Lease requests.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_core::rules::{LeaseRecord, Refusal, TimedRecord};
+use coordinator_core::{
+    Acquisition, Claim, FencingToken, Holder, Instance, Key, LockCapabilities, MemberId, Release,
+    Renewal,
+};
+
+use super::handle::Handle;
+use super::name::{Kind, RecordName};
+use super::namespace::StoreResult;
+use super::record::Header;
+use super::store::LeaseHolder;
+use super::update::{Body, Check, Records, View};
+use crate::store_adapter::LeaseRequests;
+
+/// The instance of a holder that isn't a known Coordinator process.
+const NO_INSTANCE: Instance = Instance::from_bytes([0; 16]);
+
+impl Body for LeaseRecord {
+    const KIND: Kind = Kind::Lease;
+
+    fn times(&mut self) -> Option<&mut dyn TimedRecord> {
+        Some(self)
+    }
+
+    fn inherit(&mut self) {
+        self.mark_inherited();
+    }
+
+    fn describe(&self, header: &mut Header) -> Option<String> {
+        let holder = self.holder(header.written());
+        header.number = self.token().get();
+        header.held_for = holder
+            .as_ref()
+            .and_then(|it| it.free_in)
+            .unwrap_or_default();
+        holder.map(|holder| holder.owner.to_string())
+    }
+}
+
+pub(super) struct Leases(pub(super) Arc<Handle>);
+
+impl LeaseRequests for Leases {
+    async fn acquire(&self, claim: &Claim) -> StoreResult<Acquisition> {
+        let records = self.0.records();
+        if records.is_followed(&topic(claim))
+            && let Some(holder) = blocker(records, claim)
+        {
+            return Ok(Acquisition::HeldBy(holder));
+        }
+        let decide = |lease: &mut _, view: &_| acquire(lease, claim, view);
+        records
+            .update(&[claim.key.as_str()], Check::Grant, decide)
+            .await
+    }
+
+    async fn renew(&self, claim: &Claim, token: FencingToken) -> StoreResult<Renewal> {
+        let decide = |lease: &mut LeaseRecord, view: &View| {
+            // An untrusted renewal starts a term, and a restored grant may have been superseded (Y4).
+            if foreign_holder(view).is_some() || (!claim.trusted && lease.is_inherited()) {
+                return Ok(Renewal::Lost);
+            }
+            lease.renew(claim, token, view.context())
+        };
+        let check = if claim.trusted {
+            Check::Renewal
+        } else {
+            Check::Grant
+        };
+        self.0
+            .records()
+            .update(&[claim.key.as_str()], check, decide)
+            .await
+    }
+
+    async fn release(
+        &self,
+        claim: &Claim,
+        token: FencingToken,
+        next: Option<&MemberId>,
+    ) -> StoreResult<Release> {
+        let decide = |lease: &mut LeaseRecord, view: &View| {
+            Ok(match foreign_holder(view) {
+                Some(_) => Release::NotHeld,
+                None => lease.release(claim, token, next, view.now.fleet),
+            })
+        };
+        self.0
+            .records()
+            .update(&[claim.key.as_str()], Check::RevisionOnly, decide)
+            .await
+    }
+
+    async fn holder(&self, key: &Key) -> StoreResult<Option<Holder>> {
+        let name = RecordName::of_lease(key);
+        let view = self.0.records().peek(&name).await?;
+        Ok(holder(&view.decode(&name)?, &view))
+    }
+
+    async fn wait_turn(&self, claim: &Claim) -> StoreResult<()> {
+        let (records, name) = (self.0.records(), RecordName::of_lease(&claim.key));
+        let _following = records.follow(topic(claim));
+        let mut was_unconfirmed = false;
+        let timer = || match blocker(records, claim) {
+            // A `try_` call is only waiting to learn whether the holder is alive (Y8).
+            Some(holder) if was_unconfirmed && !holder.unconfirmed => None,
+            Some(holder) => {
+                was_unconfirmed = holder.unconfirmed;
+                holder.free_in
+            }
+            None => records.view(None).context().quarantine,
+        };
+        records.wait(name.as_str(), timer).await;
+        Ok(())
+    }
+
+    async fn changed(&self, key: &Key) -> StoreResult<()> {
+        let (records, name) = (self.0.records(), RecordName::of_lease(key));
+        let identify = |it: Holder| (it.owner, it.token, it.unconfirmed);
+        let known = cached_holder(records, &name).map(identify);
+        let timer = || {
+            let holder = cached_holder(records, &name);
+            let free_in = holder.as_ref().and_then(|holder| holder.free_in);
+            (holder.map(identify) == known).then(|| free_in.unwrap_or(Duration::MAX))
+        };
+        records.wait(name.as_str(), timer).await;
+        Ok(())
+    }
+
+    async fn alarm(&self, claim: &Claim, token: FencingToken) -> StoreResult<()> {
+        let (records, name) = (self.0.records(), RecordName::of_lease(&claim.key));
+        let is_ours = |it: Holder| (it.instance, it.token) == (claim.instance, token);
+        // Only report a change. Otherwise, a holder that can't renew would be woken in a loop.
+        let mut is_first = true;
+        let timer = || {
+            let is_calm =
+                std::mem::take(&mut is_first) || cached_holder(records, &name).is_some_and(is_ours);
+            is_calm.then_some(Duration::MAX)
+        };
+        records.wait(name.as_str(), timer).await;
+        Ok(())
+    }
+
+    fn capabilities(&self) -> LockCapabilities {
+        LockCapabilities::new().wakes()
+    }
+
+    async fn holders(&self, prefix: &Key) -> StoreResult<Option<BTreeMap<Key, Holder>>> {
+        let (records, mut holders) = (self.0.records(), BTreeMap::new());
+        for (name, record) in records.namespace.list(&Kind::Lease.folder(&[])).await? {
+            // A record that another program created has no header.
+            let key = name.unescape().unwrap_or_else(|| record.header.key.clone());
+            if key.starts_with(prefix.as_str()) {
+                let view = records.view(Some(record));
+                let holder = holder(&view.decode(&name)?, &view);
+                holders.extend(holder.map(|holder| (key.into(), holder)));
+            }
+        }
+        Ok(Some(holders))
+    }
+}
+
+fn topic(claim: &Claim) -> String {
+    format!("{} {} {}", claim.instance, claim.id, claim.key)
+}
+
+fn acquire(lease: &mut LeaseRecord, claim: &Claim, view: &View) -> Result<Acquisition, Refusal> {
+    let (context, high_water) = (
+        view.context(),
+        FencingToken::new(view.identity.high_water()),
+    );
+    if let Some(left) = context.quarantine {
+        if view.identity.is_unconfirmed(view.now) {
+            // Make `try_` calls wait, or short-lived processes would never end the quarantine (Y8).
+            let mut unknown = Holder::new("(unknown)".into(), NO_INSTANCE, lease.token());
+            unknown.unconfirmed = true;
+            return Ok(Acquisition::HeldBy(unknown.free_in(left)));
+        }
+        return Err(Refusal::Quarantined(left));
+    }
+    let holder = holder(lease, view);
+    // Don't return an existing grant that may have been superseded (Y2, Y4).
+    let is_doubtful =
+        foreign_holder(view).is_some() || lease.is_inherited() || lease.token() <= high_water;
+    if let Some(holder) = holder.clone().filter(|_| is_doubtful) {
+        return Ok(Acquisition::HeldBy(holder));
+    }
+    Ok(match lease.acquire_above(high_water, claim, context)? {
+        Acquisition::HeldBy(reservation) => Acquisition::HeldBy(holder.unwrap_or(reservation)),
+        granted @ Acquisition::Granted(_) => granted,
+    })
+}
+
+/// Returns the holder that keeps `claim` from being granted, according to the mirror.
+fn blocker(records: &Records, claim: &Claim) -> Option<Holder> {
+    let name = RecordName::of_lease(&claim.key);
+    let view = records.cached(&name);
+    match acquire(&mut view.decode(&name).ok()?, claim, &view).ok()? {
+        Acquisition::HeldBy(holder) => Some(holder),
+        Acquisition::Granted(_) => None,
+    }
+}
+
+fn cached_holder(records: &Records, name: &RecordName) -> Option<Holder> {
+    let view = records.cached(name);
+    holder(&view.decode(name).ok()?, &view)
+}
+
+fn foreign_holder(view: &View) -> Option<&LeaseHolder> {
+    view.record.as_ref()?.entry.foreign_holder.as_ref()
+}
+
+fn holder(lease: &LeaseRecord, view: &View) -> Option<Holder> {
+    let free_in = view.record.as_ref()?.held_until()?.since(view.now.steady);
+    let mut holder = match foreign_holder(view).filter(|it| !it.ttl.is_zero()) {
+        Some(_) if free_in.is_zero() => return None,
+        Some(foreign) => Holder::new(foreign.name.as_str().into(), NO_INSTANCE, lease.token()),
+        None => lease.holder(view.now.fleet)?,
+    };
+    holder.unconfirmed = view.is_unconfirmed();
+    Some(holder.free_in(free_in))
+}

@@ -1,0 +1,209 @@
+//! This process's copy of the store, fed by the watch and by its own requests.
+//!
+//! The mirror may be stale, so every write that is based on it is a compare-and-swap. Its job is to
+//! remember when each state was first seen (Y1), and to notice when the store goes back (Y3).
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_core::{Moment, Version, Versions};
+use tokio::sync::Notify;
+
+use super::name::{Kind, RecordName};
+use super::record::Record;
+
+/// How long a slot without a watched record is kept. This exceeds the duration of any request.
+const SLOT_RETENTION: Duration = Duration::from_mins(1);
+/// For how long after its expiry a record can't have been cleaned up. The janitor takes twice as long.
+const CLEANUP_DELAY: Duration = Duration::from_mins(1);
+
+/// Marks the start of a request, so that its response can be ordered against other updates.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Ticket(u64);
+
+#[derive(Default)]
+struct Slot {
+    record: Option<Arc<Record>>,
+    updated: Ticket,
+    updated_at: Moment,
+    /// The store identity when the slot was last updated.
+    identity: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Mirror {
+    slots: BTreeMap<RecordName, Slot>,
+    ticket: Ticket,
+    /// The versions of each group, by folder.
+    versions: BTreeMap<String, Versions>,
+    /// Wakes the tasks that wait for a record or a group's folder.
+    signals: BTreeMap<String, Arc<Notify>>,
+    /// A state that a request has seen, but the watch hasn't delivered yet.
+    undelivered: Option<(RecordName, Arc<Record>)>,
+    is_watching: bool,
+    /// The most recently read store identity.
+    pub(super) identity: u64,
+    /// An identity that must be replaced, and the record that revealed the data loss.
+    pub(super) loss: Option<(u64, RecordName)>,
+}
+
+impl Mirror {
+    pub(super) fn ticket(&self) -> Ticket {
+        self.ticket
+    }
+
+    pub(super) fn get(&self, name: &RecordName) -> Option<Arc<Record>> {
+        self.slots.get(name)?.record.clone()
+    }
+
+    pub(super) fn records(&self, prefix: &str) -> Vec<(RecordName, Arc<Record>)> {
+        let slots = self.slots.range(RecordName::from(prefix.to_owned())..);
+        slots
+            .take_while(|(name, _)| name.as_str().starts_with(prefix))
+            .filter_map(|(name, slot)| Some((name.clone(), slot.record.clone()?)))
+            .collect()
+    }
+
+    pub(super) fn versions(&self, folder: &str) -> Versions {
+        self.versions.get(folder).copied().unwrap_or_default()
+    }
+
+    /// Returns the signal for a record's name or a group's folder.
+    pub(super) fn signal(&mut self, topic: &str) -> Arc<Notify> {
+        self.signals.entry(topic.to_owned()).or_default().clone()
+    }
+
+    pub(super) fn wake_all(&self) {
+        self.signals.values().for_each(|it| it.notify_waiters());
+    }
+
+    pub(super) fn set_watching(&mut self, is_watching: bool) {
+        (self.is_watching, self.undelivered) = (is_watching, None);
+    }
+
+    /// Returns how far the watch is known to be behind.
+    pub(super) fn lag(&self, now: Moment) -> Duration {
+        match &self.undelivered {
+            _ if !self.is_watching => Duration::MAX,
+            Some((_, record)) => now.since(record.revision_seen),
+            None => Duration::ZERO,
+        }
+    }
+
+    /// Records the response to a request that began at `ticket`. Returns `false` if it raced with
+    /// another update, and the mirror may now be older than the response.
+    pub(super) fn on_response(
+        &mut self,
+        name: &RecordName,
+        found: Option<Record>,
+        ticket: Ticket,
+        now: Moment,
+    ) -> bool {
+        let slot = self.slots.get(name);
+        let known = slot.and_then(|slot| slot.record.as_deref());
+        let order = match (&found, known) {
+            (Some(found), Some(known)) => found.compare(known),
+            (None, None) => Some(Ordering::Equal),
+            (Some(_), None) | (None, Some(_)) => None,
+        };
+        if let Some(slot) = slot {
+            if slot.updated > ticket && order.is_none_or(Ordering::is_lt) {
+                return order.is_some();
+            }
+            // A loss under an earlier identity has already had its quarantine.
+            if slot.identity == self.identity
+                && known.is_some_and(|known| was_lost(name, known, found.as_ref(), now))
+            {
+                self.loss = Some((self.identity, name.clone()));
+            }
+        }
+        if self.store(name, found, now) && name.is_watched() && self.undelivered.is_none() {
+            self.undelivered = self.get(name).map(|record| (name.clone(), record));
+        }
+        true
+    }
+
+    /// Records an event from the watch. Returns `false` if the event suggests data loss. It may
+    /// just be late, so the caller must load the record to find out.
+    pub(super) fn on_event(&mut self, name: &RecordName, new: Option<Record>, now: Moment) -> bool {
+        let is_before =
+            |other: &Record| new.as_ref().and_then(|it| it.compare(other)) == Some(Ordering::Less);
+        self.undelivered
+            .take_if(|it| it.0 == *name && !is_before(&it.1));
+        match self.get(name) {
+            Some(known) if is_before(&known) => true,
+            Some(known) if was_lost(name, &known, new.as_ref(), now) => false,
+            Some(_) | None => {
+                self.store(name, new, now);
+                true
+            }
+        }
+    }
+
+    /// Drops state that is no longer needed.
+    pub(super) fn prune(&mut self, now: Moment) {
+        self.signals.retain(|_, it| Arc::strong_count(it) > 1);
+        self.slots.retain(|name, slot| {
+            (slot.record.is_some() && name.is_watched())
+                || now.since(slot.updated_at) < SLOT_RETENTION
+        });
+    }
+
+    /// Updates a slot, and returns whether the record changed.
+    fn store(&mut self, name: &RecordName, mut new: Option<Record>, now: Moment) -> bool {
+        let slot = self.slots.entry(name.clone()).or_default();
+        let old = slot.record.take();
+        if let (Some(new), Some(old)) = (&mut new, &old) {
+            new.inherit_age(old);
+        }
+        let new = new.map(Arc::new);
+        (slot.record, slot.updated_at, slot.identity) = (new.clone(), now, self.identity);
+        if new.as_ref().map(|it| &it.entry) == old.as_ref().map(|it| &it.entry) {
+            return false;
+        }
+        self.ticket.0 += 1;
+        slot.updated = self.ticket;
+        self.wake(name.as_str());
+        if name.kind() == Some(Kind::Member) {
+            self.update_versions(name.folder(), old.as_deref(), new.as_deref());
+        }
+        true
+    }
+
+    fn update_versions(&mut self, folder: &str, old: Option<&Record>, new: Option<&Record>) {
+        let (members, reports) = match (old, new) {
+            (Some(old), Some(new)) if new.compare(old) == Some(Ordering::Greater) => {
+                let (old, new) = (old.header.versions, new.header.versions);
+                (old.0 != new.0, old.1 != new.1)
+            }
+            _ => (true, false),
+        };
+        if members || reports {
+            let versions = self.versions.entry(folder.to_owned()).or_default();
+            versions.members = Version::new(versions.members.get() + u64::from(members));
+            versions.reports = Version::new(versions.reports.get() + u64::from(reports));
+            self.wake(folder);
+        }
+    }
+
+    fn wake(&self, topic: &str) {
+        if let Some(signal) = self.signals.get(topic) {
+            signal.notify_waiters();
+        }
+    }
+}
+
+/// Returns whether only data loss can explain that the store had `known` and later had `found`.
+fn was_lost(name: &RecordName, known: &Record, found: Option<&Record>, now: Moment) -> bool {
+    if let Some(found) = found.filter(|it| it.header.lineage == known.header.lineage) {
+        return found.header.sequence <= known.header.sequence
+            && found.entry.value != known.entry.value;
+    }
+    let is_permanent = matches!(name.kind(), Some(Kind::Assignment | Kind::Checkpoint));
+    is_permanent
+        || known
+            .held_until()
+            .is_some_and(|until| now < until + CLEANUP_DELAY)
+}

@@ -1,0 +1,169 @@
+//! Sends requests to the store, and records the responses in the mirror.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_core::{BoxError, Bytes, Moment, StoreId};
+use rand::RngExt;
+use rand::rngs::StdRng;
+
+use super::mirror::{Mirror, Ticket};
+use super::name::{Kind, RecordName};
+use super::record::Record;
+use super::store::{ClocklessStore, Entry, LeaseHolder, Listing, Revision, Write};
+use super::time::Clocks;
+use crate::lenient_timeout::lenient_timeout;
+use crate::mutex::Mutex;
+use crate::store_error::StoreError;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The mirror doesn't serve reads if the watch is further behind than this.
+const MAX_LAG: Duration = Duration::from_millis(500);
+
+pub(super) type StoreResult<T> = Result<T, StoreError>;
+
+pub(super) struct Namespace {
+    pub(super) store: Box<dyn ClocklessStore>,
+    pub(super) id: StoreId,
+    pub(super) clocks: Clocks,
+    pub(super) mirror: Mutex<Mirror>,
+    pub(super) random: Mutex<StdRng>,
+}
+
+impl Namespace {
+    /// Wraps an entry that has just arrived.
+    pub(super) fn receive(&self, entry: Entry) -> Record {
+        let record = Record::new(entry, self.clocks.steady());
+        self.clocks.advance_to(record.header.written());
+        record
+    }
+
+    pub(super) fn cached(&self, name: &RecordName) -> Option<Arc<Record>> {
+        self.mirror.lock().get(name)
+    }
+
+    pub(super) fn is_mirror_current(&self) -> bool {
+        self.mirror.lock().lag(self.clocks.steady()) < MAX_LAG
+    }
+
+    /// Returns a state that the record had at some point during the call.
+    pub(super) async fn load(&self, name: &RecordName) -> StoreResult<Option<Arc<Record>>> {
+        loop {
+            let ticket = self.mirror.lock().ticket();
+            let found = read(self.store.load(name)).await?;
+            let found = found.map(|entry| self.receive(entry));
+            let mut mirror = self.mirror.lock();
+            if mirror.on_response(name, found, ticket, self.clocks.steady()) {
+                return Ok(mirror.get(name));
+            }
+        }
+    }
+
+    /// Brings a folder of the mirror up to date, and returns its records.
+    pub(super) async fn list(&self, folder: &str) -> StoreResult<Vec<(RecordName, Arc<Record>)>> {
+        let ticket = self.mirror.lock().ticket();
+        let listing = read(self.store.list(folder)).await?;
+        self.merge(listing, ticket, Scope::Folder(folder));
+        Ok(self.mirror.lock().records(folder))
+    }
+
+    /// Records a listing that was requested at `ticket`.
+    pub(super) fn merge(&self, listing: Listing, ticket: Ticket, scope: Scope<'_>) {
+        let mut mirror = self.mirror.lock();
+        let known = mirror.records(scope.prefix()).into_iter();
+        let mut found: BTreeMap<_, _> = known.map(|(name, _)| (name, None)).collect();
+        for (name, entry) in listing {
+            let mut record = self.receive(entry);
+            record.predates_us = matches!(scope, Scope::FirstWatch);
+            found.insert(name, Some(record));
+        }
+        let now = self.clocks.steady();
+        for (name, record) in found.into_iter().filter(|it| scope.includes(&it.0)) {
+            mirror.on_response(&name, record, ticket, now);
+        }
+    }
+
+    /// Replaces `expected` with a value that was computed at `decided`. Returns `false` on a conflict.
+    pub(super) async fn swap(
+        &self,
+        name: &RecordName,
+        expected: Option<&Record>,
+        (value, holder): (Bytes, Option<LeaseHolder>),
+        decided: Moment,
+    ) -> StoreResult<bool> {
+        let ticket = self.mirror.lock().ticket();
+        let expected = expected.map(|record| &record.entry.revision);
+        let Some(revision) = self.write(name, expected, value.clone(), holder).await? else {
+            return Ok(false);
+        };
+        let now = self.clocks.steady();
+        let mut record = Record::new(Entry::new(revision, value), now);
+        record.value_seen = decided;
+        self.mirror
+            .lock()
+            .on_response(name, Some(record), ticket, now);
+        Ok(true)
+    }
+
+    /// Swaps a record without updating the mirror.
+    pub(super) async fn write(
+        &self,
+        name: &RecordName,
+        expected: Option<&Revision>,
+        value: Bytes,
+        holder: Option<LeaseHolder>,
+    ) -> StoreResult<Option<Revision>> {
+        let swap = self.store.swap(name, expected, Write { value, holder });
+        in_time(swap).await.map_err(StoreError::from_write)
+    }
+
+    pub(super) async fn delete(&self, name: &RecordName, expected: &Revision) -> StoreResult<bool> {
+        let deleted = in_time(self.store.delete(name, expected)).await;
+        deleted.map_err(StoreError::from_write)
+    }
+
+    /// Returns a random number that JSON represents exactly. It is never zero.
+    pub(super) fn random_id(&self) -> u64 {
+        self.random.lock().random_range(1..1 << 53)
+    }
+
+    pub(super) fn jitter(&self, limit: Duration) -> Duration {
+        self.random.lock().random_range(Duration::ZERO..=limit)
+    }
+}
+
+/// The records that a listing covers.
+#[derive(Clone, Copy)]
+pub(super) enum Scope<'a> {
+    Folder(&'a str),
+    FirstWatch,
+    Watch,
+}
+
+impl Scope<'_> {
+    fn prefix(&self) -> &str {
+        match self {
+            Self::Folder(folder) => folder,
+            Self::FirstWatch | Self::Watch => "",
+        }
+    }
+
+    pub(super) fn includes(self, name: &RecordName) -> bool {
+        match self {
+            Self::Folder(folder) => name.folder() == folder,
+            Self::FirstWatch | Self::Watch => {
+                name.is_watched() && name.kind() != Some(Kind::Identity)
+            }
+        }
+    }
+}
+
+pub(super) async fn read<T>(call: impl Future<Output = Result<T, BoxError>>) -> StoreResult<T> {
+    in_time(call).await.map_err(StoreError::from_read)
+}
+
+async fn in_time<T>(call: impl Future<Output = Result<T, BoxError>>) -> Result<T, BoxError> {
+    let response = lenient_timeout(REQUEST_TIMEOUT, call).await;
+    response.map_err(|_| format!("the store did not respond within {REQUEST_TIMEOUT:?}"))?
+}

@@ -1,0 +1,342 @@
+//! Applies a `coordinator-core` rule to a record in a compare-and-swap loop.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_core::rules::{Codec, Refusal, RequestContext, TimedRecord};
+use coordinator_core::{Bytes, Guarantees, StoreId};
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::{sleep, timeout};
+
+use super::followers::{Followers, Following};
+use super::identity::{Identity, IdentityTracker};
+use super::name::{Kind, RecordName};
+use super::namespace::{Namespace, StoreResult};
+use super::record::{Header, Record, damaged};
+use super::store::LeaseHolder;
+use super::time::Now;
+use crate::mutex::Mutex;
+use crate::store_adapter::StoreInfo;
+use crate::store_error::StoreError;
+
+/// How long a request waits behind this process's other requests for the same record.
+const TURN_TIMEOUT: Duration = Duration::from_millis(250);
+const MAX_ATTEMPTS: u32 = 32;
+
+/// The decoded body of a record.
+pub(super) trait Body: Codec + Default + Clone + PartialEq + Send + Sync {
+    const KIND: Kind;
+
+    fn times(&mut self) -> Option<&mut dyn TimedRecord> {
+        None
+    }
+
+    /// Adapts a body that was written under another store identity.
+    fn inherit(&mut self) {}
+
+    /// Fills in the header fields that describe the body, and returns the holder's name.
+    fn describe(&self, _header: &mut Header) -> Option<String> {
+        None
+    }
+
+    /// Discards something nonessential to save space. Returns `false` if there is nothing left.
+    fn shrink(&mut self) -> bool {
+        false
+    }
+}
+
+/// What a request must verify besides the record's revision.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Check {
+    /// The request continues something that the caller already holds, so it first tries a single
+    /// swap based on the mirror.
+    Renewal,
+    /// The request starts something new, so it reads the identity before and after the swap (Y2).
+    Grant,
+    /// The request changes another process's record, which therefore stays inherited (Y4).
+    Intervention,
+    /// The result doesn't depend on the identity.
+    RevisionOnly,
+}
+
+/// A request's inputs other than the body.
+pub(super) struct View {
+    pub(super) record: Option<Arc<Record>>,
+    pub(super) identity: Arc<Identity>,
+    pub(super) now: Now,
+}
+
+impl View {
+    pub(super) fn context(&self) -> RequestContext {
+        self.identity.context(self.now)
+    }
+
+    /// Returns whether the record was written under another identity, and so may be a restored copy.
+    pub(super) fn is_inherited(&self) -> bool {
+        self.record
+            .as_ref()
+            .is_some_and(|it| it.header.identity != self.identity.id())
+    }
+
+    pub(super) fn is_unconfirmed(&self) -> bool {
+        self.record
+            .as_ref()
+            .is_some_and(|it| it.is_unconfirmed(self.now))
+    }
+
+    /// Decodes the body as if it had been written when this process first saw it (Y1).
+    pub(super) fn decode<B: Body>(&self, name: &RecordName) -> StoreResult<B> {
+        let Some(record) = self.record.as_ref().filter(|it| !it.entry.value.is_empty()) else {
+            return Ok(B::default());
+        };
+        let body = record.body.as_ref().and_then(|it| B::from_bytes(it).ok());
+        let mut body = body.ok_or_else(|| damaged(name))?;
+        if let Some(times) = body.times().filter(|_| !record.header.held_for.is_zero()) {
+            let age = self.now.steady.since(record.value_seen);
+            times.rebase(record.header.written(), self.now.fleet - age);
+        }
+        if self.is_inherited() {
+            body.inherit();
+        }
+        Ok(body)
+    }
+}
+
+/// The state that requests and background tasks share.
+pub(super) struct Records {
+    pub(super) namespace: Arc<Namespace>,
+    pub(super) identity: IdentityTracker,
+    followers: Mutex<Followers>,
+    turns: Mutex<BTreeMap<RecordName, Arc<tokio::sync::Mutex<()>>>>,
+}
+
+impl Records {
+    pub(super) fn new(namespace: Arc<Namespace>, identity: IdentityTracker) -> Self {
+        Self {
+            namespace,
+            identity,
+            followers: Mutex::default(),
+            turns: Mutex::default(),
+        }
+    }
+
+    /// Pairs a record with the last known identity.
+    pub(super) fn view(&self, record: Option<Arc<Record>>) -> View {
+        View {
+            record,
+            identity: self.identity.last(),
+            now: self.namespace.clocks.now(),
+        }
+    }
+
+    pub(super) fn cached(&self, name: &RecordName) -> View {
+        self.view(self.namespace.cached(name))
+    }
+
+    /// Reads a record without checking the identity, unless the record reveals data loss.
+    pub(super) async fn peek(&self, name: &RecordName) -> StoreResult<View> {
+        let record = self.namespace.load(name).await?;
+        if self.identity.is_suspect() {
+            self.identity.read().await?;
+        }
+        Ok(self.view(record))
+    }
+
+    /// Reads a record and the identity under which it was read.
+    pub(super) async fn read(&self, name: &RecordName) -> StoreResult<View> {
+        loop {
+            let known = self.identity.last().id();
+            let record = self.namespace.load(name).await?;
+            let identity = self.identity.read().await?;
+            if identity.id() == known {
+                let now = self.namespace.clocks.now();
+                return Ok(View {
+                    record,
+                    identity,
+                    now,
+                });
+            }
+        }
+    }
+
+    /// Runs `decide` on a record as one atomic step. The record is written only if it has changed.
+    pub(super) async fn update<B: Body, T>(
+        &self,
+        key: &[&str],
+        check: Check,
+        decide: impl Fn(&mut B, &View) -> Result<T, Refusal>,
+    ) -> StoreResult<T> {
+        let name = B::KIND.name(key);
+        let _turn = self.turn(&name).await;
+        for attempt in 0..MAX_ATTEMPTS {
+            let shortcut = self.shortcut(&name, check).filter(|_| attempt == 0);
+            let is_shortcut = shortcut.is_some();
+            let view = match shortcut {
+                Some(view) => view,
+                None if check == Check::RevisionOnly => self.peek(&name).await?,
+                None => self.read(&name).await?,
+            };
+            let before: B = view.decode(&name)?;
+            let mut after = before.clone();
+            let response = decide(&mut after, &view);
+            if after == before || response.is_err() {
+                // Only a successful swap shows that the mirror was current.
+                if is_shortcut {
+                    continue;
+                }
+                return Ok(response?);
+            }
+            let mut header = self.next_header(key, &view, check);
+            let write = self.encode(&mut header, after)?;
+            let expected = view.record.as_deref();
+            if self
+                .namespace
+                .swap(&name, expected, write, view.now.steady)
+                .await?
+            {
+                if !is_shortcut && check != Check::RevisionOnly {
+                    self.confirm(&view, &header).await?;
+                }
+                return Ok(response?);
+            }
+            // A conflict means another writer made progress. Add jitter so that no writer starves.
+            if attempt > 0 {
+                sleep(
+                    self.namespace
+                        .jitter(Duration::from_millis(2 << attempt.min(6))),
+                )
+                .await;
+            }
+        }
+        Err(StoreError::unavailable(format!(
+            "record `{name}` changed during each of {MAX_ATTEMPTS} attempts to write it"
+        )))
+    }
+
+    /// Starts waiting for a topic, which lets the mirror serve later reads of it.
+    pub(super) fn follow(&self, topic: String) -> Following {
+        self.followers
+            .lock()
+            .follow(topic, self.namespace.clocks.steady())
+    }
+
+    /// Returns whether the mirror may serve a read. If the result is stale, the caller's wait ends
+    /// as soon as the change arrives.
+    pub(super) fn is_followed(&self, topic: &str) -> bool {
+        let now = self.namespace.clocks.steady();
+        let is_followed = self.followers.lock().is_followed(topic, now);
+        is_followed && self.namespace.is_mirror_current() && !self.identity.is_suspect()
+    }
+
+    /// Calls `timer` whenever the mirror's `topic` changes or the duration that it last returned
+    /// elapses, until it returns `None`.
+    pub(super) async fn wait(&self, topic: &str, mut timer: impl FnMut() -> Option<Duration>) {
+        let signal = self.namespace.mirror.lock().signal(topic);
+        loop {
+            let changed = signal.notified();
+            let Some(limit) = timer() else { return };
+            timeout(limit, changed).await.ok();
+        }
+    }
+
+    pub(super) fn prune(&self) {
+        self.namespace
+            .mirror
+            .lock()
+            .prune(self.namespace.clocks.steady());
+        self.followers.lock().prune();
+        self.turns.lock().retain(|_, it| Arc::strong_count(it) > 1);
+    }
+
+    /// Waits for earlier requests, to avoid conflicts. Safety doesn't depend on this, so a hung
+    /// request can't block its retries (T6).
+    async fn turn(&self, name: &RecordName) -> Option<OwnedMutexGuard<()>> {
+        let queue = self.turns.lock().entry(name.clone()).or_default().clone();
+        timeout(TURN_TIMEOUT, queue.lock_owned()).await.ok()
+    }
+
+    fn shortcut(&self, name: &RecordName, check: Check) -> Option<View> {
+        let view = self.cached(name);
+        let is_allowed = matches!(check, Check::Renewal | Check::RevisionOnly);
+        let is_intact = view.record.as_ref().is_some_and(|it| it.body.is_some())
+            && !view.is_inherited()
+            && !self.identity.is_suspect();
+        (is_allowed && is_intact).then_some(view)
+    }
+
+    fn next_header(&self, key: &[&str], view: &View, check: Check) -> Header {
+        let mut header = match &view.record {
+            Some(record) => record.header.next(view.now),
+            None => Header::new("", self.namespace.random_id()).next(view.now),
+        };
+        key.last()
+            .copied()
+            .unwrap_or_default()
+            .clone_into(&mut header.key);
+        if check != Check::Intervention {
+            header.identity = view.identity.id();
+        }
+        header
+    }
+
+    fn encode<B: Body>(
+        &self,
+        header: &mut Header,
+        mut body: B,
+    ) -> StoreResult<(Bytes, Option<LeaseHolder>)> {
+        let name = body.describe(header);
+        let (ttl, limit) = (header.held_for, self.namespace.store.max_value_bytes());
+        loop {
+            let value = header.encode(&body.to_bytes())?;
+            if value.len() <= limit {
+                return Ok((value, name.map(|name| LeaseHolder { name, ttl })));
+            }
+            if !body.shrink() {
+                let (kind, bytes) = (B::KIND.as_str(), value.len());
+                return Err(StoreError::rejected(format!(
+                    "the {kind} record is {bytes} bytes; this store's limit is {limit}"
+                )));
+            }
+        }
+    }
+
+    /// Checks that a swap didn't succeed only because a competing record was lost or cleaned up
+    /// while it was in flight (Y2).
+    async fn confirm(&self, view: &View, written: &Header) -> StoreResult<()> {
+        // The swap succeeded, so report `Indeterminate`, not `Unavailable`.
+        let identity = self
+            .identity
+            .read()
+            .await
+            .map_err(StoreError::indeterminate)?;
+        if identity.id() != view.identity.id() {
+            return Err(StoreError::indeterminate(
+                "the store lost data during the request",
+            ));
+        }
+        let overtaken = view.identity.high_water() + 1..=identity.high_water();
+        if view.record.is_none() && overtaken.contains(&written.number) {
+            return Err(StoreError::indeterminate(
+                "the request was delayed past a cleanup",
+            ));
+        }
+        // This process may exit before its janitor runs. If the write fails, the next one repeats it.
+        self.identity.end_quarantine(&identity).await.ok();
+        Ok(())
+    }
+}
+
+impl StoreInfo for Records {
+    fn id(&self) -> StoreId {
+        self.namespace.id.clone()
+    }
+
+    fn guarantees(&self) -> Guarantees {
+        self.namespace.store.guarantees()
+    }
+
+    fn max_ttl(&self) -> Duration {
+        self.identity.max_ttl
+    }
+}

@@ -1,0 +1,84 @@
+//! Feeds the mirror from the store's watch, and restarts the watch if it ends or stalls.
+
+use std::future::poll_fn;
+use std::time::Duration;
+
+use coordinator_core::Backoff;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::name::Kind;
+use super::namespace::{Scope, StoreResult, read};
+use super::store::Changes;
+use super::update::Records;
+use crate::store_error::StoreError;
+
+/// A watch that is this far behind a request has stalled.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const FIRST_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
+
+/// Runs forever, starting with the watch that was opened while connecting.
+pub(super) async fn run(records: &Records, mut first: Option<Changes>) {
+    let namespace = &records.namespace;
+    let (mut backoff, mut failures) = (Backoff::new(FIRST_BACKOFF, MAX_BACKOFF), 0_u32);
+    loop {
+        let began = Instant::now();
+        let outcome = watch(records, first.take()).await;
+        namespace.mirror.lock().set_watching(false);
+        if began.elapsed() > STALL_TIMEOUT * 2 {
+            backoff.reset();
+            failures = 0;
+        }
+        if let Err(error) = outcome {
+            failures += 1;
+            // One failure is routine. After that, warn less and less often.
+            if failures >= 4 && failures.is_power_of_two() {
+                tracing::warn!(store = %namespace.id, %error, "cannot watch the store; handoffs may be slow");
+            }
+        }
+        let delay = backoff.next(&mut *namespace.random.lock());
+        sleep(delay).await;
+    }
+}
+
+async fn watch(records: &Records, opened: Option<Changes>) -> StoreResult<()> {
+    let namespace = &records.namespace;
+    let mut changes = match opened {
+        Some(changes) => changes,
+        None => reopen(records).await?,
+    };
+    while namespace.mirror.lock().lag(namespace.clocks.steady()) < STALL_TIMEOUT {
+        if records.identity.is_suspect() {
+            records.identity.read().await?;
+        }
+        let next = poll_fn(|context| changes.as_mut().poll_next(context));
+        let (name, entry) = match timeout(STALL_CHECK_INTERVAL, next).await {
+            Ok(Some(change)) => change.map_err(StoreError::from_read)?,
+            Ok(None) => return Ok(()),
+            Err(_) => continue,
+        };
+        if name.kind() == Some(Kind::Identity) {
+            records.identity.read().await?;
+        } else if Scope::Watch.includes(&name) {
+            let record = entry.map(|entry| namespace.receive(entry));
+            let now = namespace.clocks.steady();
+            if !namespace.mirror.lock().on_event(&name, record, now) {
+                namespace.load(&name).await?;
+            }
+        }
+    }
+    Err(StoreError::unavailable(
+        "the watch stopped delivering changes",
+    ))
+}
+
+async fn reopen(records: &Records) -> StoreResult<Changes> {
+    let namespace = &records.namespace;
+    let ticket = namespace.mirror.lock().ticket();
+    let (listing, changes) = read(namespace.store.watch()).await?;
+    namespace.merge(listing, ticket, Scope::Watch);
+    records.identity.read().await?;
+    namespace.mirror.lock().set_watching(true);
+    Ok(changes)
+}
