@@ -17,8 +17,8 @@ use coordinator_core::{
 pub enum ConnectError {
     /// The URL doesn't match any supported backend.
     #[error(
-        "unsupported store URL `{url}`; expected `postgres://…`, `redis://…`, `sqlite:…` or \
-         `memory:`"
+        "unsupported store URL `{url}`; expected `postgres://…`, `redis://…`, `mysql://…`, \
+         `kubernetes:…`, `sqlite:…` or `memory:`"
     )]
     BadUrl {
         /// The URL, with its password redacted.

@@ -28,7 +28,7 @@
 //! | Finish in-flight requests during shutdown | [`Node::hold_drain`] | [`DrainGuard`] |
 //! | Serve a readiness probe | [`Node::health`] | [`Health`] |
 //! | Inspect a group without joining it | [`NodeBuilder::operator`] | [`Operator`] |
-//! | Fence writes to the store, or use an outbox | `Node::postgres`, `Node::redis` | the `postgres` and `redis` modules, see [Features](#features) |
+//! | Fence writes to the store, or use an outbox | `Node::postgres`, `Node::mysql`, `Node::redis` | the `postgres`, `mysql` and `redis` modules, see [Features](#features) |
 //!
 //! ```no_run
 //! # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -80,11 +80,14 @@
 //! | Feature | Enables |
 //! |---|---|
 //! | `json` (default) | `Json<T>` payloads, using serde |
-//! | `tls` (default) | TLS for Postgres and Redis |
+//! | `tls` (default) | TLS for Postgres, MySQL and Redis |
 //! | `postgres` | `postgres://…` URLs, `Node::postgres`, and the `postgres` module, with `PostgresConfig` and tokio-postgres 0.7 transaction support (`Fence`, `SaveIn`, `Outbox`) |
 //! | `sqlx` | everything in `postgres`, plus support for sqlx 0.9 transactions and pools |
 //! | `redis` | `redis://…` URLs, `Node::redis`, and the `redis` module, with `RedisConfig` and `FencedWrites` |
 //! | `redis-fred` | everything in `redis`, plus the `client=fred` URL parameter |
+//! | `mysql` | `mysql://…` and `mariadb://…` URLs, `Node::mysql`, and the `mysql` module, with `MySqlConfig` and fenced sqlx 0.9 transactions |
+//! | `kubernetes` | `kubernetes:…` URLs and the `kubernetes` module, with `KubernetesConfig`; enables the `latest` feature of `k8s-openapi` |
+//! | `kubernetes-unversioned` | the same without `latest`; use it in a library, or if you select another `k8s-openapi` version |
 //! | `sqlite` | `sqlite:…` URLs for processes on one machine, and the `sqlite` module, with `SqliteConfig` |
 //! | `memory` | `memory:` URLs and the `memory` module, whose `MemoryStore` supports virtual time and fault injection in unit tests |
 //! | `schedule` | `Node::schedule`, for cron schedules with time zones |
@@ -126,9 +129,15 @@ pub use coordinator_core::{
     MemberId, Payload, PinTarget, Position, Rendezvous, Routing, ShardGuard, ShardId, Start,
     Sticky, Strategy, Topic, Work,
 };
+/// The Kubernetes backend. Requires the `kubernetes` or `kubernetes-unversioned` feature.
+#[cfg(feature = "kubernetes-unversioned")]
+pub use coordinator_kubernetes as kubernetes;
 /// The in-memory backend, for tests. Requires the `memory` feature.
 #[cfg(feature = "memory")]
 pub use coordinator_memory as memory;
+/// The MySQL and MariaDB backend, including fenced transactions. Requires the `mysql` feature.
+#[cfg(feature = "mysql")]
+pub use coordinator_mysql as mysql;
 /// The Postgres backend, including fenced transactions and the outbox. Requires the `postgres`
 /// feature.
 #[cfg(feature = "postgres")]

@@ -214,6 +214,10 @@ impl Lock {
     /// If this node has just dropped a guard for the lock, the call first waits for the lock to be
     /// released. Cancel safe, like [`Self::acquire`].
     ///
+    /// On a store without a clock, such as Kubernetes, a new process may find an
+    /// [unconfirmed](coordinator_core::Holder::unconfirmed) holder. The call then waits up to one
+    /// TTL, until that holder renews its lease or the lease expires.
+    ///
     /// # Errors
     /// Returns the same errors as [`Self::acquire`], or [`AcquireError::Unavailable`] if the store
     /// doesn't respond.

@@ -64,8 +64,8 @@ use crate::runtime::context::guarantees;
 pub struct Node {
     pub(crate) inner: Arc<NodeInner>,
     #[cfg_attr(
-        not(any(feature = "postgres", feature = "redis")),
-        expect(dead_code, reason = "only read by the Postgres and Redis accessors")
+        not(any(feature = "mysql", feature = "postgres", feature = "redis")),
+        expect(dead_code, reason = "only read by the store accessors")
     )]
     pub(crate) store: StoreHandle,
 }
@@ -154,6 +154,13 @@ impl Node {
     /// ```
     #[cfg(feature = "redis")]
     pub fn redis(&self) -> Option<&coordinator_redis::RedisBackend> {
+        self.store.as_ref()?.downcast_ref()
+    }
+
+    /// Returns the MySQL backend if the node was started with a `mysql:` or `mariadb:` URL. Use it
+    /// to fence your own transactions.
+    #[cfg(feature = "mysql")]
+    pub fn mysql(&self) -> Option<&coordinator_mysql::MySqlBackend> {
         self.store.as_ref()?.downcast_ref()
     }
 

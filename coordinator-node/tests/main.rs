@@ -14,6 +14,7 @@ mod broken_calls;
 mod bus;
 #[cfg(feature = "schedule")]
 mod calendar;
+mod clockless;
 mod closures;
 mod draining;
 mod election;

@@ -46,7 +46,7 @@ impl Gate {
         let first = request.context.fork_random().random_range(0..TICKETS);
         tickets.rotate_left(first.into());
         // Read the tickets before taking one, so that two callers never wait for each other.
-        let earlier = request.holders(&tickets).await?;
+        let earlier = request.confirmed_holders(&tickets).await?;
         if earlier.iter().all(Option::is_none)
             && let Some(gate) = campaign(Patience::Once).await?
         {

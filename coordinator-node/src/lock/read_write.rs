@@ -140,7 +140,7 @@ async fn take_reader_slot(request: &Request<'_>, patience: Patience) -> Campaign
     }
     let holders = request.holders(&slots).await?;
     match patience {
-        Patience::Once => request.first_free(&slots, &holders, Role::Slot).await,
+        Patience::Once => request.first_available(&slots, &holders).await,
         Patience::Wait => wait_for_slot(request, &slots, holders).await,
     }
 }
@@ -149,8 +149,11 @@ pub(super) async fn write(lock: &Lock, patience: Patience) -> CampaignResult {
     let request = &Request::new(lock, &lock.config)?;
     let slots = reader_slots(lock);
     // Don't block new readers for an attempt that is going to fail.
-    if patience == Patience::Once && request.holders(&slots).await?.iter().any(Option::is_some) {
-        return Ok(None);
+    if patience == Patience::Once {
+        let readers = request.confirmed_holders(&slots).await?;
+        if readers.iter().any(Option::is_some) {
+            return Ok(None);
+        }
     }
     let attempt = || async {
         let Some(gate) = gate(lock).enter(request, patience).await? else {

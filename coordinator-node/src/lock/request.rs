@@ -107,6 +107,23 @@ impl<'a> Request<'a> {
         failure.map_or(Ok(None), Err)
     }
 
+    /// Like [`Self::first_free`], but then waits for unconfirmed holders to renew or expire (Y8).
+    pub(super) async fn first_available(
+        &self,
+        slots: &[Key],
+        holders: &[Option<Holder>],
+    ) -> CampaignResult {
+        if let Some(held) = self.first_free(slots, holders, Role::Slot).await? {
+            return Ok(Some(held));
+        }
+        for slot in unconfirmed(slots, holders) {
+            if let Some(held) = self.campaign(slot, Role::Slot, Patience::Once).await? {
+                return Ok(Some(held));
+            }
+        }
+        Ok(None)
+    }
+
     /// Reads a lease's holder. A store that has lost data reports held leases as free, so mutual
     /// exclusion must never depend on the result.
     pub(super) async fn holder(&self, key: &Key) -> Result<Option<Holder>, AcquireError> {
@@ -139,6 +156,28 @@ impl<'a> Request<'a> {
     /// Calls [`Self::holder`] for all keys concurrently.
     pub(super) async fn holders(&self, keys: &[Key]) -> Result<Vec<Option<Holder>>, AcquireError> {
         try_join_all(keys.iter().map(|key| self.holder(key))).await
+    }
+
+    /// Like [`Self::holders`], but first waits for unconfirmed holders to renew or expire (Y8).
+    ///
+    /// An expired lease is acquired and released, so that the next process doesn't wait for it too.
+    pub(super) async fn confirmed_holders(
+        &self,
+        keys: &[Key],
+    ) -> Result<Vec<Option<Holder>>, AcquireError> {
+        let holders = self.holders(keys).await?;
+        let stale = unconfirmed(keys, &holders);
+        if stale.is_empty() {
+            return Ok(holders);
+        }
+        try_join_all(stale.into_iter().map(|key| self.clear_if_expired(key))).await?;
+        self.holders(keys).await
+    }
+
+    async fn clear_if_expired(&self, key: &Key) -> Result<(), AcquireError> {
+        let held = self.campaign(key, Role::Queue, Patience::Once).await?;
+        self.release(Vec::from_iter(held)).await;
+        Ok(())
     }
 
     /// Runs `attempt`. If the caller is willing to wait, repeats it until it returns a value or
@@ -205,4 +244,12 @@ impl<'a> Request<'a> {
         let released = join_all(leases.into_iter().map(HeldLease::release));
         self.context.clock.timeout_at(deadline, released).await;
     }
+}
+
+/// Returns the keys whose holders are unconfirmed.
+fn unconfirmed<'a>(keys: &'a [Key], holders: &[Option<Holder>]) -> Vec<&'a Key> {
+    let leases = keys.iter().zip(holders);
+    leases
+        .filter_map(|(key, holder)| holder.as_ref()?.unconfirmed.then_some(key))
+        .collect()
 }

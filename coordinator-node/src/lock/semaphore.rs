@@ -1,5 +1,6 @@
 //! Semaphores. Each permit is a lease on a numbered slot, and a gate orders the waiters.
 
+use std::slice;
 use std::sync::Arc;
 
 use coordinator_core::machine::lease::Patience;
@@ -148,18 +149,23 @@ impl PermitRequest<'_> {
                 }
             }
         }
-        request.first_free(&self.slots, &holders, Role::Slot).await
+        request.first_available(&self.slots, &holders).await
     }
 
     /// Returns the holders of the gate and the slots. Fails if one has a different limit (Q2).
     async fn read(&self) -> Result<(Option<Holder>, Vec<Option<Holder>>), AcquireError> {
         let request = &self.request;
-        let (gate, slots) =
+        let (mut gate, mut slots) =
             try_join(request.holder(&self.gate.key), request.holders(&self.slots)).await?;
+        // A dead process must not keep its place in the queue, or impose its limit (Y8).
+        let may_be_obsolete = |it: &Holder| it.unconfirmed && self.other_limit(it).is_some();
+        if gate.iter().any(|it| it.unconfirmed) || slots.iter().flatten().any(may_be_obsolete) {
+            let keys = [&self.slots, slice::from_ref(&self.gate.key)].concat();
+            slots = request.confirmed_holders(&keys).await?;
+            gate = slots.pop().flatten();
+        }
         for holder in slots.iter().flatten().chain(&gate) {
-            if let Some((member, OwnerTag::Limit(theirs))) = OwnerTag::split(&holder.owner)
-                && theirs != self.limit
-            {
+            if let Some((member, theirs)) = self.other_limit(holder) {
                 let error = format!(
                     "`{member}` is using it with a limit of {theirs}, not {}; use the same limit \
                      in every process, and only change it while no permits are held",
@@ -169,5 +175,13 @@ impl PermitRequest<'_> {
             }
         }
         Ok((gate, slots))
+    }
+
+    /// Returns the holder's name and limit if that limit differs from ours.
+    fn other_limit<'h>(&self, holder: &'h Holder) -> Option<(&'h str, u16)> {
+        let (member, OwnerTag::Limit(limit)) = OwnerTag::split(&holder.owner)? else {
+            return None;
+        };
+        (limit != self.limit).then_some((member, limit))
     }
 }

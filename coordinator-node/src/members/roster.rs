@@ -76,6 +76,7 @@ mod tests {
         assert!(roster.update(snapshot(vec![member("a", 1)])));
         let mut refreshed = member("a", 1);
         refreshed.beat = 9;
+        refreshed.unconfirmed = true;
         assert!(!roster.update(snapshot(vec![refreshed])));
         assert!(roster.update(snapshot(vec![member("a", 2)])));
         let mut heavier = member("a", 2);

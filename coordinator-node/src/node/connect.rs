@@ -15,6 +15,8 @@ use crate::errors::ConnectError;
 /// | `sqlite:fleet.db` | A file shared by processes on one machine. See `SqliteConfig` for parameters such as `?takeover=wait-out`. | `sqlite` |
 /// | `postgres://user@host/database`, `host=… dbname=…` | A schema in a Postgres database. See `PostgresConfig::from_url` for parameters such as `?schema=billing&takeover=wait-out`. | `postgres` |
 /// | `redis://:password@host`, `valkey://host`, `rediss:` (TLS), `redis-sentinel:`, `redis-cluster:` | A namespace in Redis or Valkey. See `RedisConfig::from_url` for parameters such as `?namespace=billing`. | `redis`, or `redis-fred` for `client=fred` |
+/// | `mysql://user@host/database`, `mariadb://…` | Tables in a MySQL or MariaDB database. See `MySqlConfig::from_url` for parameters. | `mysql` |
+/// | `kubernetes:`, `kubernetes:namespace` | Lease objects, accessed through a kubeconfig or the pod's service account. See `KubernetesConfig::from_url` for parameters such as `?prefix=billing`. | `kubernetes` |
 ///
 /// # Errors
 /// Fails if the URL is invalid, the backend's feature is disabled, or the store is unreachable or
@@ -46,6 +48,29 @@ pub(crate) async fn connect_store(url: &str) -> Result<(Backend, StoreHandle), C
         Some(("sqlite", _)) => Err(ConnectError::MissingFeature {
             scheme: "sqlite".into(),
             feature: "sqlite",
+        }),
+        #[cfg(feature = "mysql")]
+        Some(("mysql" | "mariadb", _)) => {
+            use coordinator_mysql::{ConnectError, MySqlBackend, MySqlConfig};
+            let store = async { MySqlBackend::connect(MySqlConfig::from_url(url)?).await };
+            connected(url, boxed(store).await, ConnectError::is_transient)
+        }
+        #[cfg(not(feature = "mysql"))]
+        Some((scheme @ ("mysql" | "mariadb"), _)) => Err(ConnectError::MissingFeature {
+            scheme: scheme.into(),
+            feature: "mysql",
+        }),
+        #[cfg(feature = "kubernetes-unversioned")]
+        Some(("kubernetes", _)) => {
+            use coordinator_kubernetes::{ConnectError, KubernetesBackend, KubernetesConfig};
+            let store =
+                async { KubernetesBackend::connect(KubernetesConfig::from_url(url)?).await };
+            connected(url, boxed(store).await, ConnectError::is_transient)
+        }
+        #[cfg(not(feature = "kubernetes-unversioned"))]
+        Some(("kubernetes", _)) => Err(ConnectError::MissingFeature {
+            scheme: "kubernetes".into(),
+            feature: "kubernetes",
         }),
         #[cfg(feature = "postgres")]
         _ if is_postgres(url) => {
@@ -91,7 +116,21 @@ fn is_redis(scheme: &str) -> bool {
     scheme.starts_with("redis") || scheme.starts_with("valkey") || scheme == "unix"
 }
 
-#[cfg(any(feature = "postgres", feature = "redis", feature = "sqlite"))]
+/// Erases a deeply nested future type, which would count toward the application's recursion limit.
+#[cfg(any(feature = "kubernetes-unversioned", feature = "mysql"))]
+fn boxed<'a, T>(
+    future: impl Future<Output = T> + Send + 'a,
+) -> futures_util::future::BoxFuture<'a, T> {
+    Box::pin(future)
+}
+
+#[cfg(any(
+    feature = "kubernetes-unversioned",
+    feature = "mysql",
+    feature = "postgres",
+    feature = "redis",
+    feature = "sqlite"
+))]
 fn connected<E: Into<coordinator_core::BoxError>>(
     url: &str,
     store: Result<impl Into<Backend> + Clone + Any + Send + Sync, E>,
@@ -162,13 +201,39 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn an_optional_backend_handles_its_urls_or_names_its_feature() {
+        let (mysql, kubernetes) = (
+            cfg!(feature = "mysql"),
+            cfg!(feature = "kubernetes-unversioned"),
+        );
+        for (url, needed, is_enabled) in [
+            ("mysql://me:secret@127.0.0.1:port/db", "mysql", mysql),
+            ("mariadb://me:secret@127.0.0.1:port/db", "mysql", mysql),
+            (
+                "kubernetes:?kubeconfig=/nonexistent",
+                "kubernetes",
+                kubernetes,
+            ),
+        ] {
+            let error = connect(url).await.expect_err("URL should be invalid");
+            assert!(!format!("{error} {error:?}").contains("secret"), "{error}");
+            let is_expected = match error {
+                ConnectError::MissingFeature { feature, .. } => !is_enabled && feature == needed,
+                ConnectError::Rejected { .. } => is_enabled,
+                ConnectError::BadUrl { .. } | ConnectError::Unavailable { .. } => false,
+            };
+            assert!(is_expected, "{error:?}");
+        }
+    }
+
+    #[tokio::test]
     async fn an_unsupported_url_lists_the_supported_schemes() {
-        let error = connect("mysql://me:secret@host/db")
+        let error = connect("oracle://me:secret@host/db")
             .await
             .expect_err("scheme should be unsupported");
         let text = error.to_string();
         assert!(
-            text.contains("`mysql://me:***@host/db`") && text.contains("`memory:`"),
+            text.contains("`oracle://me:***@host/db`") && text.contains("`memory:`"),
             "{text}"
         );
     }

@@ -30,6 +30,9 @@ pub struct Owner {
     pub zone: Option<String>,
     /// The shard or item, or `None` for an election.
     pub work: Option<Work>,
+    /// Whether the member may have died long ago. See
+    /// [`Holder::unconfirmed`](coordinator_core::Holder::unconfirmed).
+    pub unconfirmed: bool,
 }
 
 impl Owner {
@@ -41,6 +44,7 @@ impl Owner {
             metadata: profile.metadata,
             zone: profile.zone,
             work,
+            unconfirmed: member.is_some_and(|it| it.unconfirmed),
         }
     }
 }
@@ -139,7 +143,10 @@ async fn leader(
     let member = members
         .iter()
         .rfind(|it| it.id == holder.owner && it.instance == holder.instance);
-    Ok(Some(Owner::new(holder.owner, holder.token, member, None)))
+    Ok(Some(Owner {
+        unconfirmed: holder.unconfirmed,
+        ..Owner::new(holder.owner, holder.token, member, None)
+    }))
 }
 
 async fn owner(

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coordinator_core::__private::{resize_placeholder, resizing_from};
 use coordinator_core::{
-    Document, Epoch, Keyspace, Layout, MemberLife, MembershipError, Position, Swapped, Work,
+    Document, Epoch, Keyspace, Layout, Member, MemberLife, MembershipError, Position, Swapped, Work,
 };
 
 use super::checkpoints::{Edit, Overwrite, check_position};
@@ -65,6 +65,9 @@ impl Placement {
     /// afterward. If the call fails midway or is dropped, the keyspace stays unusable until you
     /// call it again. Some old positions may be gone by then, so [read them](Self::checkpoints)
     /// first if you need them.
+    ///
+    /// If a member is [unconfirmed](Member::unconfirmed), this waits up to one TTL to learn whether
+    /// it is alive.
     ///
     /// # Errors
     /// Returns [`PlacementError::InUse`] if a live member serves the keyspace or is still listed as
@@ -170,10 +173,11 @@ async fn check_stopped(
     keyspace: &Keyspace,
     owners: &BTreeSet<MemberLife>,
 ) -> Result<()> {
-    let snapshot = store.snapshot().await?;
-    let users = snapshot.live().filter(|it| {
+    let is_user = |it: &Member| {
         it.profile.keyspaces.contains(keyspace) || owners.contains(&(it.id.clone(), it.incarnation))
-    });
+    };
+    let snapshot = store.confirmed_snapshot(is_user).await?;
+    let users = snapshot.live().filter(|it| is_user(it));
     let members: Vec<_> = users.map(|member| member.id.clone()).collect();
     if members.is_empty() {
         return Ok(());

@@ -9,8 +9,8 @@ use coordinator_core::__private::{
 };
 use coordinator_core::{
     AssignmentError, AssignmentStore, Backoff, CheckpointStore, Document, Epoch, ErrorKind, Group,
-    Holder, Key, Keyspace, LockError, MembershipError, MembershipStore, Snapshot, StoredDocument,
-    Swap, Swapped, Work,
+    Holder, Key, Keyspace, LockError, Member, MembershipError, MembershipStore, Snapshot,
+    StoredDocument, Swap, Swapped, Work,
 };
 
 use super::Result;
@@ -21,6 +21,8 @@ use crate::runtime::control_store;
 
 /// How many times to retry a write that conflicts with other writers.
 const MAX_RETRIES: u32 = 20;
+/// How often to check whether an unconfirmed member has sent a heartbeat or expired.
+const CONFIRM_INTERVAL: Duration = Duration::from_millis(500);
 
 /// One group's view of the backend.
 #[derive(Debug, Clone)]
@@ -56,6 +58,22 @@ impl Store {
             MembershipError::kind,
         )
         .await
+    }
+
+    /// Reads the members once each relevant one is known to be alive or has expired (Y8).
+    pub(super) async fn confirmed_snapshot(
+        &self,
+        is_relevant: impl Fn(&Member) -> bool,
+    ) -> Result<Snapshot> {
+        let deadline = self.context.now() + self.members()?.ttl_limit() + CALL_TIMEOUT;
+        loop {
+            let snapshot = self.snapshot().await?;
+            let is_pending = snapshot.live().any(|it| it.unconfirmed && is_relevant(it));
+            if !is_pending || self.context.now() >= deadline {
+                return Ok(snapshot);
+            }
+            tokio::time::sleep(CONFIRM_INTERVAL).await;
+        }
     }
 
     pub(super) async fn holder(&self, kind: &str, name: &str) -> Result<Option<Holder>> {

@@ -22,6 +22,7 @@ use crate::node::operator::Operator;
 use crate::runtime::context::Context;
 
 const CONCURRENT_READS: usize = 8;
+const CONFIRM_INTERVAL: Duration = Duration::from_millis(500);
 const MILLISECOND: Duration = Duration::from_millis(1);
 /// How long a removal stays in the table of requests, so that running members notice it.
 const REMOVAL_RETENTION: Duration = Duration::from_hours(1);
@@ -182,7 +183,17 @@ impl ScheduleControl {
         let (store, group) = (parts(&self.context)?.0, &self.context.group);
         loop {
             let fence = FencingToken::new(self.read().await?.1.get() + 1);
-            if let Some(Holder { owner: leader, .. }) = self.leader().await? {
+            if let Some(Holder {
+                owner: leader,
+                unconfirmed,
+                ..
+            }) = self.leader().await?
+            {
+                if unconfirmed {
+                    // The lease is renewed or expires within one TTL (Y8).
+                    sleep(CONFIRM_INTERVAL).await;
+                    continue;
+                }
                 let name = self.name.clone();
                 return Err(ScheduleError::InUse { name, leader });
             }

@@ -26,6 +26,8 @@ pub struct ScheduleReport {
     pub status: ScheduleStatus,
     /// The member that holds the schedule's lease.
     pub leader: Option<MemberId>,
+    /// Whether the leader may have died long ago. See [`Holder::unconfirmed`].
+    pub leader_unconfirmed: bool,
     /// Whether the schedule is [spread](crate::Schedule::spread), and so has no leader between runs.
     pub spread: bool,
     /// Whether an operator has paused the schedule.
@@ -117,6 +119,7 @@ impl ScheduleReport {
         Self {
             state: ScheduleState::new(name, record),
             status,
+            leader_unconfirmed: leader.as_ref().is_some_and(|it| it.unconfirmed),
             leader: leader.map(|leader| leader.owner),
             spread: ledger.spread,
             paused: ledger.requests.is_paused(),

@@ -589,6 +589,44 @@ fn a_single_attempt_reports_the_holder() {
     assert_eq!(actions, [Action::Finish(Outcome::HeldBy(holder()))]);
 }
 
+/// Y8.
+#[test]
+fn a_single_attempt_waits_until_an_unconfirmed_holder_renews_or_expires() {
+    let waiting = || {
+        let mut lease = campaign(config(Patience::Once));
+        let request = request_of(&lease.step(at(0.0), Event::Tick));
+        let mut holder = holder().free_in(Duration::from_secs(10));
+        holder.unconfirmed = true;
+        assert_eq!(
+            lease.step(at(0.1), Event::Held { request, holder }),
+            [Action::WaitTurn]
+        );
+        lease
+    };
+
+    let mut lease = waiting();
+    let request = request_of(&lease.step(at(3.0), Event::Turn));
+    let actions = lease.step(
+        at(3.1),
+        Event::Held {
+            request,
+            holder: holder(),
+        },
+    );
+    assert_eq!(actions, [Action::Finish(Outcome::HeldBy(holder()))]);
+
+    let mut lease = waiting();
+    let expired = lease.deadline().unwrap();
+    assert!(expired > at(10.1));
+    let request = request_of(&lease.step(expired, Event::Tick));
+    let token = FencingToken::new(holder().token.get() + 1);
+    let actions = lease.step(expired, Event::Granted { request, token });
+    assert!(
+        matches!(actions[..], [Action::Elected { .. }]),
+        "{actions:?}"
+    );
+}
+
 /// I2: a campaign waits for the quarantine to end.
 #[test]
 fn a_quarantine_is_waited_out() {

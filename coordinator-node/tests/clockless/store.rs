@@ -1,0 +1,87 @@
+//! A fault-free store without a clock.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use coordinator_backend_kit::Mutex;
+use coordinator_backend_kit::clockless::{
+    Changes, ClocklessStore, Entry, Listing, RecordName, Revision, Write,
+};
+use coordinator_core::{BoxError, async_trait};
+use futures_util::stream;
+use tokio::sync::mpsc;
+
+#[derive(Clone, Default)]
+pub(super) struct Store(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    records: BTreeMap<RecordName, Entry>,
+    writes: u64,
+    watchers: Vec<mpsc::Sender<(RecordName, Option<Entry>)>>,
+}
+
+impl State {
+    fn replace(
+        &mut self,
+        name: &RecordName,
+        expected: Option<&Revision>,
+        new: Option<&Entry>,
+    ) -> bool {
+        if self.records.get(name).map(|it| &it.revision) != expected {
+            return false;
+        }
+        match new {
+            Some(entry) => self.records.insert(name.clone(), entry.clone()),
+            None => self.records.remove(name),
+        };
+        if name.is_watched() {
+            self.watchers
+                .retain(|it| it.try_send((name.clone(), new.cloned())).is_ok());
+        }
+        true
+    }
+
+    fn list(&self, include: impl Fn(&RecordName) -> bool) -> Listing {
+        let records = self.records.clone().into_iter();
+        records.filter(|(name, _)| include(name)).collect()
+    }
+}
+
+#[async_trait]
+impl ClocklessStore for Store {
+    async fn load(&self, name: &RecordName) -> Result<Option<Entry>, BoxError> {
+        Ok(self.0.lock().records.get(name).cloned())
+    }
+
+    async fn list(&self, folder: &str) -> Result<Listing, BoxError> {
+        Ok(self.0.lock().list(|name| name.as_str().starts_with(folder)))
+    }
+
+    async fn swap(
+        &self,
+        name: &RecordName,
+        expected: Option<&Revision>,
+        write: Write,
+    ) -> Result<Option<Revision>, BoxError> {
+        let mut state = self.0.lock();
+        state.writes += 1;
+        let entry = Entry::new(Revision(state.writes.to_string().into()), write.value);
+        Ok(state
+            .replace(name, expected, Some(&entry))
+            .then_some(entry.revision))
+    }
+
+    async fn delete(&self, name: &RecordName, expected: &Revision) -> Result<bool, BoxError> {
+        Ok(self.0.lock().replace(name, Some(expected), None))
+    }
+
+    async fn watch(&self) -> Result<(Listing, Changes), BoxError> {
+        let (sender, mut changes) = mpsc::channel(1_024);
+        let mut state = self.0.lock();
+        state.watchers.push(sender);
+        let changes =
+            stream::poll_fn(move |context| changes.poll_recv(context).map(|it| it.map(Ok)));
+        Ok((state.list(RecordName::is_watched), Box::pin(changes)))
+    }
+}
