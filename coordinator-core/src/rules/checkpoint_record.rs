@@ -51,6 +51,12 @@ impl CheckpointRecord {
         }
     }
 
+    /// Stores a position without a sequence number. Call this only after a successful
+    /// [`load`](Self::load) in the same transaction.
+    pub fn set_position(&mut self, position: Position) {
+        self.position = Some(position);
+    }
+
     /// Reads the checkpoint without claiming it. Returns `None` if it has never been claimed.
     pub fn stored(&self) -> Option<StoredCheckpoint> {
         Some(StoredCheckpoint {
