@@ -285,6 +285,10 @@ impl Stage {
             self.step().await;
             let settled = self.fleet.observer.query(|state| {
                 check_membership(state)?;
+                // An empty item set counts as served while its lost plan waits to be rewritten.
+                if state.wanted.is_empty() && state.is_quarantined() {
+                    return Err("the store is quarantined".to_owned());
+                }
                 self.world.settled(state)
             });
             if let Err(why) = settled {
