@@ -1,8 +1,9 @@
 //! Models of the protocols that are small enough to check exhaustively.
 //!
-//! `cargo xtask models` visits every state that three members can reach (two or three processes
-//! for takeover), for each fault budget in [`scopes`]. It prints the number of states and the
-//! longest recovery time. `cargo test -p coordinator-models` checks smaller budgets.
+//! `cargo xtask models` visits every state that three members can reach (two or three processes for
+//! takeover and for stores without a clock), for each fault budget in [`scopes`]. It prints the
+//! number of states and the longest recovery time. `cargo test -p coordinator-models` checks
+//! smaller budgets.
 //!
 //! | model | production code under test | time unit |
 //! |---|---|---|
@@ -11,6 +12,7 @@
 //! | [`handoff`] | the shard runner and the planner | 1/4 of the TTL |
 //! | [`takeover`] | none; its SQL and sessions are tested on a real server | 1/3 of the TTL |
 //! | [`file_lock`] | none; SQLite's liveness proofs are tested with real processes | the TTL |
+//! | [`clockless`] | none; the backend kit's implementation is simulated | 1/2 of the TTL |
 //! | [`releaser`] | none; `exec` is tested with real processes | the TTL |
 //!
 //! The models supply the store, the network, the clock and the faults. Time advances one unit at a
@@ -50,6 +52,7 @@
 //! term, update that model's `RELATIVE` prefixes. Otherwise its state space becomes infinite.
 
 mod clock;
+pub mod clockless;
 mod explore;
 pub mod file_lock;
 pub mod handoff;

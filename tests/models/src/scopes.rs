@@ -2,7 +2,9 @@
 
 use std::fmt;
 
-use super::{Counterexample, Explored, Model, explore, handoff, lease, releaser, takeover, vote};
+use super::{
+    Counterexample, Explored, Model, clockless, explore, handoff, lease, releaser, takeover, vote,
+};
 
 /// The state limit, which no scope should reach.
 const MAX_STATES: usize = 20_000_000;
@@ -102,6 +104,31 @@ impl Scope {
         }
     }
 
+    fn clockless(model: clockless::Clockless) -> Self {
+        let clockless::Clockless {
+            workload,
+            writes,
+            stalls,
+            skew,
+            faults,
+            ..
+        } = model;
+        let kind = if model.only_swaps_stall {
+            "delayed swaps"
+        } else {
+            "stalls"
+        };
+        Self {
+            model: "clockless store",
+            members: model.processes.into(),
+            faults: format!(
+                "{workload:?}, writes: {writes}, {kind}: {stalls}, skew: {skew}, {faults:?}"
+            ),
+            planted: None,
+            explore: Box::new(move || explore(&model, MAX_STATES)),
+        }
+    }
+
     fn takeover(model: takeover::Takeover) -> Self {
         let name = match (model.policy, model.writes) {
             (takeover::Policy::WaitOut, _) => "takeover by waiting",
@@ -186,6 +213,7 @@ pub fn all() -> Vec<Scope> {
     let handoff = handoff::Faults::NONE;
     let mut all = planted();
     all.extend(takeovers());
+    all.extend(clockless::large_scopes().into_iter().map(Scope::clockless));
     all.push(Scope::releaser(releaser::Faults {
         suspends: 3,
         failures: 1,
