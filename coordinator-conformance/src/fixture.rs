@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use coordinator_core::trust::MAX_TTL;
 use coordinator_core::{
-    AssignmentStore, Backend, CheckpointStore, ClusterBus, LockBackend, MembershipStore,
-    async_trait,
+    AssignmentStore, Backend, CheckpointStore, ClusterBus, LockBackend, MAX_DOCUMENT_BYTES,
+    MembershipStore, async_trait,
 };
 
 use crate::skip::Skip;
@@ -54,6 +54,7 @@ pub(crate) struct Settings {
     pub(crate) patience: Duration,
     pub(crate) max_ttl: Duration,
     pub(crate) adjustable_max_ttl: bool,
+    pub(crate) max_document_bytes: usize,
     pub(crate) seed: u64,
 }
 
@@ -64,6 +65,7 @@ impl Default for Settings {
             patience: Duration::from_secs(5),
             max_ttl: MAX_TTL,
             adjustable_max_ttl: false,
+            max_document_bytes: MAX_DOCUMENT_BYTES,
             seed: 1,
         }
     }
@@ -139,6 +141,14 @@ impl<P: ?Sized + 'static> Fixture<P> {
     /// accident on a busy machine. Those that wait for a quarantine to end use two seconds.
     pub fn adjustable_max_ttl(mut self) -> Self {
         self.settings.adjustable_max_ttl = true;
+        self
+    }
+
+    /// Declares that the store's value limit only fits assignment documents of up to `bytes`. The
+    /// store must either keep a larger document intact or reject it. Defaults to
+    /// [`MAX_DOCUMENT_BYTES`], which is also the maximum.
+    pub fn max_document_bytes(mut self, bytes: usize) -> Self {
+        self.settings.max_document_bytes = bytes.min(MAX_DOCUMENT_BYTES);
         self
     }
 

@@ -1,15 +1,18 @@
 //! Checks document contents and isolation.
 
-use coordinator_core::{Bytes, FencingToken, MAX_DOCUMENT_BYTES, MAX_NAME_BYTES, Swapped};
+use coordinator_core::{
+    Bytes, ErrorKind, FencingToken, MAX_DOCUMENT_BYTES, MAX_NAME_BYTES, Swapped,
+};
 
 use super::client::{Plans, names};
 use crate::probe::{bytes_of_all_kinds, odd_names, poll_times};
-use crate::report::{Verdict, require, require_eq};
+use crate::report::{Verdict, require, require_eq, violation};
 
 pub(super) async fn a_document_is_kept_byte_for_byte(lab: &Plans) -> Verdict {
     let (planner, other) = (lab.planner().await?, lab.planner().await?);
     let mut last = None;
-    for document in bytes_of_all_kinds() {
+    for mut document in bytes_of_all_kinds() {
+        document.truncate(lab.settings().max_document_bytes);
         let mut swap = planner.request(last, "");
         swap.document = document.clone();
         let epoch = planner.stored(&swap, "the expected epoch matches").await?;
@@ -99,12 +102,28 @@ pub(super) async fn too_large_a_document_is_rejected(lab: &Plans) -> Verdict {
     planner.is_rejected(&swap, "an oversized document").await?;
     let stored = planner.load().await?.map(|stored| stored.epoch);
     require_eq("the epoch after a rejected swap", &stored, &Some(first))?;
-    swap.document = Bytes::from(vec![0xFE; MAX_DOCUMENT_BYTES]);
-    planner
+    let limit = lab.settings().max_document_bytes;
+    swap.document = Bytes::from(vec![0xFE; limit]);
+    let second = planner
         .stored(&swap, "the document is exactly at the size limit")
         .await?;
     let size = planner.load().await?.map(|stored| stored.document.len());
-    require_eq("the document size", &size, &Some(MAX_DOCUMENT_BYTES))
+    require_eq("the document size", &size, &Some(limit))?;
+    if limit == MAX_DOCUMENT_BYTES {
+        return Ok(());
+    }
+    let mut swap = planner.request(Some(second), "");
+    swap.document = Bytes::from(vec![0xFE; MAX_DOCUMENT_BYTES]);
+    let expected = match lab.within("a swap", planner.store.swap(&swap)).await? {
+        Ok(Swapped::Stored(_)) => MAX_DOCUMENT_BYTES,
+        Err(error) if error.kind() == ErrorKind::Rejected => limit,
+        other => {
+            let expected = "a document above the store's limit to be stored or `Rejected`";
+            return Err(violation(expected, other));
+        }
+    };
+    let size = planner.load().await?.map(|stored| stored.document.len());
+    require_eq("the document size", &size, &Some(expected))
 }
 
 pub(super) async fn hints_change_nothing(lab: &Plans) -> Verdict {
