@@ -8,16 +8,31 @@
 //!
 //! - A new process has to watch a dead holder for a full TTL, however long ago it died. Until then,
 //!   the holder is reported as [unconfirmed](coordinator_core::Holder::unconfirmed).
-//! - A deleted or restored record is only noticed by processes that had seen its newer state. If
-//!   the [identity record](RecordName::identity) is deleted too, every process notices.
-//! - Tokens always increase while the data is intact. After data loss, they increase if a process
-//!   that saw the lost tokens is still running, or if wall clocks differ by less than `max_ttl`.
 //! - A process that is waiting for a lease, a group or an assignment reads it from the watch, so the
 //!   result can be slightly stale. Writes are never based on stale data.
 //! - Group versions are local to a backend, and concurrent joins from several processes can exceed
 //!   the member limit.
 //! - Locks aren't fair, and schedules use each member's own clock.
 //! - Every process receives every renewal and heartbeat in the namespace.
+//!
+//! # Data loss
+//!
+//! Delete the [identity record](RecordName::identity) whenever you delete or restore other records,
+//! before any client can see the result. Every process then waits out a quarantine.
+//!
+//! - If the identity stays, only processes that had seen a record's newest state notice its loss.
+//!   Any other process can grant the lease or the shards a second time. For an assignment, the
+//!   process must have seen that state under the current identity.
+//! - Tokens always increase while the data is intact. After a loss, they increase if the next
+//!   process to write the record had seen its newest state before sending that write. They also
+//!   increase after a quarantine, unless that process's wall clock is `max_ttl` or more behind the
+//!   fastest one that ever wrote.
+//! - A lost checkpoint also loses its fence.
+//! - [Foreign holders](Entry::foreign_holder) ignore quarantines, and
+//!   [`trust_empty_store`](ClocklessBackend::trust_empty_store) can skip one.
+//! - In rare cases, cleanup is mistaken for data loss, which causes an unnecessary quarantine. This
+//!   takes a process or watch that is about a minute behind, or a new process that cleans up early
+//!   because wall clocks differ by minutes.
 
 mod assignments;
 mod backend;

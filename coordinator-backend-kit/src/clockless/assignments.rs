@@ -52,7 +52,9 @@ impl AssignmentRequests for Assignments {
         let is_unchanged = self.loaded.lock().get(&name) == Some(&state(&view));
         if !(is_unchanged && records.is_followed(name.as_str())) {
             view = records.read(&name).await?;
-            check_origin(&view)?;
+            if let Some(left) = withheld_for(&view) {
+                return Err(Refusal::Quarantined(left).into());
+            }
             self.loaded.lock().insert(name.clone(), state(&view));
         }
         Ok(view.decode::<AssignmentRecord>(&name)?.load())
@@ -110,8 +112,12 @@ impl AssignmentRequests for Assignments {
         let (records, name) = (self.handle.records(), name(group, keyspace));
         let _following = records.follow(name.to_string());
         let timer = || {
-            let assignment: AssignmentRecord = records.cached(&name).decode(&name).ok()?;
-            (assignment.load().map(|it| it.epoch) == known).then_some(Duration::MAX)
+            // Don't report a change that `load` can't return, or the caller would spin.
+            let view = records.cached(&name);
+            match (withheld_for(&view), view.decode::<AssignmentRecord>(&name)) {
+                (None, Ok(it)) if it.load().map(|it| it.epoch) != known => None,
+                (left, _) => Some(left.unwrap_or(Duration::MAX)),
+            }
         };
         records.wait(name.as_str(), timer).await;
         Ok(())
@@ -137,16 +143,14 @@ fn state(view: &View) -> State {
 }
 
 /// Withholds a document that a delayed swap may have written after the data loss (Y4).
-fn check_origin(view: &View) -> Result<(), Refusal> {
-    let seen = view.record.as_ref().map(|record| record.value_seen);
+fn withheld_for(view: &View) -> Option<Duration> {
+    let seen = view.record.as_ref().map(|record| record.revision_seen);
     let is_new = view
         .identity
         .previous_read_at
         .is_some_and(|at| seen > Some(at));
-    match view.context().quarantine {
-        Some(left) if is_new && view.is_inherited() => Err(Refusal::Quarantined(left)),
-        Some(_) | None => Ok(()),
-    }
+    let quarantine = view.context().quarantine;
+    quarantine.filter(|_| is_new && view.is_inherited())
 }
 
 /// Tombstones the incarnations in `swap.ended` (Y6). Returns the ones that may still be live.

@@ -137,7 +137,9 @@ impl ClocklessBackend {
             IfEmpty::Quarantine
         };
         let identity = IdentityTracker::open(namespace.clone(), self.max_ttl, if_empty).await?;
-        namespace.merge(listing, Ticket::default(), Scope::FirstWatch);
+        namespace
+            .refresh(listing, Ticket::default(), Scope::FirstWatch)
+            .await?;
         if let Some(left) = identity.last().quarantine(namespace.clocks.now()) {
             tracing::warn!(
                 store = %namespace.id,

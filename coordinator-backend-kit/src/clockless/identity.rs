@@ -40,7 +40,7 @@ pub(super) struct Identity {
     body: Body,
     /// When the read was sent.
     read_at: Moment,
-    /// When the last read that returned another identity was sent.
+    /// When the last read before the data loss was sent.
     pub(super) previous_read_at: Option<Moment>,
 }
 
@@ -198,8 +198,7 @@ impl IdentityTracker {
     }
 
     fn lost_record(&self, id: u64) -> Option<RecordName> {
-        let loss = self.namespace.mirror.lock().loss.clone();
-        loss.filter(|it| it.0 == id).map(|it| it.1)
+        self.namespace.mirror.lock().losses.get(&id).cloned()
     }
 
     /// Makes `found` the last reading. Returns `None` if a concurrent read found something else,
@@ -214,7 +213,10 @@ impl IdentityTracker {
             found.previous_read_at = last.previous_read_at;
             found.read_at = found.read_at.max(last.read_at);
         } else {
-            found.previous_read_at = Some(last.read_at);
+            // Consecutive quarantines count as one, so a withheld assignment stays withheld (Y4).
+            let was_quarantined = last.record.held_until() > Some(last.read_at);
+            let earlier = last.previous_read_at.filter(|_| was_quarantined);
+            found.previous_read_at = earlier.or(Some(last.read_at));
         }
         if (found.id(), found.record.held_until()) != (last.id(), last.record.held_until()) {
             let mut mirror = self.namespace.mirror.lock();

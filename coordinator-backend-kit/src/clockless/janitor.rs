@@ -5,9 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_core::TOMBSTONE_RETENTION;
 use coordinator_core::rules::LEASE_RETENTION;
-use tokio::time::sleep;
+use coordinator_core::{Moment, TOMBSTONE_RETENTION};
 
 use super::name::{Kind, RecordName};
 use super::namespace::StoreResult;
@@ -29,7 +28,7 @@ pub(super) async fn run(records: &Records, cleans_store: bool) {
         {
             tracing::warn!(store = %namespace.id, %error, "cannot delete unused records; will retry");
         }
-        sleep(INTERVAL + namespace.jitter(INTERVAL)).await;
+        namespace.idle(INTERVAL + namespace.jitter(INTERVAL)).await;
     }
 }
 
@@ -42,6 +41,10 @@ async fn sweep(records: &Records) -> StoreResult<()> {
         return Ok(());
     }
     records.identity.end_quarantine(&identity).await?;
+    let unconfirmed = all
+        .iter()
+        .filter(|it| it.1.held_until().is_some() && it.1.is_unconfirmed(now));
+    let last_unconfirmed = unconfirmed.map(|it| it.1.header.written()).max();
     let mut removable = Vec::new();
     for (name, record) in all {
         if record.entry.foreign_holder.is_some() || record.header.sequence == 0 {
@@ -49,7 +52,9 @@ async fn sweep(records: &Records) -> StoreResult<()> {
         }
         match record.held_until() {
             Some(until) if until <= now.steady => mark_free(records, &name, &record).await?,
-            None if is_removable(&name, &record.header, now) => removable.push((name, record)),
+            None if is_removable(&name, &record, now, last_unconfirmed) => {
+                removable.push((name, record))
+            }
             Some(_) | None => {}
         }
     }
@@ -71,14 +76,28 @@ async fn mark_free(records: &Records, name: &RecordName, record: &Record) -> Sto
     swap.await.map(drop)
 }
 
-fn is_removable(name: &RecordName, header: &Header, now: Now) -> bool {
+/// `last_unconfirmed` is the fleet time of the newest write by an unconfirmed holder.
+fn is_removable(
+    name: &RecordName,
+    record: &Record,
+    now: Now,
+    last_unconfirmed: Option<Moment>,
+) -> bool {
     let retention = match name.kind() {
         Some(Kind::Lease | Kind::Probe) => LEASE_RETENTION,
         Some(Kind::Member) => TOMBSTONE_RETENTION,
         Some(Kind::Identity | Kind::Assignment | Kind::Checkpoint) | None => return false,
     };
-    let cutoff = now.fleet - retention;
-    header.written() < cutoff && header.number < millis(cutoff)
+    // Fleet time can jump, and peers that haven't seen the release mistake a deletion for data loss.
+    let has_aged = now.steady.since(record.value_seen) >= retention;
+    // A short-lived process has to rely on the timestamp. It doesn't if a holder from the same period
+    // looks stale, because that suggests that our clock is wrong.
+    let (written, cutoff) = (record.header.written(), now.fleet - retention);
+    let is_credible = record.predates_us && last_unconfirmed < Some(written - LEASE_RETENTION);
+    let may_be_in_use = name.kind() == Some(Kind::Probe);
+    (has_aged || (is_credible && !may_be_in_use))
+        && written < cutoff
+        && record.header.number < millis(cutoff)
 }
 
 async fn remove(records: &Records, removable: Vec<(RecordName, Arc<Record>)>) -> StoreResult<()> {

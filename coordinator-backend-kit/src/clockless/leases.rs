@@ -15,7 +15,7 @@ use super::name::{Kind, RecordName};
 use super::namespace::StoreResult;
 use super::record::Header;
 use super::store::LeaseHolder;
-use super::update::{Body, Check, Records, View};
+use super::update::{Body, Check, Records, View, lost_in_flight};
 use crate::store_adapter::LeaseRequests;
 
 /// The instance of a holder that isn't a known Coordinator process.
@@ -53,10 +53,13 @@ impl LeaseRequests for Leases {
         {
             return Ok(Acquisition::HeldBy(holder));
         }
-        let decide = |lease: &mut _, view: &_| acquire(lease, claim, view);
-        records
-            .update(&[claim.key.as_str()], Check::Grant, decide)
-            .await
+        let decide = |lease: &mut _, view: &_| acquire(records, lease, claim, view);
+        let key = [claim.key.as_str()];
+        let acquisition = records.update(&key, Check::Grant, decide).await?;
+        if matches!(acquisition, Acquisition::Granted(_)) && lost_lease_ends_in(records).is_some() {
+            return Err(lost_in_flight());
+        }
+        Ok(acquisition)
     }
 
     async fn renew(&self, claim: &Claim, token: FencingToken) -> StoreResult<Renewal> {
@@ -113,7 +116,11 @@ impl LeaseRequests for Leases {
                 was_unconfirmed = holder.unconfirmed;
                 holder.free_in
             }
-            None => records.view(None).context().quarantine,
+            None => records
+                .view(None)
+                .context()
+                .quarantine
+                .max(lost_lease_ends_in(records)),
         };
         records.wait(name.as_str(), timer).await;
         Ok(())
@@ -169,13 +176,24 @@ fn topic(claim: &Claim) -> String {
     format!("{} {} {}", claim.instance, claim.id, claim.key)
 }
 
-fn acquire(lease: &mut LeaseRecord, claim: &Claim, view: &View) -> Result<Acquisition, Refusal> {
+/// Returns how long a holder may still rely on a lease that this process saw vanish (Y3).
+fn lost_lease_ends_in(records: &Records) -> Option<Duration> {
+    let until = records.namespace.mirror.lock().lost_until;
+    Some(until.since(records.namespace.clocks.steady())).filter(|left| !left.is_zero())
+}
+
+fn acquire(
+    records: &Records,
+    lease: &mut LeaseRecord,
+    claim: &Claim,
+    view: &View,
+) -> Result<Acquisition, Refusal> {
     let (context, high_water) = (
         view.context(),
         FencingToken::new(view.identity.high_water()),
     );
-    if let Some(left) = context.quarantine {
-        if view.identity.is_unconfirmed(view.now) {
+    if let Some(left) = context.quarantine.max(lost_lease_ends_in(records)) {
+        if context.quarantine.is_some() && view.identity.is_unconfirmed(view.now) {
             // Make `try_` calls wait, or short-lived processes would never end the quarantine (Y8).
             let mut unknown = Holder::new("(unknown)".into(), NO_INSTANCE, lease.token());
             unknown.unconfirmed = true;
@@ -200,7 +218,7 @@ fn acquire(lease: &mut LeaseRecord, claim: &Claim, view: &View) -> Result<Acquis
 fn blocker(records: &Records, claim: &Claim) -> Option<Holder> {
     let name = RecordName::of_lease(&claim.key);
     let view = records.cached(&name);
-    match acquire(&mut view.decode(&name).ok()?, claim, &view).ok()? {
+    match acquire(records, &mut view.decode(&name).ok()?, claim, &view).ok()? {
         Acquisition::HeldBy(holder) => Some(holder),
         Acquisition::Granted(_) => None,
     }

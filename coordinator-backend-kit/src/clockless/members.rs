@@ -13,7 +13,7 @@ use super::handle::Handle;
 use super::name::Kind;
 use super::namespace::StoreResult;
 use super::record::Header;
-use super::update::{Body, Check, Records, View};
+use super::update::{Body, Check, Records, View, lost_in_flight};
 use crate::store_adapter::MemberRequests;
 use crate::store_error::StoreError;
 
@@ -77,9 +77,7 @@ impl MemberRequests for Members {
                 .map_err(StoreError::indeterminate)?;
             *snapshot = cached_snapshot(records, &folder);
             if snapshot.get(&request.id, *incarnation).is_none() {
-                return Err(StoreError::indeterminate(
-                    "the store lost data during the request",
-                ));
+                return Err(lost_in_flight());
             }
         }
         Ok(joined)

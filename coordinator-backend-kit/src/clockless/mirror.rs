@@ -19,6 +19,9 @@ const SLOT_RETENTION: Duration = Duration::from_mins(1);
 /// For how long after its expiry a record can't have been cleaned up. The janitor takes twice as long.
 const CLEANUP_DELAY: Duration = Duration::from_mins(1);
 
+/// The topic that is signaled when the mirror stops being empty.
+pub(super) const FIRST_SLOT: &str = "";
+
 /// Marks the start of a request, so that its response can be ordered against other updates.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Ticket(u64);
@@ -45,13 +48,20 @@ pub(super) struct Mirror {
     is_watching: bool,
     /// The most recently read store identity.
     pub(super) identity: u64,
-    /// An identity that must be replaced, and the record that revealed the data loss.
-    pub(super) loss: Option<(u64, RecordName)>,
+    /// The identities that must be replaced, and the record that revealed each one's data loss.
+    pub(super) losses: BTreeMap<u64, RecordName>,
+    /// When the last lease that is known to be lost expires. This process grants nothing until then,
+    /// in case it has attributed the loss to an identity whose quarantine is already over.
+    pub(super) lost_until: Moment,
 }
 
 impl Mirror {
     pub(super) fn ticket(&self) -> Ticket {
         self.ticket
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.slots.is_empty()
     }
 
     pub(super) fn get(&self, name: &RecordName) -> Option<Arc<Record>> {
@@ -112,11 +122,15 @@ impl Mirror {
             if slot.updated > ticket && order.is_none_or(Ordering::is_lt) {
                 return order.is_some();
             }
-            // A loss under an earlier identity has already had its quarantine.
-            if slot.identity == self.identity
-                && known.is_some_and(|known| was_lost(name, known, found.as_ref(), now))
-            {
-                self.loss = Some((self.identity, name.clone()));
+            if let Some(lost) = known.filter(|known| was_lost(name, known, found.as_ref(), now)) {
+                // Blame only the identities under which the state is known to have existed.
+                // Otherwise, every record that a wipe deleted would restart the quarantine.
+                for identity in [slot.identity, lost.header.identity] {
+                    self.losses.insert(identity, name.clone());
+                }
+                if name.kind() == Some(Kind::Lease) {
+                    self.lost_until = self.lost_until.max(lost.held_until().unwrap_or_default());
+                }
             }
         }
         if self.store(name, found, now) && name.is_watched() && self.undelivered.is_none() {
@@ -153,6 +167,9 @@ impl Mirror {
 
     /// Updates a slot, and returns whether the record changed.
     fn store(&mut self, name: &RecordName, mut new: Option<Record>, now: Moment) -> bool {
+        if self.is_empty() {
+            self.wake(FIRST_SLOT);
+        }
         let slot = self.slots.entry(name.clone()).or_default();
         let old = slot.record.take();
         if let (Some(new), Some(old)) = (&mut new, &old) {
@@ -197,7 +214,11 @@ impl Mirror {
 
 /// Returns whether only data loss can explain that the store had `known` and later had `found`.
 fn was_lost(name: &RecordName, known: &Record, found: Option<&Record>, now: Moment) -> bool {
-    if let Some(found) = found.filter(|it| it.header.lineage == known.header.lineage) {
+    // All records that other programs create share one lineage, and start without a value.
+    let is_recreated = |it: &Record| it.entry.value.is_empty() && !known.entry.value.is_empty();
+    if let Some(found) =
+        found.filter(|it| it.header.lineage == known.header.lineage && !is_recreated(it))
+    {
         return found.header.sequence <= known.header.sequence
             && found.entry.value != known.entry.value;
     }

@@ -8,7 +8,7 @@ use coordinator_core::{BoxError, Bytes, Moment, StoreId};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use super::mirror::{Mirror, Ticket};
+use super::mirror::{FIRST_SLOT, Mirror, Ticket};
 use super::name::{Kind, RecordName};
 use super::record::Record;
 use super::store::{ClocklessStore, Entry, LeaseHolder, Listing, Revision, Write};
@@ -47,6 +47,16 @@ impl Namespace {
         self.mirror.lock().lag(self.clocks.steady()) < MAX_LAG
     }
 
+    /// Sleeps between rounds of background work. There is no such work while the mirror is empty.
+    pub(super) async fn idle(&self, interval: Duration) {
+        let signal = self.mirror.lock().signal(FIRST_SLOT);
+        let filled = signal.notified();
+        if self.mirror.lock().is_empty() {
+            filled.await;
+        }
+        tokio::time::sleep(interval).await;
+    }
+
     /// Returns a state that the record had at some point during the call.
     pub(super) async fn load(&self, name: &RecordName) -> StoreResult<Option<Arc<Record>>> {
         loop {
@@ -64,12 +74,29 @@ impl Namespace {
     pub(super) async fn list(&self, folder: &str) -> StoreResult<Vec<(RecordName, Arc<Record>)>> {
         let ticket = self.mirror.lock().ticket();
         let listing = read(self.store.list(folder)).await?;
-        self.merge(listing, ticket, Scope::Folder(folder));
+        self.refresh(listing, ticket, Scope::Folder(folder)).await?;
         Ok(self.mirror.lock().records(folder))
     }
 
     /// Records a listing that was requested at `ticket`.
-    pub(super) fn merge(&self, listing: Listing, ticket: Ticket, scope: Scope<'_>) {
+    pub(super) async fn refresh(
+        &self,
+        listing: Listing,
+        ticket: Ticket,
+        scope: Scope<'_>,
+    ) -> StoreResult<()> {
+        let ambiguous = self.merge(listing, ticket, scope);
+        // An open watch corrects the mirror, but a new one doesn't repeat what its listing showed.
+        if matches!(scope, Scope::Watch) {
+            for name in ambiguous {
+                self.load(&name).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the records for which it is unknown whether the listing or the mirror is newer.
+    fn merge(&self, listing: Listing, ticket: Ticket, scope: Scope<'_>) -> Vec<RecordName> {
         let mut mirror = self.mirror.lock();
         let known = mirror.records(scope.prefix()).into_iter();
         let mut found: BTreeMap<_, _> = known.map(|(name, _)| (name, None)).collect();
@@ -79,9 +106,10 @@ impl Namespace {
             found.insert(name, Some(record));
         }
         let now = self.clocks.steady();
-        for (name, record) in found.into_iter().filter(|it| scope.includes(&it.0)) {
-            mirror.on_response(&name, record, ticket, now);
-        }
+        found.retain(|name, record| {
+            scope.includes(name) && !mirror.on_response(name, record.take(), ticket, now)
+        });
+        found.into_keys().collect()
     }
 
     /// Replaces `expected` with a value that was computed at `decided`. Returns `false` on a conflict.

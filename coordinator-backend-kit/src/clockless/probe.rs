@@ -1,5 +1,7 @@
 //! Checks that the store's compare-and-swap works before trusting it.
 
+use coordinator_core::ErrorKind;
+
 use super::name::{Kind, RecordName};
 use super::namespace::{Namespace, StoreResult};
 use super::record::Header;
@@ -7,6 +9,14 @@ use super::store::Revision;
 use crate::store_error::StoreError;
 
 pub(super) async fn run(namespace: &Namespace) -> StoreResult<()> {
+    match attempt(namespace).await {
+        // A wipe during the check looks like a defect, but a real defect shows up again.
+        Err(error) if error.kind() == ErrorKind::Rejected => attempt(namespace).await,
+        outcome => outcome,
+    }
+}
+
+async fn attempt(namespace: &Namespace) -> StoreResult<()> {
     let id = namespace.random_id();
     let mut probe = Probe {
         namespace,

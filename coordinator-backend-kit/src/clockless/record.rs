@@ -3,9 +3,12 @@
 //! A value is a one-line JSON header followed by the body. The header has everything that the
 //! mirror and the janitor need, so they never decode a body.
 
+use std::any::Any;
 use std::cmp::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use coordinator_core::rules::Codec;
 use coordinator_core::{Bytes, Moment};
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +17,7 @@ use super::store::Entry;
 use super::time::Now;
 use crate::store_error::StoreError;
 
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Header {
     /// The last segment of the key, because the name may only contain its hash.
     pub(super) key: String,
@@ -82,6 +85,8 @@ pub(super) struct Record {
     pub(super) revision_seen: Moment,
     /// Whether the record was written before this process started.
     pub(super) predates_us: bool,
+    /// The decoded body. Without it, every snapshot would parse every member again.
+    decoded: OnceLock<Option<Arc<dyn Any + Send + Sync>>>,
 }
 
 impl Record {
@@ -94,13 +99,23 @@ impl Record {
             value_seen: seen,
             revision_seen: seen,
             predates_us: false,
+            decoded: OnceLock::new(),
         }
+    }
+
+    /// Returns the body as it was written, or `None` if it is damaged.
+    pub(super) fn decode<B: Codec + Any + Send + Sync>(&self) -> Option<&B> {
+        let decoded = self
+            .decoded
+            .get_or_init(|| Some(Arc::new(B::from_bytes(self.body.as_ref()?).ok()?)));
+        decoded.as_ref()?.downcast_ref()
     }
 
     /// Keeps the sighting times of whatever hasn't changed since `earlier`.
     pub(super) fn inherit_age(&mut self, earlier: &Self) {
         if self.entry.value == earlier.entry.value {
             self.value_seen = self.value_seen.min(earlier.value_seen);
+            self.decoded.clone_from(&earlier.decoded);
         }
         if self.entry == earlier.entry {
             self.revision_seen = self.revision_seen.min(earlier.revision_seen);

@@ -25,7 +25,7 @@ const TURN_TIMEOUT: Duration = Duration::from_millis(250);
 const MAX_ATTEMPTS: u32 = 32;
 
 /// The decoded body of a record.
-pub(super) trait Body: Codec + Default + Clone + PartialEq + Send + Sync {
+pub(super) trait Body: Codec + Default + Clone + PartialEq + Send + Sync + 'static {
     const KIND: Kind;
 
     fn times(&mut self) -> Option<&mut dyn TimedRecord> {
@@ -90,8 +90,7 @@ impl View {
         let Some(record) = self.record.as_ref().filter(|it| !it.entry.value.is_empty()) else {
             return Ok(B::default());
         };
-        let body = record.body.as_ref().and_then(|it| B::from_bytes(it).ok());
-        let mut body = body.ok_or_else(|| damaged(name))?;
+        let mut body = record.decode::<B>().ok_or_else(|| damaged(name))?.clone();
         if let Some(times) = body.times().filter(|_| !record.header.held_for.is_zero()) {
             let age = self.now.steady.since(record.value_seen);
             times.rebase(record.header.written(), self.now.fleet - age);
@@ -196,7 +195,7 @@ impl Records {
                 .await?
             {
                 if !is_shortcut && check != Check::RevisionOnly {
-                    self.confirm(&view, &header).await?;
+                    self.confirm(&name, &view, &header).await?;
                 }
                 return Ok(response?);
             }
@@ -303,17 +302,24 @@ impl Records {
 
     /// Checks that a swap didn't succeed only because a competing record was lost or cleaned up
     /// while it was in flight (Y2).
-    async fn confirm(&self, view: &View, written: &Header) -> StoreResult<()> {
+    async fn confirm(&self, name: &RecordName, view: &View, written: &Header) -> StoreResult<()> {
         // The swap succeeded, so report `Indeterminate`, not `Unavailable`.
+        if self
+            .namespace
+            .cached(name)
+            .is_none_or(|it| it.header != *written)
+        {
+            // Another state arrived during the swap. A load reveals whether it is newer or was lost.
+            let reload = self.namespace.load(name).await;
+            reload.map_err(StoreError::indeterminate)?;
+        }
         let identity = self
             .identity
             .read()
             .await
             .map_err(StoreError::indeterminate)?;
         if identity.id() != view.identity.id() {
-            return Err(StoreError::indeterminate(
-                "the store lost data during the request",
-            ));
+            return Err(lost_in_flight());
         }
         let overtaken = view.identity.high_water() + 1..=identity.high_water();
         if view.record.is_none() && overtaken.contains(&written.number) {
@@ -325,6 +331,10 @@ impl Records {
         self.identity.end_quarantine(&identity).await.ok();
         Ok(())
     }
+}
+
+pub(super) fn lost_in_flight() -> StoreError {
+    StoreError::indeterminate("the store lost data during the request")
 }
 
 impl StoreInfo for Records {

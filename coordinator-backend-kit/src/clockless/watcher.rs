@@ -1,13 +1,14 @@
 //! Feeds the mirror from the store's watch, and restarts the watch if it ends or stalls.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::time::Duration;
 
-use coordinator_core::Backoff;
-use tokio::time::{Instant, sleep, timeout};
+use coordinator_core::{Backoff, Moment};
+use tokio::time::{Instant, sleep};
 
 use super::name::Kind;
-use super::namespace::{Scope, StoreResult, read};
+use super::namespace::{Namespace, Scope, StoreResult, read};
 use super::store::Changes;
 use super::update::Records;
 use crate::store_error::StoreError;
@@ -44,20 +45,34 @@ pub(super) async fn run(records: &Records, mut first: Option<Changes>) {
 
 async fn watch(records: &Records, opened: Option<Changes>) -> StoreResult<()> {
     let namespace = &records.namespace;
-    let mut changes = match opened {
-        Some(changes) => changes,
+    let (identity, mut changes) = match opened {
+        Some(changes) => (records.identity.last().id(), changes),
         None => reopen(records).await?,
     };
+    let mut tick = pin!(namespace.idle(STALL_CHECK_INTERVAL));
+    let mut quiet_since = namespace.clocks.steady();
     while namespace.mirror.lock().lag(namespace.clocks.steady()) < STALL_TIMEOUT {
         if records.identity.is_suspect() {
             records.identity.read().await?;
         }
+        // Restored records look like late events, so only a new listing repairs the mirror.
+        if records.identity.last().id() != identity {
+            return Ok(());
+        }
         let next = poll_fn(|context| changes.as_mut().poll_next(context));
-        let (name, entry) = match timeout(STALL_CHECK_INTERVAL, next).await {
-            Ok(Some(change)) => change.map_err(StoreError::from_read)?,
-            Ok(None) => return Ok(()),
-            Err(_) => continue,
+        let (name, entry) = tokio::select! {
+            biased;
+            change = next => match change {
+                Some(change) => change.map_err(StoreError::from_read)?,
+                None => return Ok(()),
+            },
+            () = &mut tick => {
+                tick.set(namespace.idle(STALL_CHECK_INTERVAL));
+                quiet_since = check_silence(namespace, quiet_since).await?;
+                continue;
+            }
         };
+        quiet_since = namespace.clocks.steady();
         if name.kind() == Some(Kind::Identity) {
             records.identity.read().await?;
         } else if Scope::Watch.includes(&name) {
@@ -73,12 +88,32 @@ async fn watch(records: &Records, opened: Option<Changes>) -> StoreResult<()> {
     ))
 }
 
-async fn reopen(records: &Records) -> StoreResult<Changes> {
-    let namespace = &records.namespace;
+/// Loads a record that seems to have expired while the watch was silent. A process that only reads
+/// has no other way to notice a stall. Returns the start of the next period to check.
+async fn check_silence(namespace: &Namespace, since: Moment) -> StoreResult<Moment> {
+    let now = namespace.clocks.steady();
+    if now.since(since) < STALL_TIMEOUT {
+        return Ok(since);
+    }
+    let all = namespace.mirror.lock().records("");
+    let period = Some(since)..Some(now);
+    if let Some((name, _)) = all
+        .iter()
+        .filter(|it| period.contains(&it.1.held_until()))
+        .max_by_key(|it| it.1.revision_seen)
+    {
+        namespace.load(name).await?;
+    }
+    Ok(now)
+}
+
+/// Returns a new watch, and the store identity from before its listing.
+async fn reopen(records: &Records) -> StoreResult<(u64, Changes)> {
+    let (namespace, identity) = (&records.namespace, records.identity.last().id());
     let ticket = namespace.mirror.lock().ticket();
     let (listing, changes) = read(namespace.store.watch()).await?;
-    namespace.merge(listing, ticket, Scope::Watch);
+    namespace.refresh(listing, ticket, Scope::Watch).await?;
     records.identity.read().await?;
     namespace.mirror.lock().set_watching(true);
-    Ok(changes)
+    Ok((identity, changes))
 }
