@@ -1,0 +1,55 @@
+//! The Kubernetes backend for Coordinator.
+//!
+//! It provides elections, locks, membership, sharding and checkpoints on Lease objects, and needs
+//! only a Role on `leases`. It has no bus.
+//!
+//! Most applications enable the `kubernetes` feature of `coordinator-node` and connect to the URL
+//! `kubernetes:`. To configure the backend in code, use [`KubernetesConfig`]:
+//!
+//! ```no_run
+//! # async fn example() -> Result<(), coordinator_kubernetes::ConnectError> {
+//! use coordinator_kubernetes::{KubernetesBackend, KubernetesConfig};
+//!
+//! // Pass this to `NodeBuilder::backend`.
+//! let backend = KubernetesBackend::connect(KubernetesConfig::new().prefix("billing")).await?;
+//! # Ok(()) }
+//! ```
+//!
+//! # Selecting an API version
+//!
+//! `k8s-openapi` only compiles if exactly one of its version features is enabled. If your
+//! application doesn't already enable one on `k8s-openapi` 0.28, enable this crate's `latest`
+//! feature. The choice doesn't affect which clusters the backend works with.
+//!
+//! # Objects
+//!
+//! Each lease, member, assignment and checkpoint is one Lease, labeled `coordinator/prefix=PREFIX`.
+//! Its `spec` shows the holder, and its `coordinator/value` annotation holds the record. Labels and
+//! annotations that other programs add are preserved.
+//!
+//! # Load on the API server
+//!
+//! A backend keeps one watch open, plus one per shared Lease, and has at most 48 requests in
+//! flight. Renewals have their own share, so they never queue behind checkpoints. After a 429
+//! response, lists and checkpoints pause for `Retry-After`. Other requests pause for one second,
+//! because a longer delay could cost the process its leases.
+//!
+//! See `docs/kubernetes.md` in the repository for the Role, limits and backups.
+
+mod api;
+mod backend;
+mod config;
+mod connection;
+mod discovery;
+mod error;
+mod lane;
+mod lease;
+mod names;
+mod store;
+mod watch;
+
+pub use backend::KubernetesBackend;
+pub use config::KubernetesConfig;
+pub use coordinator_backend_kit::LoginRefused;
+pub use error::ConnectError;
+pub use kube;

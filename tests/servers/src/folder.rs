@@ -23,13 +23,15 @@ pub struct Folder {
 impl Folder {
     /// Creates a directory owned by `account`, or by the current user if `None`.
     pub fn new(account: Option<&Account>) -> Result<Self, Error> {
+        Self::new_in(&env::temp_dir(), account)
+    }
+
+    /// Like [`Self::new`], but creates the directory in `parent`.
+    pub(crate) fn new_in(parent: &Path, account: Option<&Account>) -> Result<Self, Error> {
         let name = format!("coordinator-{:08x}", random::number() >> 32);
-        let temporary = env::temp_dir();
         // Use the canonical path, so that `ps` and the server agree on it.
-        let temporary = temporary
-            .canonicalize()
-            .map_err(Error::at("find", &temporary))?;
-        let path = temporary.join(name);
+        let parent = parent.canonicalize().map_err(Error::at("find", parent))?;
+        let path = parent.join(name);
         os::create_private(&path).map_err(Error::at("create", &path))?;
         let folder = Self {
             _cleaner: Cleaner::of_folder(&path)?,

@@ -14,7 +14,9 @@ mod binaries;
 mod cleaner;
 mod error;
 mod folder;
+mod kubernetes;
 mod memory_dir;
+mod mysql;
 mod os;
 mod port;
 mod postgres;
@@ -31,7 +33,9 @@ pub use binaries::{Binaries, OLDEST};
 pub use cleaner::Cleaner;
 pub use error::Error;
 pub use folder::Folder;
+pub use kubernetes::{Kubernetes, KubernetesComponent, KubernetesPrograms};
 pub use memory_dir::memory_dir;
+pub use mysql::MySql;
 pub use os::detach;
 pub use port::Port;
 pub use postgres::{Postgres, Stop};
@@ -60,6 +64,12 @@ pub const REDIS_URL: &str = "COORDINATOR_TEST_REDIS_URL";
 
 /// Environment variable with the directory that contains `redis-server` or `valkey-server`.
 pub const REDIS_BIN: &str = "COORDINATOR_TEST_REDIS_BIN";
+
+/// Environment variable with the directory that contains `mariadbd` or `mysqld`.
+pub const MYSQL_BIN: &str = "COORDINATOR_TEST_MYSQL_BIN";
+
+/// Environment variable with the directory that contains `kube-apiserver` and `kube-scheduler`.
+pub const KUBERNETES_BIN: &str = "COORDINATOR_TEST_KUBERNETES_BIN";
 
 /// Environment variable with a comma-separated list of required dependencies. If one is missing,
 /// the tests that need it fail instead of being skipped.

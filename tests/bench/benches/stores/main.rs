@@ -30,10 +30,14 @@ mod flow;
 mod growth;
 #[cfg(unix)]
 mod items;
+#[cfg(all(unix, feature = "kubernetes"))]
+mod kubernetes;
 #[cfg(unix)]
 mod listing;
 #[cfg(unix)]
 mod messages;
+#[cfg(all(unix, feature = "mysql"))]
+mod mysql;
 #[cfg(unix)]
 mod nodes;
 #[cfg(unix)]
@@ -61,6 +65,10 @@ mod usage;
 
 #[cfg(unix)]
 fn main() -> anyhow::Result<()> {
+    #[cfg(feature = "kubernetes")]
+    if let Some(outcome) = kubernetes::run_as_client() {
+        return outcome;
+    }
     peers::run_as_client().unwrap_or_else(run::run)
 }
 

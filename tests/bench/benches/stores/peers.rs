@@ -4,12 +4,12 @@
 //! own servers. Postgres and etcd flush their commits, and Redis has persistence off. The Redlock
 //! and etcd clients are in `tests/peers`. The etcd client uses gRPC, not the JSON gateway.
 
-mod clients;
+pub(crate) mod clients;
 mod comparison;
-mod contender;
+pub(crate) mod contender;
 mod etcd;
-mod failover;
-mod protocol;
+pub(crate) mod failover;
+pub(crate) mod protocol;
 mod throughput;
 
 use std::env::current_exe;

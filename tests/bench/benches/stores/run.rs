@@ -41,6 +41,10 @@ enum Suite {
     Postgres,
     Redis,
     Sqlite,
+    #[cfg(feature = "mysql")]
+    Mysql,
+    #[cfg(feature = "kubernetes")]
+    Kubernetes,
     Peers,
 }
 
@@ -67,6 +71,14 @@ pub(crate) fn run() -> anyhow::Result<()> {
         Suite::Postgres => options.run(postgres::GROUPS, postgres::Bench::start),
         Suite::Redis => options.run(redis::GROUPS, redis::Bench::start),
         Suite::Sqlite => options.run(sqlite::GROUPS, async |effort| sqlite::Bench::new(effort)),
+        #[cfg(feature = "kubernetes")]
+        Suite::Kubernetes => {
+            options.run(crate::kubernetes::GROUPS, crate::kubernetes::Bench::start)
+        }
+        #[cfg(feature = "mysql")]
+        Suite::Mysql => options.run(crate::mysql::GROUPS, async |effort| {
+            crate::mysql::Bench::new(effort)
+        }),
         Suite::Peers => options.run(peers::GROUPS, async |effort| {
             println!("{}", peers::GUARANTEES);
             Ok(effort)

@@ -6,7 +6,7 @@ use crate::kit::{LONG_TTL, Member, Sandbox, Store as _, Tested, got};
 /// or by reference.
 #[tokio::test]
 async fn b7_messages_of_all_sizes_keep_their_order() -> Tested {
-    for sandbox in Sandbox::each().chain(Sandbox::each_durable()) {
+    for sandbox in Sandbox::each_with_bus().chain(Sandbox::each_durable()) {
         let mut members = [
             Member::start("p", &sandbox.url(), LONG_TTL, &[])?,
             Member::start("s", &sandbox.url(), LONG_TTL, &["subscribe t"])?,

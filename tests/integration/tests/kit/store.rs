@@ -17,11 +17,19 @@ pub(crate) trait Store: Sized {
     /// The maximum number of requests allowed per 5 s when five members reconnect after an outage.
     const STORM: u64;
 
+    /// Whether a best-effort subscriber receives the messages sent during a short disconnect.
+    const BUS_CATCHES_UP: bool = false;
+
     /// Returns one sandbox per client library on the shared server, or none if there is no server.
     fn each() -> impl Iterator<Item = Self>;
 
     /// Like `each`, but also covers each kind of lease.
     fn each_kind_of_lease() -> impl Iterator<Item = Self> {
+        Self::each()
+    }
+
+    /// Like `each`, but returns nothing if the store has no bus.
+    fn each_with_bus() -> impl Iterator<Item = Self> {
         Self::each()
     }
 

@@ -12,7 +12,7 @@ use super::protocol::{Client, TTL, serve};
 use crate::postgres::baseline::{Session, session};
 
 pub(super) const LOCK: &str = "coordinator-lock";
-pub(super) const ELECTION: &str = "coordinator-election";
+pub(crate) const ELECTION: &str = "coordinator-election";
 pub(super) const ADVISORY: &str = "advisory-lock";
 
 /// Runs a client if the arguments are `CLIENT URL NAME`.

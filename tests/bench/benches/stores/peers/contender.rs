@@ -19,7 +19,7 @@ const SHARE_STDIN: &str = r#"exec "$0" "$@" 3<&0"#;
 const HOLD: &str = "echo acquired; read -r _ <&3";
 
 /// A way to take a lock.
-pub(super) struct Tool {
+pub(crate) struct Tool {
     pub(super) label: String,
     pub(super) kind: Kind,
     program: PathBuf,
@@ -35,7 +35,7 @@ pub(super) enum Kind {
 }
 
 impl Tool {
-    pub(super) fn library(label: &str, program: PathBuf, client: &str, url: &str) -> Self {
+    pub(crate) fn library(label: &str, program: PathBuf, client: &str, url: &str) -> Self {
         Self {
             kind: Kind::Library,
             ..Self::wrapper(label, program, &[client, url, NAME])

@@ -17,14 +17,14 @@ const SETTLE_STEP: Duration = Duration::from_millis(7);
 const MIN_KILL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The holder of a lock, and its successor.
-pub(super) struct Pair<'a> {
+pub(crate) struct Pair<'a> {
     holder: Contender<'a>,
     standby: Contender<'a>,
     settle: Duration,
 }
 
 impl<'a> Pair<'a> {
-    pub(super) async fn start(tool: &'a Tool, name: &str) -> Result<Self> {
+    pub(crate) async fn start(tool: &'a Tool, name: &str) -> Result<Self> {
         let mut holder = Contender::start(tool, name).await?;
         let standby = Contender::start(tool, name).await?;
         holder.request()?;
@@ -37,7 +37,7 @@ impl<'a> Pair<'a> {
     }
 
     /// Releases the lock to the standby, and returns the failover time in seconds.
-    pub(super) async fn hand_off(&mut self) -> Result<f64> {
+    pub(crate) async fn hand_off(&mut self) -> Result<f64> {
         self.standby.request()?;
         sleep(self.settle).await;
         self.settle += SETTLE_STEP;
@@ -45,7 +45,7 @@ impl<'a> Pair<'a> {
         self.promote_standby(stopped_at).await
     }
 
-    pub(super) async fn end(mut self) -> Result<()> {
+    pub(crate) async fn end(mut self) -> Result<()> {
         self.holder.release().await.map(drop)
     }
 
@@ -59,7 +59,7 @@ impl<'a> Pair<'a> {
 
 /// Kills every holder, and returns the failover times in seconds. The leases expire concurrently.
 /// The kills span at least one renewal interval, so that they hit leases of different ages.
-pub(super) async fn kill_holders(pairs: &mut [Pair<'_>]) -> Result<Vec<f64>> {
+pub(crate) async fn kill_holders(pairs: &mut [Pair<'_>]) -> Result<Vec<f64>> {
     let interval = MIN_KILL_INTERVAL.max(TTL / 3 / u32::try_from(pairs.len())?);
     let mut killed_at = Vec::new();
     for pair in &mut *pairs {

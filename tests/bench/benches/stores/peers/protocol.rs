@@ -18,12 +18,13 @@ use tokio::sync::mpsc;
 
 /// The TTL of every lease. It is the default of both Coordinator and `etcdctl lock`.
 pub(crate) const TTL: Duration = Duration::from_secs(10);
-/// Enough cycles to open connections and for Postgres to cache its query plans.
-const WARM_UP_CYCLES: usize = 10;
 
 /// A library's handle to one lock or election.
 pub(crate) trait Client {
     type Guard;
+
+    /// Enough cycles to open connections and for Postgres to cache its query plans.
+    const WARM_UP_CYCLES: usize = 10;
 
     async fn acquire(&self) -> Result<Self::Guard>;
 
@@ -39,8 +40,8 @@ pub(crate) fn serve<C: Client>(
     runtime.block_on(async { run_commands(&connect.await?, now).await })
 }
 
-async fn run_commands(client: &impl Client, now: fn() -> Duration) -> Result<()> {
-    for _ in 0..WARM_UP_CYCLES {
+async fn run_commands<C: Client>(client: &C, now: fn() -> Duration) -> Result<()> {
+    for _ in 0..C::WARM_UP_CYCLES {
         client.release(client.acquire().await?).await?;
     }
     let mut commands = stdin_lines();

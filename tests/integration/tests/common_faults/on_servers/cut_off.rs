@@ -84,6 +84,8 @@ async fn e5_a_successor_waits_out_a_leader_with_half_closed_connections() -> Tes
     for sandbox in Sandbox::each() {
         let mut pair = Pair::at(sandbox).await?;
         let cut = now();
+        // A connection pool could otherwise renew the lease on a new connection.
+        pair.proxy.set(Direction::Both, Mode::Hold);
         pair.proxy.close_server_side().await;
         let took = pair.taken_over(cut).await?;
         println!("E5 failover after a half-close, {}: {took:?}", pair.sandbox);
@@ -117,7 +119,7 @@ async fn e16_late_renewals_have_no_effect() -> Tested {
 /// a takeover.
 #[tokio::test]
 async fn e16_late_heartbeats_do_not_revive_a_term() -> Tested {
-    for sandbox in Sandbox::each() {
+    for sandbox in Sandbox::each_with_bus() {
         let (mut members, mut proxies) = (Vec::new(), Vec::new());
         for name in ["a", "b", "c"] {
             let proxy = Proxy::before(sandbox.server()).await?;

@@ -1,0 +1,185 @@
+//! Sends requests to the API server, and interprets their status codes.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use coordinator_backend_kit::{LoginRefused, StoreError};
+use coordinator_core::__private::excerpt;
+use coordinator_core::{BoxError, Bytes};
+use http::header::{ACCEPT, CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
+use http::{Method, Request, Response, StatusCode};
+use kube::client::Body;
+use kube::core::Status;
+use serde::de::DeserializeOwned;
+use tokio::sync::SemaphorePermit;
+use tokio::time::Instant;
+
+use crate::connection::Connection;
+use crate::error::{ConnectError, from_transport, unavailable};
+use crate::lane::{Lane, Lanes};
+
+/// How long a request may wait out throttling. The kit cancels it after 5 s.
+const THROTTLE_TIMEOUT: Duration = Duration::from_millis(3_500);
+
+pub(crate) struct Api {
+    pub(crate) connection: Connection,
+    pub(crate) namespace: String,
+    pub(crate) lanes: Lanes,
+}
+
+impl Api {
+    pub(crate) fn new(connection: Connection, namespace: String) -> Self {
+        Self {
+            connection,
+            namespace,
+            lanes: Lanes::new(),
+        }
+    }
+
+    /// Returns the path of the namespace's Leases.
+    pub(crate) fn leases(&self) -> String {
+        format!(
+            "/apis/coordination.k8s.io/v1/namespaces/{}/leases",
+            self.namespace
+        )
+    }
+
+    /// Returns the response, or `None` if the Lease doesn't exist or a precondition failed.
+    pub(crate) async fn call<T: DeserializeOwned>(
+        &self,
+        lane: &Lane,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Option<T>, BoxError> {
+        let Some((response, _permit)) = self.send(lane, method, path, body).await? else {
+            return Ok(None);
+        };
+        let parsed = serde_json::from_slice(&self.read(response).await?);
+        parsed.map(Some).map_err(|error| {
+            format!(
+                "unexpected response from {}: {error}",
+                self.connection.server
+            )
+            .into()
+        })
+    }
+
+    /// Reads a collection or another resource that always exists.
+    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, BoxError> {
+        let found = self
+            .call(&self.lanes.lists, Method::GET, path, Bytes::new())
+            .await?;
+        found.ok_or_else(|| self.not_served(path))
+    }
+
+    /// Opens a streaming response, which doesn't count as a request in flight.
+    pub(crate) async fn stream(&self, path: &str) -> Result<Body, BoxError> {
+        let found = self
+            .send(&self.lanes.lists, Method::GET, path, Bytes::new())
+            .await?;
+        found.map(|it| it.0).ok_or_else(|| self.not_served(path))
+    }
+
+    /// Sends a request, and repeats it only after a response that proves it had no effect.
+    async fn send<'a>(
+        &self,
+        lane: &'a Lane,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Option<(Body, SemaphorePermit<'a>)>, BoxError> {
+        let (deadline, mut may_reauthenticate) = (Instant::now() + THROTTLE_TIMEOUT, true);
+        loop {
+            let (permit, copies) = (lane.enter(deadline).await?, Arc::new(AtomicU32::new(0)));
+            let request = Request::builder()
+                .method(&method)
+                .uri(path)
+                .header(ACCEPT, "application/json")
+                .header(CONTENT_TYPE, "application/json")
+                .header(
+                    USER_AGENT,
+                    concat!("coordinator/", env!("CARGO_PKG_VERSION")),
+                )
+                .extension(CopyCounter(copies.clone()))
+                .body(body.clone().into())?;
+            let response = match self.connection.send(request).await {
+                Ok(response) if response.status().is_success() => {
+                    return Ok(Some((response.into_body(), permit)));
+                }
+                _ if method != Method::GET && copies.load(Ordering::Relaxed) > 1 => {
+                    return Err(
+                        "the client retried a write that may already have been applied".into(),
+                    );
+                }
+                failed => failed?,
+            };
+            let (code, pause) = (response.status(), retry_after(&response));
+            let text = self.read(response.into_body()).await?;
+            match code {
+                StatusCode::TOO_MANY_REQUESTS => lane.pause(pause.unwrap_or_default()),
+                StatusCode::UNAUTHORIZED if may_reauthenticate => may_reauthenticate = false,
+                _ => return self.error(&method, code, &text).map_or(Ok(None), Err),
+            }
+        }
+    }
+
+    async fn read(&self, body: Body) -> Result<Bytes, BoxError> {
+        let bytes = body.collect_bytes().await;
+        bytes.map_err(|error| from_transport(&error, &self.connection.server))
+    }
+
+    /// Classifies an unsuccessful response. Returns `None` for a missing Lease or a conflict.
+    fn error(&self, method: &Method, code: StatusCode, text: &[u8]) -> Option<BoxError> {
+        let status: Status = serde_json::from_slice(text).unwrap_or_default();
+        let (server, namespace) = (&self.connection.server, self.namespace.clone());
+        let message = excerpt(&status.message);
+        let summary = format!("{server} returned {code}: {message}");
+        let summary = summary.trim_end_matches([':', ' ']);
+        // Check the kind, so that a load balancer's 404 doesn't look like data loss.
+        let kind = status.details.as_ref().map_or("", |it| &it.kind);
+        Some(match (code.as_u16(), kind) {
+            (404, "leases") => return None,
+            (409, _) if method != Method::GET => return None,
+            (404, "namespaces") => unavailable(ConnectError::NoNamespace { namespace }),
+            (401, _) => unavailable(LoginRefused::new(format!(
+                "{server} rejected the credentials; renew the token or client certificate"
+            ))),
+            // This is retryable, because a restarted API server denies requests until it has loaded
+            // its Roles.
+            (403, _) if status.message.contains(" cannot ") => {
+                unavailable(ConnectError::Forbidden(format!(
+                    "{message}; check that namespace `{namespace}` exists, and bind a Role that \
+                 allows get, list, watch, create, update and delete on its `leases`"
+                )))
+            }
+            (403, _) => unavailable(ConnectError::Forbidden(format!(
+                "{summary}; check the status, quotas and admission policies of namespace \
+                 `{namespace}`"
+            ))),
+            (400 | 413 | 422, _) => StoreError::rejected(summary).into(),
+            _ => summary.into(),
+        })
+    }
+
+    fn not_served(&self, path: &str) -> BoxError {
+        format!("{} does not serve `{path}`", self.connection.server).into()
+    }
+}
+
+fn retry_after(response: &Response<Body>) -> Option<Duration> {
+    let seconds = response.headers().get(RETRY_AFTER)?.to_str().ok()?;
+    seconds.parse().ok().map(Duration::from_secs)
+}
+
+/// Detects retries inside an application's client, whose retry layer copies the request's
+/// extensions before each attempt. A retried write can conflict with its own first attempt.
+struct CopyCounter(Arc<AtomicU32>);
+
+impl Clone for CopyCounter {
+    fn clone(&self) -> Self {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        Self(self.0.clone())
+    }
+}

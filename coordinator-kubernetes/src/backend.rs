@@ -1,0 +1,130 @@
+//! Connects to a cluster and builds the backend.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_backend_kit::clockless::{ClocklessBackend, ClocklessStore as _, RecordName};
+use coordinator_backend_kit::lenient_timeout;
+use coordinator_core::{Backend, BoxError};
+use k8s_openapi::apimachinery::pkg::version::Info;
+use kube::Client;
+
+use crate::api::Api;
+use crate::config::{KubernetesConfig, check_label};
+use crate::connection::Connection;
+use crate::error::ConnectError;
+use crate::names::Names;
+use crate::store::LeaseStore;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A backend that stores its records in one namespace's Leases. Clones share a client and a watch.
+#[derive(Clone)]
+pub struct KubernetesBackend {
+    backend: Backend,
+    api: Arc<Api>,
+}
+
+impl KubernetesBackend {
+    /// Connects with a kubeconfig or the pod's service account, and checks its permissions. If the
+    /// API server later rejects the credentials, the backend reloads them.
+    ///
+    /// This installs ring as the process's default rustls provider, unless one is installed already.
+    pub async fn connect(config: KubernetesConfig) -> Result<Self, ConnectError> {
+        config.check()?;
+        let connection = Connection::open(config.clone()).await?;
+        Box::pin(Self::open(connection, config)).await
+    }
+
+    /// Like [`connect`](Self::connect), but uses your client and ignores the `kubeconfig`,
+    /// `context` and `server` settings.
+    ///
+    /// The client is responsible for refreshing its credentials, and its runtime must outlive the
+    /// backend. kube's retry layer is safe to use: if a retried write fails, the backend reports an
+    /// unknown outcome. A custom retry layer must likewise clone the request's extensions before
+    /// every attempt.
+    pub async fn with_client(
+        client: Client,
+        config: KubernetesConfig,
+    ) -> Result<Self, ConnectError> {
+        config.check()?;
+        Box::pin(Self::open(Connection::with_client(client), config)).await
+    }
+
+    /// Returns the namespace that holds the Leases.
+    pub fn namespace(&self) -> &str {
+        &self.api.namespace
+    }
+
+    /// Returns the client that the backend currently uses. Reloading credentials replaces it.
+    pub fn client(&self) -> Client {
+        self.api.connection.client()
+    }
+
+    /// Fetches the API server's version, such as `v1.34.3`.
+    pub async fn server_version(&self) -> Result<String, ConnectError> {
+        Ok(in_time(Box::pin(self.api.get::<Info>("/version")))
+            .await?
+            .git_version)
+    }
+
+    async fn open(connection: Connection, config: KubernetesConfig) -> Result<Self, ConnectError> {
+        let saves_per_second = config.saves_per_second()?;
+        let namespace = config
+            .namespace
+            .unwrap_or_else(|| connection.client().default_namespace().to_owned());
+        check_label("namespace", &namespace)?;
+        let (api, prefix) = (
+            Arc::new(Api::new(connection, namespace.clone())),
+            config.prefix,
+        );
+        let store = LeaseStore::new(api.clone(), Names::new(&prefix, &config.shared_leases));
+        if !config.migrate
+            && in_time(store.load(&RecordName::identity()))
+                .await?
+                .is_none()
+        {
+            return Err(ConnectError::NotInitialized { namespace, prefix });
+        }
+        // The ID omits the server's address, which differs inside and outside the cluster.
+        let mut builder = ClocklessBackend::new(format!("kubernetes:{namespace}?prefix={prefix}"))
+            .trust_empty_store(config.trust_empty_store)
+            .cleanup(config.cleanup)
+            .checkpoint_rate(saves_per_second);
+        if let Some(max_ttl) = config.max_ttl {
+            builder = builder.max_ttl(max_ttl);
+        }
+        let backend = builder
+            .connect(store)
+            .await
+            .map_err(ConnectError::from_request)?;
+        Ok(Self { backend, api })
+    }
+}
+
+impl From<KubernetesBackend> for Backend {
+    fn from(kubernetes: KubernetesBackend) -> Self {
+        kubernetes.backend
+    }
+}
+
+impl fmt::Debug for KubernetesBackend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KubernetesBackend")
+            .field("namespace", &self.namespace())
+            .finish_non_exhaustive()
+    }
+}
+
+async fn in_time<T>(call: impl Future<Output = Result<T, BoxError>>) -> Result<T, ConnectError> {
+    let response = lenient_timeout(REQUEST_TIMEOUT, call)
+        .await
+        .unwrap_or_else(|_| {
+            Err(
+                format!("the Kubernetes API server did not respond within {REQUEST_TIMEOUT:?}")
+                    .into(),
+            )
+        });
+    response.map_err(ConnectError::from_request)
+}

@@ -1,0 +1,184 @@
+//! Holds the client, and replaces it if its credentials, connections or runtime stop working.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use coordinator_backend_kit::Mutex;
+use coordinator_core::BoxError;
+use http::{Request, Response, StatusCode};
+use k8s_openapi::jiff::Timestamp;
+use kube::Client;
+use kube::client::Body;
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, timeout};
+
+use crate::config::KubernetesConfig;
+use crate::discovery::Cluster;
+use crate::error::{ConnectError, from_transport};
+
+const SERVER: &str = "the Kubernetes API server";
+/// Limits how often a credential plugin runs while authentication is failing.
+const REBUILD_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a request waits for a new client before it uses the old one.
+const REBUILD_WAIT: Duration = Duration::from_millis(250);
+/// How long the server must be silent before the pooled connections are presumed dead.
+const SILENCE: Duration = Duration::from_secs(1);
+
+pub(crate) struct Connection {
+    /// Describes the server in errors.
+    pub(crate) server: String,
+    current: Arc<Mutex<Arc<Session>>>,
+    /// `None` if the application provided the client.
+    rebuilder: Option<Arc<tokio::sync::Mutex<Rebuilder>>>,
+}
+
+struct Rebuilder {
+    cluster: Cluster,
+    not_before: Instant,
+}
+
+impl Connection {
+    pub(crate) async fn open(config: KubernetesConfig) -> Result<Self, ConnectError> {
+        let open = move || {
+            let (cluster, not_before) = (Cluster::discover(&config)?, Instant::now());
+            let mut connection = Self::with_client(cluster.client()?);
+            connection.server = format!("{SERVER} at {}", cluster.address());
+            connection.rebuilder = Some(Arc::new(
+                Rebuilder {
+                    cluster,
+                    not_before,
+                }
+                .into(),
+            ));
+            Ok(connection)
+        };
+        spawn_blocking(open)
+            .await
+            .map_err(ConnectError::from_request)?
+    }
+
+    pub(crate) fn with_client(client: Client) -> Self {
+        Self {
+            server: SERVER.to_owned(),
+            current: Arc::new(Mutex::new(Session::start(client))),
+            rebuilder: None,
+        }
+    }
+
+    pub(crate) fn client(&self) -> Client {
+        self.session().client.clone()
+    }
+
+    pub(crate) async fn send(&self, request: Request<Body>) -> Result<Response<Body>, BoxError> {
+        if self.session().runtime.is_closed() {
+            self.rebuild().await;
+        } else if self.session().needs_rebuild() && !self.is_rebuilding() {
+            timeout(REBUILD_WAIT, self.rebuild()).await.ok();
+        }
+        let session = self.session();
+        let _in_flight = InFlight {
+            session: &session,
+            responses: session.responses.load(Ordering::Relaxed),
+            sent_at: Instant::now(),
+        };
+        let response = session.client.send(request).await;
+        let response = response.map_err(|error| from_transport(&error, &self.server))?;
+        session.responses.fetch_add(1, Ordering::Relaxed);
+        if response.status() == StatusCode::UNAUTHORIZED {
+            session.is_stale.store(true, Ordering::Relaxed);
+        }
+        Ok(response)
+    }
+
+    fn session(&self) -> Arc<Session> {
+        self.current.lock().clone()
+    }
+
+    fn is_rebuilding(&self) -> bool {
+        self.rebuilder
+            .as_ref()
+            .is_some_and(|it| it.try_lock().is_err())
+    }
+
+    /// Replaces the client if possible. This completes even if the caller is canceled, because a
+    /// credential plugin can take longer than a request's timeout.
+    async fn rebuild(&self) {
+        let Some(rebuilder) = self.rebuilder.clone() else {
+            return;
+        };
+        let mut rebuilder = rebuilder.lock_owned().await;
+        let (session, current) = (self.session(), self.current.clone());
+        let is_due = rebuilder.not_before <= Instant::now() || session.runtime.is_closed();
+        if !(is_due && session.needs_rebuild()) {
+            return;
+        }
+        let rebuild = move || {
+            rebuilder.cluster.reload();
+            match rebuilder.cluster.client() {
+                Ok(client) => *current.lock() = Session::start(client),
+                Err(error) => {
+                    // Keep using the old client until it fails again.
+                    session.is_stale.store(false, Ordering::Relaxed);
+                    if !session.has_warned.swap(true, Ordering::Relaxed) {
+                        tracing::warn!(%error, "cannot reload the Kubernetes credentials");
+                    }
+                }
+            }
+            rebuilder.not_before = Instant::now() + REBUILD_INTERVAL;
+        };
+        spawn_blocking(rebuild).await.ok();
+    }
+}
+
+/// One client, with its credentials and connection pool.
+struct Session {
+    client: Client,
+    responses: AtomicU64,
+    is_stale: AtomicBool,
+    has_warned: AtomicBool,
+    /// Closes when the runtime that runs the client's worker task shuts down.
+    runtime: oneshot::Sender<()>,
+}
+
+impl Session {
+    fn start(client: Client) -> Arc<Self> {
+        let (runtime, dropped) = oneshot::channel();
+        tokio::spawn(dropped);
+        Arc::new(Self {
+            client,
+            responses: 0.into(),
+            is_stale: false.into(),
+            has_warned: false.into(),
+            runtime,
+        })
+    }
+
+    fn needs_rebuild(&self) -> bool {
+        self.is_stale.load(Ordering::Relaxed)
+            || self.runtime.is_closed()
+            || self
+                .client
+                .valid_until()
+                .is_some_and(|it| it <= Timestamp::now())
+    }
+}
+
+/// Discards the pool if a request ends without the server having responded to anything. Otherwise,
+/// each idle connection to a dead API server would cost another timeout.
+struct InFlight<'a> {
+    session: &'a Session,
+    responses: u64,
+    sent_at: Instant,
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        if self.session.responses.load(Ordering::Relaxed) == self.responses
+            && self.sent_at.elapsed() >= SILENCE
+        {
+            self.session.is_stale.store(true, Ordering::Relaxed);
+        }
+    }
+}

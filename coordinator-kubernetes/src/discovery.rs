@@ -1,0 +1,159 @@
+//! Builds a client from a kubeconfig or the pod's service account. All calls are blocking.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+use std::{env, io};
+
+use http::Uri;
+use hyper_util::client::proxy::matcher::Matcher;
+use kube::config::{Kubeconfig, KubeconfigError};
+use kube::{Client, Config};
+
+use crate::config::KubernetesConfig;
+use crate::error::{ConnectError, login_refused};
+
+/// Shorter than the kit's request timeout, so that an unsent write isn't reported as indeterminate.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The cluster that was selected at startup.
+pub(crate) struct Cluster {
+    config: Config,
+    server: Uri,
+    path: Option<PathBuf>,
+    /// `None` when using the pod's service account.
+    context: Option<String>,
+}
+
+impl Cluster {
+    pub(crate) fn discover(settings: &KubernetesConfig) -> Result<Self, ConnectError> {
+        let path = settings.kubeconfig.clone();
+        let is_explicit = path.is_some()
+            || settings.context.is_some()
+            || env::var_os("KUBECONFIG").is_some_and(|it| !it.is_empty());
+        let (config, context) = match load(path.as_ref(), settings.context.clone()) {
+            Ok(loaded) => loaded,
+            Err(error) if is_missing(&error) && !is_explicit => (in_cluster()?, None),
+            Err(error) => return Err(bad_kubeconfig(&error)),
+        };
+        let server = settings
+            .server_uri()?
+            .unwrap_or_else(|| config.cluster_url.clone());
+        Ok(Self {
+            config,
+            server,
+            path,
+            context,
+        })
+    }
+
+    pub(crate) fn address(&self) -> &str {
+        let authority = self.server.authority().map_or("", |it| it.as_str());
+        authority.rsplit('@').next().unwrap_or_default()
+    }
+
+    /// Rereads the kubeconfig, unless it is unreadable or now points at another cluster.
+    pub(crate) fn reload(&mut self) {
+        if self.context.is_some()
+            && let Ok((config, _)) = load(self.path.as_ref(), self.context.clone())
+            && config.cluster_url == self.config.cluster_url
+        {
+            self.config = config;
+        }
+    }
+
+    /// Builds a client, which reads the token file or runs the credential plugin.
+    pub(crate) fn client(&self) -> Result<Client, ConnectError> {
+        // kube uses the process's default provider, and panics if rustls has two to choose from.
+        rustls::crypto::ring::default_provider()
+            .install_default()
+            .ok();
+        let mut config = self.config.clone();
+        config.cluster_url = self.server.clone();
+        config.connect_timeout = Some(CONNECT_TIMEOUT);
+        // kube would resend a write after a 503 or 504, although it may have been applied.
+        config.default_retry = false;
+        Client::try_from(config).map_err(|error| match error {
+            kube::Error::Auth(error) => ConnectError::LoginRefused(login_refused(&error)),
+            // These messages quote the proxy's password.
+            kube::Error::ProxyProtocolDisabled { .. }
+            | kube::Error::ProxyProtocolUnsupported { .. } => {
+                ConnectError::BadKubeconfig("unsupported proxy; use an HTTP or HTTPS proxy".into())
+            }
+            other => ConnectError::BadKubeconfig(other.to_string()),
+        })
+    }
+}
+
+/// Returns a kubeconfig's settings and the name of the context that they came from.
+fn load(
+    path: Option<&PathBuf>,
+    context: Option<String>,
+) -> Result<(Config, Option<String>), KubeconfigError> {
+    let mut file = path.map_or_else(Kubeconfig::read, Kubeconfig::read_from)?;
+    let context = context.or(file.current_context.take());
+    file.current_context.clone_from(&context);
+    let has_proxy = configured_proxy(&file).is_some();
+    let mut config = Config::try_from(file)?;
+    if !has_proxy && bypasses_proxy(&config.cluster_url) {
+        config.proxy_url = None;
+    }
+    Ok((config, context))
+}
+
+fn configured_proxy(file: &Kubeconfig) -> Option<&String> {
+    let current = file.current_context.as_ref()?;
+    let context = file
+        .contexts
+        .iter()
+        .find(|it| it.name == *current)?
+        .context
+        .as_ref()?;
+    let cluster = file.clusters.iter().find(|it| it.name == context.cluster)?;
+    cluster.cluster.as_ref()?.proxy_url.as_ref()
+}
+
+/// kube applies `HTTPS_PROXY` to every server, whereas kubectl exempts loopback and `NO_PROXY`.
+fn bypasses_proxy(server: &Uri) -> bool {
+    let host = server.host().unwrap_or_default().trim_matches(['[', ']']);
+    host == "localhost"
+        || host.parse().is_ok_and(|it: IpAddr| it.is_loopback())
+        || Matcher::from_env().intercept(server).is_none()
+}
+
+fn is_missing(error: &KubeconfigError) -> bool {
+    matches!(error, KubeconfigError::FindPath)
+        || matches!(error, KubeconfigError::ReadConfig(cause, _) if matches!(
+            cause.kind(),
+            // A container's user often can't enter its home directory.
+            io::ErrorKind::NotFound | io::ErrorKind::NotADirectory | io::ErrorKind::PermissionDenied
+        ))
+}
+
+fn in_cluster() -> Result<Config, ConnectError> {
+    Config::incluster().map_err(|error| {
+        ConnectError::BadKubeconfig(format!(
+            "found neither a readable ~/.kube/config nor a pod's service account ({error}); set \
+             KUBECONFIG, or use `kubernetes:?kubeconfig=PATH`"
+        ))
+    })
+}
+
+fn bad_kubeconfig(error: &KubeconfigError) -> ConnectError {
+    ConnectError::BadKubeconfig(match error {
+        // The parser's message quotes the file, which can contain secrets.
+        KubeconfigError::Parse(_) => {
+            "the kubeconfig is malformed; check it with `kubectl config view`".to_owned()
+        }
+        KubeconfigError::ReadConfig(cause, path) => {
+            format!("cannot read the kubeconfig `{}`: {cause}", path.display())
+        }
+        KubeconfigError::CurrentContextNotSet => {
+            "the kubeconfig has no current context; select one with `context=NAME`".to_owned()
+        }
+        KubeconfigError::LoadContext(name) => {
+            format!("the kubeconfig has no context `{name}`; see `kubectl config get-contexts`")
+        }
+        other => other.to_string(),
+    })
+}

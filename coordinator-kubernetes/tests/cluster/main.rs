@@ -1,0 +1,16 @@
+//! Kubernetes-specific behavior, tested on a real API server.
+#![cfg(unix)]
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    reason = "test code"
+)]
+
+mod client_go;
+mod connecting;
+mod objects;
+mod recovery;
+mod requests;
+mod sandbox;
+mod watches;
