@@ -1,0 +1,56 @@
+//! The MySQL and MariaDB backend for Coordinator.
+//!
+//! It provides elections, locks, membership, sharding, checkpoints and the bus on MySQL 8 or
+//! MariaDB 10.6 and later. [`Fence`] and [`SaveIn`] protect your own sqlx transactions.
+//!
+//! Most applications enable the `mysql` feature of `coordinator-node` and connect to a URL. To
+//! configure the backend in code, use [`MySqlConfig`]:
+//!
+//! ```no_run
+//! # async fn example() -> Result<(), coordinator_mysql::ConnectError> {
+//! use coordinator_mysql::{MySqlBackend, MySqlConfig};
+//!
+//! let config = MySqlConfig::from_url("mysql://app@db/shop")?.prefix("billing");
+//! // Pass this to `NodeBuilder::backend`.
+//! let backend = MySqlBackend::connect(config).await?;
+//! # Ok(()) }
+//! ```
+//!
+//! # Design
+//!
+//! Each lease, member, assignment and checkpoint is a row. A request reads the row and the server's
+//! clock, and writes the row back if it hasn't changed. Every statement runs in autocommit mode, so
+//! a frozen process never holds a row lock. MySQL has no notifications, so one query per process
+//! polls everything that the process is waiting for.
+//!
+//! See `docs/mysql.md` in the repository for URL parameters, privileges, backups and limits.
+
+mod address;
+mod assignments;
+mod backend;
+mod bus;
+mod checkpoints;
+mod config;
+mod connector;
+mod error;
+mod feeds;
+mod fence;
+mod identity;
+mod inspection;
+mod janitor;
+mod leases;
+mod members;
+mod messages;
+mod poller;
+mod pool;
+mod records;
+mod schema;
+mod server;
+mod statement;
+mod task;
+
+pub use backend::MySqlBackend;
+pub use config::MySqlConfig;
+pub use coordinator_backend_kit::{CredentialProvider, Credentials, LoginRefused};
+pub use error::ConnectError;
+pub use fence::{Fence, FenceError, SaveIn};

@@ -31,6 +31,8 @@ mod command;
 mod effects;
 mod leases;
 mod messages;
+#[cfg(feature = "mysql")]
+mod mysql;
 mod projections;
 mod reporter;
 mod shards;
@@ -153,6 +155,8 @@ impl Work {
             "resign" => drop(self.ends.remove(command.subject()?)),
             "shards" => self.spawn(shards::run(node, command)),
             "project" => self.spawn(projections::run(node, command)),
+            #[cfg(feature = "mysql")]
+            "project-mysql" => self.spawn(mysql::run(node, command)),
             "effects" => self.spawn(effects::run(node, command)),
             "publish" => self.spawn(messages::publish(node, command)),
             "subscribe" => self.spawn(messages::subscribe(node, command)),

@@ -120,10 +120,7 @@ async fn b8_a_best_effort_subscriber_that_is_cut_off_learns_how_many_it_lost() -
             COUNT + 1
         );
         assert_eq!(numbers.len() as u64 + missing, COUNT + 1, "{reported:?}");
-        assert!(
-            missing > 0,
-            "the test should have lost at least one message"
-        );
+        assert_eq!(missing == 0, Sandbox::BUS_CATCHES_UP, "{missing} were lost");
     }
     Ok(())
 }

@@ -73,10 +73,10 @@ async fn a_server_that_hangs_up_or_sends_garbage_is_a_transient_error() -> Teste
 async fn a_wrong_url_scheme_and_a_zero_max_ttl_are_rejected() -> Tested {
     let unused = Port::free()?;
     let address = format!("127.0.0.1:{}", unused.number());
-    let mysql = format!("mysql://me:{SECRET}@{address}/db");
-    let (error, _) = refusal(mysql.as_str()).await;
+    let oracle = format!("oracle://me:{SECRET}@{address}/db");
+    let (error, _) = refusal(oracle.as_str()).await;
     assert!(matches!(error, ConnectError::BadUrl { .. }), "{error:?}");
-    start_refusal(&mysql).await;
+    start_refusal(&oracle).await;
     for url in Sandbox::urls(&address) {
         let (error, text) = refusal(Config::from_url(&url)?.max_ttl(Duration::ZERO)).await;
         assert!(

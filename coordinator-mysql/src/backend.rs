@@ -1,0 +1,125 @@
+//! Connects to the server and assembles the backend.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_backend_kit::{StoreAdapter, StoreInfo};
+use coordinator_core::{Backend, Guarantees, StoreId};
+
+use crate::address::store_id;
+use crate::assignments::Assignments;
+use crate::bus::Bus;
+use crate::checkpoints::Checkpoints;
+use crate::config::MySqlConfig;
+use crate::error::ConnectError;
+use crate::identity::Identity;
+use crate::leases::Leases;
+use crate::members::Members;
+use crate::poller::Poller;
+use crate::pool::Pool;
+use crate::records::Records;
+use crate::task::Task;
+use crate::{janitor, schema};
+
+/// A backend on MySQL or MariaDB that implements all five traits. Clones share their connections.
+#[derive(Clone)]
+pub struct MySqlBackend {
+    store: Arc<Store>,
+    parts: Backend,
+}
+
+struct Store {
+    id: StoreId,
+    records: Arc<Records>,
+    _janitor: Arc<Task>,
+}
+
+impl MySqlBackend {
+    /// Connects to the server, creating the tables if necessary.
+    pub async fn connect(config: MySqlConfig) -> Result<Self, ConnectError> {
+        config.check()?;
+        let pool = Pool::new(config);
+        let config = pool.config();
+        let identity = Identity::open(pool.clone()).await;
+        let identity =
+            identity.map_err(|error| ConnectError::from_store(config.address(), &error))?;
+        let id = store_id(identity.known().store, config.database(), &config.prefix);
+        let records = Arc::new(Records {
+            pool: pool.clone(),
+            identity,
+            poller: Poller::new(pool.clone()),
+            announcing: tokio::sync::Mutex::default(),
+        });
+        let janitor = Arc::new(Task::default());
+        if config.cleanup {
+            janitor.keep_running(&pool.spawner, || janitor::run(records.clone()));
+        }
+        let store = Arc::new(Store {
+            id,
+            records: records.clone(),
+            _janitor: janitor.clone(),
+        });
+        let mut parts = Backend::from_locks(StoreAdapter::new(
+            Leases::new(records.clone()),
+            store.clone(),
+        ));
+        parts.members = Some(Arc::new(StoreAdapter::new(
+            Members(records.clone()),
+            store.clone(),
+        )));
+        parts.assignments = Some(Arc::new(StoreAdapter::new(
+            Assignments(records.clone()),
+            store.clone(),
+        )));
+        parts.checkpoints = Some(Arc::new(StoreAdapter::new(
+            Checkpoints(records.clone()),
+            store.clone(),
+        )));
+        parts.bus = Some(Arc::new(Bus::new(records, janitor)));
+        Ok(Self { store, parts })
+    }
+
+    /// Identifies the server's data, the database and the table prefix.
+    pub fn store(&self) -> StoreId {
+        self.store.id()
+    }
+
+    /// Returns the server's version as of the latest connection, such as `10.11.6-MariaDB`.
+    pub fn server_version(&self) -> String {
+        self.store.records.pool.server().version
+    }
+
+    /// Returns the version of the table layout.
+    pub fn schema_version(&self) -> u64 {
+        schema::VERSION
+    }
+}
+
+impl From<MySqlBackend> for Backend {
+    fn from(backend: MySqlBackend) -> Self {
+        backend.parts
+    }
+}
+
+impl fmt::Debug for MySqlBackend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MySqlBackend")
+            .field("store", &self.store.id)
+            .finish_non_exhaustive()
+    }
+}
+
+impl StoreInfo for Store {
+    fn id(&self) -> StoreId {
+        self.id.clone()
+    }
+
+    fn guarantees(&self) -> Guarantees {
+        self.records.pool.server().guarantees()
+    }
+
+    fn max_ttl(&self) -> Duration {
+        self.records.identity.known().max_ttl
+    }
+}

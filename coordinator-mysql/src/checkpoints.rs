@@ -1,0 +1,85 @@
+//! Checkpoint requests. A checkpoint's row is also its shard's fence (C1).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use coordinator_backend_kit::CheckpointRequests;
+use coordinator_core::rules::CheckpointRecord;
+use coordinator_core::{
+    Checkpoint, FencingToken, Group, Keyspace, Load, Save, ShardId, StoreTime, StoredCheckpoint,
+};
+
+use crate::address::Address;
+use crate::error::StoreResult;
+use crate::identity::HEADER;
+use crate::records::{Body, Change, Records, Stored};
+use crate::statement::Statement;
+
+impl Body for CheckpointRecord {
+    fn change(&self, old: &Stored<Self>) -> Change {
+        let fence = |it: &Self| it.stored().map(|it| it.fence.get());
+        Change {
+            claim: fence(self).filter(|new| Some(*new) > fence(&old.body)),
+            probe: Some("record"),
+            ..Change::default()
+        }
+    }
+}
+
+pub(crate) struct Checkpoints(pub(crate) Arc<Records>);
+
+impl CheckpointRequests for Checkpoints {
+    async fn load(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        token: FencingToken,
+    ) -> StoreResult<Load> {
+        let address = Address::checkpoint(group, keyspace, Some(shard));
+        let decide = |it: &mut CheckpointRecord, _| it.load(token);
+        Ok(self.0.update(&address, decide).await?.0)
+    }
+
+    async fn save(&self, new: &Checkpoint) -> StoreResult<Save> {
+        let address = Address::checkpoint(&new.group, &new.keyspace, Some(new.shard));
+        let decide = |it: &mut CheckpointRecord, _| it.save(new);
+        Ok(self.0.update(&address, decide).await?.0)
+    }
+
+    async fn list(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+    ) -> StoreResult<Option<BTreeMap<ShardId, StoredCheckpoint>>> {
+        let prefix = Address::checkpoint(group, keyspace, None);
+        let records = self.0.list::<CheckpointRecord>(&prefix, "").await?.records;
+        Ok(Some(
+            records
+                .iter()
+                .filter_map(|(shard, it)| shard.parse().ok().zip(it.stored()))
+                .collect(),
+        ))
+    }
+
+    async fn replace(
+        &self,
+        group: &Group,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        new: &StoredCheckpoint,
+    ) -> StoreResult<Option<bool>> {
+        let address = Address::checkpoint(group, keyspace, Some(shard));
+        let decide = |it: &mut CheckpointRecord, _| it.replace(new);
+        Ok(Some(self.0.update(&address, decide).await?.0))
+    }
+
+    async fn store_time(&self, _: &Group) -> StoreResult<Option<StoreTime>> {
+        let sql = format!("SELECT {HEADER}, i.intact_since FROM {{p}}_identity i");
+        let (_, rows) = self.0.identity.read(Statement::new(sql)).await?;
+        let (now, intact_since) = (rows[0].number(0)? / 1000, rows[0].number(4)? / 1000);
+        Ok(Some(
+            StoreTime::new(now).intact_since(Some(intact_since.min(now))),
+        ))
+    }
+}

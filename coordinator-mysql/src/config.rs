@@ -1,0 +1,276 @@
+//! Configuration and URL parsing.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use coordinator_backend_kit::__private::parse_duration;
+use coordinator_backend_kit::{CredentialProvider, Credentials};
+use coordinator_core::trust::MIN_TTL;
+use coordinator_core::{BoxError, percent_decoded};
+use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
+
+use crate::error::ConnectError;
+
+/// Table names are limited to 64 characters.
+const MAX_PREFIX_BYTES: usize = 48;
+
+/// Configuration for a MySQL backend. See the [crate documentation](crate) for an example.
+///
+/// Every setting except [`credentials`](Self::credentials) is also a URL parameter.
+#[derive(Clone)]
+pub struct MySqlConfig {
+    pub(crate) options: MySqlConnectOptions,
+    pub(crate) prefix: String,
+    pub(crate) max_ttl: Option<Duration>,
+    pub(crate) trust_empty_store: bool,
+    pub(crate) migrate: bool,
+    pub(crate) cleanup: bool,
+    pub(crate) poll_interval: Duration,
+    pub(crate) max_connections: usize,
+    pub(crate) connect_timeout: Duration,
+    pub(crate) credentials: Option<CredentialProvider>,
+    pub(crate) password_file: Option<PathBuf>,
+}
+
+impl MySqlConfig {
+    /// Creates a configuration from sqlx options, such as those of your application's pool. The
+    /// backend opens its own connections, so that a busy pool can't delay renewals.
+    pub fn new(options: MySqlConnectOptions) -> Self {
+        Self {
+            options,
+            prefix: "coordinator".to_owned(),
+            max_ttl: None,
+            trust_empty_store: false,
+            migrate: true,
+            cleanup: true,
+            poll_interval: Duration::from_millis(100),
+            max_connections: 4,
+            connect_timeout: Duration::from_secs(10),
+            credentials: None,
+            password_file: None,
+        }
+    }
+
+    /// Parses a `mysql://` or `mariadb://` URL, which may include sqlx's parameters.
+    ///
+    /// `ssl-ca` without `ssl-mode` implies `verify_identity`. `enable-cleartext-plugin=true` sends
+    /// the password unhashed, as IAM authentication requires, and implies the same mode.
+    pub fn from_url(url: &str) -> Result<Self, ConnectError> {
+        let bad = |reason: &str| ConnectError::BadUrl {
+            reason: reason.to_owned(),
+        };
+        let Some(("mysql" | "mariadb", rest)) = url.split_once("://") else {
+            return Err(bad("it must start with `mysql://` or `mariadb://`"));
+        };
+        let (base, query) = url.split_once('?').unwrap_or((url, ""));
+        // An unescaped password could otherwise appear in errors as a port, database or parameter.
+        let is_ambiguous = rest.contains('#')
+            || rest
+                .split_once(['/', '?'])
+                .is_some_and(|(_, tail)| tail.contains('@'));
+        let options = base.parse().ok().filter(|_| !is_ambiguous);
+        let mut config = Self::new(options.ok_or_else(|| {
+            bad("expected `mysql://user:password@host:port/database`, with special characters percent-encoded")
+        })?);
+        let mut parameters: Vec<_> = query
+            .split_terminator('&')
+            .map(|it| it.split_once('=').unwrap_or((it, "")))
+            .collect();
+        // An explicit mode overrides the one that `ssl-ca` implies.
+        parameters.sort_by_key(|(name, _)| matches!(*name, "ssl-mode" | "sslmode"));
+        let has_ca = parameters
+            .iter()
+            .any(|(name, _)| matches!(*name, "ssl-ca" | "sslca"));
+        for (name, value) in parameters {
+            let value = percent_decoded(value).ok_or("has invalid percent-encoding");
+            config = value
+                .and_then(|value| config.set(name, &value))
+                .map_err(|problem| bad(&format!("parameter `{name:.40}` {problem}")))?;
+        }
+        if has_ca
+            && !matches!(
+                config.options.get_ssl_mode(),
+                MySqlSslMode::VerifyCa | MySqlSslMode::VerifyIdentity
+            )
+        {
+            return Err(bad(
+                "this `ssl-mode` ignores `ssl-ca`; use `verify_identity`",
+            ));
+        }
+        config.check()?;
+        Ok(config)
+    }
+
+    /// Sets the prefix of the table names. Fleets with different prefixes are independent.
+    /// Default: `coordinator`.
+    pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
+        self.prefix = prefix.into();
+        self
+    }
+
+    /// Sets the maximum TTL, which is also the length of a quarantine. All processes must use the
+    /// same value. Default: the stored value, or 30 s for a new store.
+    pub fn max_ttl(mut self, max_ttl: Duration) -> Self {
+        self.max_ttl = Some(max_ttl);
+        self
+    }
+
+    /// Skips the quarantine if the store is empty at startup. Default: false.
+    ///
+    /// Without this option, a new store grants no leases for `max_ttl`, because it is
+    /// indistinguishable from a store that was wiped while leases were held.
+    pub fn trust_empty_store(mut self, trust: bool) -> Self {
+        self.trust_empty_store = trust;
+        self
+    }
+
+    /// Returns the value of [`trust_empty_store`](Self::trust_empty_store).
+    pub fn trusts_empty_store(&self) -> bool {
+        self.trust_empty_store
+    }
+
+    /// Sets whether to create missing tables. Default: true.
+    pub fn migrate(mut self, migrate: bool) -> Self {
+        self.migrate = migrate;
+        self
+    }
+
+    /// Sets whether this process deletes old locks, members and messages. Default: true.
+    pub fn cleanup(mut self, cleanup: bool) -> Self {
+        self.cleanup = cleanup;
+        self
+    }
+
+    /// Sets how often to poll for messages and changes. A shorter interval speeds up handoffs and
+    /// the bus. Each poll is one query per process. Default: 100 ms.
+    pub fn poll_interval(mut self, interval: Duration) -> Self {
+        self.poll_interval = interval;
+        self
+    }
+
+    /// Sets the connection limit. Connections are opened on demand. Default: 4.
+    pub fn max_connections(mut self, connections: usize) -> Self {
+        self.max_connections = connections;
+        self
+    }
+
+    /// Sets the timeout for fetching credentials and opening a connection. Default: 10 s.
+    pub fn connect_timeout(mut self, timeout: Duration) -> Self {
+        self.connect_timeout = timeout;
+        self
+    }
+
+    /// Reads the password from a file for each new connection.
+    pub fn password_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.password_file = Some(path.into());
+        self
+    }
+
+    /// Calls `provide` to get the credentials for each new connection. This takes precedence over
+    /// the URL's password and [`password_file`](Self::password_file).
+    pub fn credentials<F, E>(mut self, provide: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Credentials, E>> + Send + 'static,
+        E: Into<BoxError>,
+    {
+        self.credentials = Some(CredentialProvider::new(provide));
+        self
+    }
+
+    fn set(mut self, name: &str, value: &str) -> Result<Self, &'static str> {
+        let flag = value.parse::<bool>().or(Err("must be `true` or `false`"));
+        let seconds = value.parse().ok().map(Duration::from_secs);
+        let duration = parse_duration(value).ok_or("must be a duration, such as `500ms` or `10s`");
+        match name {
+            "prefix" => value.clone_into(&mut self.prefix),
+            "max_ttl" => self.max_ttl = Some(duration?),
+            "max_ttl_seconds" => self.max_ttl = Some(seconds.ok_or("must be an integer")?),
+            "trust_empty_store" => self.trust_empty_store = flag?,
+            "migrate" => self.migrate = flag?,
+            "cleanup" => self.cleanup = flag?,
+            "poll_interval" => self.poll_interval = duration?,
+            "max_connections" => {
+                self.max_connections = value.parse().or(Err("must be an integer"))?
+            }
+            "connect_timeout" => self.connect_timeout = seconds.map_or(duration, Ok)?,
+            "password_file" => self.password_file = Some(value.into()),
+            "socket" => self.options = self.options.socket(value),
+            "ssl-mode" | "sslmode" => {
+                let modes =
+                    "must be `disabled`, `preferred`, `required`, `verify_ca` or `verify_identity`";
+                self.options = self.options.ssl_mode(value.parse().or(Err(modes))?);
+            }
+            "ssl-ca" | "sslca" => {
+                self.options = self
+                    .options
+                    .ssl_ca(value)
+                    .ssl_mode(MySqlSslMode::VerifyIdentity)
+            }
+            "ssl-cert" | "sslcert" => self.options = self.options.ssl_client_cert(value),
+            "ssl-key" | "sslkey" => self.options = self.options.ssl_client_key(value),
+            "enable-cleartext-plugin" if flag? => {
+                self.options = self
+                    .options
+                    .enable_cleartext_plugin(true)
+                    .ssl_mode(MySqlSslMode::VerifyIdentity);
+            }
+            "enable-cleartext-plugin" => self.options = self.options.enable_cleartext_plugin(false),
+            // These only apply to the application's own connections.
+            "charset" | "collation" | "timezone" | "time-zone" | "statement-cache-capacity" => {}
+            _ => return Err("is unknown; see docs/mysql.md for the supported parameters"),
+        }
+        Ok(self)
+    }
+
+    pub(crate) fn check(&self) -> Result<(), ConnectError> {
+        let is_within = |given, min| (min..=Duration::from_hours(24)).contains(&given);
+        let reason = if self.database().is_empty() {
+            "a database is required, as in `mysql://user@host/database`".to_owned()
+        } else if !is_valid_prefix(&self.prefix) {
+            format!(
+                "prefix must be 1 to {MAX_PREFIX_BYTES} lowercase letters, digits or underscores"
+            )
+        } else if self.max_ttl.is_some_and(|it| !is_within(it, MIN_TTL)) {
+            format!("max_ttl must be between {MIN_TTL:?} and 24h")
+        } else if !is_within(self.poll_interval, Duration::from_millis(1)) {
+            "poll_interval must be between 1ms and 24h".to_owned()
+        } else if !is_within(self.connect_timeout, Duration::from_millis(1)) {
+            "connect_timeout must be between 1ms and 24h".to_owned()
+        } else if !(2..=1024).contains(&self.max_connections) {
+            "max_connections must be between 2 and 1024".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(ConnectError::BadSetting { reason })
+    }
+
+    pub(crate) fn database(&self) -> &str {
+        self.options.get_database().unwrap_or_default()
+    }
+
+    pub(crate) fn address(&self) -> String {
+        match self.options.get_socket() {
+            Some(path) => path.display().to_string(),
+            None => format!("{}:{}", self.options.get_host(), self.options.get_port()),
+        }
+    }
+}
+
+pub(crate) fn is_valid_prefix(prefix: &str) -> bool {
+    (1..=MAX_PREFIX_BYTES).contains(&prefix.len())
+        && prefix
+            .bytes()
+            .all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'_'))
+}
+
+// The sqlx options would show the password.
+impl fmt::Debug for MySqlConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MySqlConfig")
+            .field("address", &self.address())
+            .field("database", &self.database())
+            .field("prefix", &self.prefix)
+            .finish_non_exhaustive()
+    }
+}

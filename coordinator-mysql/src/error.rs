@@ -1,0 +1,166 @@
+//! Connection errors, and the classification of the server's error numbers.
+
+use coordinator_backend_kit::{LoginRefused, StoreError};
+use coordinator_core::{ErrorKind, with_causes};
+use sqlx::mysql::MySqlDatabaseError;
+
+pub(crate) type StoreResult<T> = Result<T, StoreError>;
+
+/// An error configuring or connecting a MySQL backend.
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConnectError {
+    /// The URL is malformed.
+    #[error("invalid MySQL URL: {reason}")]
+    BadUrl {
+        /// What is wrong with the URL.
+        reason: String,
+    },
+    /// A setting is missing or out of range.
+    #[error("invalid MySQL configuration: {reason}")]
+    BadSetting {
+        /// What is wrong with the setting.
+        reason: String,
+    },
+    /// The server is down or didn't respond, or the credential provider failed.
+    #[error("cannot connect to MySQL at {address}: {reason}")]
+    Unreachable {
+        /// The server's address.
+        address: String,
+        /// Why the attempt failed.
+        reason: String,
+    },
+    /// The server rejected the credentials.
+    #[error("cannot log in to MySQL at {address}")]
+    LoginRefused {
+        /// The server's address.
+        address: String,
+        /// The server's response.
+        source: LoginRefused,
+    },
+    /// The server is a replica, or a failover is in progress.
+    #[error("MySQL at {address} is read-only; connect to the primary")]
+    ReadOnly {
+        /// The server's address.
+        address: String,
+    },
+    /// The tables don't exist, and [`migrate`](crate::MySqlConfig::migrate) is turned off.
+    #[error(
+        "the `{prefix}_*` tables are not initialized; check the URL, or run `coordinator migrate`"
+    )]
+    NotInitialized {
+        /// The table prefix.
+        prefix: String,
+    },
+    /// Retrying won't help, for example because of a missing privilege or an untrusted certificate.
+    #[error("cannot use MySQL at {address}: {reason}")]
+    Rejected {
+        /// The server's address.
+        address: String,
+        /// What failed.
+        reason: String,
+    },
+}
+
+impl ConnectError {
+    /// Returns whether the error is retryable.
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Self::Unreachable { .. } | Self::ReadOnly { .. })
+    }
+
+    pub(crate) fn from_store(address: String, error: &StoreError) -> Self {
+        let reason = with_causes(error);
+        match error.cause_as::<Self>() {
+            Some(cause) => cause.clone(),
+            None if error.kind() == ErrorKind::Rejected => Self::Rejected { address, reason },
+            None => Self::Unreachable { address, reason },
+        }
+    }
+}
+
+/// An error response from the server.
+#[derive(Debug, thiserror::Error)]
+#[error("{message} (error {number}){}", self.class().advice())]
+pub(crate) struct ServerError {
+    number: u16,
+    message: String,
+}
+
+/// Error numbers, grouped by how they are handled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Class {
+    /// A deadlock, a lock timeout, a stale snapshot, a duplicate key or a rolled-back savepoint.
+    Conflict,
+    MissingTable,
+    MissingDatabase,
+    ReadOnly,
+    Login,
+    Privilege,
+    /// The schema or the server's settings don't support the statement.
+    Unsupported,
+    TooManyConnections,
+    /// Anything else, such as a shutdown or a full disk.
+    Other,
+}
+
+impl Class {
+    pub(crate) fn of(error: &StoreError) -> Option<Self> {
+        error.cause_as().map(ServerError::class)
+    }
+
+    fn advice(self) -> &'static str {
+        match self {
+            Self::MissingDatabase => "; create the database first",
+            Self::ReadOnly => "; connect to the primary",
+            Self::Privilege => {
+                "; the user needs SELECT, INSERT, UPDATE and DELETE, plus CREATE to create the tables"
+            }
+            Self::TooManyConnections => "; raise the server's connection limit",
+            Self::Conflict | Self::MissingTable | Self::Login | Self::Unsupported | Self::Other => {
+                ""
+            }
+        }
+    }
+}
+
+impl ServerError {
+    pub(crate) fn of(error: &sqlx::Error) -> Option<Self> {
+        let error: &MySqlDatabaseError = error.as_database_error()?.try_downcast_ref()?;
+        Some(Self {
+            number: error.number(),
+            message: error.message().to_owned(),
+        })
+    }
+
+    pub(crate) fn class(&self) -> Class {
+        match self.number {
+            1020 | 1062 | 1205 | 1213 | 1305 | 3572 => Class::Conflict,
+            1146 | 1412 => Class::MissingTable,
+            1049 => Class::MissingDatabase,
+            1290 | 1792 | 1836 => Class::ReadOnly,
+            1045 | 1130 | 1698 | 1820 | 1862 | 3118 | 3159 | 4151 => Class::Login,
+            1044 | 1142 | 1143 | 1227 => Class::Privilege,
+            1054 | 1064 | 1153 | 1193 | 1264 | 1286 | 1406 | 1665 => Class::Unsupported,
+            1040 | 1203 | 1226 => Class::TooManyConnections,
+            _ => Class::Other,
+        }
+    }
+}
+
+/// Classifies a failed statement. `if_unknown` applies if the statement may have run.
+pub(crate) fn classify(error: &sqlx::Error, if_unknown: ErrorKind) -> StoreError {
+    let Some(error) = ServerError::of(error) else {
+        return StoreError::new(if_unknown, error.to_string());
+    };
+    let kind = match error.class() {
+        Class::Privilege | Class::Unsupported => ErrorKind::Rejected,
+        Class::Other => if_unknown,
+        Class::Conflict
+        | Class::MissingTable
+        | Class::MissingDatabase
+        | Class::ReadOnly
+        | Class::Login
+        | Class::TooManyConnections => ErrorKind::Unavailable,
+    };
+    StoreError::new(kind, error)
+}

@@ -1,0 +1,172 @@
+//! Deletes old leases (K3), members and messages.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_core::rules::{GroupRecord, LEASE_RETENTION, LeaseRecord};
+use coordinator_core::{ErrorKind, TOMBSTONE_RETENTION};
+use tokio::time::sleep;
+
+use crate::address::{Address, Id, LEASE, MEMBER};
+use crate::error::StoreResult;
+use crate::identity::{HEADER, View};
+use crate::records::{Records, decode};
+use crate::statement::{Row, Statement};
+
+const INTERVAL: Duration = Duration::from_secs(30);
+const MESSAGE_RETENTION: Duration = Duration::from_mins(1);
+
+/// Sweeps immediately, so that short-lived processes also clean up, and then periodically.
+pub(crate) async fn run(records: Arc<Records>) {
+    loop {
+        match sweep(&records).await {
+            Err(error) if error.kind() == ErrorKind::Rejected => {
+                tracing::warn!(%error, "cannot delete old rows; will retry")
+            }
+            Err(error) => tracing::debug!(%error, "cannot delete old rows; will retry"),
+            Ok(()) => {}
+        }
+        sleep(INTERVAL.mul_f64(1.0 + rand::random::<f64>())).await;
+    }
+}
+
+async fn sweep(records: &Records) -> StoreResult<()> {
+    let (view, _) = records
+        .identity
+        .read(Statement::new(format!(
+            "SELECT {HEADER} FROM {{p}}_identity i"
+        )))
+        .await?;
+    delete_messages(records, view).await?;
+    // During a quarantine, holders may still restore leases that appear to have expired (I6).
+    if view.context.quarantine.is_some() {
+        return Ok(());
+    }
+    for (kind, retention) in [(LEASE, LEASE_RETENTION), (MEMBER, TOMBSTONE_RETENTION)] {
+        let mut after = Id::default();
+        loop {
+            let sql = "SELECT id, revision, body, scope, name FROM {p}_record \
+                WHERE kind = ? AND revision < ? AND id > ? ORDER BY id LIMIT 256";
+            let idle = Statement::new(sql)
+                .bytes(kind)
+                .time(view.context.now - retention)
+                .bytes(after);
+            let page = records.pool.read(idle).await?;
+            let Some(last) = page.last() else { break };
+            after = Id::from_bytes(last.bytes(0)?)?;
+            if kind == LEASE {
+                delete_leases(records, view, &page).await?;
+            } else {
+                sweep_members(records, &page).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Deletes in order of ID, so that a reader can tell what it has missed.
+async fn delete_messages(records: &Records, view: View) -> StoreResult<()> {
+    let sql = "SELECT MAX(id) FROM {p}_message \
+        WHERE published < ? AND id < (SELECT MAX(id) FROM {p}_message)";
+    let last = records
+        .pool
+        .read_one(Statement::new(sql).time(view.context.now - MESSAGE_RETENTION))
+        .await?
+        .number(0)?;
+    let sql = "DELETE FROM {p}_message WHERE id <= ? AND {writable} ORDER BY id LIMIT 256";
+    while last > 0
+        && records
+            .pool
+            .write_slow(Statement::new(sql).number(last))
+            .await?
+    {}
+    Ok(())
+}
+
+async fn delete_leases(records: &Records, view: View, page: &[Row]) -> StoreResult<()> {
+    let (mut removable, mut highest) = (BTreeMap::new(), 0);
+    for row in page {
+        if let Ok(lease) = decode::<LeaseRecord>(row.bytes(2)?, "")
+            && lease.is_removable(view.context.now, LEASE_RETENTION)
+        {
+            highest = highest.max(lease.token().get());
+            removable.insert(Id::from_bytes(row.bytes(0)?)?, row.number(1)?);
+        }
+    }
+    if !removable.is_empty() {
+        let locked = locked_fences(records, &Id::list(removable.keys().copied())).await?;
+        removable.retain(|id, _| !locked.contains(id));
+    }
+    if removable.is_empty() {
+        return Ok(());
+    }
+    // Raise the high-water mark first, because grants rely on it once the record is gone.
+    let sql = "UPDATE {p}_identity SET high_water = GREATEST(high_water, ?) WHERE {writable}";
+    records
+        .pool
+        .write_slow(Statement::new(sql).number(highest))
+        .await?;
+    let unchanged: Vec<_> = removable
+        .iter()
+        .map(|(id, revision)| format!("(r.id = {id} AND r.revision = {revision})"))
+        .collect();
+    let delete = format!(
+        "DELETE r, c FROM {{p}}_record r FORCE INDEX (PRIMARY) \
+         LEFT JOIN {{p}}_counter c FORCE INDEX (PRIMARY) ON c.id = r.id \
+         WHERE ({}) AND {{writable}} AND EXISTS (SELECT 1 FROM {{p}}_identity i \
+         WHERE i.generation = {} AND i.high_water >= {highest} AND {{same_server}})",
+        unchanged.join(" OR "),
+        view.generation
+    );
+    records
+        .pool
+        .write_slow(Statement::new(delete))
+        .await
+        .map(drop)
+}
+
+/// Returns the fences that an open transaction has locked, which cleanup must not wait for (F3).
+async fn locked_fences(records: &Records, ids: &str) -> StoreResult<BTreeSet<Id>> {
+    let all = format!("SELECT id FROM {{p}}_counter WHERE id IN ({ids})");
+    let (unlocked, mut locked) = (format!("{all} FOR UPDATE SKIP LOCKED"), BTreeSet::new());
+    for row in records.pool.read(Statement::new(all)).await? {
+        locked.insert(Id::from_bytes(row.bytes(0)?)?);
+    }
+    for row in records.pool.read(Statement::new(unlocked)).await? {
+        locked.remove(&Id::from_bytes(row.bytes(0)?)?);
+    }
+    Ok(locked)
+}
+
+/// Discards old tombstones, and deletes empty records.
+async fn sweep_members(records: &Records, page: &[Row]) -> StoreResult<()> {
+    for row in page {
+        if decode::<GroupRecord>(row.bytes(2)?, "").is_err() {
+            continue;
+        }
+        let address = Address::new(MEMBER, &row.text(3)?, &row.text(4)?);
+        let ((), swept) = records
+            .update(&address, |member: &mut GroupRecord, view| {
+                // Don't recreate a record that another process has just deleted.
+                if *member != GroupRecord::default() {
+                    member.sweep(view.context);
+                }
+            })
+            .await?;
+        if swept
+            .body
+            .last_incarnation(&address.name.as_str().into())
+            .is_none()
+        {
+            let delete = Statement::new(
+                "DELETE FROM {p}_record WHERE id = ? AND revision = ? AND {writable}",
+            );
+            records
+                .pool
+                .write(delete.bytes(address.id).number(swept.revision))
+                .await?;
+        }
+    }
+    Ok(())
+}

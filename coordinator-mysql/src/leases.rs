@@ -1,0 +1,258 @@
+//! Lease requests.
+//!
+//! A grant copies its token to the lease's fence, a separate row that fenced transactions lock
+//! (F1). Renewals and releases don't touch the fence, so they never wait for those transactions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_backend_kit::{LeaseRequests, Mutex};
+use coordinator_core::rules::{LEASE_RETENTION, LeaseRecord, Refusal, TimedRecord};
+use coordinator_core::{
+    Acquisition, Claim, FencingToken, Holder, Key, LockCapabilities, MemberId, Moment, Release,
+    Renewal,
+};
+use tokio::time::{Instant, timeout};
+
+use crate::address::{Address, Id};
+use crate::error::StoreResult;
+use crate::poller::Watch;
+use crate::records::{Attempts, Body, Change, CounterChange, Records, Stored};
+
+/// The number of leases whose last state is remembered.
+const REMEMBERED: usize = 4096;
+
+/// A release skips its read if the remembered state is at most this old.
+const RECENT: Duration = Duration::from_secs(1);
+
+impl Body for LeaseRecord {
+    fn inherit(&mut self) {
+        self.mark_inherited();
+    }
+
+    fn times(&mut self) -> Option<&mut dyn TimedRecord> {
+        Some(self)
+    }
+
+    fn held_for(&self, now: Moment) -> Option<Duration> {
+        self.holder(now)?.free_in
+    }
+
+    fn change(&self, old: &Stored<Self>) -> Change {
+        if self.token().get() <= old.counter.number {
+            return Change::default();
+        }
+        Change {
+            is_grant: true,
+            claim: None,
+            // A holder that didn't release its lease may be frozen in a transaction.
+            probe: old.body.holder(Moment::ZERO).map(|_| "counter"),
+            counter: Some(CounterChange::Fence(self.token().get())),
+        }
+    }
+}
+
+pub(crate) struct Leases {
+    records: Arc<Records>,
+    seen: Mutex<BTreeMap<Id, (Stored<LeaseRecord>, Instant)>>,
+}
+
+impl Leases {
+    pub(crate) fn new(records: Arc<Records>) -> Self {
+        Self {
+            records,
+            seen: Mutex::default(),
+        }
+    }
+
+    /// Like [`Records::update`], but also notices if the row was deleted or rolled back (I1).
+    async fn update<T: Send>(
+        &self,
+        address: &Address,
+        decide: impl Fn(&mut LeaseRecord, &Stored<LeaseRecord>) -> T + Send,
+    ) -> StoreResult<(T, u64)> {
+        let mut attempts = Attempts::default();
+        loop {
+            let seen = self.seen.lock().get(&address.id).cloned();
+            let old = self.records.read::<LeaseRecord>(address).await?;
+            // Cleanup deletes a lease together with its fence.
+            let is_behind_fence = old.body.token().get() < old.counter.number
+                && old.counter.reports == old.view.generation;
+            if is_behind_fence || seen.is_some_and(|(seen, _)| was_lost(&seen, &old)) {
+                self.records.identity.report_loss(old.view.generation);
+                continue;
+            }
+            let mut lease = old.body.clone();
+            let response = decide(&mut lease, &old);
+            if let Some(revision) = self.write(address, old, lease, &mut attempts).await? {
+                return Ok((response, revision));
+            }
+        }
+    }
+
+    async fn write(
+        &self,
+        address: &Address,
+        old: Stored<LeaseRecord>,
+        lease: LeaseRecord,
+        attempts: &mut Attempts,
+    ) -> StoreResult<Option<u64>> {
+        let (change, read_at) = (lease.change(&old), Instant::now());
+        let Some(new) = self
+            .records
+            .write(address, (old, lease), change, attempts)
+            .await?
+        else {
+            return Ok(None);
+        };
+        let (revision, mut seen) = (new.revision, self.seen.lock());
+        if new.body.holder(new.view.context.now).is_none() {
+            seen.remove(&address.id);
+        } else {
+            if seen.len() >= REMEMBERED {
+                seen.pop_first();
+            }
+            seen.insert(address.id, (new, read_at));
+        }
+        Ok(Some(revision))
+    }
+
+    /// Returns the remembered state, with its clock reading advanced to the present.
+    fn recent(&self, address: &Address) -> Option<Stored<LeaseRecord>> {
+        let (mut stored, read_at) = self.seen.lock().get(&address.id).cloned()?;
+        stored.view.context.now = stored.view.context.now + read_at.elapsed();
+        (read_at.elapsed() < RECENT).then_some(stored)
+    }
+
+    async fn wait(&self, address: &Address, revision: u64, limit: Option<Duration>) {
+        let changed = self
+            .records
+            .poller
+            .changed(Watch::Record(address.id), revision);
+        timeout(limit.unwrap_or(Duration::MAX), changed).await.ok();
+    }
+}
+
+impl LeaseRequests for Leases {
+    async fn acquire(&self, claim: &Claim) -> StoreResult<Acquisition> {
+        let decide = |lease: &mut _, old: &_| acquire(lease, claim, old);
+        Ok(self.update(&Address::lease(&claim.key), decide).await?.0?)
+    }
+
+    async fn renew(&self, claim: &Claim, token: FencingToken) -> StoreResult<Renewal> {
+        let decide = |lease: &mut LeaseRecord, old: &Stored<LeaseRecord>| {
+            // A later grant may have been cleaned up, so don't restore this one (I6).
+            let is_outranked =
+                lease.token() == FencingToken::default() && token <= old.view.high_water;
+            if is_outranked || token.get() < old.counter.number {
+                return Ok(Renewal::Lost);
+            }
+            lease.renew(claim, token, old.view.context)
+        };
+        Ok(self.update(&Address::lease(&claim.key), decide).await?.0?)
+    }
+
+    async fn release(
+        &self,
+        claim: &Claim,
+        token: FencingToken,
+        next: Option<&MemberId>,
+    ) -> StoreResult<Release> {
+        let address = Address::lease(&claim.key);
+        let decide = |lease: &mut LeaseRecord, old: &Stored<LeaseRecord>| {
+            lease.release(claim, token, next, old.view.context.now)
+        };
+        // The write fails if the remembered state is out of date or the lease has expired.
+        if let Some(old) = self.recent(&address) {
+            let mut lease = old.body.clone();
+            if decide(&mut lease, &old) == Release::Released
+                && self
+                    .write(&address, old, lease, &mut Attempts::default())
+                    .await?
+                    .is_some()
+            {
+                return Ok(Release::Released);
+            }
+        }
+        Ok(self.update(&address, decide).await?.0)
+    }
+
+    async fn holder(&self, key: &Key) -> StoreResult<Option<Holder>> {
+        Ok(self
+            .update(&Address::lease(key), |lease, old| {
+                lease.holder(old.view.context.now)
+            })
+            .await?
+            .0)
+    }
+
+    async fn wait_turn(&self, claim: &Claim) -> StoreResult<()> {
+        let address = Address::lease(&claim.key);
+        loop {
+            let (trial, revision) = self
+                .update(&address, |lease, old| {
+                    acquire(&mut lease.clone(), claim, old)
+                })
+                .await?;
+            let free_in = match trial {
+                Ok(Acquisition::HeldBy(holder)) => holder.free_in,
+                Err(Refusal::Quarantined(left)) => Some(left),
+                Ok(Acquisition::Granted(_)) | Err(_) => return Ok(()),
+            };
+            self.wait(&address, revision, free_in).await;
+        }
+    }
+
+    async fn changed(&self, key: &Key) -> StoreResult<()> {
+        let address = Address::lease(key);
+        let (free_in, revision) = self
+            .update(&address, |lease, old| lease.held_for(old.view.context.now))
+            .await?;
+        self.wait(&address, revision, free_in).await;
+        Ok(())
+    }
+
+    fn capabilities(&self) -> LockCapabilities {
+        LockCapabilities::new().wakes()
+    }
+
+    async fn holders(&self, prefix: &Key) -> StoreResult<Option<BTreeMap<Key, Holder>>> {
+        let listing = self
+            .records
+            .list::<LeaseRecord>(&Address::lease(prefix), "AND r.held_until > 0")
+            .await?;
+        let now = listing.view.context.now;
+        let held = listing
+            .records
+            .into_iter()
+            .filter_map(|(key, lease)| Some((Key::new(key), lease.holder(now)?)));
+        Ok(Some(held.collect()))
+    }
+}
+
+fn acquire(
+    lease: &mut LeaseRecord,
+    claim: &Claim,
+    old: &Stored<LeaseRecord>,
+) -> Result<Acquisition, Refusal> {
+    let floor = old
+        .view
+        .high_water
+        .max(FencingToken::new(old.counter.number));
+    let response = lease.acquire_above(floor, claim, old.view.context)?;
+    match (&response, old.view.context.quarantine) {
+        // A repeated claim must not succeed on a restored grant that may have been superseded (I2).
+        (Acquisition::Granted(_), Some(left)) if lease.is_inherited() => {
+            Err(Refusal::Quarantined(left))
+        }
+        (Acquisition::Granted(_) | Acquisition::HeldBy(_), _) => Ok(response),
+    }
+}
+
+/// Returns whether a held lease's row has gone back in time too soon for cleanup to explain it.
+fn was_lost(seen: &Stored<LeaseRecord>, found: &Stored<LeaseRecord>) -> bool {
+    seen.view.generation == found.view.generation
+        && (found.revision < seen.revision || found.body.token() < seen.body.token())
+        && found.view.context.now.since(seen.view.context.now) < LEASE_RETENTION / 2
+}

@@ -1,0 +1,221 @@
+//! Membership requests.
+//!
+//! Each member name has its own record, which is a group of one, so heartbeats don't conflict and
+//! read no other member's row (G9). The group's versions are in a counter row, which is updated by
+//! the same statement as the member (G3).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_backend_kit::{MemberRequests, StoreError};
+use coordinator_core::rules::{GroupRecord, Refusal, TimedRecord};
+use coordinator_core::{
+    Eviction, Group, Heartbeat, HeartbeatOutcome, Incarnation, Join, Joined, Leave, MAX_MEMBERS,
+    MemberId, MemberState, MemoryId, Moment, Snapshot, Version, Versions,
+};
+
+use crate::address::Address;
+use crate::error::StoreResult;
+use crate::identity::View;
+use crate::poller::Watch;
+use crate::records::{Attempts, Body, Change, Counter, CounterChange, Records, Stored};
+use crate::statement::Statement;
+
+impl Body for GroupRecord {
+    fn times(&mut self) -> Option<&mut dyn TimedRecord> {
+        Some(self)
+    }
+
+    fn held_for(&self, now: Moment) -> Option<Duration> {
+        let left = self
+            .snapshot(now)
+            .members
+            .into_iter()
+            .filter_map(|member| match member.state {
+                MemberState::Live { expires_in, .. } => Some(expires_in),
+                MemberState::Due | MemberState::Ended { .. } => None,
+            });
+        left.max()
+    }
+
+    fn change(&self, old: &Stored<Self>) -> Change {
+        let (before, after) = (old.body.versions(), self.versions());
+        let add = Counter {
+            number: (after.members != before.members).into(),
+            // A new record seeds both of its versions, but has no report yet.
+            reports: (after.reports != before.reports && before != Versions::default()).into(),
+        };
+        let counter = (after != before).then_some(CounterChange::Versions {
+            add,
+            limit: u64::MAX,
+        });
+        Change {
+            counter,
+            ..Change::default()
+        }
+    }
+}
+
+pub(crate) struct Members(pub(crate) Arc<Records>);
+
+impl Members {
+    /// Writes a join, and returns a response whose snapshot covers only the member's own record.
+    async fn admit(&self, join: &Join) -> StoreResult<Joined> {
+        let (address, mut attempts) = (Address::member(&join.group, &join.id), Attempts::default());
+        loop {
+            let old = self.0.read::<GroupRecord>(&address).await?;
+            let mut member = old.body.clone();
+            let joined = member.join(join, &memory(old.view), old.view.context)?;
+            let mut change = member.change(&old);
+            if old.body.held_for(old.view.context.now).is_none()
+                && let Some(CounterChange::Versions { limit, .. }) = &mut change.counter
+            {
+                // Each concurrent join adds one to the counter, so this enforces the limit (S10)
+                // without making joins conflict while there is room.
+                let live = self.count_live(&address, old.view.context.now).await?;
+                let spare = (MAX_MEMBERS as u64)
+                    .checked_sub(live + 1)
+                    .ok_or(Refusal::GroupFull)?;
+                *limit = old.counter.number + spare;
+            }
+            if self
+                .0
+                .write(&address, (old, member), change, &mut attempts)
+                .await?
+                .is_some()
+            {
+                return Ok(joined);
+            }
+        }
+    }
+
+    async fn count_live(&self, address: &Address, now: Moment) -> StoreResult<u64> {
+        let sql = "SELECT COUNT(*) FROM {p}_record WHERE kind = ? AND scope = ? AND held_until > ?";
+        let count = Statement::new(sql)
+            .bytes(address.kind)
+            .bytes(&address.scope)
+            .time(now);
+        self.0.pool.read_one(count).await?.number(0)
+    }
+}
+
+impl MemberRequests for Members {
+    async fn join(&self, join: &Join) -> StoreResult<Joined> {
+        let mut joined = self.admit(join).await?;
+        if let Joined::Member {
+            incarnation,
+            snapshot,
+            ..
+        } = &mut joined
+        {
+            *snapshot = self
+                .snapshot(&join.group)
+                .await
+                .map_err(StoreError::indeterminate)?;
+            if snapshot.get(&join.id, *incarnation).is_none() {
+                return Err(StoreError::indeterminate(
+                    "the store lost data during the request",
+                ));
+            }
+        }
+        Ok(joined)
+    }
+
+    async fn heartbeat(&self, beat: &Heartbeat) -> StoreResult<HeartbeatOutcome> {
+        let decide = |member: &mut GroupRecord, view: View| {
+            let outcome = member.heartbeat(beat, &memory(view), view.context.now);
+            if matches!(outcome, HeartbeatOutcome::Alive { .. }) {
+                member.sweep(view.context);
+            }
+            outcome
+        };
+        let (mut outcome, stored) = self
+            .0
+            .update(&Address::member(&beat.group, &beat.id), decide)
+            .await?;
+        if let HeartbeatOutcome::Alive { news, .. } = &mut outcome {
+            let current = versions(stored.view, stored.counter);
+            let is_stale = current.members != beat.known.members
+                || (beat.wants_reports && current.reports != beat.known.reports);
+            *news = if is_stale {
+                Some(
+                    self.snapshot(&beat.group)
+                        .await
+                        .map_err(StoreError::indeterminate)?,
+                )
+            } else {
+                None
+            };
+        }
+        Ok(outcome)
+    }
+
+    async fn leave(
+        &self,
+        group: &Group,
+        id: &MemberId,
+        incarnation: Incarnation,
+    ) -> StoreResult<Leave> {
+        let decide =
+            |member: &mut GroupRecord, view: View| member.leave(id, incarnation, view.context.now);
+        Ok(self.0.update(&Address::member(group, id), decide).await?.0)
+    }
+
+    async fn evict(
+        &self,
+        group: &Group,
+        id: &MemberId,
+        incarnation: Incarnation,
+    ) -> StoreResult<Eviction> {
+        let decide =
+            |member: &mut GroupRecord, view: View| member.evict(id, incarnation, view.context);
+        Ok(self.0.update(&Address::member(group, id), decide).await?.0)
+    }
+
+    async fn snapshot(&self, group: &Group) -> StoreResult<Snapshot> {
+        let mut listing = self
+            .0
+            .list::<GroupRecord>(&Address::member(group, &"".into()), "")
+            .await?;
+        listing.records.sort_by(|a, b| a.0.cmp(&b.0));
+        let now = listing.view.context.now;
+        Ok(Snapshot {
+            versions: versions(listing.view, listing.counter),
+            members: listing
+                .records
+                .iter()
+                .flat_map(|(_, it)| it.snapshot(now).members)
+                .collect(),
+        })
+    }
+
+    async fn changed(&self, group: &Group, known: Versions) -> StoreResult<()> {
+        let address = Address::member(group, &"".into());
+        let watch = Watch::Group(address.counter.unwrap_or_default());
+        loop {
+            let Stored { view, counter, .. } = self.0.read::<GroupRecord>(&address).await?;
+            if versions(view, counter) != known {
+                return Ok(());
+            }
+            self.0
+                .poller
+                .changed(watch, counter.number + counter.reports)
+                .await;
+        }
+    }
+}
+
+fn memory(view: View) -> MemoryId {
+    view.generation.to_string().into()
+}
+
+/// Offsets the counters by the generation, a timestamp, so versions don't repeat after data loss.
+fn versions(view: View, counter: Counter) -> Versions {
+    if counter == Counter::default() {
+        return Versions::default();
+    }
+    Versions {
+        members: Version::new(view.generation + counter.number),
+        reports: Version::new(view.generation + counter.reports),
+    }
+}

@@ -1,0 +1,249 @@
+//! Runs autocommit statements on a few connections.
+//!
+//! sqlx's pool pings the server after every use, and can't fetch credentials per connection. Here,
+//! each statement runs in a task that owns its connection, so canceling a caller never leaves a
+//! half-read response in the pool.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_backend_kit::{Mutex, StoreError, lenient_timeout};
+use coordinator_core::ErrorKind;
+use sqlx::{Connection as _, Executor as _, MySqlConnection};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::time::{Instant, sleep};
+
+use crate::config::MySqlConfig;
+use crate::connector::Connector;
+use crate::error::{Class, StoreResult, classify};
+use crate::server::Server;
+use crate::statement::{Row, Statement};
+use crate::task::Spawner;
+
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a statement may run after its caller has given up. This is longer than the lock wait
+/// timeout, and short enough to replace dead connections before the next renewal times out (T6).
+const ABANDONED_GRACE: Duration = Duration::from_millis(1500);
+
+/// Idle connections are closed before a firewall or `wait_timeout` would drop them.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(crate) struct Pool {
+    pub(crate) spawner: Spawner,
+    connector: Connector,
+    /// The most recently used connection is at the back.
+    idle: Mutex<VecDeque<(MySqlConnection, Instant)>>,
+    permits: Arc<Semaphore>,
+    slow_permits: Arc<Semaphore>,
+    /// Held by the one connection attempt that may outlive its caller.
+    slow_login: Semaphore,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Access {
+    Read,
+    Write,
+}
+
+/// The rows that a read returned, or the number of rows that a write matched.
+type Response = (Vec<Row>, u64);
+type Caller = oneshot::Sender<StoreResult<Response>>;
+
+impl Pool {
+    pub(crate) fn new(config: MySqlConfig) -> Arc<Self> {
+        Arc::new(Self {
+            spawner: Spawner::new(),
+            idle: Mutex::default(),
+            permits: Arc::new(Semaphore::new(config.max_connections)),
+            slow_permits: Arc::new(Semaphore::new(config.max_connections - 1)),
+            slow_login: Semaphore::new(1),
+            connector: Connector::new(config),
+        })
+    }
+
+    pub(crate) fn config(&self) -> &MySqlConfig {
+        &self.connector.config
+    }
+
+    pub(crate) fn server(&self) -> Server {
+        self.connector.server.lock().clone()
+    }
+
+    pub(crate) async fn read(self: &Arc<Self>, statement: Statement) -> StoreResult<Vec<Row>> {
+        Ok(self.submit(statement, Access::Read, None).await?.0)
+    }
+
+    /// Reads a statement's only row.
+    pub(crate) async fn read_one(self: &Arc<Self>, statement: Statement) -> StoreResult<Row> {
+        self.read(statement)
+            .await?
+            .pop()
+            .ok_or_else(|| StoreError::unreadable("no rows"))
+    }
+
+    /// Runs a write and returns whether it matched any row.
+    pub(crate) async fn write(self: &Arc<Self>, statement: Statement) -> StoreResult<bool> {
+        Ok(self.submit(statement, Access::Write, None).await?.1 > 0)
+    }
+
+    /// Like `write`, for statements that are large or may wait for an application's transaction.
+    /// These always leave a connection free for renewals and heartbeats (F3).
+    pub(crate) async fn write_slow(self: &Arc<Self>, statement: Statement) -> StoreResult<bool> {
+        let permit = self.slow_permits.clone().acquire_owned().await.ok();
+        Ok(self.submit(statement, Access::Write, permit).await?.1 > 0)
+    }
+
+    /// Drops the idle connections, so that the next statement resolves the host name again.
+    pub(crate) fn disconnect(&self) {
+        self.idle.lock().clear();
+    }
+
+    async fn submit(
+        self: &Arc<Self>,
+        statement: Statement,
+        access: Access,
+        slow_permit: Option<OwnedSemaphorePermit>,
+    ) -> StoreResult<Response> {
+        let permit = self.permits.clone().acquire_owned().await;
+        let (pool, (mut caller, response)) = (self.clone(), oneshot::channel());
+        self.spawner.spawn(async move {
+            let response = pool.run(&statement, access, &mut caller).await;
+            drop((permit, slow_permit));
+            drop(caller.send(response));
+        });
+        response
+            .await
+            .map_err(|_| StoreError::new(access.if_unknown(), "the connection's task stopped"))?
+    }
+
+    async fn run(
+        &self,
+        statement: &Statement,
+        access: Access,
+        caller: &mut Caller,
+    ) -> StoreResult<Response> {
+        if let Some(connection) = self.take_idle() {
+            let response = self.run_on(connection, statement, access, caller).await;
+            // The server may have closed the connection while it was idle.
+            if access == Access::Write || !response.as_ref().is_err_and(is_fatal) {
+                return response;
+            }
+        }
+        // Attempts on an unresponsive address must not hold every permit after a failover.
+        let given_up = async {
+            abandoned(caller).await;
+            if let Ok(_permit) = self.slow_login.try_acquire() {
+                std::future::pending::<()>().await;
+            }
+        };
+        let connection = tokio::select! {
+            biased;
+            connection = self.connector.connect() => connection.map_err(StoreError::unavailable)?,
+            () = given_up => return Ok(Response::default()),
+        };
+        self.run_on(connection, statement, access, caller).await
+    }
+
+    async fn run_on(
+        &self,
+        mut connection: MySqlConnection,
+        statement: &Statement,
+        access: Access,
+        caller: &mut Caller,
+    ) -> StoreResult<Response> {
+        let timed_out = || {
+            Err(StoreError::new(
+                access.if_unknown(),
+                "MySQL did not respond in time",
+            ))
+        };
+        if caller.is_closed() {
+            self.idle.lock().push_back((connection, Instant::now()));
+            return Ok(Response::default());
+        }
+
+        let sent = send(&mut connection, statement, &self.config().prefix, access);
+        let response = tokio::select! {
+            biased;
+            response = lenient_timeout(STATEMENT_TIMEOUT, sent) => response.unwrap_or_else(|_| timed_out()),
+            () = abandoned(caller) => timed_out(),
+        };
+        if response.as_ref().is_err_and(is_fatal) {
+            // Whatever broke this connection has probably broken the others too.
+            self.disconnect();
+        } else {
+            self.idle.lock().push_back((connection, Instant::now()));
+        }
+        response
+    }
+
+    fn take_idle(&self) -> Option<MySqlConnection> {
+        let mut idle = self.idle.lock();
+        while let Some((connection, _)) = idle.pop_front_if(|it| it.1.elapsed() > IDLE_TIMEOUT) {
+            tokio::spawn(lenient_timeout(STATEMENT_TIMEOUT, connection.close()));
+        }
+        idle.pop_back().map(|(connection, _)| connection)
+    }
+}
+
+impl Access {
+    fn if_unknown(self) -> ErrorKind {
+        match self {
+            Self::Read => ErrorKind::Unavailable,
+            Self::Write => ErrorKind::Indeterminate,
+        }
+    }
+}
+
+async fn abandoned(caller: &mut Caller) {
+    caller.closed().await;
+    sleep(ABANDONED_GRACE).await;
+}
+
+async fn send(
+    connection: &mut MySqlConnection,
+    statement: &Statement,
+    prefix: &str,
+    access: Access,
+) -> StoreResult<Response> {
+    let failed = |error| classify(&error, access.if_unknown());
+    match access {
+        Access::Read => {
+            let rows = if statement.is_text() {
+                connection.fetch_all(statement.sql(prefix))
+            } else {
+                connection.fetch_all(statement.query(prefix))
+            };
+            Ok((
+                rows.await.map_err(failed)?.into_iter().map(Row).collect(),
+                0,
+            ))
+        }
+        Access::Write => {
+            let done = if statement.is_text() {
+                connection.execute(statement.sql(prefix))
+            } else {
+                connection.execute(statement.query(prefix))
+            };
+            Ok((Vec::new(), done.await.map_err(failed)?.rows_affected()))
+        }
+    }
+}
+
+/// Returns whether the connection must be replaced.
+fn is_fatal(error: &StoreError) -> bool {
+    !matches!(
+        Class::of(error),
+        Some(Class::Conflict | Class::MissingTable)
+    )
+}
+
+/// Waits before retrying after a conflict. The jitter keeps any one writer from starving.
+pub(crate) async fn back_off(conflicts: &mut u32) {
+    *conflicts += 1;
+    if *conflicts > 1 {
+        sleep(Duration::from_millis(1 << (*conflicts).min(6)).mul_f64(rand::random())).await;
+    }
+}

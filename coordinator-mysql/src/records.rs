@@ -1,0 +1,421 @@
+//! Reads records, and writes them back by compare-and-swap.
+//!
+//! A record is created empty and then read again, so every decision is made by an `UPDATE` of a row
+//! that its writer has seen. A delayed write therefore can't recreate a deleted lease (K3). The
+//! revision is at least the time of the write, so it doesn't repeat after a deletion either.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator_backend_kit::StoreError;
+use coordinator_core::__private::excerpt;
+use coordinator_core::Moment;
+use coordinator_core::rules::{Codec, TimedRecord};
+use tokio::time::Instant;
+
+use crate::address::Address;
+use crate::error::{Class, StoreResult};
+use crate::identity::{HEADER, Identity, STEP_TOLERANCE, View};
+use crate::poller::{Poller, Watch};
+use crate::pool::{Pool, back_off};
+use crate::statement::{Row, Statement, micros};
+
+/// How long a request waits for an application's transaction before failing (F3).
+const FENCE_TIMEOUT: Duration = Duration::from_secs(2);
+
+const COLUMNS: &str = "r.revision, r.generation, r.body, c.number, c.reports";
+const SET: &str = "r.revision = ?, r.generation = ?, r.held_until = ?, r.body = ?";
+const UNCHANGED: &str = "r.id = ? AND r.revision = ? AND {now} < ? AND {writable} AND EXISTS \
+    (SELECT 1 FROM {p}_identity i WHERE i.id = 1 AND i.generation = ? AND {same_server})";
+
+/// The contents of a record.
+pub(crate) trait Body: Codec + Default + Clone + PartialEq + Send + Sync {
+    /// Adapts a record that was written under a previous store identity.
+    fn inherit(&mut self) {}
+
+    fn times(&mut self) -> Option<&mut dyn TimedRecord> {
+        None
+    }
+
+    /// Returns the time left on the lease or membership, if there is one.
+    fn held_for(&self, _now: Moment) -> Option<Duration> {
+        None
+    }
+
+    /// Describes the write that replaces `old` with this record.
+    fn change(&self, old: &Stored<Self>) -> Change;
+}
+
+/// What a write involves besides the record.
+#[derive(Default)]
+pub(crate) struct Change {
+    /// Whether the write must not happen during a quarantine.
+    pub(crate) is_grant: bool,
+    /// The table whose row a fenced transaction is likely to have locked.
+    pub(crate) probe: Option<&'static str>,
+    /// The token to announce if the shard's previous owner gets in the way.
+    pub(crate) claim: Option<u64>,
+    pub(crate) counter: Option<CounterChange>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum CounterChange {
+    /// Sets a lease's fence to this token.
+    Fence(u64),
+    /// Adds to a group's counters, provided that the first is at most `limit`.
+    Versions { add: Counter, limit: u64 },
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(crate) struct Counter {
+    pub(crate) number: u64,
+    pub(crate) reports: u64,
+}
+
+/// A record as it was read or written.
+#[derive(Clone)]
+pub(crate) struct Stored<B> {
+    pub(crate) body: B,
+    pub(crate) view: View,
+    /// Zero if there is no row.
+    pub(crate) revision: u64,
+    pub(crate) counter: Counter,
+    has_counter: bool,
+    /// Whether a clock step was corrected, so the record must be written even if nothing else
+    /// changes (R3).
+    was_shortened: bool,
+}
+
+/// The records of one scope, by name.
+pub(crate) struct Listing<B> {
+    pub(crate) view: View,
+    pub(crate) counter: Counter,
+    pub(crate) records: Vec<(String, B)>,
+}
+
+/// The state of one request's compare-and-swap loop.
+#[derive(Default)]
+pub(crate) struct Attempts {
+    conflicts: u32,
+    blocked_since: Option<Instant>,
+}
+
+pub(crate) struct Records {
+    pub(crate) pool: Arc<Pool>,
+    pub(crate) identity: Identity,
+    pub(crate) poller: Poller,
+    /// Limits claims to one connection while they wait for row locks.
+    pub(crate) announcing: tokio::sync::Mutex<()>,
+}
+
+impl Records {
+    pub(crate) async fn read<B: Body>(&self, address: &Address) -> StoreResult<Stored<B>> {
+        let select = Statement::new(format!(
+            "SELECT {HEADER}, {COLUMNS} FROM {{p}}_identity i LEFT JOIN {{p}}_counter c ON c.id = ? \
+             LEFT JOIN {{p}}_record r ON r.id = ? WHERE i.id = 1"
+        ));
+        let select = select
+            .bytes(address.counter.unwrap_or_default())
+            .bytes(address.id);
+        let (view, rows) = self.identity.read(select).await?;
+        Stored::from_row(&rows[0], view, &address.name)
+    }
+
+    /// Lists the records in a scope whose names start with `prefix.name` and that match `filter`.
+    pub(crate) async fn list<B: Body>(
+        &self,
+        prefix: &Address,
+        filter: &str,
+    ) -> StoreResult<Listing<B>> {
+        let select = Statement::new(format!(
+            "SELECT {HEADER}, {COLUMNS}, r.name FROM {{p}}_identity i \
+             LEFT JOIN {{p}}_counter c ON c.id = ? \
+             LEFT JOIN {{p}}_record r ON r.kind = ? AND r.scope = ? AND LEFT(r.name, ?) = ? \
+             AND r.body IS NOT NULL {filter} WHERE i.id = 1"
+        ));
+        let select = select
+            .bytes(prefix.counter.unwrap_or_default())
+            .bytes(prefix.kind)
+            .bytes(&prefix.scope)
+            .number(prefix.name.len() as u64)
+            .bytes(&prefix.name);
+        let (view, rows) = self.identity.read(select).await?;
+        let mut listing = Listing {
+            view,
+            counter: Counter::default(),
+            records: Vec::new(),
+        };
+        for row in rows {
+            let name = row.text(9)?;
+            let stored = Stored::<B>::from_row(&row, view, &name)?;
+            listing.counter = stored.counter;
+            if stored.was_shortened {
+                let address = Address::new(prefix.kind, &prefix.scope, &name);
+                Box::pin(self.update(&address, |_: &mut B, _| ())).await?;
+            }
+            if stored.revision != 0 {
+                listing.records.push((name, stored.body));
+            }
+        }
+        Ok(listing)
+    }
+
+    /// Runs `decide` on a record as one atomic step, and returns its result and the new state.
+    pub(crate) async fn update<B: Body, T: Send>(
+        &self,
+        address: &Address,
+        decide: impl Fn(&mut B, View) -> T + Send,
+    ) -> StoreResult<(T, Stored<B>)> {
+        let mut attempts = Attempts::default();
+        loop {
+            let old = self.read::<B>(address).await?;
+            let mut body = old.body.clone();
+            let response = decide(&mut body, old.view);
+            let change = body.change(&old);
+            if let Some(new) = self
+                .write(address, (old, body), change, &mut attempts)
+                .await?
+            {
+                return Ok((response, new));
+            }
+        }
+    }
+
+    /// Replaces a record if `body` differs from it. Returns `None` if the caller must read it again.
+    pub(crate) async fn write<B: Body>(
+        &self,
+        address: &Address,
+        (old, body): (Stored<B>, B),
+        change: Change,
+        attempts: &mut Attempts,
+    ) -> StoreResult<Option<Stored<B>>> {
+        if body == old.body && !old.was_shortened {
+            return Ok(Some(old));
+        }
+        let new = old.successor(body, change.counter);
+        let is_blocked = attempts.blocked_since.is_some();
+        match self
+            .attempt(address, (&old, &new), &change, is_blocked)
+            .await
+        {
+            Ok(true) => {
+                self.notify(address, &old, &change);
+                return Ok(Some(new));
+            }
+            Ok(false) => attempts.blocked_since = None,
+            Err(error) if Class::of(&error) == Some(Class::Conflict) => {
+                if attempts
+                    .blocked_since
+                    .get_or_insert_with(Instant::now)
+                    .elapsed()
+                    > FENCE_TIMEOUT
+                {
+                    return Err(StoreError::unavailable(
+                        "blocked by an open transaction; look for it in information_schema.innodb_trx",
+                    ));
+                }
+            }
+            Err(error) if Class::of(&error) == Some(Class::MissingTable) => {}
+            Err(error) => return Err(error),
+        }
+        if let Some(token) = change.claim.filter(|_| old.revision != 0) {
+            self.announce(address, token).await;
+        }
+        back_off(&mut attempts.conflicts).await;
+        Ok(None)
+    }
+
+    /// Queues for the row lock, and makes the previous owner's later transactions fail (F2).
+    async fn announce(&self, address: &Address, token: u64) {
+        if let Ok(_turn) = self.announcing.try_lock() {
+            let sql = "UPDATE {p}_record SET announced = GREATEST(announced, ?) \
+                WHERE id = ? AND {writable}";
+            // If this fails, the next attempt repeats it.
+            drop(
+                self.pool
+                    .write_slow(Statement::new(sql).number(token).bytes(address.id))
+                    .await,
+            );
+        }
+    }
+
+    async fn create<B: Body>(&self, address: &Address, old: &Stored<B>) -> StoreResult<()> {
+        // The record comes first, because cleanup finds a lease's counter through its record.
+        if old.revision == 0 {
+            self.pool
+                .write_slow(insert_empty(
+                    address,
+                    micros(old.view.context.now.as_duration()),
+                ))
+                .await?;
+        }
+        if let Some(id) = address.counter.filter(|_| !old.has_counter) {
+            let insert = Statement::new("INSERT IGNORE INTO {p}_counter (id) VALUES (?)");
+            self.pool.write_slow(insert.bytes(id)).await?;
+        }
+        Ok(())
+    }
+
+    async fn attempt<B: Body>(
+        &self,
+        address: &Address,
+        (old, new): (&Stored<B>, &Stored<B>),
+        change: &Change,
+        is_blocked: bool,
+    ) -> StoreResult<bool> {
+        let raises_fence = matches!(change.counter, Some(CounterChange::Fence(_)));
+        if let Some(table) = change
+            .probe
+            .or((raises_fence && is_blocked).then_some("counter"))
+        {
+            // `UPDATE` has no `NOWAIT`, and would occupy a connection while it waits (F3).
+            let probe = format!("SELECT 1 FROM {{p}}_{table} WHERE id = ? FOR UPDATE NOWAIT");
+            self.pool
+                .read(Statement::new(probe).bytes(address.id))
+                .await?;
+        }
+        if old.revision == 0 || (address.counter.is_some() && !old.has_counter) {
+            return self.create(address, old).await.map(|()| false);
+        }
+        if change.is_grant {
+            self.identity.check_before_grant().await?;
+        }
+        let update = update(address, old, new, change.counter);
+        if change.probe.is_some() || raises_fence {
+            self.pool.write_slow(update).await
+        } else {
+            self.pool.write(update).await
+        }
+    }
+
+    fn notify<B>(&self, address: &Address, old: &Stored<B>, change: &Change) {
+        self.poller.wake(Watch::Record(address.id));
+        if let (Some(id), Some(CounterChange::Versions { .. })) = (address.counter, change.counter)
+        {
+            self.poller.wake(Watch::Group(id));
+        }
+        if old.was_shortened {
+            tracing::warn!(
+                record = address.name,
+                "MySQL's clock was set back; shortening expiries to their TTL"
+            );
+        }
+    }
+}
+
+impl<B: Body> Stored<B> {
+    fn from_row(row: &Row, view: View, name: &str) -> StoreResult<Self> {
+        let mut body: B = decode(row.bytes(6)?, name)?;
+        if row.number(5)? != view.generation {
+            body.inherit();
+        }
+        let excess = body
+            .times()
+            .map(|it| it.clamp_to(view.context.now, view.context.max_ttl));
+        Ok(Self {
+            body,
+            view,
+            revision: row.number(4)?,
+            counter: Counter {
+                number: row.number(7)?,
+                reports: row.number(8)?,
+            },
+            has_counter: !row.bytes(7)?.is_empty(),
+            was_shortened: excess > Some(STEP_TOLERANCE),
+        })
+    }
+
+    fn successor(&self, body: B, change: Option<CounterChange>) -> Self {
+        let mut counter = self.counter;
+        match change {
+            Some(CounterChange::Fence(token)) => counter.number = token,
+            Some(CounterChange::Versions { add, .. }) => {
+                counter.number += add.number;
+                counter.reports += add.reports;
+            }
+            None => {}
+        }
+        let revision = micros(self.view.context.now.as_duration()).max(self.revision + 1);
+        Self {
+            body,
+            revision,
+            counter,
+            was_shortened: false,
+            ..*self
+        }
+    }
+
+    fn held_until(&self) -> Option<u64> {
+        let now = self.view.context.now;
+        self.body
+            .held_for(now)
+            .map(|left| micros((now + left).as_duration()))
+    }
+}
+
+pub(crate) fn decode<B: Codec + Default>(bytes: &[u8], name: &str) -> StoreResult<B> {
+    if bytes.is_empty() {
+        return Ok(B::default());
+    }
+    B::from_bytes(bytes).map_err(|error| {
+        StoreError::rejected(format!(
+            "cannot read `{}`: {error}; to recover, delete the identity row and then the record",
+            excerpt(name)
+        ))
+    })
+}
+
+/// Creates an empty record, or locks the existing one. Unlike a locking read of a missing row, this
+/// takes no gap lock.
+pub(crate) fn insert_empty(address: &Address, revision: u64) -> Statement {
+    let sql = "INSERT INTO {p}_record (id, kind, scope, name, revision) VALUES (?, ?, ?, ?, ?) \
+        ON DUPLICATE KEY UPDATE revision = revision";
+    Statement::new(sql)
+        .bytes(address.id)
+        .bytes(address.kind)
+        .bytes(&address.scope)
+        .bytes(&address.name)
+        .number(revision)
+}
+
+fn update<B: Body>(
+    address: &Address,
+    old: &Stored<B>,
+    new: &Stored<B>,
+    counter: Option<CounterChange>,
+) -> Statement {
+    const BOTH: &str = "{p}_record r STRAIGHT_JOIN {p}_counter c ON c.id = ?";
+    let id = address.counter.unwrap_or_default();
+    let update = match counter {
+        None => Statement::new(format!("UPDATE {{p}}_record r SET {SET} WHERE {UNCHANGED}")),
+        Some(CounterChange::Fence(token)) => {
+            let sql =
+                format!("UPDATE {BOTH} SET c.number = ?, c.reports = ?, {SET} WHERE {UNCHANGED}");
+            Statement::new(sql)
+                .bytes(id)
+                .number(token)
+                .number(new.view.generation)
+        }
+        Some(CounterChange::Versions { add, limit }) => {
+            let sql = format!(
+                "UPDATE {BOTH} AND c.number <= ? \
+                 SET c.number = c.number + ?, c.reports = c.reports + ?, {SET} WHERE {UNCHANGED}"
+            );
+            Statement::new(sql)
+                .bytes(id)
+                .number(limit)
+                .number(add.number)
+                .number(add.reports)
+        }
+    };
+    update
+        .number(new.revision)
+        .number(new.view.generation)
+        .number(new.held_until().unwrap_or(0))
+        .bytes(new.body.to_bytes())
+        .bytes(address.id)
+        .number(old.revision)
+        // A delayed write must not revive what has expired since it was read (R2, G1).
+        .number(old.held_until().unwrap_or(u64::MAX))
+        .number(old.view.generation)
+}

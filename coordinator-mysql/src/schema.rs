@@ -1,0 +1,65 @@
+//! The tables. Names are binary strings, so collations don't apply. Times are Unix microseconds.
+
+use std::sync::Arc;
+
+use crate::error::StoreResult;
+use crate::pool::Pool;
+use crate::statement::Statement;
+
+/// Stored in the identity row. Bump it only to lock out older releases.
+pub(crate) const VERSION: u64 = 1;
+
+const TABLES: [&str; 5] = [
+    // All store IDs that refer to these tables. The rows never change, so reading
+    // one in a `SERIALIZABLE` transaction blocks nothing.
+    "alias (store BIGINT NOT NULL PRIMARY KEY)",
+    // A lease's fence in `number`, with the generation that wrote it in `reports`, or a group's two
+    // versions. A keyspace's row never changes, and only shows that it has an assignment.
+    "counter (
+        id BINARY(16) NOT NULL PRIMARY KEY,
+        number BIGINT NOT NULL DEFAULT 0,
+        reports BIGINT NOT NULL DEFAULT 0)",
+    // A single row. See the `identity` module.
+    "identity (
+        id TINYINT NOT NULL PRIMARY KEY,
+        version BIGINT NOT NULL,
+        store BIGINT NOT NULL,
+        generation BIGINT NOT NULL,
+        server BIGINT NOT NULL,
+        boot BIGINT NOT NULL,
+        tables_created BIGINT NOT NULL,
+        max_ttl BIGINT NOT NULL,
+        quarantine_ends BIGINT NOT NULL,
+        intact_since BIGINT NOT NULL,
+        high_water BIGINT NOT NULL DEFAULT 0)",
+    // One row per published batch. See the `messages` module.
+    "message (
+        id BIGINT NOT NULL PRIMARY KEY,
+        published BIGINT NOT NULL,
+        topics BIGINT NOT NULL,
+        size BIGINT NOT NULL,
+        frames MEDIUMBLOB NOT NULL)",
+    // One row per lease, member name, assignment and checkpoint. See the `records` module.
+    "record (
+        id BINARY(16) NOT NULL PRIMARY KEY,
+        kind VARBINARY(16) NOT NULL,
+        scope VARBINARY(4096) NOT NULL,
+        name VARBINARY(4096) NOT NULL,
+        revision BIGINT NOT NULL,
+        generation BIGINT NOT NULL DEFAULT 0,
+        held_until BIGINT NOT NULL DEFAULT 0,
+        announced BIGINT NOT NULL DEFAULT 0,
+        body LONGBLOB,
+        KEY by_scope (kind, scope(700)))",
+];
+
+/// Creates the missing tables. DDL isn't transactional, so each statement is idempotent.
+pub(crate) async fn create(pool: &Arc<Pool>) -> StoreResult<()> {
+    for table in TABLES {
+        let sql = format!(
+            "CREATE TABLE IF NOT EXISTS {{p}}_{table} ENGINE = InnoDB ROW_FORMAT = DYNAMIC"
+        );
+        pool.write(Statement::new(sql)).await?;
+    }
+    Ok(())
+}

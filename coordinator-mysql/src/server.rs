@@ -1,0 +1,140 @@
+//! Sets up a new session, and reads the server's version, settings and start time.
+
+use coordinator_backend_kit::StoreError;
+use coordinator_core::{ErrorKind, Guarantee, Guarantees};
+use sqlx::{Executor as _, MySqlConnection};
+
+use crate::error::{StoreResult, classify};
+use crate::statement::{Row, Statement};
+
+/// Overrides every server default that the statements depend on. `READ COMMITTED` avoids gap locks
+/// and most locks in subqueries. sqlx has no TCP keepalive, so `wait_timeout` is what
+/// frees the sessions of a host that has vanished.
+const SET_UP: &str = "\
+    SET NAMES utf8mb4, time_zone = '+00:00', autocommit = 1, sql_safe_updates = 0, \
+        sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', sql_big_selects = 1, \
+        sql_select_limit = 18446744073709551615, innodb_lock_wait_timeout = 1, \
+        lock_wait_timeout = 4, wait_timeout = 120; \
+    SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED; \
+    SELECT UNIX_TIMESTAMP(); \
+    SHOW GLOBAL STATUS LIKE 'Uptime'; \
+    SELECT UNIX_TIMESTAMP(), VERSION(), {writable} AND NOT @@innodb_read_only, \
+        @@max_allowed_packet, @@innodb_flush_log_at_trx_commit, @@log_bin, @@sync_binlog, \
+        CRC32(CONCAT_WS('/', HEX(@@hostname), @@port, @@server_id, HEX(@@datadir)))";
+
+/// What the latest connection found out about the server.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Server {
+    pub(crate) version: String,
+    pub(crate) is_writable: bool,
+    pub(crate) max_packet_bytes: u64,
+    flush_log: u64,
+    /// `None` if the binary log is off.
+    sync_binlog: Option<u64>,
+}
+
+impl Server {
+    /// Sets up the session, and stores the server's fingerprint and start time in it (I1).
+    pub(crate) async fn set_up(connection: &mut MySqlConnection) -> StoreResult<Self> {
+        loop {
+            let rows = run(connection, Statement::new(SET_UP)).await?;
+            let [before, uptime, row] = rows.as_slice() else {
+                return Err(StoreError::rejected("the server doesn't report its uptime"));
+            };
+            // The start time is only exact if the uptime was read in the same second as the clock.
+            if before.number(0)? != row.number(0)? {
+                continue;
+            }
+            let version = row.text(1)?;
+            if !is_supported(&version) {
+                return Err(StoreError::rejected(format!(
+                    "version {version} is too old; use MySQL 8 or MariaDB 10.6 or later"
+                )));
+            }
+            // The uptime underflows if the clock is set back past the start time.
+            let (server, boot) = (
+                row.number(7)?,
+                row.number(0)?.wrapping_sub(uptime.number(1)?),
+            );
+            let remember =
+                format!("SET @coordinator_server = {server}, @coordinator_boot = {boot}");
+            run(connection, Statement::new(remember)).await?;
+            return Ok(Self {
+                version,
+                is_writable: row.number(2)? == 1,
+                max_packet_bytes: row.number(3)?,
+                flush_log: row.number(4)?,
+                sync_binlog: (row.number(5)? == 1).then_some(row.number(6)?),
+            });
+        }
+    }
+
+    pub(crate) fn guarantees(&self) -> Guarantees {
+        let guarantees = Guarantees::unknown()
+            .given(
+                Guarantee::NeverEvicts,
+                "MySQL keeps rows until they are deleted",
+            )
+            .missing(
+                Guarantee::SeesDeadHolders,
+                "takeovers wait for a dead holder's TTL to expire",
+                "use a shorter TTL for faster failover",
+            )
+            .missing(
+                Guarantee::SurvivesFailover,
+                "a failover can lose recent grants, so it starts a quarantine",
+                "stop the old primary or make it read-only before promoting a replica",
+            );
+        let binlog = self.sync_binlog.map_or("log_bin = OFF".to_owned(), |it| {
+            format!("sync_binlog = {it}")
+        });
+        let found = format!(
+            "innodb_flush_log_at_trx_commit = {}, {binlog}",
+            self.flush_log
+        );
+        if matches!((self.flush_log, self.sync_binlog), (1 | 3, None | Some(1))) {
+            guarantees.given(Guarantee::SurvivesCrash, found)
+        } else {
+            let remedy = "set `innodb_flush_log_at_trx_commit = 1` and `sync_binlog = 1`";
+            guarantees.missing(Guarantee::SurvivesCrash, found, remedy)
+        }
+    }
+}
+
+async fn run(connection: &mut MySqlConnection, statement: Statement) -> StoreResult<Vec<Row>> {
+    let rows = connection.fetch_all(statement.sql("")).await;
+    let rows = rows.map_err(|error| classify(&error, ErrorKind::Unavailable))?;
+    Ok(rows.into_iter().map(Row).collect())
+}
+
+fn is_supported(version: &str) -> bool {
+    let oldest = if version.contains("MariaDB") {
+        [10, 6]
+    } else {
+        [8, 0]
+    };
+    version
+        .split('.')
+        .map_while(|part| part.parse::<u32>().ok())
+        .ge(oldest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_product_has_its_own_minimum_version() {
+        for version in [
+            "8.0.36-log",
+            "9.6.0",
+            "10.6.4-MariaDB",
+            "10.11.6-MariaDB-0+deb12u1",
+        ] {
+            assert!(is_supported(version), "{version}");
+        }
+        for version in ["5.7.44", "10.5.27-MariaDB", ""] {
+            assert!(!is_supported(version), "{version}");
+        }
+    }
+}

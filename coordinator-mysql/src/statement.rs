@@ -1,0 +1,133 @@
+//! SQL statements with owned parameters, and access to their results.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use coordinator_backend_kit::StoreError;
+use coordinator_core::Moment;
+use sqlx::mysql::{MySqlArguments, MySqlRow};
+use sqlx::query::Query;
+use sqlx::{AssertSqlSafe, MySql, Row as _};
+
+use crate::error::StoreResult;
+
+/// Unix time in microseconds, in a UTC session. Unlike `NOW`, `SYSDATE` is evaluated after the
+/// statement's snapshot is taken, so a row is never newer than the clock reading (R3).
+const NOW: &str = "TIMESTAMPDIFF(MICROSECOND, TIMESTAMP '1970-01-01 00:00:00', SYSDATE(6))";
+
+/// The server lets administrators write despite `read_only`, so statements check it themselves.
+/// MariaDB 12 changed it from a number to a name.
+const WRITABLE: &str = "(CAST(@@read_only AS BINARY) IN ('0', 'OFF'))";
+
+/// Whether the identity row `i` was written by this run of this server (I1).
+const SAME_SERVER: &str = "(i.server = @coordinator_server AND i.boot = @coordinator_boot)";
+
+/// A statement in which `{p}` stands for the table prefix. `{now}`, `{writable}` and
+/// `{same_server}` stand for the expressions above.
+#[derive(Clone)]
+pub(crate) struct Statement {
+    sql: Cow<'static, str>,
+    parameters: Vec<Parameter>,
+}
+
+#[derive(Clone)]
+enum Parameter {
+    Number(i64),
+    Bytes(Vec<u8>),
+}
+
+impl Statement {
+    pub(crate) fn new(sql: impl Into<Cow<'static, str>>) -> Self {
+        Self {
+            sql: sql.into(),
+            parameters: Vec::new(),
+        }
+    }
+
+    /// Binds a number, saturating at the limit of `BIGINT`.
+    pub(crate) fn number(mut self, number: u64) -> Self {
+        self.parameters
+            .push(Parameter::Number(number.try_into().unwrap_or(i64::MAX)));
+        self
+    }
+
+    pub(crate) fn time(self, time: Moment) -> Self {
+        self.number(micros(time.as_duration()))
+    }
+
+    pub(crate) fn bytes(mut self, bytes: impl AsRef<[u8]>) -> Self {
+        self.parameters
+            .push(Parameter::Bytes(bytes.as_ref().to_vec()));
+        self
+    }
+
+    /// Statements without parameters are sent as text, which keeps them out of the server's limited
+    /// pool of prepared statements.
+    pub(crate) fn is_text(&self) -> bool {
+        self.parameters.is_empty()
+    }
+
+    pub(crate) fn sql(&self, prefix: &str) -> AssertSqlSafe<String> {
+        let mut sql = String::with_capacity(self.sql.len() * 2);
+        for part in self.sql.split('{') {
+            let (name, rest) = part.split_once('}').unwrap_or(("", part));
+            sql.push_str(match name {
+                "p" => prefix,
+                "now" => NOW,
+                "writable" => WRITABLE,
+                "same_server" => SAME_SERVER,
+                other => other,
+            });
+            sql.push_str(rest);
+        }
+        AssertSqlSafe(sql)
+    }
+
+    pub(crate) fn query(&self, prefix: &str) -> Query<'_, MySql, MySqlArguments> {
+        self.parameters
+            .iter()
+            .fold(
+                sqlx::query(self.sql(prefix)),
+                |query, parameter| match parameter {
+                    Parameter::Number(number) => query.bind(number),
+                    Parameter::Bytes(bytes) => query.bind(bytes),
+                },
+            )
+    }
+}
+
+/// A result row. `NULL` reads as zero or as empty.
+pub(crate) struct Row(pub(crate) MySqlRow);
+
+impl Row {
+    /// Reads an integer of any width or signedness, since these differ between servers.
+    pub(crate) fn number(&self, column: usize) -> StoreResult<u64> {
+        let number: Option<u64> = self
+            .0
+            .try_get_unchecked(column)
+            .map_err(StoreError::rejected)?;
+        Ok(number.unwrap_or_default())
+    }
+
+    pub(crate) fn time(&self, column: usize) -> StoreResult<Moment> {
+        Ok(Moment::since_origin(Duration::from_micros(
+            self.number(column)?,
+        )))
+    }
+
+    pub(crate) fn bytes(&self, column: usize) -> StoreResult<&[u8]> {
+        let bytes: Option<&[u8]> = self
+            .0
+            .try_get_unchecked(column)
+            .map_err(StoreError::rejected)?;
+        Ok(bytes.unwrap_or_default())
+    }
+
+    pub(crate) fn text(&self, column: usize) -> StoreResult<String> {
+        Ok(String::from_utf8_lossy(self.bytes(column)?).into_owned())
+    }
+}
+
+pub(crate) fn micros(duration: Duration) -> u64 {
+    duration.as_micros().try_into().unwrap_or(u64::MAX)
+}

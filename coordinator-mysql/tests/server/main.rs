@@ -1,0 +1,12 @@
+//! Behavior that is specific to MySQL, tested on real servers.
+
+#![allow(clippy::unwrap_used, clippy::panic, reason = "test code")]
+
+mod bus;
+mod cleanup;
+mod connecting;
+mod data_loss;
+mod fence;
+mod sandbox;
+#[cfg(feature = "tls")]
+mod tls;

@@ -1,0 +1,159 @@
+//! MySQL benchmarks, on a private server that flushes every commit.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use coordinator_core::trust::DEFAULT_TTL;
+use coordinator_node::Node;
+use coordinator_servers::MySql;
+use futures_util::future::try_join_all;
+use sqlx::{Connection as _, Executor as _, MySqlConnection};
+use tokio::time::sleep;
+
+use crate::claimant::Claimant;
+use crate::figure::{Figure, Target, Unit};
+use crate::nodes::shut_down;
+use crate::run::{Effort, Group};
+
+const TABLE: &str = "\
+    CREATE TABLE lease (name VARBINARY(255) PRIMARY KEY, token BIGINT, expires DATETIME(6)); \
+    INSERT INTO lease VALUES ('k', 0, NOW(6))";
+const ACQUIRE: &str = "\
+    UPDATE lease SET token = LAST_INSERT_ID(token + 1), expires = NOW(6) + INTERVAL 10 SECOND \
+    WHERE name = ? AND expires <= NOW(6)";
+const RELEASE: &str = "UPDATE lease SET expires = NOW(6) WHERE name = ? AND token = ?";
+
+pub(crate) const GROUPS: &[Group<Bench>] = &[
+    ("lock/round", |bench| Box::pin(bench.lock())),
+    ("members", |bench| Box::pin(bench.members())),
+];
+
+pub(crate) struct Bench {
+    server: MySql,
+    effort: Effort,
+}
+
+impl Bench {
+    pub(crate) fn new(effort: Effort) -> Result<Self> {
+        Ok(Self {
+            server: MySql::start(&[])?,
+            effort,
+        })
+    }
+
+    fn url(&self, prefix: &str) -> String {
+        format!(
+            "{}?prefix={prefix}&trust_empty_store=true",
+            self.server.url()
+        )
+    }
+
+    /// The baseline is two prepared autocommit statements on a dedicated connection.
+    async fn lock(&self) -> Result<Vec<Figure>> {
+        let mut connection = MySqlConnection::connect(&self.server.url()).await?;
+        connection.execute(TABLE).await?;
+        let locks = coordinator_node::connect(&self.url("locks")).await?.locks;
+        let locks = locks.context("the backend does not support locks")?;
+        let mut same = Claimant::new(locks.clone(), "k", 1);
+        let mut figures = Vec::new();
+        for (label, is_new, pause, target) in [
+            (
+                "uncontended lock acquire and release",
+                false,
+                None,
+                Target::RatioAtMost(2.0),
+            ),
+            (
+                "the same, with a new name each time",
+                true,
+                None,
+                Target::Nothing,
+            ),
+            // After a pause, a grant also checks whether the tables were recreated.
+            (
+                "the same, after 150 ms idle",
+                false,
+                Some(Duration::from_millis(150)),
+                Target::Nothing,
+            ),
+        ] {
+            let mut rounds = Vec::new();
+            for number in 0..self.effort.rounds(pause.map_or(1000, |_| 50)) {
+                let baseline = timed(pause, baseline(&mut connection)).await?;
+                let claimant = if is_new {
+                    &mut Claimant::numbered(&locks, number)
+                } else {
+                    &mut same
+                };
+                rounds.push((baseline, timed(pause, claimant.round_trip()).await?));
+            }
+            figures.push(Figure::paired(label, Unit::Seconds, &rounds, target));
+        }
+        Ok(figures)
+    }
+
+    /// Each member has its own connections and the default settings, like a separate process.
+    async fn members(&self) -> Result<Vec<Figure>> {
+        let count = if self.effort.is_quick { 20 } else { 200 };
+        let (began, mut nodes) = (Instant::now(), Vec::new());
+        while nodes.len() < count {
+            let wave = (0..10).map(|_| Node::builder("crowd").url(self.url("crowd")).start());
+            nodes.extend(try_join_all(wave).await?);
+        }
+        let views: Vec<_> = nodes.iter().map(Node::members).collect();
+        let missing = || {
+            views
+                .iter()
+                .map(|it| count.saturating_sub(it.current().len()))
+                .fold(0, usize::max)
+        };
+        while missing() > 0 {
+            sleep(Duration::from_millis(50)).await;
+        }
+        let (settled, mut lost) = (began.elapsed(), 0);
+        while began.elapsed() < settled + DEFAULT_TTL * 3 {
+            lost = lost.max(missing());
+            sleep(Duration::from_millis(100)).await;
+        }
+        shut_down(nodes).await?;
+        Ok(vec![
+            Figure::alone(
+                format!("time until {count} new members all see each other"),
+                Unit::Seconds,
+                settled.as_secs_f64(),
+                Target::Nothing,
+            ),
+            Figure::alone(
+                format!("members lost in the next 3 TTLs, out of {count}"),
+                Unit::Count,
+                lost as f64,
+                Target::AtMost(0.0),
+            ),
+        ])
+    }
+}
+
+async fn baseline(connection: &mut MySqlConnection) -> Result<()> {
+    let granted = connection.execute(sqlx::query(ACQUIRE).bind("k")).await?;
+    let released = connection
+        .execute(
+            sqlx::query(RELEASE)
+                .bind("k")
+                .bind(granted.last_insert_id()),
+        )
+        .await?;
+    ensure!(
+        released.rows_affected() == 1,
+        "the baseline's lock was not free"
+    );
+    Ok(())
+}
+
+async fn timed(pause: Option<Duration>, work: impl Future<Output = Result<()>>) -> Result<f64> {
+    if let Some(pause) = pause {
+        sleep(pause).await;
+    }
+    let began = Instant::now();
+    work.await?;
+    Ok(began.elapsed().as_secs_f64())
+}
