@@ -1,7 +1,13 @@
-//! `coordinator doctor`: read-only diagnostics for a store.
+//! `coordinator doctor`: diagnostics for a store.
 
+#[cfg(any(feature = "kubernetes", feature = "mysql"))]
+mod backend;
 mod common;
 mod hosts;
+#[cfg(feature = "kubernetes")]
+mod kubernetes;
+#[cfg(feature = "mysql")]
+mod mysql;
 mod postgres;
 mod redis;
 mod report;
@@ -26,7 +32,7 @@ const TIMEOUT: Duration = Duration::from_secs(45);
 
 const DETAILS: &str = "Checks:
   All stores  Version, privileges, max_ttl, quarantine, store guarantees,
-              connected processes, group members
+              group members, connected processes (not MySQL or Kubernetes)
   Postgres    Single primary, pooler, schema, synchronous standbys, latency,
               clock skew, notification queue, long transactions, xmin horizon,
               autovacuum, connection limits
@@ -34,12 +40,15 @@ const DETAILS: &str = "Checks:
               latency, clock skew, memory, connection limit
   SQLite      Database file, root-owned sidecar files, blocking processes,
               free space, NFS (Linux only)
+  MySQL       Primary, schema, rejected writes, latency
+  Kubernetes  Compare-and-swap, rejected writes, latency
 
 Members are grouped by TTL, weight, format (2, or 1 for older releases) and their `version` \
 metadata. Their URLs can't be checked. Processes behind a pooler only appear as members.
 
 Each host in the URL is checked once, so a second primary behind the same DNS name or load \
-balancer can go unnoticed. Redis permissions are tested on a key that is deleted immediately.
+balancer can go unnoticed. Redis permissions are tested on a key that is deleted immediately. On \
+MySQL and Kubernetes, a test lease is acquired and released, and cleanup removes its record later.
 
 The xmin check reports prepared transactions and inactive replication slots that persist for 2 \
 seconds. It also reports standbys and sessions whose xmin is at least 1,000 transactions and \
@@ -67,8 +76,8 @@ Exit codes:
 
 /// Diagnose the store's configuration and suggest fixes
 ///
-/// Run this on one of your application's machines, with the same URL. It leaves nothing behind in
-/// the store, doesn't join the group, and times out after 45 seconds.
+/// Run this on one of your application's machines, with the same URL. It doesn't set up
+/// the store or join the group, and times out after 45 seconds.
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES, after_long_help = [DETAILS, EXAMPLES].join("\n\n"))]
 pub(crate) struct Doctor {
@@ -140,6 +149,10 @@ impl Doctor {
 
 async fn examine(report: &mut Report, url: &str, group: &Group) -> anyhow::Result<()> {
     match StoreKind::of(url)? {
+        #[cfg(feature = "kubernetes")]
+        StoreKind::Kubernetes => Box::pin(kubernetes::examine(report, url, group)).await,
+        #[cfg(feature = "mysql")]
+        StoreKind::MySql => Box::pin(mysql::examine(report, url, group)).await,
         StoreKind::Postgres => postgres::examine(report, url, group).await,
         StoreKind::Redis => redis::examine(report, url, group).await,
         StoreKind::Sqlite => sqlite::examine(report, url, group).await,

@@ -51,6 +51,9 @@ Recent runs of a schedule, oldest first:
 
 Members show their number of shards and items; × marks a cordoned member.
 
+On Kubernetes, a holder or member whose record looks stale is `unconfirmed` (?) until it renews or
+expires, which takes up to one TTL.
+
 Shards and items:
   A  Owned by the member with this letter; inverted for 5 seconds after a move
   >  Moving: the previous owner is finishing its work
@@ -73,6 +76,9 @@ See `coordinator watch --help` for the symbols.")]
     /// List elections and their current leaders
     ///
     /// Elections decided by vote alone have no lease in the store and aren't listed.
+    ///
+    /// On Kubernetes, `unconfirmed` means that the lease looks stale. Either the leader has died or
+    /// its clock is wrong. `coordinator watch` finds out within one TTL.
     #[command(after_help = "Examples:
   coordinator leaders --group billing
   coordinator leaders --json | jq -r '.[].member'")]

@@ -7,6 +7,8 @@ mod doctor;
 mod encoding;
 mod exec;
 mod failure;
+#[cfg(any(feature = "kubernetes", feature = "mysql"))]
+mod grant_probe;
 mod inspect;
 mod killed;
 mod log;
@@ -36,7 +38,7 @@ Exit codes:
 
 Set COORDINATOR_LOG=debug for verbose logs, or NO_COLOR=1 to disable colors.";
 
-/// Leader election, locks, sharding and schedules for any program, using SQLite, Postgres or Redis
+/// Leader election, locks, sharding and schedules for any program, on the store you already run
 #[derive(Parser)]
 #[command(name = "coordinator", version, after_help = EXAMPLES)]
 struct Arguments {

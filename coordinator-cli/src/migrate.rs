@@ -1,5 +1,8 @@
 //! `coordinator migrate`: applies or prints schema migrations.
 
+#[cfg(any(feature = "kubernetes", feature = "mysql"))]
+mod initialize;
+
 use std::io::{ErrorKind, Write as _, stdout};
 use std::process::ExitCode;
 
@@ -13,14 +16,15 @@ use crate::failure::Failure;
 use crate::store_kind::StoreKind;
 use crate::target::{Access, Target};
 
-/// Create or upgrade the Postgres schema, or print the migration SQL
+/// Create or upgrade the store's schema, or print the migration SQL
 ///
 /// Processes migrate automatically at startup if their role has the privileges. Use this command
 /// when a different role owns the schema. It is idempotent and safe to run while your application
 /// is running. A new schema permanently records the URL's max_ttl_seconds, so use the same value as
 /// your application.
 ///
-/// On SQLite, this creates the database file. On Redis, it does nothing.
+/// On SQLite, this creates the database file. On Redis, it does nothing. On MySQL and Kubernetes, it
+/// initializes the store and waits until it grants leases, which takes max_ttl (30s by default).
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   coordinator migrate --backend postgres://owner@db/app
@@ -72,6 +76,14 @@ fn role_name(name: &str) -> Result<String, &'static str> {
 async fn apply(target: &Target) -> anyhow::Result<String> {
     let url = target.url()?;
     match StoreKind::of(&url).context(Failure::NoStore)? {
+        #[cfg(feature = "kubernetes")]
+        StoreKind::Kubernetes => Box::pin(initialize::kubernetes(&url))
+            .await
+            .context(Failure::NoStore),
+        #[cfg(feature = "mysql")]
+        StoreKind::MySql => Box::pin(initialize::mysql(&url))
+            .await
+            .context(Failure::NoStore),
         StoreKind::Postgres => Box::pin(apply_to_postgres(&url)).await.map_err(explain),
         StoreKind::Redis => Ok("Redis has no schema; nothing to do".into()),
         StoreKind::Sqlite => target

@@ -1,10 +1,14 @@
 //! Detects the backend type from a URL.
 
-use anyhow::bail;
+use anyhow::anyhow;
 use coordinator_core::without_passwords;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StoreKind {
+    #[cfg(feature = "kubernetes")]
+    Kubernetes,
+    #[cfg(feature = "mysql")]
+    MySql,
     Postgres,
     Redis,
     Sqlite,
@@ -16,6 +20,14 @@ impl StoreKind {
         let is_keyword = |name: &str| name.trim().chars().all(|it| matches!(it, 'a'..='z' | '_'));
         let scheme = url.split_once(':').unwrap_or_default().0;
         Ok(match scheme {
+            #[cfg(feature = "kubernetes")]
+            "kubernetes" => Self::Kubernetes,
+            #[cfg(not(feature = "kubernetes"))]
+            "kubernetes" => return Err(missing_feature("Kubernetes")),
+            #[cfg(feature = "mysql")]
+            "mysql" | "mariadb" => Self::MySql,
+            #[cfg(not(feature = "mysql"))]
+            "mysql" | "mariadb" => return Err(missing_feature("MySQL")),
             "sqlite" => Self::Sqlite,
             "postgres" | "postgresql" => Self::Postgres,
             _ if url
@@ -30,11 +42,24 @@ impl StoreKind {
             {
                 Self::Redis
             }
-            _ => bail!(
-                "invalid store URL `{}`; set --backend or COORDINATOR_URL to sqlite:FILE, \
-                 postgres://… or redis://…",
-                without_passwords(url)
-            ),
+            _ => return Err(bad_url(url)),
         })
     }
+}
+
+pub(crate) fn bad_url(url: &str) -> anyhow::Error {
+    anyhow!(
+        "invalid store URL `{}`; set --backend or COORDINATOR_URL to sqlite:FILE, postgres://…, \
+         redis://…, mysql://… or kubernetes:",
+        without_passwords(url)
+    )
+}
+
+#[cfg(not(all(feature = "kubernetes", feature = "mysql")))]
+fn missing_feature(store: &str) -> anyhow::Error {
+    anyhow!(
+        "this build has no {store} support; run your `cargo install` command again with \
+         `--features {}`",
+        store.to_lowercase()
+    )
 }

@@ -10,13 +10,17 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow, bail};
 use coordinator_core::{Backend, without_passwords};
 use coordinator_node::StartError;
+#[cfg(feature = "kubernetes")]
+use coordinator_node::kubernetes::{self, KubernetesBackend, KubernetesConfig};
+#[cfg(feature = "mysql")]
+use coordinator_node::mysql::{self, MySqlBackend, MySqlConfig};
 use coordinator_node::postgres::{self, PostgresBackend};
 use coordinator_node::redis::{self, RedisBackend};
 use coordinator_node::sqlite::{self, SqliteConfig};
 use tracing::{Level, info, warn};
 
 use crate::failure::{self, Failure};
-use crate::store_kind::StoreKind;
+use crate::store_kind::{StoreKind, bad_url};
 use crate::{cleanup, values};
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -25,6 +29,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 #[command(next_help_heading = "Store")]
 pub(crate) struct Target {
     /// The store URL: sqlite:FILE, postgres://… or redis://… [default: a local SQLite file]
+    ///
+    /// Builds with the `mysql` or `kubernetes` feature also accept mysql://… or kubernetes:NAMESPACE.
     ///
     /// The default file is coordinator/coordinator.db under $XDG_STATE_HOME or ~/.local/state.
     /// Commands never delete durable messages unless the URL sets `retention` or `cleanup=true`.
@@ -75,7 +81,7 @@ impl Target {
     pub(crate) fn url(&self) -> anyhow::Result<String> {
         match &self.backend {
             // An in-memory store can't be shared with other processes.
-            Some(url) if url.starts_with("memory:") => Err(bad_url(url)),
+            Some(url) if url.starts_with("memory:") => Err(bad_url(url).context(Failure::NoStore)),
             Some(url) => Ok(url.clone()),
             None => local_url().context(Failure::NoStore),
         }
@@ -121,7 +127,11 @@ impl Target {
 
     async fn connect_once(&self, access: Access) -> anyhow::Result<Backend> {
         let url = self.url()?;
-        match StoreKind::of(&url).map_err(|_| bad_url(&url))? {
+        match StoreKind::of(&url).context(Failure::NoStore)? {
+            #[cfg(feature = "kubernetes")]
+            StoreKind::Kubernetes => Box::pin(connect_to_kubernetes(&url, access)).await,
+            #[cfg(feature = "mysql")]
+            StoreKind::MySql => Box::pin(connect_to_mysql(&url, access)).await,
             StoreKind::Postgres => Box::pin(connect_to_postgres(&url, access)).await,
             StoreKind::Redis => Box::pin(connect_to_redis(&url, access)).await,
             StoreKind::Sqlite => self.open_file(&url, access).await,
@@ -174,6 +184,14 @@ fn duration_or_empty(text: &str) -> Result<Duration, &'static str> {
 }
 
 fn is_transient(error: &anyhow::Error) -> bool {
+    #[cfg(feature = "kubernetes")]
+    if let Some(error) = error.downcast_ref::<kubernetes::ConnectError>() {
+        return error.is_transient();
+    }
+    #[cfg(feature = "mysql")]
+    if let Some(error) = error.downcast_ref::<mysql::ConnectError>() {
+        return error.is_transient();
+    }
     matches!(error.downcast_ref(), Some(StartError::Unavailable { .. }))
         || error
             .downcast_ref()
@@ -222,6 +240,26 @@ async fn connect_to_redis(url: &str, access: Access) -> anyhow::Result<Backend> 
     Ok(RedisBackend::connect(config).await?.into())
 }
 
+#[cfg(feature = "kubernetes")]
+async fn connect_to_kubernetes(url: &str, access: Access) -> anyhow::Result<Backend> {
+    let config = KubernetesConfig::from_url(url)?;
+    let config = match access {
+        Access::Own => config,
+        Access::Inspect | Access::Follow | Access::Release => config.migrate(false).cleanup(false),
+    };
+    Ok(KubernetesBackend::connect(config).await?.into())
+}
+
+#[cfg(feature = "mysql")]
+async fn connect_to_mysql(url: &str, access: Access) -> anyhow::Result<Backend> {
+    let config = MySqlConfig::from_url(url)?;
+    let config = match access {
+        Access::Own => config,
+        Access::Inspect | Access::Follow | Access::Release => config.migrate(false).cleanup(false),
+    };
+    Ok(MySqlBackend::connect(config).await?.into())
+}
+
 /// Returns whether the file is empty, or is missing from an existing directory.
 fn is_unused(file: &Path) -> bool {
     match file.metadata() {
@@ -231,15 +269,6 @@ fn is_unused(file: &Path) -> bool {
             error.kind() == ErrorKind::NotFound && folder.is_dir()
         }
     }
-}
-
-fn bad_url(url: &str) -> anyhow::Error {
-    let url = without_passwords(url);
-    anyhow!(
-        "invalid store URL `{url}`; set --backend or COORDINATOR_URL to sqlite:FILE, \
-         postgres://… or redis://…"
-    )
-    .context(Failure::NoStore)
 }
 
 /// Returns the default store's URL, creating the user's state directory if necessary.

@@ -9,7 +9,7 @@ use super::report::{Level, Report};
 
 pub(super) const NO_START: &str = "Processes can't start.";
 
-const SAMPLES: usize = 9;
+pub(super) const SAMPLES: usize = 9;
 const SLOW: Duration = Duration::from_millis(100);
 /// Roughly the largest store clock step that the default TTL tolerates.
 const MAX_OFFSET: Duration = Duration::from_secs(1);
@@ -35,20 +35,7 @@ pub(super) async fn timing(
             offset = offset.max((ahead, "ahead of")).max((behind, "behind"));
         }
     }
-    trips.sort();
-    let (median, slowest) = (trips[SAMPLES / 2], trips[SAMPLES - 1]);
-    let found = format!("median {median:.0?}, max {slowest:.0?} ({SAMPLES} samples)");
-    if median < SLOW {
-        report.ok("round-trip", found);
-    } else {
-        report
-            .warning("round-trip", found)
-            .means("Locks and handoffs take several round trips, and short leases may expire.")
-            .fix(
-                "run your processes closer to the store, or reduce the load on the store and \
-                 this machine",
-            );
-    }
+    round_trip(report, &mut trips);
     let (offset, direction) = offset;
     if offset < MAX_OFFSET {
         report.ok(
@@ -65,6 +52,24 @@ pub(super) async fn timing(
             .fix("run NTP on both machines, configured to slew the clock instead of stepping it");
     }
     Ok(())
+}
+
+/// Sorts and reports [`SAMPLES`] round-trip times.
+pub(super) fn round_trip(report: &mut Report, trips: &mut [Duration]) {
+    trips.sort();
+    let (median, slowest) = (trips[SAMPLES / 2], trips[SAMPLES - 1]);
+    let found = format!("median {median:.0?}, max {slowest:.0?} ({SAMPLES} samples)");
+    if median < SLOW {
+        report.ok("round-trip", found);
+    } else {
+        report
+            .warning("round-trip", found)
+            .means("Locks and handoffs take several round trips, and short leases may expire.")
+            .fix(
+                "run your processes closer to the store, or reduce the load on the store and \
+                 this machine",
+            );
+    }
 }
 
 pub(super) fn guarantees(report: &mut Report, guarantees: &Guarantees) {

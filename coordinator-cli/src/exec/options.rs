@@ -136,6 +136,9 @@ pub(crate) struct Options {
     #[arg(long, value_name = "DURATION", value_parser = duration, conflicts_with_all = modes_except(LOCK_MODES))]
     pub(super) wait: Option<Duration>,
     /// With a lock or semaphore: fail instead of waiting (silently with --quiet)
+    ///
+    /// On Kubernetes, if the holder's lease looks stale, --try and --wait take up to one TTL to find
+    /// out whether it is still running.
     #[arg(long = "try", conflicts_with = "wait", conflicts_with_all = modes_except(LOCK_MODES))]
     pub(super) try_once: bool,
     /// With --semaphore: the number of permits (1 to 256), which must match in every process

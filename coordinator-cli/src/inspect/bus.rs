@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, stdin};
 
-use super::fleet::part;
+use super::fleet;
 use super::output::{Output, note, print_data, print_json, readable, time_of_day};
 
 /// The maximum payload size on Postgres. This is the fallback because the Postgres bus only reports
@@ -58,6 +58,7 @@ pub(crate) struct Tail {
 
 impl Command {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
+        fleet::bus(operator)?;
         match self {
             Self::Tail(tail) => tail.run(operator).await,
             Self::Publish { topic, message } => {
@@ -75,10 +76,7 @@ impl Command {
 
 /// Reads stdin, failing as soon as it exceeds the bus's payload limit.
 async fn read_payload(operator: &Operator) -> Result<Bytes> {
-    let bus = operator.backend().bus.as_ref().context(
-        "the bus is unavailable through a pooler; connect directly to the server, or add \
-         `spill=always` to the URL",
-    )?;
+    let bus = fleet::bus(operator)?;
     let limit = bus
         .capabilities()
         .payload_limit
@@ -100,10 +98,7 @@ async fn read_payload(operator: &Operator) -> Result<Bytes> {
 impl Tail {
     async fn run(self, operator: &Operator) -> Result<()> {
         ensure!(
-            !self.oldest
-                || part(operator.backend().bus.as_ref())?
-                    .capabilities()
-                    .durable,
+            !self.oldest || fleet::bus(operator)?.capabilities().durable,
             "--oldest requires a durable bus; add `spill=always` to a Postgres URL or \
              `durable=true` to a Redis URL"
         );

@@ -1,16 +1,17 @@
 //! Reads a group's state from the store. These types define the `--json` output.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::ops::Not;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow};
 use coordinator_core::__private::excerpt;
-use coordinator_core::{Document, Holder, Key, Layout, Slot, Snapshot};
+use coordinator_core::{ClusterBus, Document, Holder, Key, Layout, Slot, Snapshot};
 use coordinator_node::{Operator, Work};
 use jiff::Timestamp;
 use serde::Serialize;
 
-use super::output::{counted, readable};
+use super::output::{UNCONFIRMED, counted, readable};
 
 #[derive(Clone, PartialEq, Serialize)]
 pub(super) struct Lease {
@@ -18,6 +19,9 @@ pub(super) struct Lease {
     pub(super) member: String,
     pub(super) token: u64,
     pub(super) since: Timestamp,
+    /// Whether the holder may have died before this command started (Y8).
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(super) unconfirmed: bool,
 }
 
 impl Lease {
@@ -27,6 +31,7 @@ impl Lease {
             member: holder.owner.to_string(),
             token: holder.token.get(),
             since: time_of(holder.token.get()),
+            unconfirmed: holder.unconfirmed,
         }
     }
 }
@@ -40,6 +45,8 @@ pub(super) struct Member {
     pub(super) shards: usize,
     pub(super) items: usize,
     pub(super) cordoned: bool,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(super) unconfirmed: bool,
     pub(super) metadata: BTreeMap<String, String>,
 }
 
@@ -73,6 +80,8 @@ pub(super) struct Shard {
     pub(super) number: u16,
     pub(super) state: State,
     pub(super) owner: Option<String>,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(super) unconfirmed: bool,
     /// The member that the shard is moving to or reserved for.
     pub(super) next: Option<String>,
     pub(super) token: Option<u64>,
@@ -111,6 +120,7 @@ impl Shard {
 
     pub(super) fn describe_state(&self) -> String {
         match (self.state, &self.next) {
+            _ if self.unconfirmed => UNCONFIRMED.to_owned(),
             (State::Moving, Some(next)) => format!("moving to {next}"),
             (State::Unowned, Some(next)) => format!("reserved for {next}"),
             (state, _) => state.word().to_owned(),
@@ -122,12 +132,14 @@ impl Keyspace {
     /// Treats shards of departed members as unowned, since the document still lists those members
     /// until the planner's next update.
     fn new(name: String, document: &Document, members: &Snapshot) -> Self {
-        let live: BTreeSet<_> = members
+        let live: BTreeMap<_, _> = members
             .live()
-            .map(|it| (it.id.clone(), it.incarnation))
+            .map(|it| ((it.id.clone(), it.incarnation), it))
             .collect();
         let shards = document.numbered().map(|(shard, slot)| {
-            let owner = document.owner(shard).filter(|entry| live.contains(entry));
+            let owner = document
+                .owner(shard)
+                .filter(|entry| live.contains_key(entry));
             let (state, next) = match *slot {
                 Slot::Free { reserved } => (State::Unowned, reserved),
                 _ if owner.is_none() => (State::Unowned, None),
@@ -138,6 +150,7 @@ impl Keyspace {
                 number: shard.get(),
                 state,
                 owner: owner.map(|entry| entry.0.to_string()),
+                unconfirmed: owner.is_some_and(|entry| live[entry].unconfirmed),
                 next: next
                     .and_then(|at| document.member(at))
                     .map(|entry| entry.0.to_string()),
@@ -191,6 +204,14 @@ impl Keyspace {
 
 pub(super) fn part<T: ?Sized>(part: Option<&Arc<T>>) -> Result<&Arc<T>> {
     part.context("this backend does not support this command")
+}
+
+/// Returns the bus, or explains why there is none.
+pub(super) fn bus(operator: &Operator) -> Result<&Arc<dyn ClusterBus>> {
+    operator.backend().bus.as_ref().context(
+        "this command needs a message bus, which is unavailable on Kubernetes and through a \
+         Postgres pooler (unless the URL sets `spill=always`)",
+    )
 }
 
 /// Converts a token, epoch or incarnation to a time. All three derive from the store's clock, in
@@ -264,6 +285,7 @@ impl Fleet {
                 shards: owned(false),
                 items: owned(true),
                 cordoned: false,
+                unconfirmed: member.unconfirmed,
                 metadata: member.profile.metadata.clone(),
             }
         });

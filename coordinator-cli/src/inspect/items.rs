@@ -29,6 +29,8 @@ struct Row<'a> {
     item: &'a str,
     state: State,
     owner: Option<&'a str>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    unconfirmed: bool,
     next: Option<&'a str>,
     token: Option<u64>,
     pin: Option<&'a str>,
@@ -43,6 +45,7 @@ impl<'a> Row<'a> {
             item: slot.item.as_deref()?,
             state: slot.state,
             owner: slot.owner.as_deref(),
+            unconfirmed: slot.unconfirmed,
             next: slot.next.as_deref(),
             token: slot.token,
             pin: slot.pin.as_deref(),

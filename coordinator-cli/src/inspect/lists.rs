@@ -6,24 +6,27 @@ use anyhow::{Result, ensure};
 use coordinator_node::Operator;
 
 use super::fleet::{self, Lease, none};
-use super::output::{Output, age, pairs, ranges};
+use super::output::{Output, UNCONFIRMED, age, label, pairs, ranges};
 use super::{controls, locks};
 
 pub(super) async fn leaders(operator: &Operator, output: Output) -> Result<()> {
     let leaders = fleet::leaders(operator).await?;
     let (header, rows) = (
-        ["ELECTION", "LEADER", "AGE", "TOKEN"],
+        ["ELECTION", "LEADER", "AGE", "TOKEN", "STATUS"],
         leaders.iter().map(row),
     );
-    output.table(&leaders, header, rows, &none(operator, "leaders"))
+    output
+        .optional(&["STATUS"])
+        .table(&leaders, header, rows, &none(operator, "leaders"))
 }
 
-fn row(lease: &Lease) -> [String; 4] {
+fn row(lease: &Lease) -> [String; 5] {
     [
         lease.name.clone(),
         lease.member.clone(),
         age(lease.since),
         lease.token.to_string(),
+        label(lease.unconfirmed, UNCONFIRMED),
     ]
 }
 
@@ -31,6 +34,10 @@ pub(super) async fn members(operator: &Operator, output: Output) -> Result<()> {
     let members = controls::marked_fleet(operator).await?.members;
     let has_items = members.iter().any(|it| it.items > 0);
     let rows = members.iter().map(|member| {
+        let status = [
+            member.cordoned.then_some("cordoned"),
+            member.unconfirmed.then_some(UNCONFIRMED),
+        ];
         [
             member.name.clone(),
             age(member.since),
@@ -42,7 +49,7 @@ pub(super) async fn members(operator: &Operator, output: Output) -> Result<()> {
             },
             member.weight.to_string(),
             member.zone.clone().unwrap_or_default(),
-            if member.cordoned { "cordoned" } else { "" }.to_owned(),
+            status.into_iter().flatten().collect::<Vec<_>>().join(", "),
             pairs(&member.metadata),
         ]
     });
@@ -71,13 +78,20 @@ impl Locks {
         };
         let rows = locks::by_lock(&locks).flat_map(|holders| {
             holders.iter().map(|lock| {
-                let [name, member, age, token] = row(&lock.lease);
-                [name, member, age, token, lock.describe_kind(holders.len())]
+                let [name, member, age, token, status] = row(&lock.lease);
+                [
+                    name,
+                    member,
+                    age,
+                    token,
+                    lock.describe_kind(holders.len()),
+                    status,
+                ]
             })
         });
-        let header = ["LOCK", "HOLDER", "AGE", "TOKEN", "KIND"];
+        let header = ["LOCK", "HOLDER", "AGE", "TOKEN", "KIND", "STATUS"];
         self.output
-            .optional(&["KIND"])
+            .optional(&["KIND", "STATUS"])
             .table(&locks, header, rows, &if_empty)
     }
 }

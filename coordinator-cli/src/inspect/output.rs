@@ -15,6 +15,9 @@ use serde::Serialize;
 
 use crate::log::escaped;
 
+/// The status of a holder or member that may have died before this command started.
+pub(super) const UNCONFIRMED: &str = "unconfirmed";
+
 #[derive(Clone, Copy, clap::Args)]
 pub(crate) struct Output {
     /// Print JSON
@@ -109,6 +112,11 @@ pub(super) fn print(text: &str) -> Result<()> {
 pub(super) fn note(text: &str) {
     let text = &crate::log::without_secrets(text);
     crate::log::print_line(&readable(text));
+}
+
+/// Returns a table cell that is either `text` or empty.
+pub(super) fn label(is_shown: bool, text: &str) -> String {
+    if is_shown { text } else { "" }.to_owned()
 }
 
 pub(super) fn has_colors() -> bool {

@@ -1,6 +1,7 @@
 //! `owner` and `leader`, which look up one member and its metadata.
 
 use std::collections::BTreeMap;
+use std::ops::Not;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use coordinator_core::__private::excerpt;
@@ -8,7 +9,7 @@ use coordinator_node::{Operator, Owner};
 use serde::Serialize;
 
 use super::fleet;
-use super::output::{Output, pairs, print_data};
+use super::output::{Output, UNCONFIRMED, label, note, pairs, print_data};
 use super::work::{WorkId, WorkName};
 
 #[derive(clap::Args)]
@@ -97,6 +98,8 @@ struct Found<'a> {
     work: Option<WorkId>,
     member: &'a str,
     token: u64,
+    #[serde(skip_serializing_if = "Not::not")]
+    unconfirmed: bool,
     zone: Option<&'a str>,
     metadata: &'a BTreeMap<String, String>,
 }
@@ -117,12 +120,16 @@ impl Format {
                     excerpt(key)
                 )
             })?;
+            if owner.unconfirmed {
+                note(&format!("{id} is unconfirmed and may no longer be running"));
+            }
             return print_data(value.as_bytes());
         }
         let found = Found {
             work,
             member: id.as_str(),
             token: owner.token.get(),
+            unconfirmed: owner.unconfirmed,
             zone: owner.zone.as_deref(),
             metadata,
         };
@@ -131,11 +138,12 @@ impl Format {
             id.to_string(),
             found.token.to_string(),
             owner.zone.clone().unwrap_or_default(),
+            label(owner.unconfirmed, UNCONFIRMED),
             pairs(metadata),
         ];
-        self.output.table(
+        self.output.optional(&["STATUS"]).table(
             &found,
-            [what, role, "TOKEN", "ZONE", "METADATA"],
+            [what, role, "TOKEN", "ZONE", "STATUS", "METADATA"],
             [row].into_iter(),
             "",
         )

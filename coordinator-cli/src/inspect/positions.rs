@@ -1,8 +1,10 @@
 //! `checkpoint reset` and `resize`. Both overwrite saved positions, so they print the previous ones.
 
 use std::collections::BTreeMap;
+use std::sync::Once;
+use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use coordinator_core::{FencingToken, Position, ShardId, StoredCheckpoint};
 use coordinator_node::{Operator, Placement, PlacementError, StartPositions, Work};
 use serde::Serialize;
@@ -10,6 +12,8 @@ use serde::Serialize;
 use super::fleet::{self, Keyspace, part};
 use super::output::{Output, counted, note, print, print_json};
 use super::work::{Located, WORK_HELP, WorkId, WorkName};
+
+const CONFIRM_INTERVAL: Duration = Duration::from_millis(500);
 
 type Positions = BTreeMap<Work, Option<Position>>;
 
@@ -89,7 +93,7 @@ impl Reset {
         work: Option<&Work>,
     ) -> Result<Positions> {
         if !self.live {
-            ensure_unowned(keyspace, work)?;
+            ensure_unowned(operator, &keyspace.name, work).await?;
         }
         let placement = operator.placement();
         let reset = placement.reset_checkpoints(&*keyspace.name, work.cloned(), self.to.clone());
@@ -112,7 +116,7 @@ impl Reset {
             FencingToken::new(old.as_ref().map_or(epoch, |it| it.fence.get().max(epoch)) + 1);
         // Check for an owner after computing the fence, so a later owner is never fenced off. That
         // owner either claims the shard first, causing the reset to fail, or loads the new position.
-        ensure_unowned(&fleet::keyspace(operator, name).await?, Some(&work))?;
+        ensure_unowned(operator, name, Some(&work)).await?;
         let new = StoredCheckpoint {
             fence,
             position: self.to.clone(),
@@ -161,18 +165,32 @@ async fn overwrite(
     Ok(result?)
 }
 
-fn ensure_unowned(keyspace: &Keyspace, work: Option<&Work>) -> Result<()> {
-    for shard in &keyspace.shards {
-        if let Some(owner) = &shard.owner
-            && work.is_none_or(|work| *work == shard.work())
-        {
-            bail!(
-                "cannot reset {} while {owner} owns it; pass --live to restart it from the new position",
-                WorkId::new(&keyspace.name, &shard.work())
-            );
-        }
+/// Fails if the work has a live owner. Waits for unconfirmed owners to renew or expire (Y8).
+async fn ensure_unowned(operator: &Operator, name: &str, work: Option<&Work>) -> Result<()> {
+    let log_wait = Once::new();
+    loop {
+        let shards = fleet::keyspace(operator, name).await?.shards;
+        let selected = shards
+            .iter()
+            .filter(|it| work.is_none_or(|work| *work == it.work()));
+        let owned = selected.filter_map(|it| Some((it, it.owner.as_ref()?)));
+        let Some((shard, owner)) = owned.min_by_key(|(it, _)| it.unconfirmed) else {
+            return Ok(());
+        };
+        ensure!(
+            shard.unconfirmed,
+            "cannot reset {} while {owner} owns it; pass --live to restart it from the new position",
+            WorkId::new(name, &shard.work())
+        );
+        log_wait.call_once(|| note_wait(owner));
+        tokio::time::sleep(CONFIRM_INTERVAL).await;
     }
-    Ok(())
+}
+
+fn note_wait(owner: &str) {
+    note(&format!(
+        "waiting up to one TTL to see whether {owner} is still running"
+    ));
 }
 
 #[derive(clap::Args)]
@@ -204,7 +222,13 @@ struct Start {
 
 impl Resize {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
-        let name = fleet::keyspace(operator, &self.keyspace).await?.name;
+        let Keyspace { name, shards, .. } = fleet::keyspace(operator, &self.keyspace).await?;
+        if let Some(owner) = shards
+            .into_iter()
+            .find_map(|it| it.owner.filter(|_| it.unconfirmed))
+        {
+            note_wait(&owner);
+        }
         let start = match self.start.from {
             Some(position) => StartPositions::At(position),
             None if self.start.from_beginning => StartPositions::Beginning,

@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use coordinator_core::{BusError, EndReason, Holder, Key, Member, MemberState};
 use coordinator_node::{Operator, TransferError};
 use tokio::time::{Instant, sleep, timeout};
@@ -18,6 +18,8 @@ const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait for a new leader. A candidate notices a free lease within five seconds even if
 /// it misses the notification.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(6);
+
+const STOP_THE_LEADER: &str = "to replace the leader, stop it with SIGTERM or delete its pod";
 
 #[derive(clap::Args)]
 struct Wait {
@@ -109,6 +111,13 @@ impl<'a> Term<'a> {
     }
 }
 
+/// Fails if the store has no bus, and suggests what to do instead.
+fn require_bus(operator: &Operator, alternative: &str) -> Result<()> {
+    let bus = fleet::bus(operator);
+    bus.map(drop)
+        .map_err(|error| anyhow!("{error}; {alternative}"))
+}
+
 async fn holder(operator: &Operator, key: &Key) -> Result<Option<Holder>> {
     Ok(part(operator.backend().locks.as_ref())?.holder(key).await?)
 }
@@ -129,6 +138,7 @@ pub(crate) struct Resign {
 impl Resign {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
         let term = Term::find(operator, &self.election).await?;
+        require_bus(operator, STOP_THE_LEADER)?;
         let Holder { owner, token, .. } = &term.holder;
         let request = async || Ok(operator.ask_to_resign(term.key.clone(), *token).await?);
         print(&match term.end(&self.wait, request).await? {
@@ -163,6 +173,7 @@ impl Transfer {
         if *from == to {
             return print(&format!("{to} is already the leader"));
         }
+        require_bus(operator, STOP_THE_LEADER)?;
         let asked = Cell::new(false);
         let request = async || {
             let sent = operator
@@ -200,6 +211,10 @@ pub(crate) struct Drain {
 impl Drain {
     pub(super) async fn run(self, operator: &Operator) -> Result<()> {
         let Member { id, instance, .. } = member(operator, &self.member).await?;
+        require_bus(
+            operator,
+            "use `coordinator cordon` to move the member's shards, or stop it with SIGTERM",
+        )?;
         let record = async || {
             let records = fleet::snapshot(operator).await?.members;
             let last = records.into_iter().rfind(|it| it.instance == instance);

@@ -20,6 +20,8 @@ pub(super) struct ScheduleSummary {
     pub(super) status: Status,
     pub(super) spread: bool,
     pub(super) leader: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) unconfirmed: bool,
     pub(super) next: Option<Timestamp>,
     pub(super) retry_at: Option<Timestamp>,
     pub(super) running_since: Option<Timestamp>,
@@ -57,6 +59,7 @@ impl ScheduleSummary {
             status: Status(report.status),
             spread: report.spread,
             leader: report.leader.as_ref().map(ToString::to_string),
+            unconfirmed: report.leader_unconfirmed,
             next: report.state.next,
             retry_at: report.retry_at,
             running_since: runs::in_progress(&report).and_then(|run| run.began),

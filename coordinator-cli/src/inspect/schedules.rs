@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use super::fleet::none;
-use super::output::{Output, date_time};
+use super::output::{Output, UNCONFIRMED, date_time};
 use super::runs::{self, Outcome, Run};
 use super::schedule;
 
@@ -28,6 +28,8 @@ struct Schedule<'a> {
     cron: &'a str,
     time_zone: &'a str,
     leader: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    unconfirmed: bool,
     next: Option<Timestamp>,
     last: Option<LastRun<'a>>,
     status: &'static str,
@@ -85,6 +87,7 @@ fn row(report: &ScheduleReport) -> [String; 7] {
     let state = &report.state;
     let last = runs::in_progress(report).or(runs::last_finished(report));
     let leader = match &report.leader {
+        Some(leader) if report.leader_unconfirmed => &format!("{leader} ({UNCONFIRMED})"),
         Some(leader) => leader.as_str(),
         None if report.spread => "any",
         None => "none",
@@ -115,6 +118,7 @@ impl<'a> Schedule<'a> {
             cron: &report.state.cron,
             time_zone: &report.state.time_zone,
             leader: report.leader.as_ref().map(ToString::to_string),
+            unconfirmed: report.leader_unconfirmed,
             next: report.state.next,
             last: LastRun::new(report),
             status: report.status.as_str(),

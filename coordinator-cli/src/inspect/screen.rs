@@ -15,7 +15,7 @@ use super::fleet::{Keyspace, Member, Shard, State, time_of};
 use super::history::{HISTORY_HINT, Summary};
 use super::marks::{BLACK, COLORS, LETTERS, WHITE};
 use super::monitor::Overview;
-use super::output::{age, counted, fit, readable, time_of_day, width};
+use super::output::{UNCONFIRMED, age, counted, fit, readable, time_of_day, width};
 use super::schedule_summary::ELECTION_PREFIX;
 
 const RED: u8 = 160;
@@ -164,15 +164,22 @@ impl Screen<'_> {
                 let color = item.spans[0].style.bg.unwrap_or_default();
                 item.push_span(format!(" {bar:10}").fg(color));
             }
+            if member.unconfirmed {
+                item.extend(self.unconfirmed(if is_roomy { UNCONFIRMED } else { "?" }));
+            }
             if member.cordoned {
                 let label = if is_roomy { "cordoned" } else { "×" };
                 item.extend([" ".into(), Span::styled(label, self.warning_style())]);
-            } else if is_roomy {
+            } else if is_roomy && !member.unconfirmed {
                 item.push_span(format!(" up {:4}", age(member.since)).dim());
             }
             item
         });
         self.grid(items.collect(), rows)
+    }
+
+    fn unconfirmed(&self, label: &'static str) -> [Span<'static>; 2] {
+        [" ".into(), Span::styled(label, self.warning_style())]
     }
 
     /// Lays out items in as many columns as will fit, and replaces any overflow with a count.

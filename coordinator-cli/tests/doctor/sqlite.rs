@@ -83,7 +83,7 @@ fn a_wrong_url_is_explained() {
     let (folder, url) = store();
     doctor(&format!("{url}/deeper.db"), 69).has("problem", "connection", "does not exist");
     doctor(url.trim_end_matches("fleet.db"), 69).has("problem", "connection", "not a file");
-    doctor("mysql://me:hunter2@db", 69).has("problem", "connection", "postgres://");
+    doctor("oracle://me:hunter2@db", 69).has("problem", "connection", "postgres://");
     fs::write(folder.path().join("fleet.db"), "a letter".repeat(99)).unwrap();
     doctor(&url, 1)
         .has("problem", "file", "check the path")

@@ -33,7 +33,7 @@ fn store_errors_set_the_exit_code_and_hide_passwords() {
             69,
         ),
         (format!("exec --backend redis://{place} --lock a true"), 69),
-        (format!("exec --backend mysql://{place} --lock a true"), 69),
+        (format!("exec --backend oracle://{place} --lock a true"), 69),
         (
             "exec --backend sqlite:no/folder.db --lock a true".into(),
             69,

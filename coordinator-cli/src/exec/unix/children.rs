@@ -2,6 +2,9 @@
 //!
 //! The supervisor also inherits orphans, as PID 1 or a subreaper, so it has to wait for any child.
 //! This module is therefore the only caller of `wait`, and routes each status to its owner.
+//!
+//! Use it only on the main thread. Libraries wait for the children that they spawn on other threads,
+//! such as a kubeconfig's credential plugin.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,7 +16,7 @@ use nix::errno::Errno;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, killpg};
 use nix::sys::wait::WaitStatus;
 use nix::unistd::Pid;
-use rustix::process::{WaitId, WaitIdOptions, WaitOptions, wait, waitid};
+use rustix::process::{WaitId, WaitIdOptions, WaitOptions, waitid};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -25,7 +28,11 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// the kernel indefinitely, and other leases still need to be renewed.
 const MAX_BLOCKING_WAIT: Duration = Duration::from_millis(500);
 
+const POLL: WaitOptions = WaitOptions::NOHANG.union(WaitOptions::UNTRACED);
+
 static REAPED: Notify = Notify::const_new();
+
+type Change = (rustix::process::Pid, rustix::process::WaitStatus);
 
 struct Owner {
     statuses: UnboundedSender<WaitStatus>,
@@ -158,7 +165,7 @@ impl Drop for Child {
 
 fn reap() {
     let mut owners = owners();
-    while let Ok(Some((pid, raw))) = wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
+    while let Some((pid, raw)) = next_change(&owners) {
         let pid = Pid::from_raw(pid.as_raw_pid());
         // `nix` can't represent termination by a real-time signal.
         let as_code = WaitStatus::Exited(pid, 128 + raw.terminating_signal().unwrap_or(0));
@@ -172,6 +179,23 @@ fn reap() {
             REAPED.notify_waiters();
         }
     }
+}
+
+/// Polls the main thread's children, which include adopted orphans.
+#[cfg(target_os = "linux")]
+fn next_change(_: &BTreeMap<Pid, Owner>) -> Option<Change> {
+    let this_thread = nix::sys::wait::WaitPidFlag::__WNOTHREAD
+        .bits()
+        .cast_unsigned();
+    rustix::process::wait(POLL | WaitOptions::from_bits_retain(this_thread)).ok()?
+}
+
+/// Polls the children that we spawned. Orphans are only adopted on Linux.
+#[cfg(not(target_os = "linux"))]
+fn next_change(owners: &BTreeMap<Pid, Owner>) -> Option<Change> {
+    owners.keys().find_map(|pid| {
+        rustix::process::waitpid(rustix::process::Pid::from_raw(pid.as_raw()), POLL).ok()?
+    })
 }
 
 fn owners() -> MutexGuard<'static, BTreeMap<Pid, Owner>> {

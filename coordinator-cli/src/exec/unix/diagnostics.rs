@@ -16,6 +16,9 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_CONCURRENT_LOOKUPS: usize = 32;
 const MAX_LISTED_HOLDERS: usize = 3;
 
+/// Follows the name of a holder that may have died before this process started.
+pub(super) const UNCONFIRMED: &str = " (unconfirmed)";
+
 /// Lists the members that block a request. Returns `None` if there are none or the lookup fails.
 pub(super) async fn lock_holders(
     backend: &Backend,
@@ -29,7 +32,12 @@ pub(super) async fn lock_holders(
             .await
             .ok()?
             .filter(|it| it.instance != instance(node))?;
-        describe_holder(request, &LockLease::parse(&key, &holder.owner)?)
+        let name = describe_holder(request, &LockLease::parse(&key, &holder.owner)?)?;
+        Some(if holder.unconfirmed {
+            name + UNCONFIRMED
+        } else {
+            name
+        })
     };
     let lookups = stream::iter(request.keys(node))
         .map(lookup)

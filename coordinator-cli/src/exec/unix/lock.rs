@@ -1,5 +1,6 @@
 //! Acquires a lock or a semaphore's permit, and runs the program once.
 
+use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Once;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use coordinator_node::AcquireError;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
-use super::diagnostics::lock_holders;
+use super::diagnostics::{UNCONFIRMED, lock_holders};
 use super::holding::Subject;
 use super::lock_request::{Held, LockRequest};
 use super::member::Outcome;
@@ -20,6 +21,8 @@ use super::supervisor::Supervisor;
 use crate::failure::Failure;
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// How long the first attempt can take before we look for the reason.
+const SLOW_ATTEMPT: Duration = Duration::from_millis(500);
 
 type Attempt<'a> = Result<Option<Held<'a>>, AcquireError>;
 
@@ -79,7 +82,12 @@ impl LockMode<'_> {
 
     async fn acquire(&self) -> Attempt<'_> {
         let began = Instant::now();
-        match self.first_response(began).await? {
+        let first = tokio::select! {
+            biased;
+            attempt = self.first_response(began) => attempt?,
+            never = self.log_unconfirmed_holder() => match never {},
+        };
+        match first {
             None if !self.time_left(began).is_zero() => {}
             guard => return Ok(guard),
         }
@@ -99,6 +107,16 @@ impl LockMode<'_> {
             // `acquire` hides store errors, so find out whether the lock is really held.
             Err(_) => self.try_acquire().await,
         }
+    }
+
+    /// Explains why even `--try` is waiting (Y8).
+    async fn log_unconfirmed_holder(&self) -> Infallible {
+        sleep(SLOW_ATTEMPT).await;
+        if let Some(holders) = self.holders().await.filter(|it| it.contains(UNCONFIRMED)) {
+            let waiting = self.request.waiting(Some(&holders));
+            info!("{waiting}; the lease looks stale, and will be renewed or expire within one TTL");
+        }
+        pending().await
     }
 
     /// Retries until the store grants or denies the lock. A store that accepts connections but not

@@ -18,6 +18,7 @@ let state;
 let selected = null;
 
 const inState = (shards, wanted) => shards.filter(shard => shard.state === wanted);
+const unconfirmedTag = isShown => (isShown ? element("span", "tag", "unconfirmed") : "");
 
 // Renders the first entries, and counts the rest.
 function capped(entries, limit, render) {
@@ -35,14 +36,15 @@ function selectable(node, name, title) {
 
 function exclusive(lease, verb) {
   return element("div", "row", element("span", "", member(lease.member), small(verb), element("b", "", lease.name)),
-    small(`since ${time(lease.since)}`));
+    unconfirmedTag(lease.unconfirmed), small(`since ${time(lease.since)}`));
 }
 
 function lock(holders) {
   const [{ kind, name, limit }] = holders;
   if (kind === "lock" || kind === "write") return exclusive(holders[0], kind === "lock" ? " holds " : " writes ");
   const usage = kind === "read" ? counted(holders.length, "reader") : `${holders.length} of ${counted(limit, "permit")}`;
-  return element("div", "", element("div", "row", element("b", "", name), small(usage)),
+  const tag = unconfirmedTag(holders.some(it => it.unconfirmed));
+  return element("div", "", element("div", "row", element("b", "", name), tag, small(usage)),
     element("p", "chips", ...capped(holders, MAX_HOLDERS, it => member(it.member))));
 }
 
@@ -76,10 +78,10 @@ function controls() {
 
 function members() {
   const isCompact = state.members.length > 16;
-  const rows = state.members.map(({ name, zone, shards, items, cordoned, since, metadata }) => {
+  const rows = state.members.map(({ name, zone, shards, items, cordoned, unconfirmed, since, metadata }) => {
     const work = [shards && counted(shards, "shard"), items && counted(items, "item")].filter(Boolean).join(", ");
     const row = element("button", "row", member(name), small(isCompact ? "" : zone ?? ""),
-      cordoned ? element("span", "tag", "cordoned") : "",
+      cordoned ? element("span", "tag", "cordoned") : "", unconfirmedTag(unconfirmed),
       small(isCompact ? shards + items || "" : work || `since ${time(since)}`));
     row.id = `member:${name}`;
     row.setAttribute("aria-pressed", name === selected);

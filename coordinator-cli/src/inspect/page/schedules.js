@@ -81,11 +81,12 @@ function lastRun({ running_since, leader, last_outcome, last_finished, last_succ
   return cell(name ? member(name) : "", " ", last_finished ? result : outcome, success);
 }
 
-function nextRun({ status, next, retry_at, leader, spread }) {
+function nextRun({ status, next, retry_at, leader, unconfirmed, spread }) {
   if (status === "paused") return cell("no runs until resumed");
   let when = next ? `${status === "overdue" ? "was due" : "due"} ${time(next)}` : "no more due times";
   if (retry_at) when = `retry ${time(retry_at)}`;
   if (status === "overdue" && spread && !leader) return cell(when, element("small", "problem", "no member started it"));
+  if (unconfirmed) return cell(when, element("small", "problem", "leader unconfirmed"));
   if (spread) return cell(when, small("on any member"));
   return cell(when, leader ? small("on ", member(leader)) : element("small", "problem", "no leader"));
 }

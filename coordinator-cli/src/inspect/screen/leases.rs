@@ -6,7 +6,7 @@ use ratatui::text::Line;
 use super::{Lines, Screen, short};
 use crate::inspect::fleet::Lease;
 use crate::inspect::locks::{Kind, Lock, by_lock};
-use crate::inspect::output::{abridged, age, counted};
+use crate::inspect::output::{UNCONFIRMED, abridged, age, counted};
 use crate::inspect::schedule_summary::ELECTION_PREFIX;
 
 /// The width of the list of readers or permit holders.
@@ -45,21 +45,29 @@ impl Screen<'_> {
             ),
         };
         let members = holders.iter().map(|it| &it.lease.member);
-        Line::from(vec![
+        let mut line = Line::from(vec![
             " ".into(),
             short(&first.lease.name).bold(),
             format!(": {usage} ").into(),
             abridged(members, HOLDER_COLUMNS).dim(),
-        ])
+        ]);
+        if holders.iter().any(|it| it.lease.unconfirmed) {
+            line.extend(self.unconfirmed(UNCONFIRMED));
+        }
+        line
     }
 
     fn exclusive(&self, lease: &Lease, verb: &'static str) -> Line<'static> {
-        Line::from(vec![
+        let mut line = Line::from(vec![
             self.mark(&lease.member, 3),
             format!(" {}", short(&lease.member)).into(),
             verb.dim(),
             short(&lease.name).bold(),
             format!(" {:3}", age(lease.since)).dim(),
-        ])
+        ]);
+        if lease.unconfirmed {
+            line.extend(self.unconfirmed(UNCONFIRMED));
+        }
+        line
     }
 }

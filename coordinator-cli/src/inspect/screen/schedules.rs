@@ -119,6 +119,9 @@ fn next(schedule: &ScheduleSummary) -> String {
 }
 
 fn activity(schedule: &ScheduleSummary) -> String {
+    if schedule.unconfirmed {
+        return "leader unconfirmed".to_owned();
+    }
     if let Some(since) = schedule.running_since {
         return format!("running for {}", age(since));
     }

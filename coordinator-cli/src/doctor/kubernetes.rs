@@ -1,0 +1,49 @@
+//! Checks for a Kubernetes namespace.
+
+use anyhow::Result;
+use coordinator_core::Group;
+use coordinator_node::kubernetes::{ConnectError, KubernetesBackend, KubernetesConfig};
+
+use super::report::Report;
+use super::{backend, common};
+
+pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Result<()> {
+    let config = KubernetesConfig::from_url(url)?
+        .migrate(false)
+        .cleanup(false);
+    if config.trusts_empty_store() {
+        common::trusts_empty_store(report);
+    }
+    let store = match KubernetesBackend::connect(config).await {
+        Err(ConnectError::NotInitialized { .. }) => {
+            backend::not_initialized(report);
+            return Ok(());
+        }
+        Err(error @ ConnectError::Forbidden(_)) => {
+            report.reached = true;
+            report
+                .problem("rights", error.to_string())
+                .means(common::NO_START);
+            return Ok(());
+        }
+        store => store?,
+    };
+    report.reached = true;
+    match store.server_version().await {
+        Ok(version) => report.ok("version", format!("Kubernetes {version}")),
+        // Applications don't need permission to read the version.
+        Err(error) => _ = report.note("version", format!("unknown: {error}")),
+    }
+    // Connecting uses every verb, and tests compare-and-swap.
+    report.ok(
+        "rights",
+        format!(
+            "the account can manage Leases in namespace `{}`",
+            store.namespace()
+        ),
+    );
+    report
+        .note("bus", "Kubernetes has no message bus")
+        .means("The `bus`, `resign`, `transfer` and `drain` commands are unavailable.");
+    backend::examine(report, store.into(), group).await
+}

@@ -1,0 +1,34 @@
+//! Checks for a MySQL or MariaDB server.
+
+use anyhow::Result;
+use coordinator_core::{Group, with_causes};
+use coordinator_node::mysql::{ConnectError, MySqlBackend, MySqlConfig};
+
+use super::backend;
+use super::common::{self, NO_START};
+use super::report::Report;
+
+pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Result<()> {
+    let config = MySqlConfig::from_url(url)?.migrate(false).cleanup(false);
+    if config.trusts_empty_store() {
+        common::trusts_empty_store(report);
+    }
+    match MySqlBackend::connect(config).await {
+        Ok(store) => {
+            report.reached = true;
+            report.ok("version", store.server_version());
+            report.ok("primary", "yes");
+            report.ok("schema", format!("version {}", store.schema_version()));
+            backend::examine(report, store.into(), group).await?;
+        }
+        Err(ConnectError::NotInitialized { .. }) => backend::not_initialized(report),
+        Err(error @ ConnectError::ReadOnly { .. }) => {
+            report.reached = true;
+            report
+                .problem("primary", with_causes(&error))
+                .means(NO_START);
+        }
+        Err(error) => return Err(error.into()),
+    }
+    Ok(())
+}

@@ -1,0 +1,114 @@
+//! Unconfirmed holders, the missing bus, and credentials on Kubernetes.
+
+use std::fs;
+
+use coordinator_servers::Kubernetes;
+use nix::sys::signal::Signal;
+use serde_json::json;
+
+use crate::fixture::{READY, Store};
+
+/// Y8.
+#[test]
+fn short_lived_commands_recover_from_a_fleet_that_stopped_without_releasing() {
+    // Without cleanup, only the command under test can record that a lease has expired.
+    let Some(store) = Store::kubernetes(&format!("{READY}&cleanup=false")) else {
+        return;
+    };
+    let modes = [
+        "--lock a",
+        "--elect e",
+        "--shards reset --count 1",
+        "--shards resize --count 1",
+    ];
+    let mut fleet = Vec::from(modes.map(|mode| store.worker(&format!("{mode} --ttl 5s"))));
+    fleet.push(store.exec("--every @yearly --name job --ttl 5s", "true"));
+    store.eventually("schedules --json", r#""leader":""#);
+    assert!(!store.expect("status --json", 0, "").contains("unconfirmed"));
+    for process in &fleet {
+        process.child.signal(Signal::SIGSTOP);
+    }
+    for listing in [
+        "locks",
+        "leaders",
+        "leader e",
+        "members",
+        "shards",
+        "owner reset/0",
+        "schedules",
+        "status",
+    ] {
+        store.eventually(listing, "unconfirmed");
+        store.expect(&format!("{listing} --json"), 0, r#""unconfirmed":true"#);
+    }
+    store.expect("doctor", 0, "unconfirmed");
+
+    let commands = [
+        ("exec --lock a --try true", "(unconfirmed)"),
+        ("checkpoint reset reset/0", "is still running"),
+        ("resize resize --count 2 --from 0", "resized"),
+        ("schedule remove job", "removed"),
+    ];
+    for (mut process, part) in commands.map(|(words, part)| (store.start(words), part)) {
+        process.after(part);
+        assert!(process.end().success(), "{}", process.seen);
+    }
+    store.expect("locks", 0, "no held locks");
+}
+
+#[test]
+fn commands_that_need_a_bus_say_so() {
+    let Some(store) = Store::kubernetes(READY) else {
+        return;
+    };
+    let _first = store.worker("--elect e --member first");
+    let _second = store.worker("--elect other --member second");
+    for words in [
+        "resign e",
+        "transfer e second",
+        "drain first",
+        "bus tail t",
+        "bus publish t 1",
+    ] {
+        store.expect(words, 1, "message bus, which is unavailable on Kubernetes");
+    }
+}
+
+#[test]
+fn doctor_distinguishes_a_wrong_token_from_a_missing_role() {
+    let Some(server) = Kubernetes::shared() else {
+        return;
+    };
+    Store::at(&server.url_of("kube-public"), READY).expect("doctor", 1, "problem rights");
+    let store = with_user(server, "stranger", "token: hunter2");
+    let text = store.expect("doctor --wait-for-store 10m", 69, "authentication failed");
+    assert!(!text.contains("hunter2"), "{text}");
+}
+
+#[test]
+fn exec_does_not_reap_a_credential_plugin() {
+    let Some(server) = Kubernetes::shared() else {
+        return;
+    };
+    let kubeconfig = fs::read_to_string(server.kubeconfig()).unwrap();
+    let token = kubeconfig
+        .split_once("token: ")
+        .unwrap()
+        .1
+        .split('}')
+        .next();
+    let token = token.unwrap().trim_matches(['\'', '"']);
+    let version = "client.authentication.k8s.io/v1";
+    let credential =
+        json!({ "apiVersion": version, "kind": "ExecCredential", "status": { "token": token } });
+    // The background job keeps stdout open, so the plugin exits well before the client waits for it.
+    let args = ["-c", r#"sleep 0.3 & echo "$0""#, &credential.to_string()];
+    let plugin = json!({ "apiVersion": version, "command": "sh", "args": args });
+    let store = with_user(server, "plugin", &format!("exec: {plugin}"));
+    store.expect("exec --lock a echo locked", 0, "locked");
+}
+
+fn with_user(server: &Kubernetes, name: &str, user: &str) -> Store {
+    let path = server.write_kubeconfig(name, "default", user).unwrap();
+    Store::at(&format!("kubernetes:?kubeconfig={}", path.display()), READY)
+}
