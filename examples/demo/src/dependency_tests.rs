@@ -3,13 +3,15 @@
 use std::process::Command;
 
 /// Database clients, TLS, the C compiler and test support.
-const HEAVY: [&str; 7] = [
+const HEAVY: [&str; 9] = [
     "cc",
     "coordinator-harness",
+    "kube",
     "redis",
     "rusqlite",
     "rustls",
     "sqlx",
+    "sqlx-mysql",
     "tokio-postgres",
 ];
 
@@ -34,5 +36,7 @@ fn heavy_dependencies(flags: &[&str]) -> Vec<&'static str> {
 #[test]
 fn only_the_servers_feature_builds_database_clients() {
     assert_eq!(heavy_dependencies(&[]), [""; 0]);
-    assert!(heavy_dependencies(&["--features", "servers"]).contains(&"sqlx"));
+    let servers = heavy_dependencies(&["--features", "servers"]);
+    assert!(servers.contains(&"sqlx"));
+    assert!(!servers.contains(&"kube") && !servers.contains(&"sqlx-mysql"));
 }

@@ -2,16 +2,16 @@
 //! the result matches a single-process run.
 //!
 //! Run it with `cargo run -p coordinator-demo`. Add `-- --help` for the options. The `servers`
-//! feature adds Postgres and Redis.
+//! feature adds Postgres and Redis, and the `mysql` and `kubernetes` features add those stores.
 //!
 //! | module | purpose |
 //! |---|---|
 //! | `work` | the application code, as you would write it |
 //! | `memory` | runs nodes as tasks in virtual time |
 //! | `on_store` | runs nodes as processes against a real store |
-//! | `postgres`, `redis` | store-specific application code (`projection`) and storage |
+//! | `postgres`, `redis`, `mysql`, `kubernetes` | store-specific application code (`projection`) and storage |
 //! | `faults`, `chaos` | schedules and injects faults |
-//! | `observer`, `moves`, `watch` | monitors the fleet |
+//! | `observer`, `moves`, `watch`, `checkpoints` | monitors the fleet |
 //! | `verdict` | checks the result |
 //! | `state`, `view`, `screen`, `terminal` | draws the display |
 
@@ -21,15 +21,20 @@
 )]
 
 mod chaos;
+mod checkpoints;
 #[cfg(test)]
 mod dependency_tests;
 mod director;
 mod faults;
 mod fleet;
 mod input;
+#[cfg(all(unix, feature = "kubernetes"))]
+mod kubernetes;
 mod ledger;
 mod memory;
 mod moves;
+#[cfg(all(unix, feature = "mysql"))]
+mod mysql;
 mod observer;
 #[cfg(all(unix, feature = "servers"))]
 mod on_store;
@@ -97,16 +102,19 @@ fn demonstrate(options: &Options) -> anyhow::Result<ExitCode> {
         StoreUrl::Postgres(url) => play_on::<postgres::Schema>(run, url, options)?,
         #[cfg(all(unix, feature = "servers"))]
         StoreUrl::Redis(url) => play_on::<redis::Namespace>(run, url, options)?,
-        // The message omits the URL because it may contain a password.
-        #[cfg(all(unix, not(feature = "servers")))]
-        StoreUrl::Postgres(_) | StoreUrl::Redis(_) => anyhow::bail!(
-            "this build of the demo only runs in memory; for Postgres or Redis, run\n\n    \
-             cargo run -p coordinator-demo --features servers -- --backend URL"
-        ),
-        #[cfg(not(unix))]
-        StoreUrl::Postgres(_) | StoreUrl::Redis(_) => anyhow::bail!(
-            "the demo needs Unix signals to run on Postgres or Redis; omit --backend to run it in memory"
-        ),
+        #[cfg(all(unix, feature = "mysql"))]
+        StoreUrl::MySql(url) => play_on::<mysql::Tables>(run, url, options)?,
+        #[cfg(all(unix, feature = "kubernetes"))]
+        StoreUrl::Kubernetes(url) => {
+            run.check_checkpoints()?;
+            play_on::<kubernetes::Prefix>(run, url, options)?
+        }
+        #[cfg(not(all(unix, feature = "servers")))]
+        StoreUrl::Postgres(_) | StoreUrl::Redis(_) => return Err(unsupported("servers")),
+        #[cfg(not(all(unix, feature = "mysql")))]
+        StoreUrl::MySql(_) => return Err(unsupported("mysql")),
+        #[cfg(not(all(unix, feature = "kubernetes")))]
+        StoreUrl::Kubernetes(_) => return Err(unsupported("kubernetes")),
     };
     let mut out = io::stdout().lock();
     Ok(match ended {
@@ -123,6 +131,20 @@ fn demonstrate(options: &Options) -> anyhow::Result<ExitCode> {
             }
         }
     })
+}
+
+/// Explains why this build can't use a store. The URL is omitted because it may contain a password.
+#[cfg(not(all(unix, feature = "kubernetes", feature = "mysql")))]
+fn unsupported(feature: &str) -> anyhow::Error {
+    if !cfg!(unix) {
+        return anyhow::anyhow!(
+            "the demo needs Unix signals to use a real store; omit --backend to run it in memory"
+        );
+    }
+    anyhow::anyhow!(
+        "this build of the demo doesn't include that store; run\n\n    \
+         cargo run -p coordinator-demo --features {feature} -- --backend URL"
+    )
 }
 
 fn play_in_memory(run: Run, options: &Options) -> anyhow::Result<Ended> {

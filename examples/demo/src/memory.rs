@@ -6,22 +6,15 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context;
 use coordinator_memory::{Link, MemoryStore};
-use coordinator_node::core::{Checkpoint, Load, NUMBER_LIMIT, Save};
-use coordinator_node::{
-    Backend, FencingToken, Group, Keyspace, Node, Position, RunError, ShardConfig, ShardId,
-};
+use coordinator_node::{Node, RunError, ShardConfig};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
 use crate::faults::Fault;
 use crate::fleet::{Fleet, GROUP, KEYSPACE};
-use crate::ledger::Ledger;
-use crate::observer::LateWrite;
 use crate::state::{Phase, Tone};
-use crate::watch::{Store, shard_id};
 use crate::work;
 use crate::world::World;
 
@@ -203,66 +196,5 @@ impl Serve {
             work::fold(shard, world.clone(), name.clone())
         })
         .await
-    }
-}
-
-/// Reads and writes checkpoints over a fault-free connection.
-pub(crate) struct Checkpoints {
-    backend: Backend,
-    group: Group,
-    keyspace: Keyspace,
-}
-
-impl Checkpoints {
-    pub(crate) fn of(store: &MemoryStore) -> Self {
-        Self {
-            backend: store.connect("observer"),
-            group: GROUP.into(),
-            keyspace: KEYSPACE.into(),
-        }
-    }
-
-    async fn ledger(&self, shard: ShardId) -> anyhow::Result<Ledger> {
-        let store = self.backend.checkpoints.as_ref();
-        let store = store.context("the backend does not support checkpoints")?;
-        // Claim with the highest possible token to fence out any further writes.
-        let token = FencingToken::new(NUMBER_LIMIT - 1);
-        match store
-            .load(&self.group, &self.keyspace, shard, token)
-            .await?
-        {
-            Load::Loaded(None) => Ok(Ledger::new()),
-            Load::Loaded(Some(position)) => Ok(position.as_str().parse()?),
-            Load::Fenced { by } => anyhow::bail!("shard {shard} is fenced by {by}"),
-        }
-    }
-}
-
-impl Store for Checkpoints {
-    fn backend(&self) -> &Backend {
-        &self.backend
-    }
-
-    async fn write_late(&self, late_write: &LateWrite) -> anyhow::Result<bool> {
-        let store = self.backend.checkpoints.as_ref();
-        let store = store.context("the backend does not support checkpoints")?;
-        let late = Checkpoint::new(
-            self.group.clone(),
-            self.keyspace.clone(),
-            shard_id(late_write.shard)?,
-            late_write.token,
-            Position::new(Ledger::new().to_string()),
-        );
-        // Use the highest save number, so that only the stale token can cause a rejection.
-        let result = store.save(&late.number(NUMBER_LIMIT - 1)).await?;
-        Ok(!matches!(result, Save::Fenced { by: Some(by) } if by > late_write.token))
-    }
-
-    async fn ledgers(&self, shards: usize) -> anyhow::Result<Vec<Ledger>> {
-        let mut ledgers = Vec::with_capacity(shards);
-        for shard in 0..shards {
-            ledgers.push(self.ledger(shard_id(shard)?).await?);
-        }
-        Ok(ledgers)
     }
 }

@@ -31,16 +31,19 @@ const MAX_SPEED: f64 = 10_000.0;
 /// starts with `coordinator_demo_`. On Postgres, the role needs the CREATE privilege on the
 /// database. Both stores require the `servers` Cargo feature.
 ///
+/// The `mysql` and `kubernetes` features add --backend mysql://… and kubernetes:NAMESPACE. These
+/// runs create tables or Leases with a temporary prefix.
+///
 /// Exits with 0 if all checks pass, 1 if one fails, and 2 on invalid flags, invalid input or an
 /// unreachable store.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "demo", version)]
 pub(crate) struct Options {
-    /// Store to use: `memory:`, postgres://user:password@host/database or
-    /// redis://user:password@host:port. Each node opens about five connections
+    /// Store to use: `memory:`, postgres://user:password@host/database,
+    /// redis://user:password@host:port, mysql://… or `kubernetes:`. Each node opens about five connections
     #[arg(long, value_name = "URL", default_value = "memory:")]
     pub(crate) backend: String,
-    /// Keep the schema or namespace for inspection after the run
+    /// Keep the stored data for inspection after the run
     #[arg(long)]
     pub(crate) keep: bool,
     /// Initial number of nodes (1 to 100)
@@ -85,6 +88,10 @@ pub(crate) enum StoreUrl<'a> {
     Postgres(&'a str),
     /// One process per node, using Redis at this URL.
     Redis(&'a str),
+    /// One process per node, using MySQL or MariaDB at this URL.
+    MySql(&'a str),
+    /// One process per node, using Kubernetes Leases.
+    Kubernetes(&'a str),
 }
 
 impl<'a> StoreUrl<'a> {
@@ -95,6 +102,8 @@ impl<'a> StoreUrl<'a> {
             Some(("memory", _)) => Ok(Self::Memory),
             Some(("postgres" | "postgresql", _)) => Ok(Self::Postgres(url)),
             Some(("redis" | "rediss", _)) => Ok(Self::Redis(url)),
+            Some(("mysql" | "mariadb", _)) => Ok(Self::MySql(url)),
+            Some(("kubernetes", _)) => Ok(Self::Kubernetes(url)),
             _ => Err(BadOption::Backend),
         }
     }
@@ -105,9 +114,7 @@ impl Options {
     pub(crate) fn store(&self) -> Result<StoreUrl<'_>, BadOption> {
         match StoreUrl::at(&self.backend)? {
             StoreUrl::Memory if self.keep => Err(BadOption::NothingToKeep),
-            StoreUrl::Postgres(_) | StoreUrl::Redis(_) if self.speed.is_some() => {
-                Err(BadOption::RealTime)
-            }
+            store if store != StoreUrl::Memory && self.speed.is_some() => Err(BadOption::RealTime),
             store => Ok(store),
         }
     }
@@ -139,13 +146,13 @@ pub(crate) enum BadOption {
     #[error("must be a number from {MIN_SPEED} to {MAX_SPEED}, or `max`")]
     Speed,
     #[error(
-        "--backend must be `memory:`, `postgres://user:password@host/database` or \
-         `redis://user:password@host:port`"
+        "--backend must be `memory:`, `postgres://user:password@host/database`, \
+         `redis://user:password@host:port`, `mysql://user:password@host/database` or `kubernetes:`"
     )]
     Backend,
-    #[error("--speed only works with the memory backend; Postgres and Redis run in real time")]
+    #[error("--speed only works with the memory backend; other stores run in real time")]
     RealTime,
-    #[error("--keep requires --backend postgres://… or redis://…")]
+    #[error("--keep requires --backend with a real store")]
     NothingToKeep,
 }
 
@@ -200,17 +207,27 @@ mod tests {
             let options = parse(flags).unwrap();
             match options.store() {
                 Ok(StoreUrl::Memory) => "memory".to_owned(),
-                Ok(StoreUrl::Postgres(url) | StoreUrl::Redis(url)) => url.to_owned(),
+                Ok(
+                    StoreUrl::Postgres(url)
+                    | StoreUrl::Redis(url)
+                    | StoreUrl::MySql(url)
+                    | StoreUrl::Kubernetes(url),
+                ) => url.to_owned(),
                 Err(error) => error.to_string(),
             }
         };
         assert_eq!(store(&[]), "memory");
-        for url in ["postgres://h/d", "redis://h:1"] {
+        for url in [
+            "postgres://h/d",
+            "redis://h:1",
+            "mysql://h/d",
+            "kubernetes:",
+        ] {
             assert_eq!(store(&["--backend", url]), url);
         }
         for (flags, report) in [
             (
-                &["--backend", "mysql://u:secret@h/d"][..],
+                &["--backend", "oracle://u:secret@h/d"][..],
                 "`memory:`, `postgres://",
             ),
             (&["--backend", "secret"], "`memory:`, `postgres://"),

@@ -9,12 +9,13 @@ use coordinator_node::core::MAX_POSITION_BYTES;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::checkpoints::Checkpoints;
 use crate::director::Director;
 use crate::faults::{self, Fault, Planned};
 use crate::fleet::Fleet;
 use crate::input::{self, Event};
 use crate::ledger::{self, Ledger};
-use crate::memory::{Checkpoints, TTL, Tasks};
+use crate::memory::{TTL, Tasks};
 use crate::options::{Options, Speed};
 use crate::sampler::Sampler;
 use crate::screen::{Screen, UserChoice};
@@ -94,7 +95,11 @@ impl Run {
         let source = Source::new(began, DURATION, self.events);
         let world = World::new(began, source, self.shards.get());
         let store = MemoryStore::builder().seed(self.seed).build();
-        let watch = Watch::new(world.clone(), Checkpoints::of(&store), POLL_INTERVAL);
+        let watch = Watch::new(
+            world.clone(),
+            Checkpoints::new(store.connect("observer")),
+            POLL_INTERVAL,
+        );
         let director = Director {
             world: world.clone(),
             fleet: Tasks::new(world.clone(), store, self.shards),
@@ -115,9 +120,9 @@ impl Run {
         stage.play(director, interrupted).await
     }
 
-    /// Checks that each shard's totals fit in a checkpoint, which is where the in-memory demo
-    /// stores them.
-    fn check_checkpoints(&self) -> anyhow::Result<()> {
+    /// Checks that each shard's totals fit in a checkpoint, which is where they are stored in memory
+    /// and on Kubernetes.
+    pub(crate) fn check_checkpoints(&self) -> anyhow::Result<()> {
         for (shard, ledger) in self.expected.iter().enumerate() {
             let bytes = ledger.to_string().len();
             anyhow::ensure!(

@@ -129,9 +129,19 @@ fn live(name: &str, options: &Options, reporter: &Reporter) -> anyhow::Result<()
         match StoreUrl::at(&setup.url)? {
             StoreUrl::Redis(_) => serve::<redis::Projector>(name, run, setup, reporter).await,
             StoreUrl::Postgres(_) => serve::<postgres::Projector>(name, run, setup, reporter).await,
-            StoreUrl::Memory => {
-                anyhow::bail!("the memory backend cannot be shared between processes")
+            #[cfg(feature = "mysql")]
+            StoreUrl::MySql(_) => {
+                serve::<crate::mysql::Projector>(name, run, setup, reporter).await
             }
+            #[cfg(feature = "kubernetes")]
+            StoreUrl::Kubernetes(_) => {
+                serve::<crate::kubernetes::Projector>(name, run, setup, reporter).await
+            }
+            #[allow(
+                clippy::match_wildcard_for_single_variants,
+                reason = "also matches disabled stores"
+            )]
+            _ => anyhow::bail!("this build cannot share that store between processes"),
         }
     })
 }
