@@ -4,9 +4,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use coordinator_servers::KUBERNETES_BIN;
+
 use crate::artifacts;
 use crate::error::Error;
 use crate::process;
+use crate::provision::kubernetes;
 use crate::report;
 
 /// The project's target for a measured time or rate.
@@ -38,20 +41,21 @@ const STORE_BENCH: &str = "stores";
 /// The suite that compares Coordinator with other locking tools.
 const PEERS: &str = "peers";
 
+// Each of these suites needs the Cargo feature of the same name, and no other programs.
+const MYSQL: &str = "mysql";
+const KUBERNETES: &str = "kubernetes";
+
 /// The suites of the store benchmark.
-const SUITES: [&str; 4] = ["postgres", "redis", "sqlite", PEERS];
+const SUITES: [&str; 6] = ["postgres", "redis", "sqlite", MYSQL, KUBERNETES, PEERS];
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     if let [suite, ..] = arguments
         && SUITES.contains(&suite.as_str())
     {
-        return run_store_bench(arguments);
+        return run_store_bench(suite, arguments);
     }
     let output_dir = process::target_dir().join("criterion");
-    let benches = artifacts::build(
-        "bench",
-        &["bench", "--package", PACKAGE, "--all-features", "--no-run"],
-    )?;
+    let benches = artifacts::build("bench", &["bench", "--package", PACKAGE, "--no-run"])?;
     for bench in benches.iter().filter(|bench| bench.name != STORE_BENCH) {
         let mut command = Command::new(&bench.executable);
         command.arg("--bench").args(arguments).stdin(Stdio::null());
@@ -74,18 +78,26 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
 }
 
 /// Runs the store benchmark, which starts its own servers and nodes, and prints its own table.
-fn run_store_bench(arguments: &[String]) -> Result<(), Error> {
-    process::build_release(&["coordinator-integration", "coordinator-cli"])?;
-    let node = process::built("release", "test-node");
-    let cli = process::built("release", "coordinator");
-    let bench = ["bench", "--package", PACKAGE, "--bench", STORE_BENCH, "--"];
-    let mut command = process::cargo(bench);
-    command.env("COORDINATOR_TEST_NODE", node.get_program());
-    command.env("COORDINATOR_TEST_CLI", cli.get_program());
-    if arguments.first().is_some_and(|suite| suite == PEERS) {
+fn run_store_bench(suite: &str, arguments: &[String]) -> Result<(), Error> {
+    let mut command = process::cargo(["bench", "--package", PACKAGE, "--bench", STORE_BENCH]);
+    if [MYSQL, KUBERNETES].contains(&suite) {
+        command.args(["--features", suite]);
+    } else {
+        process::build_release(&["coordinator-integration", "coordinator-cli"])?;
+        let node = process::built("release", "test-node");
+        let cli = process::built("release", "coordinator");
+        command.env("COORDINATOR_TEST_NODE", node.get_program());
+        command.env("COORDINATOR_TEST_CLI", cli.get_program());
+    }
+    if suite == KUBERNETES
+        && let Some(programs) = kubernetes::provide()?
+    {
+        command.env(KUBERNETES_BIN, programs.directory());
+    }
+    if suite == PEERS {
         command.env("COORDINATOR_TEST_PEERS", build_peers()?);
     }
-    process::run(command.args(arguments))
+    process::run(command.arg("--").args(arguments))
 }
 
 /// Builds the third-party clients, which are outside the workspace, and returns the executable.

@@ -5,12 +5,15 @@
 //! Everything else reuses the test build.
 
 use std::env;
+use std::ffi::OsStr;
 use std::process::{Command, Stdio};
+
+use coordinator_servers::{Kubernetes, MySql};
 
 use crate::background::{self, Background};
 use crate::error::Error;
 use crate::process::{self, cargo};
-use crate::provision::{Servers, Store};
+use crate::provision::{Servers, Store, kubernetes, mysql};
 use crate::report::Steps;
 use crate::{docs, examples, models, packages, script_lints, sim, test};
 
@@ -20,6 +23,7 @@ const SEEDS: [&str; 2] = ["1", "2"];
 /// The number of seeds to simulate. Using a count instead of a time limit gives slow and fast
 /// machines the same coverage.
 const SIMULATED_SEEDS: &str = "12000";
+const CLOCKLESS_SEEDS: &str = "2000";
 
 /// Soak arguments, to be followed by the store name. This seed covers most fault types, and
 /// `release-check` covers them all.
@@ -86,6 +90,15 @@ fn everything() -> Result<(), Error> {
     steps.step("demo on Postgres", || demo_on("Postgres", Store::Postgres));
     steps.step("demo on Redis", || demo_on("Redis", Store::Redis));
     steps.step("background checks", || checks?.finish());
+    steps.step("demo on MySQL", || {
+        demo_at("MySQL", mysql::start()?.as_ref().map(MySql::url))
+    });
+    steps.step("demo on Kubernetes", || {
+        demo_at(
+            "Kubernetes",
+            kubernetes::start()?.as_ref().map(Kubernetes::url),
+        )
+    });
     // The released programs are frozen with 500 ms timeouts, so they need an idle machine.
     steps.step("packages", packages::run);
     steps.step("every test in one tier", test::check_coverage);
@@ -111,6 +124,9 @@ fn background_checks() -> Result<(), Error> {
     steps.step("docs", docs::build);
     steps.step("models", || models::run(&[]));
     steps.step("simulation", || sim::run(&["--seeds", SIMULATED_SEEDS]));
+    steps.step("clockless simulation", || {
+        sim::run(&[sim::CLOCKLESS, "--seeds", CLOCKLESS_SEEDS])
+    });
     steps.finish()
 }
 
@@ -123,6 +139,8 @@ fn lints() -> Result<(), Error> {
     let mut clippy = cargo(["clippy", "--locked", "--target-dir"]);
     clippy.arg(process::target_dir().join("peers"));
     process::run(clippy.args(peers).args(deny))?;
+    // The default build of the CLI has code that `--all-features` leaves out.
+    process::run(cargo(["clippy", "-p", "coordinator-cli"]).args(deny))?;
     // Features are additive, so the runtime must compile with none enabled.
     process::run(cargo(["clippy", "-p", "coordinator-node", "--no-default-features"]).args(deny))
 }
@@ -141,17 +159,22 @@ fn demo() -> Result<(), Error> {
     Ok(())
 }
 
-/// Runs the demo against a real store, killing and freezing real processes.
 fn demo_on(name: &str, store: Store) -> Result<(), Error> {
-    let Some(servers) = Servers::if_available(store)? else {
+    let servers = Servers::if_available(store)?;
+    let no_url = || Error::Server("the server has no URL".to_owned());
+    let url = servers.as_ref().map(|it| it.url(store).ok_or_else(no_url));
+    demo_at(name, url.transpose()?)
+}
+
+/// Runs the demo against a real store, killing and freezing real processes.
+fn demo_at(name: &str, url: Option<impl AsRef<OsStr>>) -> Result<(), Error> {
+    let Some(url) = url else {
         println!("SKIPPED the demo on {name}: no server available");
         return Ok(());
     };
-    let mut command = demo_program();
-    command.arg("--backend");
-    match servers.url(store) {
-        // Don't print the URL, which may contain a password.
-        Some(url) => process::run_as(&format!("the demo on {name}"), command.arg(url)),
-        None => Err(Error::Server("the server has no URL".to_owned())),
-    }
+    // Don't print the URL, which may contain a password.
+    process::run_as(
+        &format!("the demo on {name}"),
+        demo_program().arg("--backend").arg(url),
+    )
 }

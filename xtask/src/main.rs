@@ -42,7 +42,8 @@ Usage: cargo xtask <command> [arguments]
                          a short simulation, and the conformance suite on SQLite, Postgres and Redis.
                          Starts temporary servers, installing them if allowed (see TESTING.md)
   test --slow [PROGRAM..]
-                         Run all remaining tests, or only those in the named test programs
+                         Run all remaining tests, or only those in the named test programs. Only
+                         this tier builds and tests the MySQL and Kubernetes backends
   test --all             Run both tiers and check that each test ran exactly once
   test ARGS              Run `cargo test ARGS` with servers and timeouts, ignoring tiers:
                            cargo xtask test -p coordinator-node
@@ -54,7 +55,7 @@ Usage: cargo xtask <command> [arguments]
   examples [NAME..]      Run the examples with a timeout, skipping any whose database is unavailable.
                          For the demo, use `cargo run -p coordinator-demo`
   bench [FILTER]         Run the benchmarks whose ID contains FILTER and print a summary table
-  bench postgres|redis|sqlite [GROUP..]
+  bench postgres|redis|sqlite|mysql|kubernetes [GROUP..]
                          Benchmark a backend against a hand-written baseline on a temporary store
                            --list            List the benchmark groups
                            --quick           Run fewer rounds, as a smoke test
@@ -71,6 +72,7 @@ Usage: cargo xtask <command> [arguments]
                            cargo xtask sim --seed 103 --trace
                            cargo xtask sim --seed 103 --keep 3,17,21
                            cargo xtask sim --help
+                           --clockless       Simulate a store without a clock, such as Kubernetes
   models [NAME]          Exhaustively check the protocol models, or those whose name contains NAME,
                          and print any counterexamples
   mutants [NAME..]       Check that the simulation catches each mutant (an injected protocol bug)
@@ -89,11 +91,11 @@ Usage: cargo xtask <command> [arguments]
   packages               Outside the checkout, build the README's programs against a git dependency
                          and the released programs against the packaged crates
   ci                     Run every check required to land a change: formatting, lints, docs, tests,
-                         models, 12,000 simulation seeds, a one-minute soak, examples, the demo,
+                         models, 14,000 simulation seeds, a one-minute soak, examples, the demo,
                          the API check and the package check
   release-check          Run the pre-release checks, which take hours: tests with both Redis clients,
-                         a release build of the demo, other platforms, an hour of simulation, all
-                         mutants, and a 30-minute soak each on Postgres and Redis
+                         a release build of the demo, other platforms, an hour of simulation, 100,000
+                         clockless seeds, all mutants, and a 30-minute soak each on Postgres and Redis
   help                   Print this help
 ";
 

@@ -16,16 +16,21 @@ use crate::process::{self, cargo};
 use crate::provision::{Servers, Store};
 
 /// The published library crates.
-const CRATES: [&str; 8] = [
+const CRATES: [&str; 10] = [
     "coordinator-core",
     "coordinator-backend-kit",
     "coordinator-memory",
     "coordinator-postgres",
     "coordinator-redis",
     "coordinator-sqlite",
+    "coordinator-mysql",
+    "coordinator-kubernetes",
     "coordinator-node",
     "coordinator-conformance",
 ];
+
+/// The oldest version that `k8s-openapi` supports. All other builds use the newest.
+const OLDEST_KUBERNETES_API: &str = "1.32";
 
 /// Text that the README's first program prints once it becomes leader.
 const LEADS: &str = "running due jobs";
@@ -41,7 +46,10 @@ pub(crate) fn run() -> Result<(), Error> {
 pub(crate) fn verify() -> Result<(), Error> {
     // Use a fresh target directory because cargo assumes that a given version never changes.
     let fresh = Folder::new(None).map_err(|error| Error::Unexpected(error.to_string()))?;
-    process::run(package().arg("--target-dir").arg(fresh.path()))
+    let mut package = package();
+    // `coordinator-kubernetes` leaves the choice of API version to the application.
+    package.env("K8S_OPENAPI_ENABLED_VERSION", OLDEST_KUBERNETES_API);
+    process::run(package.arg("--target-dir").arg(fresh.path()))
 }
 
 /// Packages the published crates. With `--workspace`, cargo would also package the test crates.
@@ -115,7 +123,7 @@ fn readme_from_git(outside: &Path, repository: &Path) -> Result<(), Error> {
 
 /// Builds and runs every release's programs against the packaged crates.
 fn released_from_packages(outside: &Path, repository: &Path) -> Result<(), Error> {
-    // The build below compiles all packages, and is much cheaper than verifying each separately.
+    // The build below compiles the released packages, and is much cheaper than verifying each one.
     process::run(package().arg("--no-verify"))?;
     let patches: Result<Vec<_>, _> = CRATES.iter().map(|name| unpack(name, outside)).collect();
     let mut git = Command::new("git");

@@ -63,7 +63,11 @@ pub(crate) fn run_as(shown: &str, command: &mut Command) -> Result<(), Error> {
 }
 
 /// The simulation and model packages. They are built together to share dependencies.
-pub(crate) const CHECKERS: [&str; 2] = ["coordinator-sim", "coordinator-models"];
+pub(crate) const CHECKERS: [&str; 3] = [
+    "coordinator-sim",
+    "coordinator-clockless-sim",
+    "coordinator-models",
+];
 
 /// Builds `packages` in release mode, and runs the program `name`, which reports its own errors.
 pub(crate) fn run_release(

@@ -6,6 +6,8 @@
 mod container;
 mod fallback;
 mod install;
+pub(crate) mod kubernetes;
+pub(crate) mod mysql;
 mod postgres;
 mod redis;
 mod tools;
@@ -13,9 +15,10 @@ mod tools;
 use std::env;
 use std::ffi::{OsStr, OsString};
 use std::io;
+use std::path::PathBuf;
 use std::process::Command;
 
-use coordinator_servers::{POSTGRES_URL, REDIS_URL, REQUIRE};
+use coordinator_servers::{KUBERNETES_BIN, POSTGRES_URL, REDIS_URL, REQUIRE};
 
 use self::tools::TOOLS;
 use crate::error::Error;
@@ -75,7 +78,7 @@ impl Store {
     }
 }
 
-/// Every store that tests need.
+/// The stores whose tests share one server. MySQL and Kubernetes tests start their own.
 const SERVERS: &[&dyn Server] = &[&postgres::Postgres, &redis::Redis];
 
 /// `cargo xtask servers`: starts all servers and keeps them running until stdin is closed.
@@ -99,6 +102,8 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
 pub(crate) struct Servers {
     running: Vec<Box<dyn Running>>,
     required: Vec<&'static str>,
+    /// The directory that contains `kube-apiserver`.
+    kubernetes: Option<PathBuf>,
 }
 
 impl Servers {
@@ -117,6 +122,15 @@ impl Servers {
         let all = SERVERS.iter().copied();
         let needed = all.filter(|server| is_needed(server.needed_by(), arguments));
         let mut servers = Self::start(needed, Extras::With)?;
+        if is_needed(mysql::NEEDED_BY, arguments) && mysql::provide()?.is_some() {
+            servers.required.push("mysql");
+        }
+        if is_needed(kubernetes::NEEDED_BY, arguments)
+            && let Some(programs) = kubernetes::provide()?
+        {
+            servers.required.push("kubernetes");
+            servers.kubernetes = Some(programs.directory().to_owned());
+        }
         for (tool, package) in TOOLS {
             if is_needed(&[package], arguments) && tools::is_required(tool, in_ci())? {
                 servers.required.push(tool.part());
@@ -177,6 +191,7 @@ impl Servers {
             .iter()
             .flat_map(|running| running.env_vars())
             .collect();
+        env_vars.extend(self.kubernetes.iter().map(|it| (KUBERNETES_BIN, it.into())));
         // Don't override a value that the user has set. Tests only print their skips to stdout if
         // the variable exists, so set it even if the list is empty.
         if env::var_os(REQUIRE).is_none() {

@@ -20,6 +20,9 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     steps.step("packages in isolation", packages::verify);
     steps.step("other platforms", targets::run_for_release);
     steps.step("simulation", || sim::run(&["--minutes", "60"]));
+    steps.step("clockless simulation", || {
+        sim::run(&[sim::CLOCKLESS, "--seeds", "100000"])
+    });
     steps.step("mutants", || mutants::run(&[]));
     steps.step("soak on Postgres", || soak::run(&["--backend", "postgres"]));
     steps.step("soak on Redis", || soak::run(&["--backend", "redis"]));

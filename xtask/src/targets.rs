@@ -14,9 +14,10 @@ const TARGETS: &[&str] = &[
     "x86_64-pc-windows-msvc",
 ];
 
-/// The features to check. TLS and SQLite are excluded.
+/// The features to check. TLS, Kubernetes (which requires TLS) and SQLite are excluded.
 const FEATURES: &str = "coordinator-node/json,coordinator-node/memory,coordinator-node/postgres,\
-                        coordinator-node/redis,coordinator-node/signal,coordinator-node/metrics";
+                        coordinator-node/redis,coordinator-node/signal,coordinator-node/metrics,\
+                        coordinator-node/mysql";
 
 /// The flag that opts in to installing missing targets.
 const INSTALL: &str = "--install";
@@ -67,6 +68,8 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
             "--exclude=coordinator-soak",
             "--exclude=coordinator-sqlite",
             "--exclude=coordinator-cli",
+            "--exclude=coordinator-kubernetes",
+            "--exclude=coordinator-controller-example",
             "--exclude=coordinator-nats-example",
             "--no-default-features",
             "--features",

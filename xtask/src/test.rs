@@ -11,6 +11,8 @@
 //! four times as long. Tests are never retried, and an `#[ignore]`d test fails its tier.
 
 mod coverage;
+#[cfg(test)]
+mod dependency_tests;
 mod lanes;
 mod plan;
 mod tally;
@@ -38,9 +40,7 @@ const THREADS: usize = 12;
 const THREADS_VARIABLE: &str = "RUST_TEST_THREADS";
 const INCREMENTAL_VARIABLE: &str = "CARGO_INCREMENTAL";
 
-/// The base arguments for cargo. Every run uses the same features, so that both tiers share build
-/// artifacts.
-const CARGO_TEST: [&str; 3] = ["test", "--all-features", "--no-fail-fast"];
+const CARGO_TEST: [&str; 2] = ["test", "--no-fail-fast"];
 
 /// Makes the harness print the output of passing tests, which is where they report skips.
 const SHOW_OUTPUT: &str = "--show-output";
@@ -154,6 +154,7 @@ fn run_selected(arguments: &[String], tally: &mut Tally) -> Result<(), Error> {
     }
     let servers = Servers::for_tests(arguments)?;
     let mut command = process::cargo(CARGO_TEST);
+    command.arg("--all-features");
     if !arguments
         .iter()
         .any(|argument| argument.starts_with("-p") || argument.starts_with("--package"))

@@ -24,6 +24,12 @@ mod pages {
     mod metrics {}
     #[doc = include_str!("../../../docs/items.md")]
     mod items {}
+    #[cfg(feature = "kubernetes")]
+    #[doc = include_str!("../../../docs/kubernetes.md")]
+    mod kubernetes {}
+    #[cfg(feature = "mysql")]
+    #[doc = include_str!("../../../docs/mysql.md")]
+    mod mysql {}
     #[doc = include_str!("../../../docs/operations.md")]
     mod operations {}
     #[doc = include_str!("../../../docs/other-languages.md")]

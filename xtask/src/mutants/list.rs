@@ -217,6 +217,12 @@ pub(crate) const EXEMPTIONS: &[(&str, &str)] = &[
     ("R5", FILE_LOCKS),
     ("R6", FILE_LOCKS),
     ("R7", FILE_LOCKS),
+    ("Y1", CLOCKLESS),
+    ("Y2", CLOCKLESS),
+    ("Y3", CLOCKLESS),
+    ("Y4", CLOCKLESS),
+    ("Y5", CLOCKLESS),
+    ("Y6", CLOCKLESS),
     ("W9", RELEASER),
     ("W10", RELEASER),
     ("D4", COSTS),
@@ -242,6 +248,9 @@ const FILE_LOCKS: &str = "the memory backend has no file locks; the file lock mo
 
 const RELEASER: &str = "the simulation has no child processes; the releaser model and tests that kill `exec` \
  cover the rule";
+
+const CLOCKLESS: &str = "the memory backend has a clock; the clockless model, which has its own injected bugs, \
+ and tests/clockless cover the rule";
 
 const COSTS: &str = "the rule applies to one backend's requests; tests on a real server cover it";
 

@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::process;
 
 /// The timeout for each package manager command.
-const LIMIT: Duration = Duration::from_mins(10);
+pub(super) const LIMIT: Duration = Duration::from_mins(10);
 
 /// The packages that can be installed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,6 +18,10 @@ pub(crate) enum Package {
     Postgres,
     PgBouncer,
     Redis,
+    MariaDb,
+    Etcd,
+    Curl,
+    OpenSsl,
     Nats,
     Chromium,
     Bash,
@@ -35,6 +39,8 @@ struct Manager {
     postgres: &'static [&'static str],
     pgbouncer: &'static [&'static str],
     redis: &'static [&'static str],
+    mariadb: &'static [&'static str],
+    etcd: &'static [&'static str],
     /// Whether it needs root. Homebrew refuses to run as root.
     as_root: bool,
 }
@@ -47,6 +53,8 @@ const MANAGERS: &[Manager] = &[
         postgres: &["postgresql"],
         pgbouncer: &["pgbouncer"],
         redis: &["redis-server"],
+        mariadb: &["mariadb-server-core"],
+        etcd: &["etcd-server"],
         as_root: true,
     },
     Manager {
@@ -56,6 +64,8 @@ const MANAGERS: &[Manager] = &[
         postgres: &["postgresql-server", "postgresql-contrib"],
         pgbouncer: &["pgbouncer"],
         redis: &["redis"],
+        mariadb: &["mariadb-server"],
+        etcd: &["etcd"],
         as_root: true,
     },
     Manager {
@@ -65,6 +75,8 @@ const MANAGERS: &[Manager] = &[
         postgres: &["postgresql", "postgresql-contrib"],
         pgbouncer: &["pgbouncer"],
         redis: &["redis"],
+        mariadb: &["mariadb"],
+        etcd: &["etcd"],
         as_root: true,
     },
     Manager {
@@ -74,6 +86,8 @@ const MANAGERS: &[Manager] = &[
         postgres: &["postgresql@17"],
         pgbouncer: &["pgbouncer"],
         redis: &["redis"],
+        mariadb: &["mariadb"],
+        etcd: &["etcd"],
         as_root: false,
     },
 ];
@@ -111,6 +125,29 @@ pub(crate) fn install(package: Package) -> Result<bool, Error> {
     done.map(|()| true)
 }
 
+/// Finds a server's programs, and tries to install them if they are missing. If that doesn't work,
+/// this fails in CI, and otherwise prints `advice` and returns `None`.
+pub(super) fn find_or_install<T>(
+    in_ci: bool,
+    find: impl Fn() -> Result<T, coordinator_servers::Error>,
+    install: impl FnOnce() -> Result<(), Error>,
+    advice: &str,
+) -> Result<Option<T>, Error> {
+    if find().is_err()
+        && let Err(error) = install()
+    {
+        eprintln!("{error}");
+    }
+    match find() {
+        Ok(found) => Ok(Some(found)),
+        Err(error) if in_ci => Err(Error::Server(format!("{error}; {advice}"))),
+        Err(error) => {
+            eprintln!("{error}; {advice}");
+            Ok(None)
+        }
+    }
+}
+
 /// Returns the command for installing the packages manually.
 pub(crate) fn manual_command(packages: &[Package]) -> String {
     let Some(manager) = manager() else {
@@ -140,6 +177,10 @@ impl Manager {
             Package::Postgres => self.postgres,
             Package::PgBouncer => self.pgbouncer,
             Package::Redis => self.redis,
+            Package::MariaDb => self.mariadb,
+            Package::Etcd => self.etcd,
+            Package::Curl => &["curl"],
+            Package::OpenSsl => &["openssl"],
             Package::Nats => &["nats-server"],
             Package::Chromium => &["chromium"],
             Package::Bash => &["bash"],
@@ -204,6 +245,26 @@ mod tests {
         let manager = MANAGERS.iter().find(|manager| manager.program == program)?;
         let commands = manager.commands(package, privileges)?;
         Some(commands.into_iter().map(|words| words.join(" ")).collect())
+    }
+
+    #[test]
+    fn a_server_that_cannot_be_installed_is_skipped_locally_and_fails_ci() {
+        let installed = std::cell::Cell::new(None);
+        let find = || {
+            installed
+                .get()
+                .ok_or(coordinator_servers::Error::Missing(String::new()))
+        };
+        let fail = || Err(Error::Server("no such package".to_owned()));
+        assert_eq!(find_or_install(false, find, fail, "").unwrap(), None);
+        assert!(find_or_install(true, find, fail, "").is_err());
+        for version in [1, 2] {
+            let install = || {
+                installed.set(Some(version));
+                Ok(())
+            };
+            assert_eq!(find_or_install(true, find, install, "").unwrap(), Some(1));
+        }
     }
 
     #[test]

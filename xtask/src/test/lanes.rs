@@ -82,6 +82,7 @@ fn threads(lane: Lane) -> usize {
     match lane {
         Lane::RealTime => cores().max(THREADS),
         Lane::Compute => cores().max(2),
+        Lane::HeavyServer => THREADS / 2,
         Lane::Exclusive | Lane::Load => 2,
     }
 }

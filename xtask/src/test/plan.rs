@@ -113,6 +113,7 @@ pub(super) fn doctests(tier: Tier, limits: Limits) -> Job {
         // Doctest names start with the file path.
         let libraries = tiers::SLOW_LIBRARIES.iter();
         command.args(libraries.map(|(directory, _)| format!("{directory}/src/")));
+        command.args(tiers::SLOW_PAGES);
     }
     Job {
         program: "doctests".to_owned(),

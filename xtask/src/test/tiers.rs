@@ -28,6 +28,8 @@ pub(super) enum Lane {
     Compute,
     /// Tests that must not run at the same time as any other test binary.
     Exclusive,
+    /// Like `Exclusive`, but the tests mostly wait, so more of them run concurrently.
+    HeavyServer,
     /// Tests that saturate the machine, so they run one at a time.
     Load,
 }
@@ -51,14 +53,25 @@ const QUICK: &[(&str, &str)] = &[
     ("tests/sim", "votes"),
 ];
 
-/// The examples and tools that the quick tier doesn't compile, as (package directory, package name).
+/// The packages that the quick tier doesn't compile, as (package directory, package name).
 pub(super) const SLOW_LIBRARIES: &[(&str, &str)] = &[
+    ("coordinator-kubernetes", "coordinator-kubernetes"),
+    ("coordinator-mysql", "coordinator-mysql"),
     ("examples", "coordinator-examples"),
+    ("examples/controller", "coordinator-controller-example"),
     ("examples/demo", "coordinator-demo"),
     ("examples/nats", "coordinator-nats-example"),
+    ("tests/clockless", "coordinator-clockless-sim"),
     ("tests/models", "coordinator-models"),
     ("tests/soak", "coordinator-soak"),
 ];
+
+/// The manual's pages whose examples need a backend in [`SLOW_LIBRARIES`].
+pub(super) const SLOW_PAGES: [&str; 2] = ["pages::kubernetes", "pages::mysql"];
+
+/// The features that no package in the quick tier enables. With these, the tier has every feature
+/// except for MySQL and Kubernetes.
+const QUICK_FEATURES: &str = "coordinator-node/metrics";
 
 /// The packages whose tests run in virtual time or use no clock.
 const COMPUTE: &[&str] = &[
@@ -67,6 +80,7 @@ const COMPUTE: &[&str] = &[
     "coordinator-memory",
     "coordinator-node",
     "examples/demo",
+    "tests/clockless",
     "tests/docs",
     "tests/models",
     "tests/sim",
@@ -78,6 +92,16 @@ const IN_REAL_TIME: &str = "in_real_time";
 /// Test binaries that run alone. A process that is descheduled while holding the SQLite lock stalls
 /// its whole fleet.
 const EXCLUSIVE: &[(&str, &str)] = &[("tests/integration", "sqlite_faults")];
+
+/// Test binaries whose servers use enough CPU to make other tests miss their TTLs.
+const HEAVY_SERVER: &[(&str, &str)] = &[
+    ("coordinator-cli", "optional_stores"),
+    ("coordinator-kubernetes", "cluster"),
+    ("coordinator-kubernetes", "conformance"),
+    ("examples/controller", "controller"),
+    ("tests/integration", "kubernetes_faults"),
+    ("tests/integration", "mysql_faults"),
+];
 
 /// Load tests live in a module with this name.
 const LOAD_MODULE: &str = "load";
@@ -120,20 +144,21 @@ pub(super) struct Program<'a> {
     pub(super) is_library: bool,
 }
 
-/// Returns the cargo arguments that select a tier's packages.
+/// Returns the cargo arguments that select a tier's packages and features.
 ///
-/// The quick tier also selects packages it doesn't build, such as the CLI. This keeps dependency
+/// The quick tier also selects packages it doesn't build, such as the CLI. This keeps most dependency
 /// features the same in both tiers and avoids recompiling.
 pub(super) fn packages(tier: Tier) -> Vec<&'static str> {
-    let mut arguments = vec!["--workspace"];
-    if tier == Tier::Quick {
-        arguments.extend(
-            SLOW_LIBRARIES
+    match tier {
+        Tier::Quick => {
+            let excluded = SLOW_LIBRARIES
                 .iter()
-                .flat_map(|&(_, name)| ["--exclude", name]),
-        );
+                .flat_map(|&(_, name)| ["--exclude", name]);
+            let selected = ["--workspace", "--features", QUICK_FEATURES];
+            selected.into_iter().chain(excluded).collect()
+        }
+        Tier::Slow => vec!["--workspace", "--all-features"],
     }
-    arguments
 }
 
 /// Returns the cargo arguments that select a tier's test binaries.
@@ -154,6 +179,8 @@ pub(super) fn classify(program: Program<'_>, test: &str) -> (Tier, Lane) {
         Lane::Load
     } else if EXCLUSIVE.contains(&id) {
         Lane::Exclusive
+    } else if HEAVY_SERVER.contains(&id) {
+        Lane::HeavyServer
     } else if COMPUTE.contains(&program.package) && !test.contains(IN_REAL_TIME) {
         Lane::Compute
     } else {

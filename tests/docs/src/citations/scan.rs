@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::tree;
 
 /// The letters that rule and scenario IDs start with.
-const LETTERS: &str = "TKIPQRFDVGSNCOJUWELMHB";
+const LETTERS: &str = "TKIPQRFDVGSNCOJUWELMHBY";
 
 /// Directories to skip.
 const EXCLUDED: &[&str] = &[
@@ -41,7 +41,11 @@ impl Citation {
 
     /// Returns whether this is in the simulator or in a model.
     pub fn simulates(&self) -> bool {
-        let directories = ["tests/sim/src/", "tests/models/src/"];
+        let directories = [
+            "tests/sim/src/",
+            "tests/models/src/",
+            "tests/clockless/src/",
+        ];
         self.place == Place::Code && directories.iter().any(|it| self.file.starts_with(it))
     }
 }

@@ -12,10 +12,8 @@ const RELEASED_MIGRATIONS: &[&str] = &[
 ];
 
 /// Rules that have no dedicated implementation, with the reason for each.
-const NOT_IMPLEMENTED: &[(&str, &str)] = &[
-    ("R4", "states the guarantee that follows from R1 to R3"),
-    ("F4", "states the guarantee that follows from F1 to F3"),
-];
+const NOT_IMPLEMENTED: &[(&str, &str)] =
+    &[("R4", "states the guarantee that follows from R1 to R3")];
 
 #[test]
 fn every_cited_id_is_defined() -> TestResult {
