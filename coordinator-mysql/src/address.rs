@@ -91,7 +91,8 @@ impl Address {
         Self::new(ASSIGNMENT, group.as_str(), keyspace.as_str())
     }
 
-    /// Returns the address of a shard's checkpoint, or the prefix of all the keyspace's checkpoints.
+    /// Returns the address of a shard's checkpoint, or the prefix of all the keyspace's
+    /// checkpoints.
     pub(crate) fn checkpoint(group: &Group, keyspace: &Keyspace, shard: Option<ShardId>) -> Self {
         let scope = Key::scoped(group, "shard", keyspace.as_str());
         Self::new(

@@ -71,7 +71,10 @@ impl MySqlConfig {
                 .is_some_and(|(_, tail)| tail.contains('@'));
         let options = base.parse().ok().filter(|_| !is_ambiguous);
         let mut config = Self::new(options.ok_or_else(|| {
-            bad("expected `mysql://user:password@host:port/database`, with special characters percent-encoded")
+            bad(
+                "expected `mysql://user:password@host:port/database`, with special \
+             characters percent-encoded",
+            )
         })?);
         let mut parameters: Vec<_> = query
             .split_terminator('&')
@@ -191,7 +194,7 @@ impl MySqlConfig {
             "cleanup" => self.cleanup = flag?,
             "poll_interval" => self.poll_interval = duration?,
             "max_connections" => {
-                self.max_connections = value.parse().or(Err("must be an integer"))?
+                self.max_connections = value.parse().or(Err("must be an integer"))?;
             }
             "connect_timeout" => self.connect_timeout = seconds.map_or(duration, Ok)?,
             "password_file" => self.password_file = Some(value.into()),
@@ -205,7 +208,7 @@ impl MySqlConfig {
                 self.options = self
                     .options
                     .ssl_ca(value)
-                    .ssl_mode(MySqlSslMode::VerifyIdentity)
+                    .ssl_mode(MySqlSslMode::VerifyIdentity);
             }
             "ssl-cert" | "sslcert" => self.options = self.options.ssl_client_cert(value),
             "ssl-key" | "sslkey" => self.options = self.options.ssl_client_key(value),

@@ -118,17 +118,27 @@ impl Connector {
         let is_tcp = self.config.options.get_socket().is_none();
         let reason = match error {
             sqlx::Error::Configuration(cause) if cause.to_string().contains("RSA") => {
-                "the user's authentication plugin needs an encrypted connection; use TLS, or enable sqlx's `mysql-rsa` feature".to_owned()
+                "the user's authentication plugin needs an encrypted connection; use TLS, \
+                 or enable sqlx's `mysql-rsa` feature"
+                    .to_owned()
             }
             sqlx::Error::Configuration(cause) => cause.to_string(),
-            sqlx::Error::Tls(cause) => format!("TLS failed: {cause}; check `ssl-mode` and the `tls` feature"),
+            sqlx::Error::Tls(cause) => format!(
+                "TLS failed: {cause}; check `ssl-mode` and \
+             the `tls` feature"
+            ),
             sqlx::Error::Io(cause) if cause.kind() == io::ErrorKind::InvalidData => {
                 format!("TLS failed: {cause}; check `ssl-ca` and the host name")
             }
             sqlx::Error::Io(cause) if cause.kind() == io::ErrorKind::NotFound && is_tcp => {
                 format!("cannot read `ssl-ca`, `ssl-cert` or `ssl-key`: {cause}")
             }
-            sqlx::Error::Io(cause) => return self.unreachable(format!("{cause}; check that the server is running")),
+            sqlx::Error::Io(cause) => {
+                return self.unreachable(format!(
+                    "{cause}; check \
+             that the server is running"
+                ));
+            }
             other => return self.unreachable(other.to_string()),
         };
         ConnectError::Rejected { address, reason }

@@ -113,7 +113,8 @@ impl Class {
             Self::MissingDatabase => "; create the database first",
             Self::ReadOnly => "; connect to the primary",
             Self::Privilege => {
-                "; the user needs SELECT, INSERT, UPDATE and DELETE, plus CREATE to create the tables"
+                "; the user needs SELECT, INSERT, UPDATE and DELETE, plus CREATE to \
+                 create the tables"
             }
             Self::TooManyConnections => "; raise the server's connection limit",
             Self::Conflict | Self::MissingTable | Self::Login | Self::Unsupported | Self::Other => {

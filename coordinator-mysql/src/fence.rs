@@ -51,7 +51,8 @@ pub enum FenceError {
     },
     /// The lease ended minutes ago and was cleaned up, or the store lost data.
     #[error(
-        "the store has no record of `{key}` because the lease ended long ago or data was lost; roll back and stop the work"
+        "the store has no record of `{key}` because the lease ended long ago or data was \
+         lost; roll back and stop the work"
     )]
     NoRow {
         /// The lease key.

@@ -72,7 +72,8 @@ impl Identity {
         *self.known.lock()
     }
 
-    /// Runs a query that starts with [`HEADER`], and returns at least one row under a valid identity.
+    /// Runs a query that starts with [`HEADER`], and returns at least one row under a
+    /// valid identity.
     pub(crate) async fn read(&self, statement: Statement) -> StoreResult<(View, Vec<Row>)> {
         if self.checking.try_lock().is_ok() {
             self.check(ROUTINE_CHECK).await?;
@@ -145,7 +146,8 @@ impl Identity {
             // I4
             (0, Some(ours)) if micros(ours) != micros(found.max_ttl) => {
                 return Err(StoreError::rejected(format!(
-                    "max_ttl is {ours:?}, but the store was created with a different value; use {:?}",
+                    "max_ttl is {ours:?}, but the store was created with a different \
+                     value; use {:?}",
                     found.max_ttl
                 )));
             }
@@ -285,6 +287,7 @@ impl Identity {
 
 fn warn(reason: &str, quarantine: Duration) {
     tracing::warn!(
-        "MySQL may have lost data ({reason}); no new leases for {quarantine:.0?}, current holders are unaffected"
+        "MySQL may have lost data ({reason}); no new leases for {quarantine:.0?}, current \
+         holders are unaffected"
     );
 }

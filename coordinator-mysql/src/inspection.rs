@@ -25,7 +25,8 @@ pub(crate) const INSPECT: &str = "\
         EXISTS (SELECT 1 FROM {p}_counter, {p}_message, {p}_record WHERE FALSE) \
     FROM (SELECT 1) one LEFT JOIN {p}_identity i ON i.id = 1";
 
-pub(crate) const COLUMNS: &str = "generation = ?, server = ?, boot = ?, tables_created = ?, max_ttl = ?, \
+pub(crate) const COLUMNS: &str = "generation = ?, server = ?, boot = ?, tables_created = \
+ ?, max_ttl = ?, \
     quarantine_ends = ?, intact_since = ?";
 
 /// What this process knows about the store. The numbers are zero until the first check.

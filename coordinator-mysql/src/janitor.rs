@@ -22,7 +22,7 @@ pub(crate) async fn run(records: Arc<Records>) {
     loop {
         match sweep(&records).await {
             Err(error) if error.kind() == ErrorKind::Rejected => {
-                tracing::warn!(%error, "cannot delete old rows; will retry")
+                tracing::warn!(%error, "cannot delete old rows; will retry");
             }
             Err(error) => tracing::debug!(%error, "cannot delete old rows; will retry"),
             Ok(()) => {}

@@ -165,9 +165,10 @@ impl Pool {
         }
 
         let sent = send(&mut connection, statement, &self.config().prefix, access);
+        let sent = lenient_timeout(STATEMENT_TIMEOUT, sent);
         let response = tokio::select! {
             biased;
-            response = lenient_timeout(STATEMENT_TIMEOUT, sent) => response.unwrap_or_else(|_| timed_out()),
+            response = sent => response.unwrap_or_else(|_| timed_out()),
             () = abandoned(caller) => timed_out(),
         };
         if response.as_ref().is_err_and(is_fatal) {

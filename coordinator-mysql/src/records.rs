@@ -111,7 +111,8 @@ pub(crate) struct Records {
 impl Records {
     pub(crate) async fn read<B: Body>(&self, address: &Address) -> StoreResult<Stored<B>> {
         let select = Statement::new(format!(
-            "SELECT {HEADER}, {COLUMNS} FROM {{p}}_identity i LEFT JOIN {{p}}_counter c ON c.id = ? \
+            "SELECT {HEADER}, {COLUMNS} FROM {{p}}_identity i LEFT JOIN {{p}}_counter c \
+             ON c.id = ? \
              LEFT JOIN {{p}}_record r ON r.id = ? WHERE i.id = 1"
         ));
         let select = select
@@ -181,7 +182,8 @@ impl Records {
         }
     }
 
-    /// Replaces a record if `body` differs from it. Returns `None` if the caller must read it again.
+    /// Replaces a record if `body` differs from it. Returns `None` if the caller must
+    /// read it again.
     pub(crate) async fn write<B: Body>(
         &self,
         address: &Address,
@@ -211,7 +213,8 @@ impl Records {
                     > FENCE_TIMEOUT
                 {
                     return Err(StoreError::unavailable(
-                        "blocked by an open transaction; look for it in information_schema.innodb_trx",
+                        "blocked by an open transaction; look for it in \
+                         information_schema.innodb_trx",
                     ));
                 }
             }

@@ -21,7 +21,7 @@ async fn listings_match_names_byte_for_byte() {
     }
     sandbox.age::<LeaseRecord>("é_/expired").await;
     let held = locks.holders(&"é_/".into()).await.unwrap();
-    assert_eq!(Vec::from_iter(held.into_keys()), [Key::new("é_/a")]);
+    assert_eq!(held.into_keys().collect::<Vec<_>>(), [Key::new("é_/a")]);
     for name in ["g", "G", "g "] {
         assignments
             .lead(&name.into(), &name.into(), FencingToken::new(1))

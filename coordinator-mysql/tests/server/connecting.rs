@@ -113,7 +113,12 @@ async fn only_creating_the_tables_needs_more_than_data_privileges() {
     let Some(sandbox) = Sandbox::shared() else {
         return;
     };
-    sandbox.run("CREATE USER $ IDENTIFIED BY 'SECRET'; GRANT SELECT, INSERT, UPDATE, DELETE ON app.* TO $").await;
+    sandbox
+        .run(
+            "CREATE USER $ IDENTIFIED BY 'SECRET'; GRANT SELECT, INSERT, UPDATE, \
+     DELETE ON app.* TO $",
+        )
+        .await;
     let url = sandbox.server.url_as(&sandbox.prefix, "SECRET");
     assert!(
         !failure(sandbox.config_at(&url), "plus CREATE")

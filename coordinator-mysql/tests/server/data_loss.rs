@@ -63,7 +63,12 @@ async fn a_reloaded_dump_starts_a_quarantine() {
         .await;
     let (held, token) = take(&holder, "k").await;
     until_a_full_second_has_passed(&sandbox).await;
-    sandbox.run(&each("DROP TABLE $_#; CREATE TABLE $_# LIKE $_#_dump; INSERT INTO $_# SELECT * FROM $_#_dump;")).await;
+    sandbox
+        .run(&each(
+            "DROP TABLE $_#; CREATE TABLE $_# LIKE $_#_dump; INSERT INTO $_# \
+     SELECT * FROM $_#_dump;",
+        ))
+        .await;
     assert_quarantined(&rival, "k").await;
     assert_eq!(holder.renew(&held, token).await.unwrap(), Renewal::Renewed);
 }
@@ -163,18 +168,23 @@ async fn expiries_are_shortened_after_the_clock_is_set_back() {
     members.join(&join).await.unwrap();
     sandbox
         .edit("k", |it: &mut LeaseRecord| {
-            it.rebase(Moment::ZERO, Moment::ZERO + HOUR)
+            it.rebase(Moment::ZERO, Moment::ZERO + HOUR);
         })
         .await;
     sandbox
         .edit("m", |it: &mut GroupRecord| {
-            it.rebase(Moment::ZERO, Moment::ZERO + HOUR)
+            it.rebase(Moment::ZERO, Moment::ZERO + HOUR);
         })
         .await;
     until(async || locks.holder(&short.key).await.unwrap().is_none()).await;
     until(async || members.snapshot(&join.group).await.unwrap().live().count() == 0).await;
 
-    sandbox.run("UPDATE $_identity SET intact_since = intact_since + 3600000000, quarantine_ends = intact_since + max_ttl").await;
+    sandbox
+        .run(
+            "UPDATE $_identity SET intact_since = intact_since + 3600000000, \
+     quarantine_ends = intact_since + max_ttl",
+        )
+        .await;
     assert_quarantined(&sandbox.locks().await, "k").await;
 }
 

@@ -83,7 +83,8 @@ async fn a_former_holder_cannot_commit_at_any_isolation_level() {
         let (_, next) = take(&locks, level).await;
         match Guard::new(level, token, locks.store()).fence(&mut tx).await {
             Err(FenceError::Refused { higher, .. }) => assert_eq!(higher, next),
-            // MariaDB 11.6 and later reject a locking read of a row that is newer than the snapshot.
+            // MariaDB 11.6 and later reject a locking read of a row that is newer than
+            // the snapshot.
             Err(FenceError::Conflict { .. }) => {}
             other => panic!("{level}: {other:?}"),
         }

@@ -100,7 +100,7 @@ impl<'a> Sandbox<'a> {
     /// Moves a record's timestamps two hours into the past.
     pub(crate) async fn age<B: Codec + TimedRecord>(&self, name: &str) {
         self.edit(name, |it: &mut B| {
-            it.rebase(Moment::ZERO + HOUR * 2, Moment::ZERO)
+            it.rebase(Moment::ZERO + HOUR * 2, Moment::ZERO);
         })
         .await;
     }
