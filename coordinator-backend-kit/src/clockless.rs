@@ -9,7 +9,9 @@
 //! - A new process has to watch a dead holder for a full TTL, however long ago it died. Until then,
 //!   the holder is reported as [unconfirmed](coordinator_core::Holder::unconfirmed).
 //! - A process that is waiting for a lease, a group or an assignment reads it from the watch, so the
-//!   result can be slightly stale. Writes are never based on stale data.
+//!   result can be slightly stale. A write based on stale data fails its compare-and-swap.
+//! - If a write or an event is late, a holder or member that seemed to have expired can reappear.
+//! - A failed assignment swap can still tombstone members that had expired.
 //! - Group versions are local to a backend, and concurrent joins from several processes can exceed
 //!   the member limit.
 //! - Locks aren't fair, and schedules use each member's own clock.
@@ -27,12 +29,13 @@
 //!   process to write the record had seen its newest state before sending that write. They also
 //!   increase after a quarantine, unless that process's wall clock is `max_ttl` or more behind the
 //!   fastest one that ever wrote.
-//! - A lost checkpoint also loses its fence.
+//! - A lost checkpoint also loses its fence. Schedules can't tell when data was lost, so a run can
+//!   repeat after a restore.
 //! - [Foreign holders](Entry::foreign_holder) ignore quarantines, and
 //!   [`trust_empty_store`](ClocklessBackend::trust_empty_store) can skip one.
 //! - In rare cases, cleanup is mistaken for data loss, which causes an unnecessary quarantine. This
-//!   takes a process or watch that is about a minute behind, or a new process that cleans up early
-//!   because wall clocks differ by minutes.
+//!   can happen if a process or its watch is more than 30 s behind, or if a new process cleans up
+//!   early because wall clocks differ by minutes.
 
 mod assignments;
 mod backend;

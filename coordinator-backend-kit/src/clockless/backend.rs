@@ -38,6 +38,7 @@ use crate::store_error::StoreError;
 /// ```
 ///
 /// A renewal, heartbeat, release or checkpoint save takes one request, and a grant takes four.
+/// Heartbeats also read the identity once every `max_ttl - ttl`.
 #[derive(Debug, Clone)]
 pub struct ClocklessBackend {
     id: StoreId,
@@ -81,14 +82,17 @@ impl ClocklessBackend {
     }
 
     /// Sets whether this process deletes the records of free leases after 2 minutes, and those of
-    /// departed members after an hour. Default: true.
+    /// departed members after an hour. Both are kept for at least `max_ttl` plus 90 s. Default: true.
     pub fn cleanup(mut self, enabled: bool) -> Self {
         self.cleanup = enabled;
         self
     }
 
-    /// Limits this process's checkpoint saves per second. Further saves wait in order. Up to 30 s
-    /// of unused allowance can be spent in a burst. Default: no limit.
+    /// Limits this process's checkpoint saves per second. Each 4 KiB of a position counts as one
+    /// save, and loads are exempt. Bursts of up to 30 times the limit are allowed. Default: no limit.
+    ///
+    /// Further saves wait, and keyspaces take turns. If shards keep saving faster than the limit,
+    /// their final saves can miss the drain timeout.
     pub fn checkpoint_rate(mut self, saves_per_second: NonZeroU32) -> Self {
         self.checkpoint_rate = Some(saves_per_second);
         self

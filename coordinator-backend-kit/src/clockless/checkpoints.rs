@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use coordinator_core::rules::CheckpointRecord;
 use coordinator_core::{
-    Checkpoint, FencingToken, Group, Keyspace, Load, Save, ShardId, StoredCheckpoint,
+    Checkpoint, FencingToken, Group, Keyspace, Load, Position, Save, ShardId, StoredCheckpoint,
 };
 use tokio::time::{Instant, sleep_until};
 
@@ -16,10 +16,13 @@ use super::handle::Handle;
 use super::name::Kind;
 use super::namespace::StoreResult;
 use super::update::{Body, Check};
+use crate::mutex::Mutex;
 use crate::store_adapter::CheckpointRequests;
 
-/// A process may save up this much of its allowance, so that a handoff's final saves aren't delayed.
+/// How much unused allowance a process can accumulate.
 const BURST: Duration = Duration::from_secs(30);
+/// A larger position counts as several saves.
+const BYTES_PER_SAVE: usize = 4096;
 
 impl Body for CheckpointRecord {
     const KIND: Kind = Kind::Checkpoint;
@@ -30,6 +33,8 @@ pub(super) struct Checkpoints {
     saves_per_second: Option<NonZeroU32>,
     /// The time by which the allowance covers all saves so far. Saves queue for this lock.
     paid_until: tokio::sync::Mutex<Instant>,
+    /// Saves first queue by keyspace, so that a busy keyspace can't starve the others.
+    queues: Mutex<BTreeMap<Keyspace, Arc<tokio::sync::Mutex<()>>>>,
     has_warned: AtomicBool,
 }
 
@@ -39,18 +44,29 @@ impl Checkpoints {
             handle,
             saves_per_second,
             paid_until: Instant::now().into(),
+            queues: Mutex::default(),
             has_warned: AtomicBool::new(false),
         }
     }
 
     /// Waits until the rate limit allows another save. A canceled wait uses no allowance.
-    async fn throttle(&self) {
+    async fn throttle(&self, keyspace: &Keyspace, position: Option<&Position>) {
         let Some(rate) = self.saves_per_second else {
             return;
         };
+        let queue = {
+            let mut queues = self.queues.lock();
+            queues.retain(|_, it| Arc::strong_count(it) > 1);
+            queues.entry(keyspace.clone()).or_default().clone()
+        };
+        let _turn = queue.lock().await;
+        let saves = position
+            .map_or(0, |it| it.as_str().len())
+            .div_ceil(BYTES_PER_SAVE)
+            .max(1);
         let mut paid_until = self.paid_until.lock().await;
         let now = Instant::now();
-        let next = now.max(*paid_until) + Duration::from_secs(1) / rate.get();
+        let next = now.max(*paid_until) + Duration::from_secs(saves as u64) / rate.get();
         let delay = (next - now).saturating_sub(BURST);
         if !delay.is_zero() {
             if !self.has_warned.swap(true, Ordering::Relaxed) {
@@ -91,7 +107,7 @@ impl CheckpointRequests for Checkpoints {
     }
 
     async fn save(&self, new: &Checkpoint) -> StoreResult<Save> {
-        self.throttle().await;
+        self.throttle(&new.keyspace, Some(&new.position)).await;
         self.update((&new.group, &new.keyspace, new.shard), |it| it.save(new))
             .await
     }
@@ -118,6 +134,7 @@ impl CheckpointRequests for Checkpoints {
         shard: ShardId,
         new: &StoredCheckpoint,
     ) -> StoreResult<Option<bool>> {
+        self.throttle(keyspace, new.position.as_ref()).await;
         self.update((group, keyspace, shard), |it| Some(it.replace(new)))
             .await
     }

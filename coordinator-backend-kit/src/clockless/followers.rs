@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use coordinator_core::Moment;
 
-/// Reads that soon after the first wait still go to the store.
+/// Reads bypass the mirror for this long after the first wait.
 const WARM_UP: Duration = Duration::from_secs(1);
 
 /// Keeps a topic followed for as long as it exists.

@@ -2,29 +2,38 @@
 //!
 //! The janitor works from the mirror, so it sends no requests unless there is something to do.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::rules::LEASE_RETENTION;
 use coordinator_core::{Moment, TOMBSTONE_RETENTION};
 
+use super::mirror::CLEANUP_DELAY;
 use super::name::{Kind, RecordName};
 use super::namespace::StoreResult;
 use super::record::{Header, Record};
+use super::store::Revision;
 use super::time::{Now, millis};
 use super::update::Records;
 
 /// Sweeps are one to two intervals apart, so that processes rarely sweep at the same time.
 const INTERVAL: Duration = Duration::from_secs(20);
+/// How late a process may see a record without mistaking its cleanup for data loss.
+const LAG_ALLOWANCE: Duration = Duration::from_secs(30);
+
+/// The revisions that the store declined to delete, such as leases shared with another program.
+type Kept = BTreeMap<RecordName, Revision>;
 
 /// Runs forever. The first sweep starts immediately, so that short-lived processes also clean up.
 pub(super) async fn run(records: &Records, cleans_store: bool) {
     let namespace = &records.namespace;
+    let mut kept = Kept::new();
     loop {
         records.prune();
         if cleans_store
             && namespace.is_mirror_current()
-            && let Err(error) = sweep(records).await
+            && let Err(error) = sweep(records, &mut kept).await
         {
             tracing::warn!(store = %namespace.id, %error, "cannot delete unused records; will retry");
         }
@@ -32,7 +41,7 @@ pub(super) async fn run(records: &Records, cleans_store: bool) {
     }
 }
 
-async fn sweep(records: &Records) -> StoreResult<()> {
+async fn sweep(records: &Records, kept: &mut Kept) -> StoreResult<()> {
     let namespace = &records.namespace;
     let all = namespace.mirror.lock().records("");
     let (identity, now) = (records.identity.last(), namespace.clocks.now());
@@ -45,23 +54,39 @@ async fn sweep(records: &Records) -> StoreResult<()> {
         .iter()
         .filter(|it| it.1.held_until().is_some() && it.1.is_unconfirmed(now));
     let last_unconfirmed = unconfirmed.map(|it| it.1.header.written()).max();
-    let mut removable = Vec::new();
+    kept.retain(|name, revision| {
+        namespace
+            .cached(name)
+            .is_some_and(|it| it.entry.revision == *revision)
+    });
+    // A lease can be released right after its renewal, and peers expect it to last its whole TTL.
+    let min_retention = records.identity.max_ttl + CLEANUP_DELAY + LAG_ALLOWANCE;
+    let (mut removable, mut outcome) = (Vec::new(), Ok(()));
     for (name, record) in all {
-        if record.entry.foreign_holder.is_some() || record.header.sequence == 0 {
+        let is_shared = record.entry.foreign_holder.is_some() && name.kind() == Some(Kind::Lease);
+        if is_shared || record.header.sequence == 0 || kept.contains_key(&name) {
             continue;
         }
+        let is_due = |it: Duration| {
+            is_removable(
+                &record,
+                it.max(min_retention),
+                now,
+                is_credible(&name, &record, last_unconfirmed),
+            )
+        };
         match record.held_until() {
-            Some(until) if until <= now.steady => mark_free(records, &name, &record).await?,
-            None if is_removable(&name, &record, now, last_unconfirmed) => {
-                removable.push((name, record))
+            Some(until) if until <= now.steady => {
+                outcome = outcome.and(mark_free(records, &name, &record).await);
             }
+            None if retention(&name).is_some_and(is_due) => removable.push((name, record)),
             Some(_) | None => {}
         }
     }
-    remove(records, removable).await
+    outcome.and(remove(records, removable, kept).await)
 }
 
-/// Stores that a record has expired, so that new processes don't have to watch it for a TTL.
+/// Marks a record as expired, so that new processes don't have to watch it for a TTL.
 async fn mark_free(records: &Records, name: &RecordName, record: &Record) -> StoreResult<()> {
     let now = records.namespace.clocks.now();
     // Fleet time is past every expiry in the body, so the body can stay as it is.
@@ -76,31 +101,35 @@ async fn mark_free(records: &Records, name: &RecordName, record: &Record) -> Sto
     swap.await.map(drop)
 }
 
-/// `last_unconfirmed` is the fleet time of the newest write by an unconfirmed holder.
-fn is_removable(
-    name: &RecordName,
-    record: &Record,
-    now: Now,
-    last_unconfirmed: Option<Moment>,
-) -> bool {
-    let retention = match name.kind() {
-        Some(Kind::Lease | Kind::Probe) => LEASE_RETENTION,
-        Some(Kind::Member) => TOMBSTONE_RETENTION,
-        Some(Kind::Identity | Kind::Assignment | Kind::Checkpoint) | None => return false,
-    };
-    // Fleet time can jump, and peers that haven't seen the release mistake a deletion for data loss.
-    let has_aged = now.steady.since(record.value_seen) >= retention;
-    // A short-lived process has to rely on the timestamp. It doesn't if a holder from the same period
-    // looks stale, because that suggests that our clock is wrong.
-    let (written, cutoff) = (record.header.written(), now.fleet - retention);
-    let is_credible = record.predates_us && last_unconfirmed < Some(written - LEASE_RETENTION);
-    let may_be_in_use = name.kind() == Some(Kind::Probe);
-    (has_aged || (is_credible && !may_be_in_use))
-        && written < cutoff
-        && record.header.number < millis(cutoff)
+fn retention(name: &RecordName) -> Option<Duration> {
+    match name.kind()? {
+        Kind::Lease | Kind::Probe => Some(LEASE_RETENTION),
+        Kind::Member => Some(TOMBSTONE_RETENTION),
+        Kind::Identity | Kind::Assignment | Kind::Checkpoint => None,
+    }
 }
 
-async fn remove(records: &Records, removable: Vec<(RecordName, Arc<Record>)>) -> StoreResult<()> {
+/// Returns whether to believe a record's timestamp, which is all that a short-lived process has. An
+/// unconfirmed holder from the same period suggests that our clock is wrong.
+fn is_credible(name: &RecordName, record: &Record, last_unconfirmed: Option<Moment>) -> bool {
+    let may_be_in_use = name.kind() == Some(Kind::Probe);
+    record.predates_us
+        && !may_be_in_use
+        && last_unconfirmed < Some(record.header.written() - LEASE_RETENTION)
+}
+
+fn is_removable(record: &Record, retention: Duration, now: Now, is_credible: bool) -> bool {
+    // Fleet time can jump, and peers that haven't seen the release mistake a deletion for data loss.
+    let has_aged = now.steady.since(record.value_seen) >= retention;
+    let (header, cutoff) = (&record.header, now.fleet - retention);
+    (has_aged || is_credible) && header.written() < cutoff && header.number < millis(cutoff)
+}
+
+async fn remove(
+    records: &Records,
+    removable: Vec<(RecordName, Arc<Record>)>,
+    kept: &mut Kept,
+) -> StoreResult<()> {
     let Some(highest) = removable.iter().map(|it| it.1.header.number).max() else {
         return Ok(());
     };
@@ -114,14 +143,19 @@ async fn remove(records: &Records, removable: Vec<(RecordName, Arc<Record>)>) ->
     {
         return Ok(());
     }
+    let mut outcome = Ok(());
     for (name, record) in removable {
         // Another process may have been faster.
         if namespace
             .cached(&name)
             .is_some_and(|it| it.entry == record.entry)
         {
-            namespace.delete(&name, &record.entry.revision).await?;
+            match namespace.delete(&name, &record.entry.revision).await {
+                Ok(true) => {}
+                Ok(false) => drop(kept.insert(name, record.entry.revision.clone())),
+                Err(error) => outcome = outcome.and(Err(error)),
+            }
         }
     }
-    Ok(())
+    outcome
 }

@@ -48,18 +48,26 @@ pub(super) struct Leases(pub(super) Arc<Handle>);
 impl LeaseRequests for Leases {
     async fn acquire(&self, claim: &Claim) -> StoreResult<Acquisition> {
         let records = self.0.records();
-        if records.is_followed(&topic(claim))
-            && let Some(holder) = blocker(records, claim)
-        {
-            return Ok(Acquisition::HeldBy(holder));
+        let blocked = || blocker(records, claim).map(Acquisition::HeldBy);
+        let known = || records.is_followed(&topic(claim)).then(blocked)?;
+        if let Some(held) = known() {
+            return Ok(held);
         }
         let decide = |lease: &mut _, view: &_| acquire(records, lease, claim, view);
         let key = [claim.key.as_str()];
-        let acquisition = records.update(&key, Check::Grant, decide).await?;
-        if matches!(acquisition, Acquisition::Granted(_)) && lost_lease_ends_in(records).is_some() {
-            return Err(lost_in_flight());
+        match records
+            .update_unless(known, &key, Check::Grant, decide)
+            .await?
+        {
+            Acquisition::Granted(_) if lost_lease_ends_in(records).is_some() => {
+                Err(lost_in_flight())
+            }
+            // `wait_turn` wouldn't report a renewal that has arrived since the load (Y8).
+            Acquisition::HeldBy(holder) if holder.unconfirmed => {
+                Ok(blocked().unwrap_or(Acquisition::HeldBy(holder)))
+            }
+            acquisition @ (Acquisition::Granted(_) | Acquisition::HeldBy(_)) => Ok(acquisition),
         }
-        Ok(acquisition)
     }
 
     async fn renew(&self, claim: &Claim, token: FencingToken) -> StoreResult<Renewal> {

@@ -1,12 +1,13 @@
 //! Membership requests. Each member name has its own record, which is a group of one (Y6).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::rules::{GroupRecord, Refusal, TimedRecord};
 use coordinator_core::{
     Eviction, Group, Heartbeat, HeartbeatOutcome, Incarnation, Join, Joined, Leave, MAX_MEMBERS,
-    Member, MemberId, MemberState, Snapshot, Versions,
+    Member, MemberId, MemberState, Moment, Snapshot, Versions,
 };
 
 use super::handle::Handle;
@@ -14,6 +15,7 @@ use super::name::Kind;
 use super::namespace::StoreResult;
 use super::record::Header;
 use super::update::{Body, Check, Records, View, lost_in_flight};
+use crate::mutex::Mutex;
 use crate::store_adapter::MemberRequests;
 use crate::store_error::StoreError;
 
@@ -43,12 +45,27 @@ pub(super) struct Members {
     handle: Arc<Handle>,
     /// Serializes this process's joins once a group is large, so that they respect its limit.
     admission: tokio::sync::Mutex<()>,
+    /// When a heartbeat may next list each group.
+    next_listing: Mutex<BTreeMap<Group, Moment>>,
 }
 
 impl Members {
     pub(super) fn new(handle: Arc<Handle>) -> Self {
         let admission = tokio::sync::Mutex::default();
-        Self { handle, admission }
+        Self {
+            handle,
+            admission,
+            next_listing: Mutex::default(),
+        }
+    }
+
+    /// Allows one listing per TTL. A watch often lags because the store is already overloaded.
+    fn may_list(&self, beat: &Heartbeat, now: Moment) -> bool {
+        let mut next = self.next_listing.lock();
+        next.retain(|_, at| *at > now);
+        let is_due = !next.contains_key(&beat.group);
+        next.entry(beat.group.clone()).or_insert(now + beat.ttl);
+        is_due
     }
 }
 
@@ -98,7 +115,8 @@ impl MemberRequests for Members {
         let key = [beat.group.as_str(), beat.id.as_str()];
         let mut outcome = records.update(&key, Check::Renewal, decide).await?;
         if let HeartbeatOutcome::Alive { news, .. } = &mut outcome {
-            if !records.namespace.is_mirror_current() {
+            let now = records.namespace.clocks.steady();
+            if !records.namespace.is_mirror_current() && self.may_list(beat, now) {
                 // The heartbeat has succeeded, so a slow or failed listing mustn't cost its TTL.
                 tokio::time::timeout(beat.ttl / 10, records.namespace.list(&folder))
                     .await

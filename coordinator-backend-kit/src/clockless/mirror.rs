@@ -1,7 +1,7 @@
 //! This process's copy of the store, fed by the watch and by its own requests.
 //!
 //! The mirror may be stale, so every write that is based on it is a compare-and-swap. Its job is to
-//! remember when each state was first seen (Y1), and to notice when the store goes back (Y3).
+//! remember when each state was first seen (Y1), and to notice rollbacks (Y3).
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -13,11 +13,12 @@ use tokio::sync::Notify;
 
 use super::name::{Kind, RecordName};
 use super::record::Record;
+use super::time::Now;
 
 /// How long a slot without a watched record is kept. This exceeds the duration of any request.
 const SLOT_RETENTION: Duration = Duration::from_mins(1);
-/// For how long after its expiry a record can't have been cleaned up. The janitor takes twice as long.
-const CLEANUP_DELAY: Duration = Duration::from_mins(1);
+/// The minimum time between a record's expiry and its cleanup.
+pub(super) const CLEANUP_DELAY: Duration = Duration::from_mins(1);
 
 /// The topic that is signaled when the mirror stops being empty.
 pub(super) const FIRST_SLOT: &str = "";
@@ -31,6 +32,8 @@ struct Slot {
     record: Option<Arc<Record>>,
     updated: Ticket,
     updated_at: Moment,
+    /// Whether the watch has caught up with the record, so that an older event can't just be late.
+    is_delivered: bool,
     /// The store identity when the slot was last updated.
     identity: u64,
 }
@@ -58,6 +61,10 @@ pub(super) struct Mirror {
 impl Mirror {
     pub(super) fn ticket(&self) -> Ticket {
         self.ticket
+    }
+
+    pub(super) fn has_changed(&self, name: &RecordName, since: Ticket) -> bool {
+        self.slots.get(name).is_some_and(|it| it.updated > since)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -91,6 +98,9 @@ impl Mirror {
 
     pub(super) fn set_watching(&mut self, is_watching: bool) {
         (self.is_watching, self.undelivered) = (is_watching, None);
+        self.slots
+            .values_mut()
+            .for_each(|it| it.is_delivered = true);
     }
 
     /// Returns how far the watch is known to be behind.
@@ -102,6 +112,16 @@ impl Mirror {
         }
     }
 
+    /// Returns whether a record's absence would reveal a loss that hasn't been noticed yet.
+    pub(super) fn would_miss(&self, name: &RecordName, now: Moment) -> bool {
+        let slot = self
+            .slots
+            .get(name)
+            .filter(|it| !self.losses.contains_key(&it.identity));
+        let known = slot.and_then(|it| it.record.as_deref());
+        known.is_some_and(|it| was_lost(name, it, None, now))
+    }
+
     /// Records the response to a request that began at `ticket`. Returns `false` if it raced with
     /// another update, and the mirror may now be older than the response.
     pub(super) fn on_response(
@@ -109,8 +129,9 @@ impl Mirror {
         name: &RecordName,
         found: Option<Record>,
         ticket: Ticket,
-        now: Moment,
+        clocks: Now,
     ) -> bool {
+        let now = clocks.steady;
         let slot = self.slots.get(name);
         let known = slot.and_then(|slot| slot.record.as_deref());
         let order = match (&found, known) {
@@ -123,13 +144,18 @@ impl Mirror {
                 return order.is_some();
             }
             if let Some(lost) = known.filter(|known| was_lost(name, known, found.as_ref(), now)) {
-                // Blame only the identities under which the state is known to have existed.
-                // Otherwise, every record that a wipe deleted would restart the quarantine.
-                for identity in [slot.identity, lost.header.identity] {
-                    self.losses.insert(identity, name.clone());
+                // The steady clock stops during a suspend, which may have outlasted a cleanup.
+                let has_slept = Some(slot.updated_at) < clocks.resumed;
+                let latest = if has_slept { now + Duration::MAX } else { now };
+                if was_lost(name, lost, found.as_ref(), latest) {
+                    // Blame only the identities under which the state is known to have existed.
+                    // Otherwise, every record that a wipe deleted would restart the quarantine.
+                    for identity in [slot.identity, lost.header.identity] {
+                        self.losses.insert(identity, name.clone());
+                    }
                 }
                 if name.kind() == Some(Kind::Lease) {
-                    self.lost_until = self.lost_until.max(lost.held_until().unwrap_or_default());
+                    self.lost_until = self.lost_until.max(lost.value_seen + lost.header.held_for);
                 }
             }
         }
@@ -147,10 +173,15 @@ impl Mirror {
         self.undelivered
             .take_if(|it| it.0 == *name && !is_before(&it.1));
         match self.get(name) {
-            Some(known) if is_before(&known) => true,
+            Some(known) if is_before(&known) => {
+                self.slots.get(name).is_some_and(|it| !it.is_delivered)
+            }
             Some(known) if was_lost(name, &known, new.as_ref(), now) => false,
             Some(_) | None => {
                 self.store(name, new, now);
+                if let Some(slot) = self.slots.get_mut(name) {
+                    slot.is_delivered = true;
+                }
                 true
             }
         }
@@ -181,7 +212,7 @@ impl Mirror {
             return false;
         }
         self.ticket.0 += 1;
-        slot.updated = self.ticket;
+        (slot.updated, slot.is_delivered) = (self.ticket, false);
         self.wake(name.as_str());
         if name.kind() == Some(Kind::Member) {
             self.update_versions(name.folder(), old.as_deref(), new.as_deref());

@@ -1,6 +1,6 @@
 //! Sends requests to the store, and records the responses in the mirror.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,7 +64,7 @@ impl Namespace {
             let found = read(self.store.load(name)).await?;
             let found = found.map(|entry| self.receive(entry));
             let mut mirror = self.mirror.lock();
-            if mirror.on_response(name, found, ticket, self.clocks.steady()) {
+            if mirror.on_response(name, found, ticket, self.clocks.now()) {
                 return Ok(mirror.get(name));
             }
         }
@@ -85,7 +85,16 @@ impl Namespace {
         ticket: Ticket,
         scope: Scope<'_>,
     ) -> StoreResult<()> {
-        let ambiguous = self.merge(listing, ticket, scope);
+        let (ambiguous, unlisted) = self.merge(listing, ticket, scope);
+        for name in unlisted {
+            // A listing may depend on an index that an operator can edit, so a load confirms the first loss.
+            let now = self.clocks.now();
+            if self.mirror.lock().would_miss(&name, now.steady)
+                || !self.mirror.lock().on_response(&name, None, ticket, now)
+            {
+                self.load(&name).await?;
+            }
+        }
         // An open watch corrects the mirror, but a new one doesn't repeat what its listing showed.
         if matches!(scope, Scope::Watch) {
             for name in ambiguous {
@@ -95,21 +104,29 @@ impl Namespace {
         Ok(())
     }
 
-    /// Returns the records for which it is unknown whether the listing or the mirror is newer.
-    fn merge(&self, listing: Listing, ticket: Ticket, scope: Scope<'_>) -> Vec<RecordName> {
-        let mut mirror = self.mirror.lock();
-        let known = mirror.records(scope.prefix()).into_iter();
-        let mut found: BTreeMap<_, _> = known.map(|(name, _)| (name, None)).collect();
-        for (name, entry) in listing {
+    /// Returns the records that raced with another update, and the known ones that weren't listed.
+    fn merge(
+        &self,
+        listing: Listing,
+        ticket: Ticket,
+        scope: Scope<'_>,
+    ) -> (Vec<RecordName>, Vec<RecordName>) {
+        let (mut mirror, now) = (self.mirror.lock(), self.clocks.now());
+        let known = mirror.records(scope.prefix()).into_iter().map(|it| it.0);
+        let mut unlisted: BTreeSet<_> = known.filter(|it| scope.includes(it)).collect();
+        let mut ambiguous = Vec::new();
+        for (name, entry) in listing.into_iter().filter(|it| scope.includes(&it.0)) {
             let mut record = self.receive(entry);
             record.predates_us = matches!(scope, Scope::FirstWatch);
-            found.insert(name, Some(record));
+            unlisted.remove(&name);
+            if !mirror.on_response(&name, Some(record), ticket, now) {
+                ambiguous.push(name);
+            }
         }
-        let now = self.clocks.steady();
-        found.retain(|name, record| {
-            scope.includes(name) && !mirror.on_response(name, record.take(), ticket, now)
-        });
-        found.into_keys().collect()
+        let (raced, unlisted): (Vec<_>, _) = unlisted
+            .into_iter()
+            .partition(|it| mirror.has_changed(it, ticket));
+        ([ambiguous, raced].concat(), unlisted)
     }
 
     /// Replaces `expected` with a value that was computed at `decided`. Returns `false` on a conflict.
@@ -130,7 +147,7 @@ impl Namespace {
         record.value_seen = decided;
         self.mirror
             .lock()
-            .on_response(name, Some(record), ticket, now);
+            .on_response(name, Some(record), ticket, self.clocks.now());
         Ok(true)
     }
 

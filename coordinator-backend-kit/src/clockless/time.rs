@@ -8,8 +8,11 @@ use tokio::time::Instant;
 
 use crate::mutex::Mutex;
 
+/// If the wall clock gains this much on the steady clock, the machine may have been suspended.
+const MIN_SUSPEND: Duration = Duration::from_secs(30);
+
 /// Simultaneous readings of this process's clocks.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Now {
     /// Measures how long a record has been unchanged (Y1).
     pub(super) steady: Moment,
@@ -18,13 +21,14 @@ pub(super) struct Now {
     pub(super) fleet: Moment,
     /// Only used to guess whether a holder is dead (Y8).
     pub(super) wall: Moment,
+    /// The steady time at which the machine last seemed to resume from a suspend.
+    pub(super) resumed: Option<Moment>,
 }
 
 pub(super) struct Clocks {
     custom: Option<Arc<dyn Clock>>,
     origin: Instant,
-    /// The most recent fleet time, and the steady time at which it was read.
-    last: Mutex<(Moment, Moment)>,
+    last: Mutex<Now>,
 }
 
 impl Clocks {
@@ -34,7 +38,13 @@ impl Clocks {
             origin: Instant::now(),
             last: Mutex::default(),
         };
-        *clocks.last.lock() = (clocks.wall(), clocks.steady());
+        let (steady, wall) = (clocks.steady(), clocks.wall());
+        *clocks.last.lock() = Now {
+            steady,
+            fleet: wall,
+            wall,
+            resumed: None,
+        };
         clocks
     }
 
@@ -53,13 +63,17 @@ impl Clocks {
     pub(super) fn advance_to(&self, seen: Moment) -> Now {
         let mut last = self.last.lock();
         let (steady, wall) = (self.steady(), self.wall());
-        let fleet = (last.0 + steady.since(last.1)).max(wall).max(seen);
-        *last = (fleet, steady);
-        Now {
+        let elapsed = steady.since(last.steady);
+        let fleet = (last.fleet + elapsed).max(wall).max(seen);
+        let has_jumped = wall.since(last.wall) > elapsed + MIN_SUSPEND;
+        let resumed = has_jumped.then_some(steady).or(last.resumed);
+        *last = Now {
             steady,
             fleet,
             wall,
-        }
+            resumed,
+        };
+        *last
     }
 
     fn wall(&self) -> Moment {

@@ -166,9 +166,23 @@ impl Records {
         check: Check,
         decide: impl Fn(&mut B, &View) -> Result<T, Refusal>,
     ) -> StoreResult<T> {
+        self.update_unless(|| None, key, check, decide).await
+    }
+
+    /// Like [`update`](Self::update), but first lets `known` supply the response before each attempt.
+    pub(super) async fn update_unless<B: Body, T>(
+        &self,
+        known: impl Fn() -> Option<T>,
+        key: &[&str],
+        check: Check,
+        decide: impl Fn(&mut B, &View) -> Result<T, Refusal>,
+    ) -> StoreResult<T> {
         let name = B::KIND.name(key);
         let _turn = self.turn(&name).await;
         for attempt in 0..MAX_ATTEMPTS {
+            if let Some(response) = known() {
+                return Ok(response);
+            }
             let shortcut = self.shortcut(&name, check).filter(|_| attempt == 0);
             let is_shortcut = shortcut.is_some();
             let view = match shortcut {
