@@ -1,0 +1,14 @@
+//! Tests the clockless kit on an in-memory store, in virtual time.
+
+#![cfg(test)]
+
+mod cleanup;
+mod conformance;
+mod data_loss;
+mod leases;
+mod limits;
+mod members;
+mod probe;
+mod simulation;
+mod support;
+mod traffic;
