@@ -236,3 +236,11 @@ async fn without_a_bus_only_the_leader_can_transfer_leadership() {
     );
     a.election("e").transfer_to(b.id()).await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_single_attempt_to_write_does_not_time_out_behind_its_own_requests() {
+    let cluster = Cluster::new();
+    // One write per reader slot takes longer than the request timeout.
+    cluster.store.slow_down(Duration::from_millis(70));
+    assert!(cluster.attempt(Kind::Write).await.0);
+}

@@ -21,6 +21,10 @@ use crate::errors::AcquireError;
 use crate::lease::{CampaignResult, Role};
 use crate::node::inner::NodeInner;
 
+/// How many reader slots a `try_` call checks concurrently. It can't retry a request that times
+/// out, so its requests must not queue behind each other for long on a slow store.
+const SINGLE_ATTEMPT_BATCH: usize = 16;
+
 /// A handle to a distributed read-write lock, which is held by either one writer or up to
 /// [`Self::MAX_READERS`] readers. Cheap to clone. It is independent of a [`Lock`] with the same name.
 ///
@@ -179,9 +183,15 @@ async fn exclude_readers(
     slots: &[Key],
     patience: Patience,
 ) -> CampaignResult {
-    let vacated = slots.iter().map(|slot| vacate(request, slot, patience));
-    if try_join_all(vacated).await?.contains(&false) {
-        return Ok(None);
+    let batch = match patience {
+        Patience::Once => SINGLE_ATTEMPT_BATCH,
+        Patience::Wait => slots.len(),
+    };
+    for slots in slots.chunks(batch) {
+        let vacated = slots.iter().map(|slot| vacate(request, slot, patience));
+        if try_join_all(vacated).await?.contains(&false) {
+            return Ok(None);
+        }
     }
     request
         .campaign(&request.lock.key(WRITER), Role::Slot, patience)

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use coordinator_backend_kit::Mutex;
 use coordinator_backend_kit::clockless::{
@@ -10,14 +11,31 @@ use coordinator_backend_kit::clockless::{
 use coordinator_core::{BoxError, async_trait};
 use futures_util::stream;
 use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
 
 #[derive(Clone, Default)]
 pub(super) struct Store(Arc<Mutex<State>>);
+
+impl Store {
+    /// Makes writes take this long each, one at a time.
+    pub(super) fn slow_down(&self, write_time: Duration) {
+        self.0.lock().write_time = write_time;
+    }
+
+    /// Queues a write, and returns when it will complete.
+    fn queue_write(&self) -> Instant {
+        let (mut state, now) = (self.0.lock(), Instant::now());
+        let done = state.busy_until.unwrap_or(now).max(now) + state.write_time;
+        *state.busy_until.insert(done)
+    }
+}
 
 #[derive(Default)]
 struct State {
     records: BTreeMap<RecordName, Entry>,
     writes: u64,
+    write_time: Duration,
+    busy_until: Option<Instant>,
     watchers: Vec<mpsc::Sender<(RecordName, Option<Entry>)>>,
 }
 
@@ -64,6 +82,7 @@ impl ClocklessStore for Store {
         expected: Option<&Revision>,
         write: Write,
     ) -> Result<Option<Revision>, BoxError> {
+        sleep_until(self.queue_write()).await;
         let mut state = self.0.lock();
         state.writes += 1;
         let entry = Entry::new(Revision(state.writes.to_string().into()), write.value);
