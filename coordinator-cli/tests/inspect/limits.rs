@@ -66,7 +66,7 @@ async fn no_error_echoes_a_huge_argument() {
         ("resign HUGE", 1),
         ("drain HUGE", 1),
         ("cordon HUGE --force", 1),
-        ("pin orders/HUGE a", 1),
+        ("pin orders/HUGE a", 2),
         ("pin 0 --label a=HUGE --force", 1),
         ("leader HUGE", 1),
         ("checkpoint reset 0 --live --to HUGE", 1),
