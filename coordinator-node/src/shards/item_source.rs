@@ -91,14 +91,14 @@ impl std::fmt::Debug for ItemSource {
 /// A source and the settings for reading it.
 #[derive(Debug, Clone)]
 pub(crate) struct SourceConfig {
-    pub(super) source: ItemSource,
-    pub(super) refresh_every: Duration,
-    pub(super) refresh_timeout: Duration,
-    pub(super) drain_timeout: Duration,
+    pub(crate) source: ItemSource,
+    pub(crate) refresh_every: Duration,
+    pub(crate) refresh_timeout: Duration,
+    pub(crate) drain_timeout: Duration,
 }
 
 impl SourceConfig {
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         if self.refresh_every.is_zero() {
             return Err("refresh_every must be greater than zero".into());
         }
@@ -112,7 +112,7 @@ impl SourceConfig {
     }
 
     /// Reads the source in its own task, so that it can't delay planning (N2).
-    pub(super) fn follow(&self, context: &Arc<Context>, set: &Keyspace) -> ItemFeed {
+    pub(crate) fn follow(&self, context: &Arc<Context>, set: &Keyspace) -> ItemFeed {
         let (sender, lists) = mpsc::channel(1);
         let reader = Reader {
             context: context.clone(),
@@ -129,7 +129,7 @@ impl SourceConfig {
 }
 
 /// The lists read during one planner term. Dropping the feed stops reading.
-pub(super) struct ItemFeed {
+pub(crate) struct ItemFeed {
     lists: mpsc::Receiver<ItemList>,
     _reader: DropGuard,
 }
@@ -137,7 +137,7 @@ pub(super) struct ItemFeed {
 impl ItemFeed {
     /// Returns the next list, or `None` once the source has failed for so long that another member
     /// should try. Cancel safe.
-    pub(super) async fn next(&mut self) -> Option<ItemList> {
+    pub(crate) async fn next(&mut self) -> Option<ItemList> {
         self.lists.recv().await
     }
 }
