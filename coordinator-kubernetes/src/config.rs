@@ -112,7 +112,7 @@ impl KubernetesConfig {
     }
 
     /// Sets whether this process deletes the Leases of free locks after 2 minutes, and those of
-    /// departed members after an hour. Default: true.
+    /// departed members after an hour. A longer `max_ttl` delays this. Default: true.
     pub fn cleanup(mut self, enabled: bool) -> Self {
         self.cleanup = enabled;
         self
@@ -126,7 +126,8 @@ impl KubernetesConfig {
     }
 
     /// Limits this process's checkpoint saves per second, to protect the cluster's etcd. Further
-    /// saves wait. Up to 30 s of unused allowance can be spent in a burst. Default: 20.
+    /// saves wait. Up to 30 s of unused allowance can be spent in a burst. Each 4 KiB of a
+    /// position counts as one save. Default: 20.
     pub fn checkpoint_rate(mut self, saves_per_second: u32) -> Self {
         self.checkpoint_rate = saves_per_second;
         self

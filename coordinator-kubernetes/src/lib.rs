@@ -45,6 +45,7 @@ mod error;
 mod lane;
 mod lease;
 mod names;
+mod shared_lists;
 mod store;
 mod watch;
 

@@ -20,6 +20,7 @@ use crate::api::Api;
 use crate::lane::Lane;
 use crate::lease::{Writer, from_revision, to_entry};
 use crate::names::Names;
+use crate::shared_lists::SharedLists;
 use crate::watch::{Change, Watch};
 
 /// An object's annotations may total 256 KiB. This leaves room for base64 and other annotations.
@@ -29,6 +30,7 @@ pub(crate) struct LeaseStore {
     api: Arc<Api>,
     names: Arc<Names>,
     writer: Writer,
+    lists: SharedLists,
 }
 
 impl LeaseStore {
@@ -37,6 +39,7 @@ impl LeaseStore {
             api,
             names: Arc::new(names),
             writer: Writer::new(),
+            lists: SharedLists::default(),
         }
     }
 
@@ -102,8 +105,11 @@ impl ClocklessStore for LeaseStore {
 
     async fn list(&self, folder: &str) -> Result<Listing, BoxError> {
         let selectors = self.names.select_folder(folder);
-        let lists = try_join_all(selectors.iter().map(|it| self.select(it))).await?;
-        Ok(lists.into_iter().flat_map(|it| it.0).collect())
+        let request = async {
+            let lists = try_join_all(selectors.iter().map(|it| self.select(it))).await?;
+            Ok(lists.into_iter().flat_map(|it| it.0).collect())
+        };
+        self.lists.list(folder, Box::pin(request)).await
     }
 
     async fn swap(

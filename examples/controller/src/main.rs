@@ -60,8 +60,10 @@ async fn lead(term: Leadership, maps: Api<ConfigMap>) -> WorkResult {
         Ok((map, _)) => println!("reconciled {}", map.name),
         Err(error) => println!("cannot reconcile: {:#}", anyhow::Error::new(error)),
     });
-    term.until_drain(Box::pin(controller)).await;
-    Ok(())
+    match term.until_drain(Box::pin(controller)).await {
+        Some(()) => Err("the controller stopped unexpectedly".into()),
+        None => Ok(()),
+    }
 }
 
 async fn reconcile(map: Arc<ConfigMap>, context: Arc<Context>) -> kube::Result<Action> {

@@ -25,3 +25,5 @@ mod kit;
 mod sandbox;
 #[path = "../common_faults/on_servers/shard_cuts.rs"]
 mod shard_cuts;
+#[path = "../sqlite_faults/slots.rs"]
+mod slots;

@@ -1,8 +1,8 @@
 //! Isolates each test in its own Kubernetes namespace.
 
 use std::collections::BTreeMap;
-use std::iter;
 use std::sync::Arc;
+use std::{iter, thread};
 
 use anyhow::{Context as _, bail};
 use coordinator_core::Moment;
@@ -13,6 +13,7 @@ use serde_json::Value;
 use tokio::task::spawn_blocking;
 
 use crate::kit::{Sandbox, Store, Tested};
+use crate::slots::{self, ALL_SLOTS};
 
 /// A private control plane.
 pub(crate) struct Server(Arc<Kubernetes>);
@@ -69,6 +70,11 @@ impl Store for Sandbox {
     const STORM: u64 = 1_000;
 
     fn each() -> impl Iterator<Item = Self> {
+        // Write locks send enough requests to delay other scenarios past their TTLs.
+        let is_heavy = thread::current()
+            .name()
+            .is_some_and(|it| it.contains("shared_locks"));
+        slots::take(if is_heavy { ALL_SLOTS } else { 1 });
         Kubernetes::shared().map(Self::on).into_iter()
     }
 
@@ -82,6 +88,8 @@ impl Store for Sandbox {
     }
 
     async fn each_alone() -> Tested<Vec<(Server, Self)>> {
+        // An API server uses every core while it starts.
+        slots::take(ALL_SLOTS);
         let sandboxes = Kubernetes::start_or_skip().into_iter().map(|server| {
             let sandbox = Self::on(&server).with("max_ttl", "2s");
             (Server(Arc::new(server)), sandbox)
