@@ -121,7 +121,7 @@ impl<'a> Chaos<'a> {
             Fault::Partition => {
                 connection.configure(|it| it.is_partitioned = true);
                 self.undo(host, duration, |it| {
-                    it.connection.configure(|it| it.is_partitioned = false)
+                    it.connection.configure(|it| it.is_partitioned = false);
                 });
             }
             Fault::LostRequests => self.endanger(host, duration, Fate::Lost),
@@ -149,7 +149,7 @@ impl<'a> Chaos<'a> {
                 connection.configure(|it| it.watch_delay = duration / pick(random, &[1, 4, 16]));
                 self.undo(host, duration, |it| {
                     it.connection
-                        .configure(|it| it.watch_delay = Duration::ZERO)
+                        .configure(|it| it.watch_delay = Duration::ZERO);
                 });
             }
             Fault::StalledWatch => connection.stall_watches(),
@@ -195,7 +195,7 @@ impl<'a> Chaos<'a> {
         let risk = (fate, pick(&mut self.random, &[0.1, 0.3, 1.0]));
         host.connection.configure(|it| it.risk = Some(risk));
         self.undo(host, duration, |it| {
-            it.connection.configure(|it| it.risk = None)
+            it.connection.configure(|it| it.risk = None);
         });
     }
 

@@ -49,7 +49,7 @@ impl Host {
         machine.clock_rate(pick(random, &[0.999, 1.0, 1.001]));
         let connection = Connection::new(server, random.random());
         connection.configure(|it| {
-            (it.latency, it.coalesces) = (scenario.latency, random.random_bool(0.3))
+            (it.latency, it.coalesces) = (scenario.latency, random.random_bool(0.3));
         });
         let host = Arc::new(Self {
             index,

@@ -50,13 +50,13 @@ impl Faults for Namespaces {
 
     async fn cut(&self, name: &str, index: usize) -> Fault {
         self.inject(name, |it| {
-            it.connections[index].configure(|it| it.is_partitioned = true)
+            it.connections[index].configure(|it| it.is_partitioned = true);
         })
     }
 
     async fn heal(&self, name: &str, index: usize) -> Fault {
         self.inject(name, |it| {
-            it.connections[index].configure(|it| it.is_partitioned = false)
+            it.connections[index].configure(|it| it.is_partitioned = false);
         })
     }
 }

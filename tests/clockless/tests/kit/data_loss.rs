@@ -157,8 +157,8 @@ async fn a_known_assignment_stays_readable_during_a_quarantine() {
 
 #[tokio::test(start_paused = true)]
 async fn a_damaged_record_is_rejected_until_it_is_deleted_as_advised() {
-    let damages: [fn(&[u8]) -> Vec<u8>; 2] =
-        [|_| b"junk".to_vec(), |it| it[..it.len() - 1].to_vec()];
+    type Damage = fn(&[u8]) -> Vec<u8>;
+    let damages: [Damage; 2] = [|_| b"junk".to_vec(), |it| it[..it.len() - 1].to_vec()];
     for name in [lease(), RecordName::identity()] {
         for damage in damages {
             let (world, x, y) = World::with_two().await;
@@ -183,7 +183,7 @@ async fn a_damaged_assignment_does_not_wake_its_waiters() {
     world
         .server
         .edit(&"assignment.g.s".to_owned().into(), |it| {
-            it.value = "junk".into()
+            it.value = "junk".into();
         });
     assert_eq!(x.epoch().await, Err(ErrorKind::Rejected));
     timeout(TTL, x.assignments.changed(&"g".into(), &"s".into(), None))

@@ -112,7 +112,7 @@ async fn only_one_new_process_waits_out_an_abandoned_quarantine() {
 async fn write_as_foreigner(world: &World, ttl: Duration) {
     let name = "scheduler".to_owned();
     world.server.edit(&lease(), |it| {
-        it.foreign_holder = Some(LeaseHolder { name, ttl })
+        it.foreign_holder = Some(LeaseHolder { name, ttl });
     });
     settle().await;
 }

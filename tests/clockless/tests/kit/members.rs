@@ -91,7 +91,7 @@ async fn a_damaged_member_is_neither_listed_nor_ended() {
     let (world, x, y) = World::with_two().await;
     let (incarnation, _) = (x.joined().await, y.joined().await);
     world.server.edit(&"member.g.p0".to_owned().into(), |it| {
-        it.value = "junk".into()
+        it.value = "junk".into();
     });
     sleep(MAX_TTL * 2).await;
     let snapshot = y.members.snapshot(&"g".into()).await.unwrap();

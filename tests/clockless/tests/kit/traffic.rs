@@ -79,8 +79,8 @@ async fn shards_rosters_and_standbys_fit_in_the_same_budget() {
                 .run(move |shard| {
                     let running = running.upgrade();
                     async move {
-                        let _running = running;
                         let _drained = shard.until_drain(pending::<()>()).await;
+                        drop(running);
                         Ok(())
                     }
                 }),
