@@ -23,6 +23,7 @@ pub(crate) struct Arguments {
 }
 
 #[derive(Serialize)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 struct Schedule<'a> {
     name: &'a str,
     cron: &'a str,

@@ -19,6 +19,7 @@ const DEFAULT_GRACE: Duration = Duration::from_mins(1);
 /// A schedule's status and recent runs, returned by [`Operator::schedules`](crate::Operator::schedules).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct ScheduleReport {
     /// The name, expression and next due time.
     pub state: ScheduleState,
