@@ -10,7 +10,7 @@
 //! Processes follow no schedule: they can send any request at any time, until the scope's budget of
 //! writes is spent. The TTL and `max_ttl` are both two units, and trust windows have no margin.
 //!
-//! The guarantees depend on each [`Assumption`], and [`cases`] has a counterexample for each one.
+//! The guarantees depend on each [`Assumption`], and [`cases()`] has a counterexample for each one.
 //!
 //! # Limits
 //!
