@@ -53,7 +53,8 @@ const MANAGERS: &[Manager] = &[
         postgres: &["postgresql"],
         pgbouncer: &["pgbouncer"],
         redis: &["redis-server"],
-        mariadb: &["mariadb-server-core"],
+        // `mariadb-install-db` needs `my_print_defaults`, which is in the client package.
+        mariadb: &["mariadb-server-core", "mariadb-client-core"],
         etcd: &["etcd-server"],
         as_root: true,
     },
