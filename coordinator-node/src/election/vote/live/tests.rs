@@ -98,11 +98,11 @@ async fn a_term_that_outlived_its_lease_is_confirmed_before_reuse() {
     let window = candidate.timing.window();
     let first = candidate.acquire().await;
     let term = live.term_of(claim);
-    let released = live.store.release(claim, first, None).await;
-    assert_eq!(released.ok(), Some(Release::Released));
+    assert!(store.expire_lease(claim.key.clone()));
     tokio::time::sleep(window / 2).await;
 
     let second = candidate.acquire().await;
+    assert!(second > first);
     assert_eq!(live.term_of(claim), term, "the test must reuse the term");
     tokio::time::sleep(window * 3 / 4).await;
     assert_eq!(candidate.renew(second).await, Some(Renewal::Renewed));
