@@ -136,6 +136,7 @@ async fn the_page_shows_leaders_members_and_shards() -> Result<()> {
         r#""metadata": {"http": "10.0.0.7:8080"}"#,
         r#""position": "7""#,
         r#""members": ["ann"]"#,
+        r#""owner": "ann", "shard": 0"#,
     ];
     ensure!(
         seen.len() == expected.len(),
