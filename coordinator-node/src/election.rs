@@ -26,7 +26,7 @@ pub use self::leadership::{Leadership, WorkResult};
 pub use self::observer::{Observer, Term};
 use crate::election::vote::{LiveLocks, Quorum, VoteConfig, Votes};
 use crate::errors::{AcquireError, RunError};
-use crate::lease::{CampaignConfig, LeaseHandle, Role, campaign};
+use crate::lease::{CampaignConfig, LeaseHandle, LeaseState, Role, campaign};
 use crate::node::inner::NodeInner;
 use crate::runtime::active_work::WorkKind;
 use crate::runtime::failures::Listed;
@@ -84,6 +84,8 @@ struct ElectionHistory {
     floor: Option<FencingToken>,
     /// When the cool-down after losing the lease ends.
     not_before: Option<Moment>,
+    /// The previous term, if it could have stalled and its cool-down hasn't been decided yet.
+    last_term: Option<Arc<LeaseState>>,
 }
 
 impl Election {
@@ -314,6 +316,7 @@ impl Election {
         handovers.register(&self.inner.key, token, held.handle.clone(), priority);
         let mut history = self.inner.history.lock();
         history.floor = history.floor.max(Some(token));
+        history.last_term = self.inner.config.stall_limit.map(|_| held.state.clone());
         let node = self.node.clone();
         Ok(Some(Leadership { held, node }))
     }
@@ -332,6 +335,12 @@ impl Election {
     /// Waits before campaigning again after losing the lease or being asked to resign.
     async fn cool_down(&self) -> Result<(), AcquireError> {
         let context = &self.node.context;
+        // On a store without a queue, a stalled leader would otherwise beat every standby (W3).
+        let last_term = self.inner.history.lock().last_term.take();
+        let lost = last_term.and_then(|term| term.token().err());
+        if lost.is_some_and(|lost| lost.cause == LostCause::Stalled) {
+            self.start_cool_down();
+        }
         let delay = self.node.handovers.take_resign_delay(&self.inner.key);
         let delay_ends = delay.map(|delay| context.now() + delay);
         let Some(not_before) = self.inner.history.lock().not_before.max(delay_ends) else {
@@ -349,7 +358,6 @@ impl Election {
     /// Waits until the store confirms the release or the driver gives up. If the guard outlived the
     /// work, this waits up to the drain timeout for the guard to be dropped.
     async fn finish_term(&self, mut handle: LeaseHandle, lost: bool) {
-        let context = &self.node.context;
         handle.drain(None);
         let max_wait = (self.drain_timeout()).saturating_add(LeaseTiming::with_drift(self.ttl()));
         let finished = tokio::time::timeout(max_wait, handle.finished()).await;
@@ -357,9 +365,14 @@ impl Election {
             warn!(key = %self.inner.key, "leadership guard outlived its term; leaving the lease to expire");
         }
         if lost {
-            self.inner.history.lock().not_before =
-                Some(context.now() + self.inner.config.cool_down);
+            self.start_cool_down();
         }
+    }
+
+    fn start_cool_down(&self) {
+        let mut history = self.inner.history.lock();
+        history.not_before = Some(self.node.context.now() + self.inner.config.cool_down);
+        history.last_term = None;
     }
 
     fn check(&self) -> Result<LeaseTiming, AcquireError> {

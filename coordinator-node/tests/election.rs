@@ -245,6 +245,22 @@ async fn a_dropped_campaign_releases_a_grant_whose_response_was_lost() {
     assert!(watch.seconds() < 5.0, "{}", watch.seconds());
 }
 
+/// W3: a standby that polls needs time to find the lease free.
+#[tokio::test(start_paused = true)]
+async fn campaigning_after_a_stall_waits_for_the_cool_down() {
+    let store = MemoryStore::new();
+    let a = node(&store, "a").await;
+    let config = ElectionConfig::new("e").stall_limit(Duration::from_secs(5));
+    let election = a.election(config.cool_down(Duration::from_secs(3)));
+    let stuck = lead(&election).await;
+    pass(30.0).await;
+    assert_eq!(stuck.token().unwrap_err().cause, LostCause::Stalled);
+    drop(stuck);
+    let watch = Stopwatch::start();
+    let _next = lead(&election).await;
+    assert!((3.0..3.1).contains(&watch.seconds()), "{}", watch.seconds());
+}
+
 /// E21, W3.
 #[tokio::test(start_paused = true)]
 async fn a_stuck_leader_is_replaced_within_the_stall_limit_plus_a_ttl() {

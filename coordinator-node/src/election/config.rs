@@ -54,7 +54,7 @@ pub struct ElectionConfig {
     /// so mixing them produces two leaders.
     pub by_vote: Option<Quorum>,
     /// How long to wait before campaigning again after losing the lease, to give other members a
-    /// chance. Defaults to 1 s.
+    /// chance. If you call `campaign` yourself, this only applies after a stall. Defaults to 1 s.
     pub cool_down: Duration,
 }
 
