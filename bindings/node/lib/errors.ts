@@ -92,9 +92,10 @@ const RUST_OPTION =
 
 /** Replaces the Rust library's option names with this package's. */
 export function withOptionNames(message: string): string {
-  return message.replace(RUST_OPTION, name =>
-    name.replace(/_./g, match => match.slice(1).toUpperCase()),
-  )
+  return message
+    .replace(/`Start::(Oldest|After)`/, 'the `start` option')
+    .replace('use `Start::Now`', 'omit it')
+    .replace(RUST_OPTION, name => name.replace(/_./g, match => match.slice(1).toUpperCase()))
 }
 
 /** Returns whether `error` is the signal's reason, or wraps it as Node's `AbortError` does. */

@@ -204,6 +204,7 @@ export class Node implements AsyncDisposable {
 
   /** Observes an election without campaigning. Yields each term, and `null` when a term ends. */
   watchLeader(name: string, options?: WatchOptions): Stream<Term | null> {
+    args.expect(name !== '', 'name', 'a non-empty string')
     args.convert(args.WATCH, options)
     return new Stream(this.#bridge, { leader: { name: args.text(name, 'name') } }, options?.signal)
   }

@@ -79,7 +79,10 @@ export interface ScheduleOptions {
   name: string
   /** An IANA time zone, such as `Europe/Berlin`. Defaults to UTC. */
   timeZone?: string
-  /** Aborts the signal of an attempt that takes longer than this. */
+  /**
+   * Ends an attempt that takes longer than this, and aborts its signal. The schedule continues, so
+   * work that ignores the signal can overlap the next run.
+   */
   timeout?: number
   /** Skips a run or retry that would start later than this. */
   skipAfter?: number

@@ -47,6 +47,7 @@ test('asynchronous methods reject bad arguments instead of throwing', async t =>
     [() => node.semaphore('a', 1e6), /limit/],
     [() => node.publish('t', { a: 1 }), /payload/],
     [() => node.subscribe('t', { start: { after: null } }), /start/],
+    [() => node.subscribe('t', { start: 'oldest' }), /`start` option requires a durable bus; omit/],
   ]) {
     await assert.rejects(call, invalid(message))
   }
@@ -66,6 +67,7 @@ test('synchronous methods throw where the mistake is made', async t => {
     [() => node.items('i', 'acme', work), /array/],
     [() => node.items('i', [1], work), /item name/],
     [() => node.watchLeader(), /name/],
+    [() => node.watchLeader(''), /name/],
     [() => node.announce({ port: 80 }), /string values/],
     [() => node.announce({ text: 'x'.repeat(20_000) }), /metadata/],
   ]) {

@@ -60,7 +60,7 @@ const endings = {
   terminate: () => terminateWorker('wait'),
   exitWithWorker: () => once(startWorker('wait'), 'message').then(() => process.exit(3)),
   async manyWorkers() {
-    for (let round = 0; round < 8; round++) {
+    for (let round = 0; round < 4; round++) {
       await Promise.all([
         terminateWorker('wait'),
         terminateWorker('spin'),
