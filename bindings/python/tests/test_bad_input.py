@@ -8,7 +8,7 @@ from datetime import timedelta
 import pytest
 
 from coordinator_fleet import Closed, Invalid, LeaseLost, Unavailable, connect, sync
-from support import block_until
+from support import block_until, on
 
 
 def plain(lease):
@@ -88,6 +88,13 @@ def test_the_wrong_kind_of_function_fails_immediately(method, create, function, 
 def test_a_hidden_coroutine_is_not_mistaken_for_completed_work(blocking, caplog):
     blocking.election("a")(lambda term: coroutine(term))
     block_until(lambda: "returned a coroutine" in caplog.text)
+
+
+@on("redis")
+def test_replaying_messages_requires_a_durable_bus(blocking):
+    with pytest.raises(Invalid, match="requires a durable bus") as raised:
+        blocking.subscribe("a", oldest=True)
+    assert "Start::" not in str(raised.value)
 
 
 def test_work_must_accept_its_lease(blocking):

@@ -73,13 +73,16 @@ def test_a_failed_connection_is_retried_on_the_next_use(tmp_path):
 
 
 def test_a_loss_wakes_the_holder_and_is_raised_at_the_end_of_the_block(blocking):
-    with pytest.raises(LeaseLost, match="stalled"), blocking.lock("a", stall_limit=1) as held:
+    with (
+        pytest.raises(LeaseLost, match="stalled"),
+        blocking.lock("a", stall_limit=0.1, ttl=2) as held,
+    ):
         with pytest.raises(LeaseLost):
             held.wait_for_drain(DEADLINE)
 
 
 def test_a_loss_does_not_hide_the_blocks_own_exception(blocking):
-    with pytest.raises(KeyError), blocking.lock("a", stall_limit=1) as held:
+    with pytest.raises(KeyError), blocking.lock("a", stall_limit=0.1, ttl=2) as held:
         block_until(lambda: not held.trust_left)
         raise KeyError
 

@@ -10,8 +10,8 @@ import pytest
 from coordinator_fleet import LeaseLost, Timeout
 from support import DEADLINE, PROMPTLY, block_until, on, soon, until_canceled
 
-# Work that reports no progress loses its lease after this long.
-STALL = 1
+# Work that reports no progress loses its lease within one TTL.
+STALLING = {"stall_limit": 0.1, "ttl": 2}
 
 
 async def test_a_lock_excludes_others_and_tokens_increase(node, peer):
@@ -85,7 +85,7 @@ async def test_cancellation_at_any_point_never_leaks_the_lock(node):
 
 async def test_a_loss_cancels_the_block_and_the_task_continues(node):
     with pytest.raises(LeaseLost) as raised:
-        async with node.lock("a", stall_limit=STALL):
+        async with node.lock("a", **STALLING):
             await until_canceled()
     assert raised.value.cause == "stalled"
     await asyncio.sleep(0)
@@ -95,14 +95,14 @@ async def test_a_loss_cancels_the_block_and_the_task_continues(node):
 
 async def test_a_block_that_swallows_the_cancellation_still_raises(node):
     with pytest.raises(LeaseLost):
-        async with node.lock("a", stall_limit=STALL):
+        async with node.lock("a", **STALLING):
             with suppress(asyncio.CancelledError):
                 await until_canceled()
 
 
 async def test_the_token_fails_even_while_the_loop_is_blocked(node):
     with pytest.raises(LeaseLost):
-        async with node.lock("a", stall_limit=STALL) as held:
+        async with node.lock("a", **STALLING) as held:
             block_until(lambda: not held.trust_left)
             with pytest.raises(LeaseLost):
                 _ = held.token
@@ -112,19 +112,19 @@ async def test_the_token_fails_even_while_the_loop_is_blocked(node):
 async def test_losing_an_inner_lock_leaves_the_outer_block_running(node):
     async with node.lock("outer") as outer:
         with pytest.raises(LeaseLost, match="inner"):
-            async with node.lock("inner", stall_limit=STALL):
+            async with node.lock("inner", **STALLING):
                 await until_canceled()
         outer.check()
 
 
-@pytest.mark.parametrize("inner_limit", [None, STALL])
-async def test_an_inner_handler_cannot_catch_the_loss_of_an_outer_lock(node, inner_limit):
+@pytest.mark.parametrize("inner_options", [{}, STALLING])
+async def test_an_inner_handler_cannot_catch_the_loss_of_an_outer_lock(node, inner_options):
     with pytest.raises(LeaseLost, match="outer"):
-        async with node.lock("outer", stall_limit=2 * STALL) as outer:
+        async with node.lock("outer", **STALLING) as outer:
             with suppress(LeaseLost):
-                async with node.lock("inner", stall_limit=inner_limit) as inner:
+                async with node.lock("inner", **inner_options) as inner:
                     block_until(lambda: not outer.trust_left)
-                    block_until(lambda: not (inner_limit and inner.trust_left))
+                    block_until(lambda: not (inner_options and inner.trust_left))
                     await until_canceled()
             pytest.fail("the outer block continued")
 
@@ -132,7 +132,7 @@ async def test_an_inner_handler_cannot_catch_the_loss_of_an_outer_lock(node, inn
 @pytest.mark.parametrize("is_canceled_first", [True, False])
 async def test_a_loss_never_swallows_another_cancellation(node, is_canceled_first):
     async def work():
-        async with node.lock("a", stall_limit=STALL) as held:
+        async with node.lock("a", **STALLING) as held:
             block_until(lambda: not held.trust_left)
             # The loop runs ready callbacks first, then I/O, then timers.
             if is_canceled_first:
@@ -149,7 +149,7 @@ async def test_a_loss_never_swallows_another_cancellation(node, is_canceled_firs
 async def test_a_thread_that_outlives_its_block_cannot_read_the_token(node):
     block_ended = threading.Event()
     with pytest.raises(LeaseLost):
-        async with node.lock("a", stall_limit=STALL) as held:
+        async with node.lock("a", **STALLING) as held:
             write = asyncio.create_task(
                 asyncio.to_thread(lambda: block_ended.wait(DEADLINE) and held.token)
             )
@@ -160,8 +160,8 @@ async def test_a_thread_that_outlives_its_block_cannot_read_the_token(node):
 
 
 async def test_progress_prevents_a_stall(node):
-    async with node.lock("a", stall_limit=2) as held:
-        for _ in range(25):
+    async with node.lock("a", stall_limit=1, ttl=2) as held:
+        for _ in range(35):
             held.progress()
             await asyncio.sleep(0.1)
 

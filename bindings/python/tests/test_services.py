@@ -61,7 +61,7 @@ async def test_a_lost_term_is_canceled_and_the_node_campaigns_again(node):
     async def lead(term):
         events.put_nowait("elected")
         try:
-            await until_canceled()
+            await term.wait_for_drain()
         except asyncio.CancelledError:
             events.put_nowait("canceled")
             raise

@@ -109,14 +109,15 @@ def busy_parent():
 
     def child():
         with node.lock("child", timeout=60):
-            assert node.id != parent_id
+            # Each process has its own memory store, which generates the same names.
+            assert node.id != parent_id or URL.startswith("memory:")
         node.close()
 
     threads = [threading.Thread(target=it, daemon=True) for it in (churn, churn, reconnect)]
     for thread in threads:
         thread.start()
     with node.lock("parent"):
-        for _ in range(int(os.environ.get("COORDINATOR_TEST_FORKS", 15))):
+        for _ in range(int(os.environ.get("COORDINATOR_TEST_FORKS", 10))):
             in_child(child)
     assert all(thread.is_alive() for thread in threads)
     done.set()

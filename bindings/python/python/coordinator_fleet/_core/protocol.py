@@ -19,6 +19,12 @@ _ERRORS: dict[str, type[CoordinatorError]] = {
     "forked": Forked,
 }
 
+_OPTION_NAMES = {
+    "`Start::After`": "`after`",
+    "`Start::Oldest`": "`oldest`",
+    "use `Start::Now`": "omit it",
+}
+
 to_json = json.JSONEncoder(allow_nan=False, separators=(",", ":")).encode
 _parse_prefix = json.JSONDecoder().raw_decode
 
@@ -63,7 +69,10 @@ def exception(error: Fields) -> CoordinatorError:
     """Create the exception for an error in an event."""
     if error["kind"] == "lease_lost":
         return LeaseLost(error["message"], error["cause"])
-    return _ERRORS.get(error["kind"], CoordinatorError)(error["message"])
+    message = error["message"]
+    for rust, python in _OPTION_NAMES.items():
+        message = message.replace(rust, python)
+    return _ERRORS.get(error["kind"], CoordinatorError)(message)
 
 
 def translate(error: BridgeError) -> CoordinatorError:
