@@ -142,6 +142,8 @@ pub(crate) struct Connect {
     pub(crate) credentials: Option<bool>,
     /// Whether to emit debug logs.
     pub(crate) debug: Option<bool>,
+    /// Whether to emit only warnings and errors.
+    pub(crate) quiet: Option<bool>,
 }
 
 #[derive(Deserialize)]

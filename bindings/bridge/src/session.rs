@@ -184,6 +184,8 @@ impl Session {
     async fn connect(&self, id: Handle, mut options: Connect) -> Result<Value, Error> {
         let level = if options.debug == Some(true) {
             Level::DEBUG
+        } else if options.quiet == Some(true) {
+            Level::WARN
         } else {
             Level::INFO
         };

@@ -1,7 +1,8 @@
 """Locks, leader election, schedules and sharding on the database you already run.
 
 This module is the asyncio API; start with `connect`. The blocking API is `coordinator_fleet.sync`.
-Durations are in seconds, and logs go to the `coordinator_fleet` logger.
+Durations are in seconds, and logs go to the `coordinator_fleet` logger. To see info or debug logs,
+set its level before the node starts.
 """
 
 from importlib import import_module

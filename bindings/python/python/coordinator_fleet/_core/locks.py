@@ -34,7 +34,7 @@ class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT]):
             timeout: How long to wait before raising `Timeout`. Zero makes one attempt, and the
                 default is to wait indefinitely.
             ttl: Overrides the node's TTL.
-            stall_limit: Gives up the lease if the work goes this long without calling `progress`
+            stall_limit: Lets the lease expire if the work goes this long without calling `progress`
                 or iterating over `every`. Off by default.
         """
         return self._lock(_acquire("lock", name, timeout=timeout, ttl=ttl, stall_limit=stall_limit))

@@ -46,8 +46,8 @@ class ServiceMethods(BaseNode[SessionT], Generic[SessionT, LeaseT, RunT, ShardT,
             ttl: Overrides the node's TTL.
             priority: The leader hands off to a candidate with a higher priority. Defaults to 0.
             drain_timeout: Overrides the node's drain timeout.
-            stall_limit: Ends the term if the work goes this long without calling `progress` or
-                iterating over `every`. Off by default.
+            stall_limit: Lets the term expire if the work goes this long without calling `progress`
+                or iterating over `every`. Off by default.
         """
         return self._declare(
             "election",

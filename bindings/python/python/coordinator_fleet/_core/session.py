@@ -78,8 +78,8 @@ class Session(ABC):
             self.bridge = Bridge()
         except BridgeError as error:
             raise translate(error) from None
-        debug = self.log.isEnabledFor(logging.DEBUG)
-        self.connected = self.start(encode("connect", **options, debug=debug))
+        debug, info = map(self.log.isEnabledFor, (logging.DEBUG, logging.INFO))
+        self.connected = self.start(encode("connect", **options, debug=debug, quiet=not info))
         self.connected.add_callback(self._on_connected)
         _running.add(self)
 
