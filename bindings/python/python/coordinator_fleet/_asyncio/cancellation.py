@@ -38,23 +38,36 @@ if sys.version_info >= (3, 11):
         return task.uncancel()
 
 else:
+    _COUNTED = "the lease was lost"
 
     class _CountingCancel:
         """Replaces one task's `cancel` method, because Python 3.10 doesn't count the requests.
 
         It is only installed from a loss to the end of the block. Libraries can't withdraw their
         requests on 3.10, so counting any earlier would include timeouts that were already handled.
+
+        A `task.cancel` that was bound earlier, such as for a signal handler, bypasses this. We
+        detect it by the message it overwrites, unless it interrupts the block's cleanup. In that
+        case the block raises `LeaseLost` instead of `CancelledError`.
         """
 
         def __init__(self, task: Any) -> None:
             waiter = task._fut_waiter
             self.requests = int(task._must_cancel or (waiter is not None and waiter.cancelled()))
             self.scopes = 0
-            self._cancel = task.cancel
+            self._task, self._cancel = task, task.cancel
+            task._cancel_message = _COUNTED
 
         def __call__(self, msg: object = None) -> Any:
-            self.requests += 1
-            return self._cancel(msg)
+            self.add(1)
+            is_canceled = self._cancel(msg)
+            self._task._cancel_message = _COUNTED
+            return is_canceled
+
+        def add(self, change: int) -> None:
+            was_bypassed = self._task._cancel_message is not _COUNTED
+            self._task._cancel_message = _COUNTED
+            self.requests += change + was_bypassed
 
     def _cancelling(task: Any) -> int:
         return getattr(task.cancel, "requests", 0)
@@ -67,7 +80,7 @@ else:
 
     def _uncancel(task: Any) -> int:
         counter: _CountingCancel = task.cancel
-        counter.requests -= 1
+        counter.add(-1)
         counter.scopes -= 1
         if not counter.scopes:
             del task.cancel
