@@ -7,6 +7,7 @@ mod cleanup;
 mod connecting;
 mod data_loss;
 mod fence;
+mod interceptor;
 mod sandbox;
 #[cfg(feature = "tls")]
 mod tls;
