@@ -106,6 +106,7 @@ impl Pool {
         access: Access,
         slow_permit: Option<OwnedSemaphorePermit>,
     ) -> StoreResult<Response> {
+        debug_assert!(access == Access::Read || statement.is_guarded());
         let permit = self.permits.clone().acquire_owned().await;
         let (pool, (mut caller, response)) = (self.clone(), oneshot::channel());
         self.spawner.spawn(async move {

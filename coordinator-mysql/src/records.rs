@@ -253,7 +253,9 @@ impl Records {
                 .await?;
         }
         if let Some(id) = address.counter.filter(|_| !old.has_counter) {
-            let insert = Statement::new("INSERT IGNORE INTO {p}_counter (id) VALUES (?)");
+            let insert = Statement::new(
+                "INSERT IGNORE INTO {p}_counter (id) SELECT ? FROM DUAL WHERE {writable}",
+            );
             self.pool.write_slow(insert.bytes(id)).await?;
         }
         Ok(())
@@ -371,7 +373,8 @@ pub(crate) fn decode<B: Codec + Default>(bytes: &[u8], name: &str) -> StoreResul
 /// Creates an empty record, or locks the existing one. Unlike a locking read of a missing row, this
 /// takes no gap lock.
 pub(crate) fn insert_empty(address: &Address, revision: u64) -> Statement {
-    let sql = "INSERT INTO {p}_record (id, kind, scope, name, revision) VALUES (?, ?, ?, ?, ?) \
+    let sql = "INSERT INTO {p}_record (id, kind, scope, name, revision) \
+        SELECT ?, ?, ?, ?, ? FROM DUAL WHERE {writable} \
         ON DUPLICATE KEY UPDATE revision = revision";
     Statement::new(sql)
         .bytes(address.id)

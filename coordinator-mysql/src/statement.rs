@@ -67,6 +67,11 @@ impl Statement {
         self.parameters.is_empty()
     }
 
+    /// Returns whether a write checks `read_only`. For DDL, that is up to the caller.
+    pub(crate) fn is_guarded(&self) -> bool {
+        self.sql.contains("{writable}") || self.sql.starts_with("CREATE TABLE")
+    }
+
     pub(crate) fn sql(&self, prefix: &str) -> AssertSqlSafe<String> {
         let mut sql = String::with_capacity(self.sql.len() * 2);
         for part in self.sql.split('{') {

@@ -32,7 +32,7 @@ impl Guard {
         )
     }
 
-    async fn try_fence(&self, sandbox: &Sandbox<'_>) -> Result<(), FenceError> {
+    pub(crate) async fn try_fence(&self, sandbox: &Sandbox<'_>) -> Result<(), FenceError> {
         let mut tx = sandbox.pool.begin().await.unwrap();
         let fenced = self.fence(&mut tx).await;
         tx.rollback().await.unwrap();

@@ -8,6 +8,7 @@ mod connecting;
 mod data_loss;
 mod fence;
 mod interceptor;
+mod read_only;
 mod sandbox;
 #[cfg(feature = "tls")]
 mod tls;
