@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use coordinator_core::rules::{GroupRecord, LeaseRecord, RequestContext};
-use coordinator_core::{FencingToken, Instance, Join, Joined, Key, MembershipStore, Moment};
+use coordinator_core::{
+    FencingToken, Instance, Join, Joined, Key, MAX_MEMBERS, MembershipStore, Moment,
+};
 use coordinator_mysql::Fence as _;
 
 use crate::fence::Guard;
@@ -13,6 +15,9 @@ use crate::sandbox::{Sandbox, TTL, claim, connect, take};
 async fn join_and_leave(members: &dyn MembershipStore, name: &str) {
     let mut join = Join::new("g".into(), name.into(), Instance::from_random(1), TTL);
     join.fixed = name == "static";
+    if name == "worker" {
+        join.profile.keyspaces.insert("orders".into());
+    }
     let Joined::Member { incarnation, .. } = members.join(&join).await.unwrap() else {
         panic!("`{name}` is taken");
     };
@@ -137,4 +142,31 @@ async fn cleanup_skips_members_that_are_unreadable_or_already_deleted() {
         .unwrap();
     let requests = proxy.take_requests();
     assert_eq!(requests.iter().find(|it| it.starts_with("INSERT")), None);
+}
+
+/// Clause 8 of `MembershipStore`.
+#[tokio::test]
+async fn surplus_tombstones_are_deleted_unless_they_may_own_shards() {
+    let Some(sandbox) = Sandbox::shared() else {
+        return;
+    };
+    let members = sandbox.backend().await.members.unwrap();
+    for name in ["static", "worker", "surplus", "recent"] {
+        join_and_leave(&*members, name).await;
+    }
+    for power in 0..MAX_MEMBERS.ilog2() {
+        let revision = format!("revision + (1 << {power})");
+        let double = format!(
+            "INSERT INTO $_record (id, kind, scope, name, revision, body) \
+             SELECT {revision}, kind, scope, name, {revision}, body \
+             FROM $_record WHERE name = 'recent'"
+        );
+        sandbox.run(&double).await;
+    }
+    let _janitor = connect(sandbox.config().cleanup(true)).await;
+    sandbox
+        .until_number("SELECT COUNT(*) FROM $_record WHERE name = 'surplus'", 0)
+        .await;
+    let kept = sandbox.number("SELECT COUNT(*) FROM $_record").await;
+    assert_eq!(usize::try_from(kept), Ok(MAX_MEMBERS + 2));
 }
