@@ -7,6 +7,7 @@ mod cleanup;
 mod connecting;
 mod data_loss;
 mod fence;
+mod first_grant;
 mod interceptor;
 mod read_only;
 mod sandbox;
