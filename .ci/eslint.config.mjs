@@ -1,12 +1,4 @@
 import js from "@eslint/js";
 import globals from "globals";
 
-export default [
-  js.configs.recommended,
-  { ignores: ["bindings/**"], languageOptions: { globals: globals.browser } },
-  {
-    files: ["bindings/**/*.mjs"],
-    languageOptions: { globals: globals.nodeBuiltin },
-    rules: { "no-unused-vars": ["error", { varsIgnorePattern: "^_$" }] },
-  },
-];
+export default [js.configs.recommended, { languageOptions: { globals: globals.browser } }];

@@ -79,7 +79,6 @@ mod cleanup;
 mod clock;
 mod config;
 mod database;
-mod fork;
 mod held_leases;
 mod liveness;
 mod notifier;
@@ -91,7 +90,6 @@ mod schema;
 mod transaction;
 
 pub use config::{ConnectError, SqliteConfig};
-pub use fork::{ForkGuard, pause_for_fork};
 pub use rusqlite::version as sqlite_version;
 
 /// Internals shared by Coordinator's own crates. **Not public API**: anything in this module may

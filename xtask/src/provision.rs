@@ -7,7 +7,6 @@ mod container;
 mod fallback;
 mod install;
 pub(crate) mod kubernetes;
-pub(crate) mod languages;
 pub(crate) mod mysql;
 mod postgres;
 mod redis;

@@ -26,9 +26,7 @@ pub(crate) enum Package {
     Chromium,
     Bash,
     Python,
-    PythonVenv,
     Node,
-    Npm,
     Systemd,
 }
 
@@ -187,9 +185,7 @@ impl Manager {
             Package::Nats => &["nats-server"],
             Package::Chromium => &["chromium"],
             Package::Bash => &["bash"],
-            Package::PythonVenv if self.program == "apt-get" => &["python3-venv"],
-            Package::Python | Package::PythonVenv => &["python3"],
-            Package::Npm => &["npm"],
+            Package::Python => &["python3"],
             Package::Node => &["nodejs"],
             // This package neither replaces the init system nor starts any services.
             Package::Systemd => &["systemd"],

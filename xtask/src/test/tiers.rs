@@ -80,7 +80,6 @@ const COMPUTE: &[&str] = &[
     "coordinator-memory",
     "coordinator-node",
     "examples/demo",
-    "tests/bench",
     "tests/clockless",
     "tests/docs",
     "tests/models",
