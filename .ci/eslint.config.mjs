@@ -1,4 +1,12 @@
 import js from "@eslint/js";
 import globals from "globals";
 
-export default [js.configs.recommended, { languageOptions: { globals: globals.browser } }];
+export default [
+  js.configs.recommended,
+  { ignores: ["bindings/**"], languageOptions: { globals: globals.browser } },
+  {
+    files: ["bindings/**/*.mjs"],
+    languageOptions: { globals: globals.nodeBuiltin },
+    rules: { "no-unused-vars": ["error", { varsIgnorePattern: "^_$" }] },
+  },
+];

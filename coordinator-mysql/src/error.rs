@@ -80,7 +80,7 @@ impl ConnectError {
 
 /// An error response from the server.
 #[derive(Debug, thiserror::Error)]
-#[error("{message} (error {number}){}", self.class().advice())]
+#[error("{message} (error {number}){}", self.advice())]
 pub(crate) struct ServerError {
     number: u16,
     message: String,
@@ -144,6 +144,17 @@ impl ServerError {
             1054 | 1064 | 1153 | 1193 | 1264 | 1286 | 1406 | 1665 => Class::Unsupported,
             1040 | 1203 | 1226 => Class::TooManyConnections,
             _ => Class::Other,
+        }
+    }
+
+    fn advice(&self) -> &'static str {
+        match self.number {
+            // Users without global privileges also get this error if the database doesn't exist.
+            1044 => {
+                "; check that the database exists, and grant SELECT, INSERT, UPDATE, DELETE and \
+                 CREATE on it"
+            }
+            _ => self.class().advice(),
         }
     }
 }

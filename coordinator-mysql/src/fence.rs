@@ -66,12 +66,12 @@ pub enum FenceError {
         /// The server's error.
         source: BoxError,
     },
-    /// The connection failed or the statement was interrupted.
+    /// The connection failed, the statement was interrupted, or the server is read-only.
     #[error("cannot check the fence for `{key}` (roll back and retry)")]
     Unavailable {
         /// The lease key.
         key: Key,
-        /// The client library's error.
+        /// The reason.
         source: BoxError,
     },
     /// Retrying won't help, for example because of a missing privilege or an oversized position.
@@ -217,12 +217,7 @@ async fn fence(
             prefix,
         };
         fencing.require_transaction().await?;
-        // A plain read would fix the snapshot before the previous owner's last commit.
-        let alias = Statement::new("SELECT 1 FROM {p}_alias WHERE store = ? LOCK IN SHARE MODE");
-        fencing
-            .run(alias.number(store))
-            .await?
-            .ok_or_else(|| other_store(lease))?;
+        fencing.require_primary(store).await?;
         match Address::of_shard_key(&lease.key) {
             Some((assignment, address)) => fencing.claim_shard(&assignment, &address, save).await,
             None if save.is_some() => Err(fencing.no_row()),
@@ -254,6 +249,19 @@ impl Fencing<'_> {
         let done = self.connection.execute(sql).await;
         done.map(drop)
             .map_err(|error| self.failed(classify(&error, ErrorKind::Unavailable)))
+    }
+
+    /// Checks that this server is the store's primary. Any other server's fences may be stale.
+    async fn require_primary(&mut self, store: u64) -> Result<(), FenceError> {
+        // A plain read would fix the snapshot before the previous owner's last commit.
+        let sql = "SELECT {writable} FROM {p}_alias WHERE store = ? LOCK IN SHARE MODE";
+        let row = self.run(Statement::new(sql).number(store)).await?;
+        let row = row.ok_or_else(|| other_store(self.lease))?;
+        if row.number(0).map_err(|error| self.failed(error))? == 0 {
+            let reason = "the server is read-only; connect to the primary";
+            return Err(self.failed(StoreError::unavailable(reason)));
+        }
+        Ok(())
     }
 
     async fn lock_fence(&mut self) -> Result<(), FenceError> {

@@ -22,7 +22,7 @@ use coordinator_core::{FencingToken, Moment};
 use tokio::time::{Instant, sleep_until};
 
 use crate::error::{Class, ConnectError, StoreResult};
-use crate::inspection::{COLUMNS, Found, INSPECT, Known};
+use crate::inspection::{Found, INSPECT, Known};
 use crate::pool::Pool;
 use crate::schema;
 use crate::statement::{Row, Statement, micros};
@@ -159,7 +159,7 @@ impl Identity {
         } else if found.intact_since > found.now + STEP_TOLERANCE {
             // The clock was set back (R3).
             let sql = "UPDATE {p}_identity SET intact_since = LEAST(intact_since, {now}), \
-                quarantine_ends = LEAST(quarantine_ends, {now} + max_ttl)";
+                quarantine_ends = LEAST(quarantine_ends, {now} + max_ttl) WHERE {writable}";
             self.pool.write(Statement::new(sql)).await?;
         } else if found.has_alias {
             let mut known = self.known.lock();
@@ -174,9 +174,8 @@ impl Identity {
             };
             return Ok(true);
         } else {
-            self.pool
-                .write(Statement::new("INSERT IGNORE INTO {p}_alias VALUES (?)").number(store))
-                .await?;
+            let sql = "INSERT IGNORE INTO {p}_alias SELECT ? FROM DUAL WHERE {writable}";
+            self.pool.write(Statement::new(sql).number(store)).await?;
         }
         Ok(false)
     }
@@ -188,20 +187,30 @@ impl Identity {
             .read_one(Statement::new(INSPECT).number(known.store))
             .await
         {
-            Err(error) if Class::of(&error) == Some(Class::MissingTable) => return Ok(None),
+            Err(error) if Class::of(&error) == Some(Class::MissingTable) => {
+                // `CREATE TABLE` can't be made conditional, so check beforehand.
+                let select = Statement::new("SELECT {writable}");
+                self.require_writable(self.pool.read_one(select).await?.number(0)?)?;
+                return Ok(None);
+            }
             row => row?,
         };
-        if row.number(1)? == 0 {
-            self.pool.disconnect();
-            let address = self.pool.config().address();
-            return Err(StoreError::unavailable(ConnectError::ReadOnly { address }));
-        }
+        self.require_writable(row.number(1)?)?;
         if row.number(8)? > schema::VERSION {
             return Err(StoreError::rejected(
                 "the tables were written by a newer version of Coordinator; upgrade to use them",
             ));
         }
         Found::from_row(&row).map(Some)
+    }
+
+    fn require_writable(&self, writable: u64) -> StoreResult<()> {
+        if writable == 0 {
+            self.pool.disconnect();
+            let address = self.pool.config().address();
+            return Err(StoreError::unavailable(ConnectError::ReadOnly { address }));
+        }
+        Ok(())
     }
 
     /// Creates the missing tables, or else the missing identity row.
@@ -252,9 +261,9 @@ impl Identity {
         } else {
             found.now + max_ttl
         };
-        let sql = format!(
-            "INSERT IGNORE INTO {{p}}_identity SET {COLUMNS}, id = 1, version = ?, store = ?"
-        );
+        let sql = "INSERT IGNORE INTO {p}_identity (generation, server, boot, tables_created, \
+            max_ttl, quarantine_ends, intact_since, version, store, id) \
+            SELECT ?, ?, ?, ?, ?, ?, ?, ?, ?, 1 FROM DUAL WHERE {writable}";
         let insert = found
             .successor(sql, known, max_ttl)
             .time(ends)
@@ -272,8 +281,9 @@ impl Identity {
 
     async fn replace(&self, known: Known, found: &Found, reason: &str) -> StoreResult<()> {
         let max_ttl = found.max_ttl.max(known.max_ttl);
-        let sql =
-            format!("UPDATE {{p}}_identity SET {COLUMNS} WHERE generation = ? AND {{writable}}");
+        let sql = "UPDATE {p}_identity SET generation = ?, server = ?, boot = ?, \
+            tables_created = ?, max_ttl = ?, quarantine_ends = ?, intact_since = ? \
+            WHERE generation = ? AND {writable}";
         let update = found
             .successor(sql, known, max_ttl)
             .time(found.now + max_ttl)

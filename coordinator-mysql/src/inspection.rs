@@ -25,10 +25,6 @@ pub(crate) const INSPECT: &str = "\
         EXISTS (SELECT 1 FROM {p}_counter, {p}_message, {p}_record WHERE FALSE) \
     FROM (SELECT 1) one LEFT JOIN {p}_identity i ON i.id = 1";
 
-pub(crate) const COLUMNS: &str = "generation = ?, server = ?, boot = ?, tables_created = \
- ?, max_ttl = ?, \
-    quarantine_ends = ?, intact_since = ?";
-
 /// What this process knows about the store. The numbers are zero until the first check.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Known {
@@ -112,8 +108,13 @@ impl Found {
         }
     }
 
-    /// Binds the first five of [`COLUMNS`] for the next generation.
-    pub(crate) fn successor(&self, sql: String, known: Known, max_ttl: Duration) -> Statement {
+    /// Binds the next identity's `generation`, `server`, `boot`, `tables_created` and `max_ttl`.
+    pub(crate) fn successor(
+        &self,
+        sql: &'static str,
+        known: Known,
+        max_ttl: Duration,
+    ) -> Statement {
         Statement::new(sql)
             .number(micros(self.now.as_duration()).max(self.generation.max(known.generation) + 1))
             .number(self.actual.server)

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_core::rules::{GroupRecord, LEASE_RETENTION, LeaseRecord};
-use coordinator_core::{ErrorKind, TOMBSTONE_RETENTION};
+use coordinator_core::{
+    EndReason, ErrorKind, MAX_MEMBERS, Member, MemberState, Moment, TOMBSTONE_RETENTION,
+};
 use tokio::time::sleep;
 
 use crate::address::{Address, Id, LEASE, MEMBER};
@@ -61,6 +63,12 @@ async fn sweep(records: &Records) -> StoreResult<()> {
                 sweep_members(records, &page).await?;
             }
         }
+    }
+    let sql = "SELECT scope FROM {p}_record WHERE kind = ? AND held_until = 0 \
+        GROUP BY scope HAVING COUNT(*) > ?";
+    let large_groups = Statement::new(sql).bytes(MEMBER).number(MAX_MEMBERS as u64);
+    for group in records.pool.read(large_groups).await? {
+        limit_tombstones(records, group.bytes(0)?, view.context.now).await?;
     }
     Ok(())
 }
@@ -169,4 +177,43 @@ async fn sweep_members(records: &Records, page: &[Row]) -> StoreResult<()> {
         }
     }
     Ok(())
+}
+
+/// Keeps only the newest [`MAX_MEMBERS`] of a group's expendable records, since every join reads
+/// the whole group.
+async fn limit_tombstones(records: &Records, group: &[u8], now: Moment) -> StoreResult<()> {
+    let sql = "SELECT id, revision, body FROM {p}_record \
+        WHERE kind = ? AND scope = ? AND held_until = 0";
+    let departed = Statement::new(sql).bytes(MEMBER).bytes(group);
+    let mut surplus = Vec::new();
+    for row in records.pool.read(departed).await? {
+        let record: GroupRecord = decode(row.bytes(2)?, "").unwrap_or_default();
+        let members = record.snapshot(now).members;
+        if !members.is_empty() && members.iter().all(|it| is_expendable(it, now)) {
+            surplus.push((row.number(1)?, Id::from_bytes(row.bytes(0)?)?));
+        }
+    }
+    surplus.sort_unstable();
+    surplus.truncate(surplus.len().saturating_sub(MAX_MEMBERS));
+    for page in surplus.chunks(256) {
+        let unchanged: Vec<_> = page
+            .iter()
+            .map(|(revision, id)| format!("(id = {id} AND revision = {revision})"))
+            .collect();
+        let delete = format!(
+            "DELETE r FROM {{p}}_record r FORCE INDEX (PRIMARY) WHERE ({}) AND {{writable}}",
+            unchanged.join(" OR ")
+        );
+        records.pool.write_slow(Statement::new(delete)).await?;
+    }
+    Ok(())
+}
+
+/// Returns whether this is a tombstone that neither an assignment (G7) nor a later join (K1) needs.
+fn is_expendable(member: &Member, now: Moment) -> bool {
+    matches!(member.state, MemberState::Ended { reason, .. } if reason != EndReason::Evicted)
+        && !member.fixed
+        && member.profile.keyspaces.is_empty()
+        && member.report.is_empty()
+        && Duration::from_millis(member.incarnation.get()) < now.as_duration()
 }

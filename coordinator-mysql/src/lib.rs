@@ -19,9 +19,9 @@
 //! # Design
 //!
 //! Each lease, member, assignment and checkpoint is a row. A request reads the row and the server's
-//! clock, and writes the row back if it hasn't changed. Every statement runs in autocommit mode, so
-//! a frozen process never holds a row lock. MySQL has no notifications, so one query per process
-//! polls everything that the process is waiting for.
+//! clock, and writes the row back if it hasn't changed. Each write commits in a single round trip,
+//! so a frozen process can't keep an existing row locked. MySQL has no notifications, so one query
+//! per process polls everything that the process is waiting for.
 //!
 //! See `docs/mysql.md` in the repository for URL parameters, privileges, backups and limits.
 

@@ -106,6 +106,7 @@ impl Pool {
         access: Access,
         slow_permit: Option<OwnedSemaphorePermit>,
     ) -> StoreResult<Response> {
+        debug_assert!(access == Access::Read || statement.is_guarded());
         let permit = self.permits.clone().acquire_owned().await;
         let (pool, (mut caller, response)) = (self.clone(), oneshot::channel());
         self.spawner.spawn(async move {
@@ -174,6 +175,9 @@ impl Pool {
         if response.as_ref().is_err_and(is_fatal) {
             // Whatever broke this connection has probably broken the others too.
             self.disconnect();
+        } else if response.is_err() && statement.is_transaction() {
+            // The server skipped the `COMMIT`. Closing the connection rolls the transaction back.
+            drop(connection);
         } else {
             self.idle.lock().push_back((connection, Instant::now()));
         }

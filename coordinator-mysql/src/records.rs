@@ -3,6 +3,9 @@
 //! A record is created empty and then read again, so every decision is made by an `UPDATE` of a row
 //! that its writer has seen. A delayed write therefore can't recreate a deleted lease (K3). The
 //! revision is at least the time of the write, so it doesn't repeat after a deletion either.
+//!
+//! The exception is a lease's first grant. It inserts the finished rows to save two commits, and
+//! relies on the high-water mark to reject a delayed write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +13,7 @@ use std::time::Duration;
 use coordinator_backend_kit::StoreError;
 use coordinator_core::__private::excerpt;
 use coordinator_core::Moment;
-use coordinator_core::rules::{Codec, TimedRecord};
+use coordinator_core::rules::{Codec, LEASE_RETENTION, TimedRecord};
 use tokio::time::Instant;
 
 use crate::address::Address;
@@ -18,7 +21,7 @@ use crate::error::{Class, StoreResult};
 use crate::identity::{HEADER, Identity, STEP_TOLERANCE, View};
 use crate::poller::{Poller, Watch};
 use crate::pool::{Pool, back_off};
-use crate::statement::{Row, Statement, micros};
+use crate::statement::{Hex, Row, Statement, micros};
 
 /// How long a request waits for an application's transaction before failing (F3).
 const FENCE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -253,7 +256,9 @@ impl Records {
                 .await?;
         }
         if let Some(id) = address.counter.filter(|_| !old.has_counter) {
-            let insert = Statement::new("INSERT IGNORE INTO {p}_counter (id) VALUES (?)");
+            let insert = Statement::new(
+                "INSERT IGNORE INTO {p}_counter (id) SELECT ? FROM DUAL WHERE {writable}",
+            );
             self.pool.write_slow(insert.bytes(id)).await?;
         }
         Ok(())
@@ -276,6 +281,16 @@ impl Records {
             self.pool
                 .read(Statement::new(probe).bytes(address.id))
                 .await?;
+        }
+        if let Some(CounterChange::Fence(token)) = change.counter
+            && old.revision == 0
+            && !old.has_counter
+        {
+            self.identity.check_before_grant().await?;
+            return self
+                .pool
+                .write_slow(insert_lease(address, new, token))
+                .await;
         }
         if old.revision == 0 || (address.counter.is_some() && !old.has_counter) {
             return self.create(address, old).await.map(|()| false);
@@ -343,6 +358,7 @@ impl<B: Body> Stored<B> {
             body,
             revision,
             counter,
+            has_counter: self.has_counter || change.is_some(),
             was_shortened: false,
             ..*self
         }
@@ -371,7 +387,8 @@ pub(crate) fn decode<B: Codec + Default>(bytes: &[u8], name: &str) -> StoreResul
 /// Creates an empty record, or locks the existing one. Unlike a locking read of a missing row, this
 /// takes no gap lock.
 pub(crate) fn insert_empty(address: &Address, revision: u64) -> Statement {
-    let sql = "INSERT INTO {p}_record (id, kind, scope, name, revision) VALUES (?, ?, ?, ?, ?) \
+    let sql = "INSERT INTO {p}_record (id, kind, scope, name, revision) \
+        SELECT ?, ?, ?, ?, ? FROM DUAL WHERE {writable} \
         ON DUPLICATE KEY UPDATE revision = revision";
     Statement::new(sql)
         .bytes(address.id)
@@ -379,6 +396,29 @@ pub(crate) fn insert_empty(address: &Address, revision: u64) -> Statement {
         .bytes(&address.scope)
         .bytes(&address.name)
         .number(revision)
+}
+
+/// Creates a granted lease and its fence, unless the record exists or a later grant may have been
+/// cleaned up (K3).
+fn insert_lease<B: Body>(address: &Address, new: &Stored<B>, token: u64) -> Statement {
+    // The high-water mark is read without a lock, so a very late insert could race with cleanup.
+    let deadline = micros((new.view.context.now + LEASE_RETENTION / 2).as_duration());
+    Statement::transaction(&format!(
+        "INSERT IGNORE INTO {{p}}_record \
+         (id, kind, scope, name, revision, generation, held_until, body) \
+         SELECT {id}, '{kind}', '', {name}, {revision}, {generation}, {held_until}, {body} \
+         FROM {{p}}_identity i WHERE i.id = 1 AND i.generation = {generation} \
+         AND i.high_water < {token} AND {{now}} < {deadline} AND {{same_server}} AND {{writable}}; \
+         INSERT INTO {{p}}_counter (id, number, reports) \
+         SELECT {id}, {token}, {generation} FROM DUAL WHERE ROW_COUNT() = 1",
+        id = address.id,
+        kind = address.kind,
+        name = Hex(address.name.as_bytes()),
+        revision = new.revision,
+        generation = new.view.generation,
+        held_until = new.held_until().unwrap_or(0),
+        body = Hex(&new.body.to_bytes()),
+    ))
 }
 
 fn update<B: Body>(

@@ -1,6 +1,7 @@
 //! SQL statements with owned parameters, and access to their results.
 
 use std::borrow::Cow;
+use std::fmt;
 use std::time::Duration;
 
 use coordinator_backend_kit::StoreError;
@@ -44,6 +45,16 @@ impl Statement {
         }
     }
 
+    /// Sends a whole transaction as one request, so that the server commits it without waiting for
+    /// this process. It can't have parameters.
+    pub(crate) fn transaction(statements: &str) -> Self {
+        Self::new(format!("START TRANSACTION; {statements}; COMMIT"))
+    }
+
+    pub(crate) fn is_transaction(&self) -> bool {
+        self.sql.starts_with("START TRANSACTION")
+    }
+
     /// Binds a number, saturating at the limit of `BIGINT`.
     pub(crate) fn number(mut self, number: u64) -> Self {
         self.parameters
@@ -65,6 +76,11 @@ impl Statement {
     /// pool of prepared statements.
     pub(crate) fn is_text(&self) -> bool {
         self.parameters.is_empty()
+    }
+
+    /// Returns whether a write checks `read_only`. For DDL, that is up to the caller.
+    pub(crate) fn is_guarded(&self) -> bool {
+        self.sql.contains("{writable}") || self.sql.starts_with("CREATE TABLE")
     }
 
     pub(crate) fn sql(&self, prefix: &str) -> AssertSqlSafe<String> {
@@ -93,6 +109,17 @@ impl Statement {
                     Parameter::Bytes(bytes) => query.bind(bytes),
                 },
             )
+    }
+}
+
+/// Formats bytes as a SQL literal.
+pub(crate) struct Hex<'a>(pub(crate) &'a [u8]);
+
+impl fmt::Display for Hex<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("x'")?;
+        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))?;
+        f.write_str("'")
     }
 }
 

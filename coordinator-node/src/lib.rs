@@ -121,7 +121,7 @@ pub use bus::{
     Bus, Incoming, Malformed, Message, PayloadTooLarge, ShardEvent, ShardSubscription,
     ShardedTopic, Subscribe, Subscription,
 };
-pub use coordinator_backend_kit::LoginRefused;
+pub use coordinator_backend_kit::{Credentials, LoginRefused};
 pub use coordinator_core as core;
 pub use coordinator_core::{
     Backend, BoxError, BusError, Bytes, Controls, Cursor, Epoch, FencingToken, Gap, GapCause,

@@ -205,7 +205,7 @@ pub use bus::Outbox;
 pub use config::{Cursors, Leases, PostgresConfig, Spill, Takeover};
 pub use coordinator_backend_kit::{CredentialProvider, Credentials, LoginRefused};
 pub use error::ConnectError;
-pub use fence::{Fence, FenceError, SaveIn};
+pub use fence::{Fence, FenceError, FenceStatement, SaveIn};
 #[doc(hidden)]
 pub use probe::{NetworkPath, Probe};
 pub use role::role_sql;

@@ -12,6 +12,7 @@ use rusqlite::{Connection, ErrorCode};
 use tokio::sync::oneshot;
 
 use crate::cleanup::{delete_old_messages, shrink};
+use crate::fork::delay_forks;
 use crate::liveness::Liveness;
 use crate::notifier::{SharedWaiters, channel};
 use crate::ownership::{create_database, find_unwritable};
@@ -134,9 +135,12 @@ impl Worker {
                 drop(caller.send(outcome.clone()));
             }
         }
+        let _no_forks = delay_forks();
+        self.connection = None;
     }
 
     fn transact(&mut self, folder: &mut RunFolder, batch: Vec<Statements>) -> Result<(), BoxError> {
+        let _no_forks = delay_forks();
         let mark = folder.mark()?;
         folder.set_mark(mark)?;
         // An error drops the connection, so the next request reopens the file.

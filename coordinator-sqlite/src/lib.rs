@@ -79,6 +79,7 @@ mod cleanup;
 mod clock;
 mod config;
 mod database;
+mod fork;
 mod held_leases;
 mod liveness;
 mod notifier;
@@ -90,6 +91,7 @@ mod schema;
 mod transaction;
 
 pub use config::{ConnectError, SqliteConfig};
+pub use fork::{ForkGuard, pause_for_fork};
 pub use rusqlite::version as sqlite_version;
 
 /// Internals shared by Coordinator's own crates. **Not public API**: anything in this module may

@@ -18,6 +18,7 @@ use coordinator_backend_kit::Mutex;
 use tokio::sync::watch;
 
 use crate::clock;
+use crate::fork::delay_forks;
 use crate::ownership::{open_existing, open_file, sibling};
 
 const FILE_PREFIX: &str = "alive-";
@@ -93,22 +94,25 @@ impl Liveness {
     }
 
     fn watch(&self, proof: &str) -> Option<watch::Receiver<()>> {
+        // A forked child inherits the entries, but not their threads.
+        let name = format!("{}/{proof}", std::process::id());
         let mut watched = WATCHED.lock();
-        if let Some(sender) = watched.get(proof) {
+        if let Some(sender) = watched.get(&name) {
             return Some(sender.subscribe());
         }
-        let (file, key) = (self.open(proof)?, proof.to_owned());
+        let (file, key) = (self.open(proof)?, name.clone());
         let thread = thread::Builder::new().name("coordinator-watch".into());
         let wait = move || {
             while file
                 .lock_shared()
                 .is_err_and(|it| it.kind() == std::io::ErrorKind::Interrupted)
             {}
+            let _no_forks = delay_forks();
             WATCHED.lock().remove(&key);
         };
         thread.spawn(wait).ok()?;
         let (sender, receiver) = watch::channel(());
-        watched.insert(proof.to_owned(), sender);
+        watched.insert(name, sender);
         Some(receiver)
     }
 

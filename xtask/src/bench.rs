@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use coordinator_servers::KUBERNETES_BIN;
 
 use crate::artifacts;
+use crate::bindings;
 use crate::error::Error;
 use crate::process;
 use crate::provision::kubernetes;
@@ -49,6 +50,11 @@ const KUBERNETES: &str = "kubernetes";
 const SUITES: [&str; 6] = ["postgres", "redis", "sqlite", MYSQL, KUBERNETES, PEERS];
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
+    if let [suite, rest @ ..] = arguments
+        && suite == "bindings"
+    {
+        return bindings::bench(rest);
+    }
     if let [suite, ..] = arguments
         && SUITES.contains(&suite.as_str())
     {

@@ -13,9 +13,9 @@ use coordinator_servers::{Kubernetes, MySql};
 use crate::background::{self, Background};
 use crate::error::Error;
 use crate::process::{self, cargo};
-use crate::provision::{Servers, Store, kubernetes, mysql};
+use crate::provision::{Servers, Store, kubernetes, languages, mysql};
 use crate::report::Steps;
-use crate::{docs, examples, models, packages, script_lints, sim, test};
+use crate::{bindings, docs, examples, models, packages, script_lints, sim, test};
 
 /// Demo seeds. Each produces different faults and handoffs.
 const SEEDS: [&str; 2] = ["1", "2"];
@@ -48,6 +48,8 @@ fn everything() -> Result<(), Error> {
     steps.step("format", || {
         process::run(&mut cargo(["fmt", "--all", "--check"]))
     });
+    // Install these now, because the slow tier may be using the package manager later.
+    steps.step("Python and Node", || languages::if_available(|| Ok(())));
     steps.step("eslint", script_lints::eslint);
     steps.step("ruff", script_lints::ruff);
     // This is the only step that builds the demo without the `servers` feature.
@@ -90,6 +92,9 @@ fn everything() -> Result<(), Error> {
     steps.step("demo on Postgres", || demo_on("Postgres", Store::Postgres));
     steps.step("demo on Redis", || demo_on("Redis", Store::Redis));
     steps.step("background checks", || checks?.finish());
+    steps.step("bindings tests", || {
+        languages::if_available(bindings::test_for_ci)
+    });
     steps.step("demo on MySQL", || {
         demo_at("MySQL", mysql::start()?.as_ref().map(MySql::url))
     });
@@ -119,6 +124,10 @@ fn background_checks() -> Result<(), Error> {
         process::build_release(&process::CHECKERS)
     });
     steps.step("lints", lints);
+    steps.step("build bindings", || {
+        languages::if_available(bindings::build_for_ci)
+    });
+    steps.step("bindings lints", || languages::if_available(bindings::lint));
     // Order matters: each step overwrites the other's output.
     steps.step("public API", || docs::api(&[]));
     steps.step("docs", docs::build);

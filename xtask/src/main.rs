@@ -11,6 +11,7 @@
 mod artifacts;
 mod background;
 mod bench;
+mod bindings;
 mod ci;
 mod docs;
 mod error;
@@ -61,7 +62,16 @@ Usage: cargo xtask <command> [arguments]
                            --quick           Run fewer rounds, as a smoke test
   bench peers [GROUP..]  Compare with pg_advisory_lock, Redlock, etcd, etcdctl lock and flock, skipping
                          any that aren't installed. Takes the same options
-  soak [--backend postgres|redis] [--minutes N] [--seed S] [--trace]
+  bench bindings [GROUP..]
+                         Compare the Python and Node packages with the Rust library, redis-py, Tooz
+                         and redlock. Takes the same options, and --debug for unoptimized builds
+  bindings               Build the Python wheel and the npm tarball in target/bindings/dist. Requires
+                         Python 3.10+ and Node 20+
+  bindings test [python|node|fleet]
+                         Install debug builds outside the checkout, and run the packages' tests and
+                         the mixed-fleet test on temporary servers
+  bindings lint          Run rustfmt, clippy, ruff, mypy, eslint and tsc on the bindings
+  soak [--backend postgres|redis|sqlite] [--minutes N] [--seed S] [--trace]
                          Run node processes under random faults, then check for overlapping holders,
                          lost messages and leaks. Defaults to 30 minutes on Postgres
                            --beside PROGRAM  Run half of the nodes on another version
@@ -92,10 +102,11 @@ Usage: cargo xtask <command> [arguments]
                          and the released programs against the packaged crates
   ci                     Run every check required to land a change: formatting, lints, docs, tests,
                          models, 14,000 simulation seeds, a one-minute soak, examples, the demo,
-                         the API check and the package check
+                         the API check, the package check and the bindings
   release-check          Run the pre-release checks, which take hours: tests with both Redis clients,
                          a release build of the demo, other platforms, an hour of simulation, 100,000
-                         clockless seeds, all mutants, and a 30-minute soak each on Postgres and Redis
+                         clockless seeds, all mutants, and a 30-minute soak each on Postgres, Redis and
+                         SQLite
   help                   Print this help
 ";
 
@@ -126,6 +137,7 @@ fn run(mut arguments: Vec<String>) -> Result<(), Error> {
         "servers" => provision::run(&arguments),
         "examples" => examples::run(&arguments),
         "bench" => bench::run(&arguments),
+        "bindings" => bindings::run(&arguments),
         "sim" => sim::run(&arguments),
         "soak" => soak::run(&arguments),
         "models" => models::run(&arguments),

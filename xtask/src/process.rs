@@ -30,18 +30,22 @@ pub(crate) fn target_dir() -> PathBuf {
 pub(crate) fn cargo<I: IntoIterator<Item: AsRef<str>>>(arguments: I) -> Command {
     let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(root()).stdin(Stdio::null());
-    // Remove the variables set by the outer cargo. Build scripts track them, so leaving them set
-    // would rebuild the TLS dependencies every time.
+    remove_package_variables(&mut command);
+    for argument in arguments {
+        command.arg(argument.as_ref());
+    }
+    command
+}
+
+/// Removes the variables set by the outer cargo. Build scripts track them, so leaving them set
+/// would rebuild the TLS dependencies every time.
+pub(crate) fn remove_package_variables(command: &mut Command) {
     for (name, _) in env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
             command.env_remove(&name);
         }
     }
-    for argument in arguments {
-        command.arg(argument.as_ref());
-    }
-    command
 }
 
 /// Runs a program with inherited stdout and stderr, and returns an error if it fails.

@@ -7,6 +7,7 @@ mod container;
 mod fallback;
 mod install;
 pub(crate) mod kubernetes;
+pub(crate) mod languages;
 pub(crate) mod mysql;
 mod postgres;
 mod redis;

@@ -26,6 +26,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
     steps.step("mutants", || mutants::run(&[]));
     steps.step("soak on Postgres", || soak::run(&["--backend", "postgres"]));
     steps.step("soak on Redis", || soak::run(&["--backend", "redis"]));
+    steps.step("soak on SQLite", || soak::run(&["--backend", "sqlite"]));
     steps.finish()
 }
 

@@ -1,4 +1,5 @@
 //! Lints the JavaScript and Python files. Each linter is installed inside the checkout.
+//! `cargo xtask bindings lint` covers the Node package and the Python files in `bindings`.
 
 use std::process::Command;
 
@@ -9,7 +10,8 @@ pub(crate) fn eslint() -> Result<(), Error> {
     lint(
         "npm --version",
         "npm ci --prefix .ci --ignore-scripts --no-audit --no-fund",
-        ".ci/node_modules/.bin/eslint --config .ci/eslint.config.mjs coordinator-cli",
+        ".ci/node_modules/.bin/eslint --config .ci/eslint.config.mjs \
+         coordinator-cli bindings/bench bindings/tests",
     )
 }
 
@@ -17,7 +19,7 @@ pub(crate) fn ruff() -> Result<(), Error> {
     lint(
         "python3 -m pip --version",
         "python3 -m pip install --quiet --upgrade --target target/ruff ruff==0.14.0",
-        "target/ruff/bin/ruff check --no-cache --exclude tests/released",
+        "target/ruff/bin/ruff check --no-cache --exclude bindings,tests/released",
     )
 }
 

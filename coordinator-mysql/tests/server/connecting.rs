@@ -125,6 +125,8 @@ async fn only_creating_the_tables_needs_more_than_data_privileges() {
             .await
             .is_transient()
     );
+    let misspelled = sandbox.config_at(&format!("{url}_missing"));
+    failure(misspelled, "check that the database exists").await;
     sandbox.run("GRANT CREATE ON app.* TO $").await;
     connect(sandbox.config_at(&url)).await;
     sandbox.run("REVOKE CREATE ON app.* FROM $").await;

@@ -9,6 +9,7 @@ use coordinator_mysql::{Fence as _, FenceError, SaveIn as _};
 use futures_util::future::join_all;
 use sqlx::{Connection as _, Executor as _};
 
+use crate::interceptor::{Interceptor, is_write};
 use crate::sandbox::{Sandbox, claim, connect, take, until};
 
 /// A guard that never notices that its lease has ended.
@@ -31,7 +32,7 @@ impl Guard {
         )
     }
 
-    async fn try_fence(&self, sandbox: &Sandbox<'_>) -> Result<(), FenceError> {
+    pub(crate) async fn try_fence(&self, sandbox: &Sandbox<'_>) -> Result<(), FenceError> {
         let mut tx = sandbox.pool.begin().await.unwrap();
         let fenced = self.fence(&mut tx).await;
         tx.rollback().await.unwrap();
@@ -300,4 +301,55 @@ async fn a_busy_owner_does_not_starve_a_claim() {
     for error in tokio::join!(work, claim).0 {
         assert!(matches!(error, FenceError::Refused { .. }), "{error:?}");
     }
+}
+
+/// F3: a write that waits for a row lock occupies a connection.
+#[tokio::test]
+async fn a_blocked_takeover_waits_for_the_row_lock_only_once() {
+    let Some(sandbox) = Sandbox::shared() else {
+        return;
+    };
+    let proxy = Interceptor::start(&sandbox).await;
+    let locks = connect(proxy.config()).await.locks.unwrap();
+    let (held, token) = take(&locks, "k").await;
+    let mut tx = sandbox.pool.begin().await.unwrap();
+    let guard = Guard::new("k", token, locks.store());
+    guard.fence(&mut tx).await.unwrap();
+    locks.release(&held, token, None).await.unwrap();
+
+    proxy.take_requests();
+    locks.acquire(&claim("k")).await.unwrap_err();
+    let requests = proxy.take_requests();
+    assert_eq!(requests.iter().filter(|it| is_write(it)).count(), 1);
+}
+
+/// F3: the transaction has inserted the checkpoint's row, and all of its reads take locks.
+#[tokio::test]
+async fn no_write_waits_for_a_shards_first_transaction() {
+    let Some(sandbox) = Sandbox::shared() else {
+        return;
+    };
+    let proxy = Interceptor::start(&sandbox).await;
+    let backend = connect(proxy.config()).await;
+    let (group, owner) = ("g/%".into(), Guard::of_shard(&backend, 5));
+    let (assignments, checkpoints) = backend.assignments.zip(backend.checkpoints).unwrap();
+    assignments
+        .lead(&group, &owner.1, owner.0.token)
+        .await
+        .unwrap();
+    let begin = "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; BEGIN";
+    let mut tx = sandbox.pool.begin_with(begin).await.unwrap();
+    owner.load_in::<u64>(&mut tx).await.unwrap();
+
+    let next = FencingToken::new(6);
+    for keyspace in ["k/s", "a", "b", "c", "d"] {
+        assignments
+            .lead(&group, &keyspace.into(), next)
+            .await
+            .unwrap();
+    }
+    proxy.take_requests();
+    let load = checkpoints.load(&group, &owner.1, owner.shard(), next);
+    assert_eq!(load.await.unwrap_err().kind(), ErrorKind::Unavailable);
+    assert_eq!(proxy.take_requests().iter().find(|it| is_write(it)), None);
 }

@@ -7,6 +7,9 @@ mod cleanup;
 mod connecting;
 mod data_loss;
 mod fence;
+mod first_grant;
+mod interceptor;
+mod read_only;
 mod sandbox;
 #[cfg(feature = "tls")]
 mod tls;

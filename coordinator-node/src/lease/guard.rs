@@ -139,6 +139,14 @@ impl LeaseView {
         Self(state)
     }
 
+    /// Completes as soon as [`Self::token`] would fail. Cancel safe.
+    ///
+    /// Async work is suspended while its lease is unconfirmed. Use this to stop work that can't be
+    /// suspended, such as another thread.
+    pub async fn lost_or_unconfirmed(&self) -> coordinator_core::Lost {
+        self.0.lost_or_unconfirmed().await
+    }
+
     fn state(&self) -> &Arc<LeaseState> {
         &self.0
     }

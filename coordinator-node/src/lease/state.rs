@@ -143,8 +143,8 @@ pub(crate) struct LeaseState {
     /// Set while the store may have reassigned the lease. The work must not run until the lease is
     /// confirmed.
     paused: AtomicBool,
-    /// Notified when the work resumes or the lease is lost.
-    resumed: Notify,
+    /// Notified when the work pauses or resumes, or the lease is lost.
+    pause_changed: Notify,
     draining: CancellationToken,
     /// When draining started. Time spent draining doesn't count toward the stall limit (W3).
     draining_since: OnceLock<Moment>,
@@ -181,7 +181,7 @@ impl LeaseState {
             cause: OnceLock::new(),
             lost: CancellationToken::new(),
             paused: AtomicBool::new(false),
-            resumed: Notify::new(),
+            pause_changed: Notify::new(),
             draining: CancellationToken::new(),
             draining_since: OnceLock::new(),
             drain_observed: AtomicBool::new(false),
@@ -249,24 +249,28 @@ impl LeaseState {
     fn end_own_trust(&self, cause: LostCause) -> LostCause {
         let first = *self.cause.get_or_init(|| cause);
         self.lost.cancel();
-        self.resumed.notify_waiters();
+        self.pause_changed.notify_waiters();
         self.count_signal();
         first
     }
 
     /// Pauses all work under the lease until [`Self::resume`].
     pub(crate) fn pause(&self) {
-        self.paused.store(true, Ordering::Release);
+        self.set_paused(true);
     }
 
     /// Resumes the work after the store has confirmed the lease.
     pub(crate) fn resume(&self) {
         // Reset the stall timer, since the work couldn't report progress while it was paused.
         self.progress();
-        self.paused.store(false, Ordering::Release);
-        self.resumed.notify_waiters();
+        self.set_paused(false);
+    }
+
+    fn set_paused(&self, paused: bool) {
+        self.paused.store(paused, Ordering::Release);
+        self.pause_changed.notify_waiters();
         for lease in self.linked() {
-            lease.resumed.notify_waiters();
+            lease.pause_changed.notify_waiters();
         }
     }
 
@@ -365,6 +369,21 @@ impl LeaseState {
         }
     }
 
+    /// Waits until the lease is lost or the work is paused.
+    pub(crate) async fn lost_or_unconfirmed(&self) -> Lost {
+        loop {
+            let changed = self.root().pause_changed.notified();
+            if let Err(lost) = self.usable_until() {
+                return lost;
+            }
+            tokio::select! {
+                biased;
+                lost = self.lost() => return lost,
+                () = changed => {}
+            }
+        }
+    }
+
     /// Waits until the work is asked to drain.
     pub(crate) async fn draining(&self) {
         self.draining.cancelled().await;
@@ -456,11 +475,11 @@ impl LeaseState {
     async fn pause_ended(&self) {
         loop {
             // Register before reading the flag, so a concurrent resume isn't missed.
-            let resumed = self.root().resumed.notified();
+            let changed = self.root().pause_changed.notified();
             if !self.is_paused() {
                 return;
             }
-            resumed.await;
+            changed.await;
         }
     }
 

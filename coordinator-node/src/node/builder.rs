@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator_backend_kit::{CredentialProvider, Credentials};
 use coordinator_core::trust::{DEFAULT_TTL, LeaseTiming, MAX_TTL, MIN_TTL};
 use coordinator_core::{
     Backend, Backoff, BoxError, Group, Guarantee, Guarantees, MemberId, Profile, without_passwords,
@@ -50,6 +51,7 @@ type Shutdown = Pin<Box<dyn Future<Output = ()> + Send + 'static>>;
 pub struct NodeBuilder {
     group: Group,
     url: Option<String>,
+    credentials: Option<CredentialProvider>,
     backend: Option<Backend>,
     member: Option<MemberId>,
     profile: Profile,
@@ -67,6 +69,7 @@ impl NodeBuilder {
         Self {
             group,
             url: None,
+            credentials: None,
             backend: None,
             member: None,
             profile: Profile::new(),
@@ -83,6 +86,17 @@ impl NodeBuilder {
     /// Sets the URL of the store. See [`connect`](crate::connect()) for the supported formats.
     pub fn url(mut self, url: impl Into<String>) -> Self {
         self.url = Some(url.into());
+        self
+    }
+
+    /// Calls `provide` to get the credentials for each new connection to a Postgres, MySQL or Redis
+    /// [`url`](Self::url). They take precedence over the URL's password. Other stores ignore this.
+    pub fn credentials<F, E>(mut self, provide: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Credentials, E>> + Send + 'static,
+        E: Into<BoxError>,
+    {
+        self.credentials = Some(CredentialProvider::new(provide));
         self
     }
 
@@ -245,8 +259,15 @@ impl NodeBuilder {
 
     async fn take_backend(&mut self) -> Result<(Backend, StoreHandle), StartError> {
         match (self.backend.take(), self.url.take()) {
+            (Some(_), None) if self.credentials.is_some() => {
+                let error =
+                    "`credentials` requires `url`; set them in the backend's config instead";
+                Err(self.rejected("credentials", error))
+            }
             (Some(backend), None) => Ok((backend, None)),
-            (None, Some(url)) => Ok(connect_within(&url, self.wait_for_store).await?),
+            (None, Some(url)) => {
+                Ok(connect_within(&url, self.credentials.take(), self.wait_for_store).await?)
+            }
             (Some(_), Some(url)) => {
                 let url = without_passwords(&url);
                 let error = format!("both `backend` and `url` (`{url}`) are set; set only one");
@@ -357,13 +378,14 @@ fn ttl_limit(backend: &Backend) -> Duration {
 /// Connects, retrying for up to `max_wait` while the store is unavailable.
 async fn connect_within(
     url: &str,
+    credentials: Option<CredentialProvider>,
     max_wait: Duration,
 ) -> Result<(Backend, StoreHandle), ConnectError> {
     let began = Instant::now();
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
     loop {
         // Box this large future to keep it from inflating the one returned by `start`.
-        let error = match Box::pin(connect_store(url)).await {
+        let error = match Box::pin(connect_store(url, credentials.clone())).await {
             Err(error @ ConnectError::Unavailable { .. }) => error,
             connected => return connected,
         };

@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::sync::Arc;
 
+use coordinator_backend_kit::CredentialProvider;
 use coordinator_core::{Backend, without_passwords};
 
 use crate::errors::ConnectError;
@@ -22,14 +23,35 @@ use crate::errors::ConnectError;
 /// Fails if the URL is invalid, the backend's feature is disabled, or the store is unreachable or
 /// rejects the connection. Error messages never include the password.
 pub async fn connect(url: &str) -> Result<Backend, ConnectError> {
-    Ok(connect_store(url).await?.0)
+    Ok(connect_store(url, None).await?.0)
+}
+
+/// Adds an optional credential provider to a backend's config.
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "redis"))]
+macro_rules! with_credentials {
+    ($config:expr, $provider:expr) => {
+        match $provider {
+            Some(provider) => $config.credentials(move || {
+                let provider = provider.clone();
+                async move { provider.get().await }
+            }),
+            None => $config,
+        }
+    };
 }
 
 /// The concrete backend, such as `PostgresBackend`, if it was opened by URL.
 pub(crate) type StoreHandle = Option<Arc<dyn Any + Send + Sync>>;
 
-#[allow(clippy::unused_async, reason = "every await is feature-gated")]
-pub(crate) async fn connect_store(url: &str) -> Result<(Backend, StoreHandle), ConnectError> {
+#[allow(
+    clippy::unused_async,
+    unused_variables,
+    reason = "every store is feature-gated"
+)]
+pub(crate) async fn connect_store(
+    url: &str,
+    credentials: Option<CredentialProvider>,
+) -> Result<(Backend, StoreHandle), ConnectError> {
     match url.split_once(':') {
         #[cfg(feature = "memory")]
         Some(("memory", name)) => Ok((memory(name), None)),
@@ -52,7 +74,10 @@ pub(crate) async fn connect_store(url: &str) -> Result<(Backend, StoreHandle), C
         #[cfg(feature = "mysql")]
         Some(("mysql" | "mariadb", _)) => {
             use coordinator_mysql::{ConnectError, MySqlBackend, MySqlConfig};
-            let store = async { MySqlBackend::connect(MySqlConfig::from_url(url)?).await };
+            let store = async {
+                let config = with_credentials!(MySqlConfig::from_url(url)?, credentials);
+                MySqlBackend::connect(config).await
+            };
             connected(url, boxed(store).await, ConnectError::is_transient)
         }
         #[cfg(not(feature = "mysql"))]
@@ -75,7 +100,10 @@ pub(crate) async fn connect_store(url: &str) -> Result<(Backend, StoreHandle), C
         #[cfg(feature = "postgres")]
         _ if is_postgres(url) => {
             use coordinator_postgres::{ConnectError, PostgresBackend, PostgresConfig};
-            let store = async { PostgresBackend::connect(PostgresConfig::from_url(url)?).await };
+            let store = async {
+                let config = with_credentials!(PostgresConfig::from_url(url)?, credentials);
+                PostgresBackend::connect(config).await
+            };
             connected(url, store.await, ConnectError::is_transient)
         }
         #[cfg(not(feature = "postgres"))]
@@ -86,7 +114,10 @@ pub(crate) async fn connect_store(url: &str) -> Result<(Backend, StoreHandle), C
         #[cfg(feature = "redis")]
         Some((scheme, _)) if is_redis(scheme) => {
             use coordinator_redis::{ConnectError, RedisBackend, RedisConfig};
-            let store = async { RedisBackend::connect(RedisConfig::from_url(url)?).await };
+            let store = async {
+                let config = with_credentials!(RedisConfig::from_url(url)?, credentials);
+                RedisBackend::connect(config).await
+            };
             connected(url, store.await, ConnectError::is_transient)
         }
         #[cfg(not(feature = "redis"))]

@@ -18,7 +18,8 @@ pub fn files(root: &Path, extensions: &[&str]) -> io::Result<Vec<String>> {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
             if entry.file_type()?.is_dir() {
-                let is_output = name == "target" || entry.path().join("CACHEDIR.TAG").exists();
+                let is_output = matches!(&*name, "target" | "node_modules")
+                    || entry.path().join("CACHEDIR.TAG").exists();
                 if !is_output && !name.starts_with('.') {
                     directories.push(format!("{directory}{name}/"));
                 }

@@ -50,6 +50,16 @@ impl Fault {
         }
     }
 
+    /// Picks a random fault that needs neither a server nor a network.
+    pub(super) fn of_process(random: &mut StdRng, nodes: usize) -> Self {
+        loop {
+            if let fault @ (Self::Kill(..) | Self::Suspend(..)) = Self::random(random, nodes, &[0])
+            {
+                return fault;
+            }
+        }
+    }
+
     /// Picks the delay until the next fault.
     pub(super) fn next_delay(random: &mut StdRng) -> Duration {
         Duration::from_millis(random.random_range(300..3_000))

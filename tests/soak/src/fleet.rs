@@ -83,14 +83,35 @@ const ROLES: &[Role] = &[
         commands: &["subscribe durable start=oldest"],
         publishes: None,
     },
-    Role {
-        member: Some("subscriber"),
-        proxied: false,
-        messages: Messages::Live,
-        commands: &["subscribe news capacity=8192"],
-        publishes: None,
-    },
+    SUBSCRIBER,
 ];
+
+/// The roles on SQLite. Each has a name, because departed members count toward its group size limit.
+const FILE_ROLES: &[Role] = &[
+    file_worker("n0"),
+    file_worker("n1"),
+    file_worker("n2"),
+    file_worker("n3"),
+    file_worker("n4"),
+    SUBSCRIBER,
+];
+
+const SUBSCRIBER: Role = Role {
+    member: Some("subscriber"),
+    proxied: false,
+    messages: Messages::Live,
+    commands: &["subscribe news capacity=8192"],
+    publishes: None,
+};
+
+const fn file_worker(member: &'static str) -> Role {
+    Role {
+        member: Some(member),
+        commands: WORK,
+        publishes: Some((NEWS, "every=200 size=100 each=1")),
+        ..SUBSCRIBER
+    }
+}
 
 /// The number of nodes that may be killed.
 pub(super) const KILLABLE: usize = 5;
@@ -150,12 +171,10 @@ impl Fleet {
             program: program.to_path_buf(),
             other_version: other_version.map(Path::to_path_buf),
         };
-        for (index, role) in ROLES.iter().enumerate() {
-            let proxy = if role.proxied {
-                Some(Proxy::to(server.address())?)
-            } else {
-                None
-            };
+        let roles = if server.is_file() { FILE_ROLES } else { ROLES };
+        for (index, role) in roles.iter().enumerate() {
+            let address = server.address().filter(|_| role.proxied);
+            let proxy = address.map(Proxy::to).transpose()?;
             fleet.nodes.push(Node {
                 role,
                 index,

@@ -35,7 +35,7 @@ mod unix {
         /// Total run time, including startup and shutdown.
         #[arg(long, default_value_t = 30)]
         minutes: u64,
-        /// Server to test: `postgres` or `redis`.
+        /// Store to test: `postgres`, `redis` or `sqlite`.
         #[arg(long, default_value = "postgres")]
         backend: Store,
         /// Seed for the fault schedule. Random by default.

@@ -252,6 +252,9 @@ impl<T: FnMut(&str)> Soak<'_, T> {
 
     /// Picks a random fault, ensuring that every run includes at least one server restart.
     fn next_fault(&mut self, is_late: bool) -> Fault {
+        if self.server.is_file() {
+            return Fault::of_process(&mut self.random, self.fleet.nodes.len());
+        }
         let nodes = self.fleet.nodes.iter().enumerate();
         let proxied = nodes.filter(|(_, node)| node.proxy.is_some());
         let proxied: Vec<_> = proxied.map(|(index, _)| index).collect();
@@ -467,8 +470,12 @@ impl<T: FnMut(&str)> Soak<'_, T> {
         {
             self.violated("the durable subscriber did not receive the last accepted messages");
         }
-        self.read_log().await?;
-        for topic in [DURABLE, NEWS] {
+        let mut topics = vec![NEWS];
+        if !self.server.is_file() {
+            self.read_log().await?;
+            topics.push(DURABLE);
+        }
+        for topic in topics {
             for line in self.topics[topic].delivery_violations() {
                 self.violated(&format!("{topic}: {line}"));
             }

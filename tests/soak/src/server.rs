@@ -7,9 +7,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use coordinator_harness::{Postgres, Redis, Stop};
 use postgres::Inspector;
+use tempfile::TempDir;
 
 /// The name of the schema or namespace.
 const NAME: &str = "soak";
@@ -21,6 +23,8 @@ pub enum Store {
     Postgres,
     /// A Redis server that syncs every write to disk before replying.
     Redis,
+    /// A SQLite file. It has no server, network or durable bus, so only the processes fail.
+    Sqlite,
 }
 
 impl FromStr for Store {
@@ -30,8 +34,9 @@ impl FromStr for Store {
         match text {
             "postgres" => Ok(Self::Postgres),
             "redis" => Ok(Self::Redis),
+            "sqlite" => Ok(Self::Sqlite),
             other => Err(format!(
-                "unknown backend `{other}`; expected `postgres` or `redis`"
+                "unknown backend `{other}`; expected `postgres`, `redis` or `sqlite`"
             )),
         }
     }
@@ -51,6 +56,7 @@ pub(super) enum Messages {
 pub(super) enum Server {
     Postgres(Postgres),
     Redis(Redis),
+    Sqlite(Arc<TempDir>),
 }
 
 impl Server {
@@ -65,16 +71,22 @@ impl Server {
                 let server = Redis::start(&settings).await;
                 server.map(|server| server.map(Self::Redis))
             }
+            Store::Sqlite => return Ok(Self::Sqlite(Arc::new(TempDir::new()?))),
         };
         let started = started.map_err(io::Error::other)?;
         started.ok_or_else(|| io::Error::other("cannot find the server binaries; see TESTING.md"))
     }
 
-    pub(super) fn address(&self) -> SocketAddr {
+    pub(super) fn address(&self) -> Option<SocketAddr> {
         match self {
-            Self::Postgres(server) => server.address(),
-            Self::Redis(server) => server.address(),
+            Self::Postgres(server) => Some(server.address()),
+            Self::Redis(server) => Some(server.address()),
+            Self::Sqlite(_) => None,
         }
+    }
+
+    pub(super) fn is_file(&self) -> bool {
+        self.address().is_none()
     }
 
     /// Returns a node's store URL, which goes through a proxy if `port` is set.
@@ -94,6 +106,7 @@ impl Server {
                     "{url}?namespace={NAME}&max_ttl_seconds=2&durable={is_durable}&log_entries=10000000"
                 )
             }
+            Self::Sqlite(folder) => format!("sqlite:{}", folder.path().join(NAME).display()),
         }
     }
 
@@ -105,6 +118,7 @@ impl Server {
                 redis::wait_until_ready(server).await?;
                 redis::sessions(server).await
             }
+            Self::Sqlite(_) => Ok(0),
         }
     }
 
@@ -117,6 +131,7 @@ impl Server {
                 redis::wait_until_ready(server).await?;
                 redis::terminate(server, which).await
             }
+            Self::Sqlite(_) => Err("SQLite has no sessions".to_owned()),
         }
     }
 
@@ -125,6 +140,7 @@ impl Server {
         match self {
             Self::Postgres(server) => Inspector::at(&server.url()).await?.rows().await,
             Self::Redis(server) => redis::rows(server).await,
+            Self::Sqlite(_) => Ok(BTreeMap::new()),
         }
     }
 
@@ -144,6 +160,7 @@ impl Server {
                 Err(error) => Err(error),
             },
             Self::Redis(server) => server.restart().await,
+            Self::Sqlite(_) => return Err(io::Error::other("SQLite has no server")),
         };
         restarted.map_err(io::Error::other)
     }

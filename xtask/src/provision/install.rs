@@ -26,7 +26,9 @@ pub(crate) enum Package {
     Chromium,
     Bash,
     Python,
+    PythonVenv,
     Node,
+    Npm,
     Systemd,
 }
 
@@ -185,7 +187,9 @@ impl Manager {
             Package::Nats => &["nats-server"],
             Package::Chromium => &["chromium"],
             Package::Bash => &["bash"],
-            Package::Python => &["python3"],
+            Package::PythonVenv if self.program == "apt-get" => &["python3-venv"],
+            Package::Python | Package::PythonVenv => &["python3"],
+            Package::Npm => &["npm"],
             Package::Node => &["nodejs"],
             // This package neither replaces the init system nor starts any services.
             Package::Systemd => &["systemd"],

@@ -80,6 +80,7 @@ const COMPUTE: &[&str] = &[
     "coordinator-memory",
     "coordinator-node",
     "examples/demo",
+    "tests/bench",
     "tests/clockless",
     "tests/docs",
     "tests/models",

@@ -62,3 +62,16 @@ async fn paused_work_is_not_polled_while_its_lease_is_being_lost() {
         assert_eq!(cause, Err(LostCause::Superseded), "{readings} readings");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_wakes_a_task_that_waits_for_an_unconfirmed_lease() {
+    let state = paused_and_lost_after(u32::MAX);
+    state.resume();
+    let attempt = state.child();
+    let waiter = tokio::spawn(async move { attempt.lost_or_unconfirmed().await });
+    tokio::task::yield_now().await;
+    assert!(!waiter.is_finished());
+    state.pause();
+    let woken = tokio::time::timeout(Duration::from_millis(1), waiter).await;
+    assert_eq!(woken.unwrap().unwrap().cause, LostCause::Unconfirmed);
+}

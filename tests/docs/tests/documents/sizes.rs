@@ -4,6 +4,9 @@ use crate::{TestResult, documents, is_user_facing};
 
 const USER_FACING_BYTES: usize = 110_000;
 const TOTAL_BYTES: usize = 230_000;
+/// The Python and Node READMEs ship with their packages and must stand alone, so they have their own
+/// budget.
+const BINDINGS_BYTES: usize = 10_000;
 
 #[test]
 fn the_documents_fit_their_size_budgets() -> TestResult {
@@ -34,6 +37,15 @@ fn one_planted_byte_over_budget_is_found() {
         over_budget(&[manual, internals, ("tests/README.md", 1)]),
         expected
     );
+    let expected = ["the bindings' pages total 10001 bytes; the limit is 10000"];
+    assert_eq!(
+        over_budget(&[("bindings/node/README.md", BINDINGS_BYTES + 1)]),
+        expected
+    );
+}
+
+fn is_binding(path: &str) -> bool {
+    path.starts_with("bindings/")
 }
 
 fn over_budget(sizes: &[(&str, usize)]) -> Vec<String> {
@@ -50,7 +62,12 @@ fn over_budget(sizes: &[(&str, usize)]) -> Vec<String> {
             total(is_user_facing),
             USER_FACING_BYTES,
         ),
-        ("Markdown files", total(|_| true), TOTAL_BYTES),
+        (
+            "Markdown files",
+            total(|path| !is_binding(path)),
+            TOTAL_BYTES,
+        ),
+        ("the bindings' pages", total(is_binding), BINDINGS_BYTES),
     ];
     budgets
         .into_iter()

@@ -20,6 +20,9 @@ pub(crate) trait Store: Sized {
     /// Whether a best-effort subscriber receives the messages sent during a short disconnect.
     const BUS_CATCHES_UP: bool = false;
 
+    /// Whether a renewal can use a new connection while an old one is unresponsive.
+    const POOLS_RENEWALS: bool = false;
+
     /// Returns one sandbox per client library on the shared server, or none if there is no server.
     fn each() -> impl Iterator<Item = Self>;
 

@@ -69,6 +69,8 @@ impl Store for Sandbox {
 
     const STORM: u64 = 1_000;
 
+    const POOLS_RENEWALS: bool = true;
+
     fn each() -> impl Iterator<Item = Self> {
         // Write locks send enough requests to delay other scenarios past their TTLs.
         let is_heavy = thread::current()

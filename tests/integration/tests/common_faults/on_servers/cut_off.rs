@@ -84,8 +84,9 @@ async fn e5_a_successor_waits_out_a_leader_with_half_closed_connections() -> Tes
     for sandbox in Sandbox::each() {
         let mut pair = Pair::at(sandbox).await?;
         let cut = now();
-        // A connection pool could otherwise renew the lease on a new connection.
-        pair.proxy.set(Direction::Both, Mode::Hold);
+        if Sandbox::POOLS_RENEWALS {
+            pair.proxy.set(Direction::Both, Mode::Hold);
+        }
         pair.proxy.close_server_side().await;
         let took = pair.taken_over(cut).await?;
         println!("E5 failover after a half-close, {}: {took:?}", pair.sandbox);

@@ -43,6 +43,7 @@ impl Store for Sandbox {
 
     const STORM: u64 = 3_000;
     const BUS_CATCHES_UP: bool = true;
+    const POOLS_RENEWALS: bool = true;
 
     fn each() -> impl Iterator<Item = Self> {
         MySql::shared().map(Self::on).into_iter()

@@ -1,0 +1,144 @@
+"""The lock implementations, each of which runs in worker processes.
+
+A worker prints a line once it is connected, and then reads commands from stdin. Its
+replies are JSON, and all times are CLOCK_MONOTONIC in seconds.
+
+- `cycle DEADLINE` acquires and releases the lock until the deadline, and at least
+  twice. It replies with the time of each acquisition.
+- `hold` acquires the lock and replies with the time. After the next line of input, it
+  releases the lock and replies with the time at which the release began.
+"""
+
+import json
+import os
+import subprocess
+import sys
+import uuid
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+TTL = 2
+WORKERS = Path(__file__).parent / "workers"
+
+
+@dataclass(frozen=True)
+class Contender:
+    name: str
+    command: tuple[str, ...]
+    # A command that prints how long it takes to import the package, in seconds.
+    import_command: tuple[str, ...] = ()
+    is_peer: bool = False
+
+    def import_time(self) -> float:
+        output = subprocess.check_output(self.import_command, cwd=WORKERS, stderr=subprocess.PIPE)
+        return float(output)
+
+    def is_available(self) -> bool:
+        """Reports a missing peer. Coordinator's own packages are never skipped."""
+        try:
+            if self.is_peer:
+                self.import_time()
+        except subprocess.CalledProcessError:
+            print(f"SKIPPED {self.name}: the package cannot be imported")
+            return False
+        return True
+
+
+def python_import(statement: str, preloaded: str = "sys") -> tuple[str, ...]:
+    before = f"import {preloaded}; from time import perf_counter as now; start = now()"
+    return (sys.executable, "-c", f"{before}; {statement}; print(now() - start)")
+
+
+def node_import(*packages: str) -> tuple[str, ...]:
+    return ("node", str(WORKERS / "import-time.mjs"), *packages)
+
+
+ASYNCIO_IMPORT = "from coordinator_fleet import Node, _native, connect"
+BLOCKING = (sys.executable, str(WORKERS / "blocking.py"))
+NODE = ("node", str(WORKERS / "node.mjs"))
+
+# The first available contender in a table is its baseline.
+PEERS = [
+    Contender(
+        "redis-py `Lock`",
+        (*BLOCKING, "redis-py"),
+        python_import("from redis import Redis"),
+        is_peer=True,
+    ),
+    Contender(
+        "Tooz",
+        (*BLOCKING, "tooz"),
+        python_import("from tooz.drivers.redis import RedisDriver"),
+        is_peer=True,
+    ),
+    Contender(
+        "`redlock` with ioredis",
+        (*NODE, "redlock"),
+        node_import("redlock", "ioredis"),
+        is_peer=True,
+    ),
+]
+OURS = [
+    Contender("Coordinator, Rust", (os.environ["COORDINATOR_TEST_MEMBER"], "bench")),
+    Contender(
+        "Coordinator, Python asyncio",
+        (sys.executable, str(WORKERS / "asynchronous.py")),
+        python_import(ASYNCIO_IMPORT),
+    ),
+    Contender(
+        "Coordinator, Python blocking",
+        (*BLOCKING, "coordinator"),
+        python_import("from coordinator_fleet import _native, sync; sync.Node"),
+    ),
+    Contender("Coordinator, Node", (*NODE, "coordinator"), node_import("coordinator-fleet")),
+]
+# Applications that use the asyncio API import `asyncio` anyway.
+AFTER_ASYNCIO = Contender(
+    "Coordinator, Python asyncio, after `import asyncio`",
+    command=(),
+    import_command=python_import(ASYNCIO_IMPORT, preloaded="asyncio"),
+)
+
+
+class Worker:
+    def __init__(self, name: str, process: subprocess.Popen[str]) -> None:
+        self.name, self.process = name, process
+
+    def send(self, command: str) -> None:
+        print(command, file=self.process.stdin, flush=True)
+
+    def receive(self) -> Any:
+        assert self.process.stdout
+        if line := self.process.stdout.readline():
+            return json.loads(line)
+        raise RuntimeError(f"{self.name} exited with code {self.process.wait()}")
+
+    def ask(self, command: str) -> Any:
+        self.send(command)
+        return self.receive()
+
+
+@contextmanager
+def start(contender: Contender, store: str, count: int) -> Iterator[list[Worker]]:
+    """Starts and warms up workers that share a new lock."""
+    url = os.environ[f"COORDINATOR_TEST_{store.upper()}_URL"]
+    if not contender.is_peer:
+        url += "?trust_empty_store=true"
+    group = uuid.uuid4().hex
+    with ExitStack() as stack:
+        workers = []
+        for index in range(count):
+            command = [*contender.command, url, group, f"worker-{index}", str(TTL)]
+            process = subprocess.Popen(
+                command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+            )
+            stack.enter_context(process)
+            stack.callback(process.kill)
+            workers.append(Worker(contender.name, process))
+        for worker in workers:
+            worker.receive()
+            worker.ask("cycle 0")
+        yield workers

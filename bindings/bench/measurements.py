@@ -1,0 +1,42 @@
+"""One round of each benchmark, for one contender. Durations are in milliseconds."""
+
+import time
+from itertools import pairwise
+
+from contenders import Worker
+
+
+def lock_cost(worker: Worker, seconds: float) -> float:
+    """Returns the mean time to acquire and release an uncontended lock."""
+    times: list[float] = worker.ask(f"cycle {time.monotonic() + seconds}")
+    return 1000 * (times[-1] - times[0]) / (len(times) - 1)
+
+
+def contention(workers: list[Worker], seconds: float) -> tuple[float, float]:
+    """Returns the rates of handoffs to another process, and of all acquisitions."""
+    deadline = time.monotonic() + seconds
+    for worker in workers:
+        worker.send(f"cycle {deadline}")
+    acquisitions = sorted(
+        (at, worker.process.pid) for worker in workers for at in worker.receive() if at < deadline
+    )
+    handoffs = sum(old != new for (_, old), (_, new) in pairwise(acquisitions))
+    return handoffs / seconds, len(acquisitions) / seconds
+
+
+def failover(workers: list[Worker], delay: float, *, kill: bool) -> float:
+    """Returns the time from a release or SIGKILL until the waiter has the lock."""
+    holder, waiter = workers
+    holder.ask("hold")
+    waiter.send("hold")
+    time.sleep(delay)
+    if kill:
+        ended = time.monotonic()
+        holder.process.kill()
+    else:
+        ended = holder.ask("release")
+    acquired: float = waiter.receive()
+    waiter.ask("release")
+    if acquired < ended:
+        raise RuntimeError(f"{holder.name} lost its lock before the failover")
+    return 1000 * (acquired - ended)

@@ -1,0 +1,122 @@
+"""Compares the Python and Node packages with the Rust library and with other locks.
+
+The contenders alternate within each round. The peers use their default retry delays.
+"""
+
+import argparse
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from functools import cache, partial
+from typing import TypeVar
+
+from contenders import AFTER_ASYNCIO, OURS, PEERS, TTL, Contender, Worker, start
+from measurements import contention, failover, lock_cost
+from report import table
+
+T = TypeVar("T")
+
+
+def uncontended(store: str, rounds: int) -> None:
+    with start_all(store, 1) as workers:
+        # Let the JIT compiler and the server's caches warm up.
+        for (worker,) in workers.values():
+            lock_cost(worker, 0.5)
+        samples = alternate(list(workers), rounds, lambda it, _: lock_cost(workers[it][0], 0.1))
+    table(f"Uncontended acquire and release on {store}", "ms", samples)
+
+
+def handoffs(rounds: int) -> None:
+    with start_all("Redis", 4) as workers:
+        samples = alternate(list(workers), rounds, lambda it, _: contention(workers[it], 1))
+    for index, title in enumerate(["Handoffs", "Acquisitions"]):
+        rates = {it: [pair[index] for pair in pairs] for it, pairs in samples.items()}
+        table(f"{title} among four processes on Redis", "per second", rates)
+
+
+def clean_failover(rounds: int) -> None:
+    with start_all("Redis", 2) as workers:
+        samples = alternate(
+            list(workers),
+            rounds,
+            lambda it, index: failover(workers[it], delay(index, rounds), kill=False),
+        )
+    table("Clean failover on Redis", "ms", samples)
+
+
+def crash_failover(rounds: int) -> None:
+    samples: dict[Contender, list[float]] = {it: [] for it in everyone()}
+    for index in range(rounds):
+        measure = partial(failover, delay=delay(index, rounds), kill=True)
+        # The contenders only wait for a TTL, so they can all run concurrently.
+        with ThreadPoolExecutor(len(samples)) as pool, start_all("Redis", 2) as workers:
+            results = pool.map(measure, workers.values())
+            for contender, result in zip(workers, results, strict=True):
+                samples[contender].append(result)
+    table(f"Failover after `kill -9` on Redis, with a {TTL} s TTL", "ms", samples)
+
+
+def imports(rounds: int) -> None:
+    packages = [it for it in everyone() if it.import_command] + [AFTER_ASYNCIO]
+    samples = alternate(packages, rounds, lambda it, _: 1000 * it.import_time())
+    table("Import time in a new process", "ms", samples)
+
+
+def delay(index: int, rounds: int) -> float:
+    """Spreads the failovers evenly over the peers' polling intervals."""
+    return 0.1 + 0.2 * (index + 0.5) / rounds
+
+
+@cache
+def everyone() -> list[Contender]:
+    return [it for it in PEERS + OURS if it.is_available()]
+
+
+@contextmanager
+def start_all(store: str, count: int) -> Iterator[dict[Contender, list[Worker]]]:
+    contenders = everyone() if store == "Redis" else OURS
+    with ExitStack() as stack:
+        yield {it: stack.enter_context(start(it, store, count)) for it in contenders}
+
+
+def alternate(
+    contenders: list[Contender], rounds: int, measure: Callable[[Contender, int], T]
+) -> dict[Contender, list[T]]:
+    """Measures every contender in each round, rotating which one goes first."""
+    samples: dict[Contender, list[T]] = {it: [] for it in contenders}
+    for index in range(rounds):
+        first = index % len(contenders)
+        for contender in contenders[first:] + contenders[:first]:
+            samples[contender].append(measure(contender, index))
+    return samples
+
+
+# Each group's benchmark and number of rounds.
+GROUPS: dict[str, tuple[Callable[[int], None], int]] = {
+    "postgres": (partial(uncontended, "Postgres"), 41),
+    "redis": (partial(uncontended, "Redis"), 15),
+    "handoffs": (handoffs, 3),
+    "failover": (clean_failover, 11),
+    "kill": (crash_failover, 5),
+    "import": (imports, 11),
+}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser("cargo xtask bench bindings", description=__doc__)
+    parser.add_argument("groups", nargs="*", metavar="GROUP", help=", ".join(GROUPS))
+    parser.add_argument("--list", action="store_true", help="list the groups")
+    parser.add_argument("--quick", action="store_true", help="run only one round")
+    options = parser.parse_args()
+    for name in set(options.groups) - set(GROUPS):
+        parser.error(f"unknown group `{name}`; expected one of {', '.join(GROUPS)}")
+    for name in options.groups or GROUPS:
+        benchmark, rounds = GROUPS[name]
+        if options.list:
+            print(name)
+        else:
+            benchmark(1 if options.quick else rounds)
+
+
+if __name__ == "__main__":
+    main()

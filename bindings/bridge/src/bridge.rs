@@ -1,0 +1,187 @@
+//! The host's entry point, which owns the node's thread.
+
+use std::sync::{Arc, Mutex};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+use std::{fmt, io, mem, process};
+
+use coordinator_node::Calendar;
+use tokio::runtime::{self, Runtime};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use crate::error::{Error, Kind};
+use crate::events::{Event, Events};
+use crate::protocol::{Operation, Service, parse};
+use crate::session::Session;
+use crate::table::{Handle, lock};
+use crate::{fork, logs};
+
+/// How long [`Bridge::stop`] waits for the store to confirm the releases.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same as a main thread's. Unoptimized builds need more than the default.
+const STACK_SIZE: usize = 8 << 20;
+
+/// One node and the thread that runs it. Only [`Self::stop`] and dropping the bridge can block.
+///
+/// In a forked child, an inherited bridge fails every request and never releases anything.
+pub struct Bridge {
+    process: u32,
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    session: Arc<Session>,
+    runtime: runtime::Handle,
+    stopping: CancellationToken,
+    thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+impl Bridge {
+    /// Starts the thread. Any thread may call `wake`, which must not block or call the bridge. The
+    /// host must respond to it by calling [`Self::take_events`].
+    pub fn new(wake: impl Fn() + Send + 'static) -> Result<Self, Error> {
+        let failed = |error: io::Error| {
+            Error::new(
+                Kind::Unavailable,
+                format!("cannot start the node's thread: {error}"),
+            )
+        };
+        let runtime = runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .map_err(failed)?;
+        let inner = Arc::new(Inner {
+            session: Arc::new(Session::new(Events::new(Box::new(wake)))),
+            runtime: runtime.handle().clone(),
+            stopping: CancellationToken::new(),
+            thread: Mutex::default(),
+        });
+        fork::register(&inner.session.watchdog);
+        let shared = inner.clone();
+        let thread = thread::Builder::new()
+            .name("coordinator".into())
+            .stack_size(STACK_SIZE);
+        *lock(&inner.thread) = Some(thread.spawn(move || shared.run(runtime)).map_err(failed)?);
+        Ok(Self {
+            process: process::id(),
+            inner,
+        })
+    }
+
+    /// Checks an operation's types and cron expression without a node, so that the host can report
+    /// a mistake where a service is declared. [`Self::start`] makes the same checks.
+    pub fn check(operation: &str) -> Result<(), Error> {
+        parse_operation(operation).map(drop)
+    }
+
+    /// Starts an operation, and returns the `id` of its events. Only `publish` uses `payload`.
+    pub fn start(&self, operation: &str, payload: Vec<u8>) -> Result<Handle, Error> {
+        let inner = self.inner()?;
+        if inner.stopping.is_cancelled() {
+            return Err(Error::closed());
+        }
+        let _context = inner.runtime.enter();
+        Ok(inner
+            .session
+            .clone()
+            .start(parse_operation(operation)?, payload.into()))
+    }
+
+    /// Makes a request that needs no I/O, and returns its result as JSON.
+    pub fn call(&self, call: &str) -> Result<String, Error> {
+        let inner = self.inner()?;
+        let _context = inner.runtime.enter();
+        Ok(inner.session.call(parse(call)?)?.to_string())
+    }
+
+    /// Returns a lease's fencing token, after checking the lease against the clock.
+    pub fn token(&self, lease: Handle) -> Result<u64, Error> {
+        Ok(self
+            .inner()?
+            .session
+            .leases
+            .get(lease)?
+            .lease()?
+            .token
+            .get())
+    }
+
+    /// Returns the queued events, if any. This call also proves that the host is responsive, so
+    /// make it on the event loop that runs the work.
+    pub fn take_events(&self) -> Result<Vec<Event>, Error> {
+        let session = &self.inner()?.session;
+        let events = session.events.take();
+        // This comes second so that it covers any ping whose signal was just cleared.
+        session.watchdog.host_responded();
+        Ok(events)
+    }
+
+    /// Drops `wake`, releases every lease and joins the thread. Dropping the bridge does the same.
+    ///
+    /// **No work may still be running.** This returns immediately after a completed `close`, and
+    /// otherwise waits up to two seconds for the store. The host must fail its pending operations.
+    pub fn stop(&self) {
+        let Ok(inner) = self.inner() else { return };
+        inner.session.events.close();
+        inner.stopping.cancel();
+        inner.session.watchdog.ignore_stalls();
+        let thread = lock(&inner.thread).take();
+        // A panic has already been printed.
+        drop(thread.map(JoinHandle::join));
+    }
+
+    fn inner(&self) -> Result<&Inner, Error> {
+        if self.process == process::id() {
+            return Ok(&self.inner);
+        }
+        let message = "this object belongs to the parent process; connect again after forking";
+        Err(Error::new(Kind::Forked, message))
+    }
+}
+
+impl Drop for Bridge {
+    fn drop(&mut self) {
+        match self.inner() {
+            Ok(_) => self.stop(),
+            // The destructors would release the parent's leases and shut down its sockets.
+            Err(_) => mem::forget(self.inner.clone()),
+        }
+    }
+}
+
+impl fmt::Debug for Bridge {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Bridge").finish_non_exhaustive()
+    }
+}
+
+impl Inner {
+    fn run(&self, runtime: Runtime) {
+        let session = &self.session;
+        runtime.block_on(async {
+            let serve = async {
+                self.stopping.cancelled().await;
+                timeout(STOP_TIMEOUT, session.shut_down()).await.ok();
+            };
+            tokio::select! {
+                never = session.watchdog.run(&session.events) => match never {},
+                () = serve => {}
+            }
+        });
+        // Don't wait for a DNS lookup that hangs.
+        runtime.shutdown_timeout(Duration::from_millis(100));
+        logs::detach();
+        session.watchdog.thread_exited();
+    }
+}
+
+fn parse_operation(json: &str) -> Result<Operation, Error> {
+    let operation = parse(json)?;
+    if let Operation::Serve(Service::Schedule(schedule)) = &operation {
+        let time_zone = schedule.time_zone.as_deref().unwrap_or("UTC");
+        Calendar::new(&schedule.cron, time_zone)
+            .map_err(|error| Error::new(Kind::Invalid, error))?;
+    }
+    Ok(operation)
+}

@@ -1,0 +1,31 @@
+//! Runs a Coordinator node on its own thread for a *host* language, such as Python or JavaScript.
+//!
+//! The host and its [`Bridge`] exchange JSON, and refer to objects by numeric handles. The bridge
+//! never calls the host. It queues events and signals that they are ready, so a busy interpreter
+//! can't delay a renewal. `protocol.rs` lists the requests, and `events.rs` lists the events.
+//!
+//! This protocol is private to the packages in this workspace.
+#![forbid(unsafe_code)]
+
+mod bridge;
+mod callbacks;
+mod error;
+mod events;
+mod fence;
+mod fork;
+mod json;
+mod leases;
+mod locks;
+mod logs;
+mod protocol;
+mod services;
+mod session;
+mod streams;
+mod table;
+mod watchdog;
+
+pub use bridge::Bridge;
+pub use error::Error;
+pub use events::Event;
+pub use fork::{ForkGuard, prepare_fork};
+pub use table::Handle;

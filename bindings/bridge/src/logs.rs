@@ -1,0 +1,110 @@
+//! Turns Coordinator's logs into events for the host.
+
+use std::fmt::{self, Write as _};
+use std::sync::{Arc, Mutex, Once};
+use std::thread::{self, ThreadId};
+
+use tracing::field::{Field, Visit};
+use tracing::span::{Attributes, Id, Record};
+use tracing::subscriber::Interest;
+use tracing::{Level, Metadata, Subscriber};
+
+use crate::events::{Events, Notice};
+use crate::table::lock;
+
+pub(crate) static SINKS: Mutex<Vec<Sink>> = Mutex::new(Vec::new());
+
+pub(crate) struct Sink {
+    thread: ThreadId,
+    level: Level,
+    events: Arc<Events>,
+}
+
+/// Sends this thread's logs to `events`.
+pub(crate) fn attach(events: Arc<Events>, level: Level) {
+    static INSTALL: Once = Once::new();
+    INSTALL.call_once(|| {
+        // Each native module has its own copy of `tracing`, so there is no other subscriber.
+        tracing::subscriber::set_global_default(Forwarder).ok();
+    });
+    let thread = thread::current().id();
+    lock(&SINKS).push(Sink {
+        thread,
+        level,
+        events,
+    });
+}
+
+pub(crate) fn detach() {
+    lock(&SINKS).retain(|sink| sink.thread != thread::current().id());
+}
+
+/// Logs from helper threads, such as SQLite's, go to the oldest bridge.
+fn queue_for(level: Level) -> Option<Arc<Events>> {
+    let sinks = lock(&SINKS);
+    let own = sinks.iter().find(|it| it.thread == thread::current().id());
+    let sink = own.or(sinks.first())?;
+    (level <= sink.level).then(|| sink.events.clone())
+}
+
+struct Forwarder;
+
+impl Subscriber for Forwarder {
+    fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
+        // Skip the database clients' logs, which can contain users' data.
+        let is_ours = metadata.target().starts_with("coordinator");
+        if is_ours && metadata.is_event() && *metadata.level() <= Level::DEBUG {
+            Interest::sometimes()
+        } else {
+            Interest::never()
+        }
+    }
+
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.target().starts_with("coordinator") && queue_for(*metadata.level()).is_some()
+    }
+
+    fn event(&self, event: &tracing::Event<'_>) {
+        let level = *event.metadata().level();
+        let Some(events) = queue_for(level) else {
+            return;
+        };
+        let mut line = Line::default();
+        event.record(&mut line);
+        let message = without_rust_advice(&line.message).to_owned() + &line.fields;
+        events.push(&Notice::Log {
+            level: level.as_str().to_lowercase(),
+            message,
+        });
+    }
+
+    fn new_span(&self, _: &Attributes<'_>) -> Id {
+        Id::from_u64(1)
+    }
+    fn record(&self, _: &Id, _: &Record<'_>) {}
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+    fn enter(&self, _: &Id) {}
+    fn exit(&self, _: &Id) {}
+}
+
+fn without_rust_advice(message: &str) -> &str {
+    match message.split_once("; ") {
+        Some((problem, advice)) if advice.contains("spawn_blocking") => problem,
+        _ => message,
+    }
+}
+
+#[derive(Default)]
+struct Line {
+    message: String,
+    fields: String,
+}
+
+impl Visit for Line {
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        match field.name() {
+            "message" => write!(self.message, "{value:?}").ok(),
+            name => write!(self.fields, " {name}={value:?}").ok(),
+        };
+    }
+}

@@ -1,0 +1,97 @@
+//! Subscriptions and watches. The host pulls their items, so a slow reader gets backpressure.
+
+use coordinator_node::{Bytes, Cursor, Node, Start, Topic};
+use futures_util::StreamExt as _;
+use futures_util::stream::{BoxStream, unfold};
+use serde_json::{Value, json};
+use tokio::sync::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use crate::error::Error;
+use crate::json;
+use crate::protocol::{Source, StartAt};
+
+const MAX_BATCH: usize = 128;
+
+/// A description and a payload, which is empty unless the item is a message.
+type Item = (Value, Bytes);
+
+pub(crate) struct Stream {
+    batches: Mutex<BoxStream<'static, Vec<Item>>>,
+    pub(crate) closed: CancellationToken,
+}
+
+impl Stream {
+    pub(crate) async fn open(node: &Node, source: Source) -> Result<Self, Error> {
+        let items = match source {
+            Source::Topic {
+                topic: name,
+                channel,
+                start,
+                others_only,
+                capacity,
+            } => {
+                let mut request = node
+                    .bus()
+                    .subscribe(&topic(name, channel))
+                    .start(match start {
+                        None => Start::Now,
+                        Some(StartAt::Oldest) => Start::Oldest,
+                        Some(StartAt::After(cursor)) => Start::After(Cursor::new(cursor)),
+                    });
+                if others_only == Some(true) {
+                    request = request.others_only();
+                }
+                if let Some(capacity) = capacity {
+                    request = request.capacity(capacity as usize);
+                }
+                request.await?.map(json::incoming).boxed()
+            }
+            Source::Members => members(node),
+            Source::Leader { name } => terms(node, name),
+        };
+        let batches = Mutex::new(items.ready_chunks(MAX_BATCH).boxed());
+        Ok(Self {
+            batches,
+            closed: CancellationToken::new(),
+        })
+    }
+
+    /// Returns the next items, or none if the stream has ended.
+    pub(crate) async fn next(&self) -> Vec<Item> {
+        let batch = async { self.batches.lock().await.next().await };
+        self.closed
+            .run_until_cancelled(batch)
+            .await
+            .flatten()
+            .unwrap_or_default()
+    }
+}
+
+pub(crate) fn topic(name: String, channel: Option<bool>) -> Topic {
+    if channel == Some(true) {
+        Topic::channel_named(name)
+    } else {
+        Topic::named(name)
+    }
+}
+
+fn members(node: &Node) -> BoxStream<'static, Item> {
+    Box::pin(unfold(node.members(), async |mut members| {
+        let is_open = members.changed().await;
+        is_open.then(|| ((json::members(&members), Bytes::new()), members))
+    }))
+}
+
+fn terms(node: &Node, name: String) -> BoxStream<'static, Item> {
+    Box::pin(unfold(
+        node.election(name).observe(),
+        async |mut observer| {
+            let is_open = observer.changed().await;
+            let term = observer.current();
+            let term =
+                term.map(|it| json!({"leader": it.leader.as_str(), "token": it.token.get()}));
+            is_open.then(|| ((term.into(), Bytes::new()), observer))
+        },
+    ))
+}

@@ -1,0 +1,46 @@
+//! A benchmark worker. `bindings/bench/contenders.py` describes the commands.
+
+use std::io;
+
+use coordinator_node::{Lock, Node, WorkResult};
+use serde_json::json;
+use tokio::task::spawn_blocking;
+
+use crate::clock::now;
+
+pub(crate) async fn run(node: &Node) -> WorkResult {
+    let lock = node.lock("bench");
+    println!("{}", now());
+    while let Some(command) = read_line().await? {
+        match command.strip_prefix("cycle ") {
+            Some(deadline) => cycle(&lock, deadline.parse()?).await?,
+            None => hold(&lock).await?,
+        }
+    }
+    Ok(node.shutdown().await?)
+}
+
+async fn cycle(lock: &Lock, deadline: f64) -> WorkResult {
+    let mut times = Vec::new();
+    while times.len() < 2 || now() < deadline {
+        let guard = lock.acquire().await?;
+        times.push(now());
+        guard.release().await?;
+    }
+    println!("{}", json!(times));
+    Ok(())
+}
+
+async fn hold(lock: &Lock) -> WorkResult {
+    let guard = lock.acquire().await?;
+    println!("{}", now());
+    read_line().await?;
+    let finished = now();
+    guard.release().await?;
+    println!("{finished}");
+    Ok(())
+}
+
+async fn read_line() -> io::Result<Option<String>> {
+    spawn_blocking(|| io::stdin().lines().next().transpose()).await?
+}

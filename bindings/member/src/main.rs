@@ -1,0 +1,26 @@
+//! The Rust process in the mixed-fleet tests (`bindings/tests`) and the benchmarks
+//! (`bindings/bench`). It uses the library directly, without the bridge.
+
+mod bench;
+mod clock;
+mod fleet;
+
+use std::env;
+use std::time::Duration;
+
+use coordinator_node::{Node, WorkResult};
+
+const USAGE: &str = "usage: coordinator-member fleet|bench URL GROUP MEMBER TTL_SECONDS";
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> WorkResult {
+    let arguments: Vec<String> = env::args().skip(1).collect();
+    let [mode, url, group, member, ttl] = <[String; 5]>::try_from(arguments).or(Err(USAGE))?;
+    let ttl = Duration::from_secs(ttl.parse()?);
+    let builder = Node::builder(group).url(url).member(member).ttl(ttl);
+    match mode.as_str() {
+        "fleet" => fleet::run(&builder.start().await?).await,
+        "bench" => bench::run(&builder.start().await?).await,
+        _ => Err(USAGE.into()),
+    }
+}

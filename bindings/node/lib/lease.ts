@@ -1,0 +1,193 @@
+import { duration } from './arguments.js'
+import type { Bridge, Grant, Request } from './bridge.js'
+import { isAbortOf, LeaseLostError } from './errors.js'
+import { fence, type PostgresClient } from './fence.js'
+
+/** A callback that runs under a lease. The lease is released when the callback settles. */
+export type Work<L, T = unknown> = (lease: L) => T | PromiseLike<T>
+
+/**
+ * A held lock, leadership term, scheduled run, shard or item. A native thread renews it.
+ *
+ * JavaScript can't interrupt your code when the lease is lost. Pass `signal` to anything you await,
+ * and protect writes with `token` or `fence`.
+ */
+export class Lease {
+  /** The lease's key in the store. */
+  readonly key: string
+  readonly #bridge: Bridge
+  readonly #handle: number
+  #ended?: AbortController
+  #drained?: AbortController
+  #drain?: Promise<void>
+  #isReleased = false
+  #loss?: Error
+
+  /** @internal */
+  constructor(bridge: Bridge, { handle, key }: Grant) {
+    this.key = key
+    this.#bridge = bridge
+    this.#handle = handle
+    bridge.track(handle, error => {
+      this.#loss ??= error
+      this.#abortIfEnded()
+    })
+  }
+
+  /**
+   * The fencing token, which is higher than any previous holder's. Each read checks the lease
+   * against the clock, so read it just before each write.
+   *
+   * @throws {LeaseLostError} If the lease has ended, even if `signal` hasn't aborted yet.
+   */
+  get token(): number {
+    return this.#readToken()
+  }
+
+  /**
+   * Aborts with a `LeaseLostError` when the lease is lost or released. It can't abort while the
+   * event loop is blocked, so call `check` in synchronous code.
+   */
+  get signal(): AbortSignal {
+    if (!this.#ended) {
+      this.#ended = new AbortController()
+      this.#abortIfEnded()
+    }
+    return this.#ended.signal
+  }
+
+  /** How many milliseconds the lease stays valid without another renewal, or 0 if it has ended. */
+  get trustLeft(): number {
+    if (this.#isReleased) return 0
+    return 1000 * (this.bridge.call({ trust_left: { lease: this.handle } }) as number)
+  }
+
+  /**
+   * Whether the work should finish because of a close or handoff, or because the lease has ended.
+   * A scheduled run that sees a drain request is recorded as interrupted.
+   */
+  get draining(): boolean {
+    try {
+      return this.#isReleased || this.bridge.call({ is_draining: { lease: this.handle } }) === true
+    } catch (error) {
+      if (error instanceof LeaseLostError) return true
+      throw error
+    }
+  }
+
+  /**
+   * Aborts when `draining` becomes true. Use it to interrupt idle waits, such as long polls. A
+   * service's work may throw the resulting `AbortError`, which doesn't count as a failure.
+   */
+  get drainSignal(): AbortSignal {
+    if (!this.#drained) {
+      const drained = (this.#drained = new AbortController())
+      if (this.draining) drained.abort()
+      else void this.waitForDrain().then(() => drained.abort())
+    }
+    return this.#drained.signal
+  }
+
+  /** Throws `LeaseLostError` if the lease has ended. */
+  check(): void {
+    this.#readToken()
+  }
+
+  /** Resolves when `draining` becomes true. Never rejects. */
+  waitForDrain(): Promise<void> {
+    this.#drain ??= this.bridge.run({ draining: { lease: this.handle } }).then(ignore, ignore)
+    return this.#drain
+  }
+
+  /**
+   * Yields immediately and then every `period` milliseconds, until the work should drain. Use one
+   * loop per lease at a time.
+   *
+   * @throws {LeaseLostError} If the lease is lost.
+   */
+  async *every(period: number): AsyncIterableIterator<void> {
+    const tick = { lease: this.handle, period: duration(period, 'period') }
+    while (await this.request({ tick })) yield
+  }
+
+  /** Resets the timer of this lease's `stallLimit`. Throws if the lease has ended. */
+  progress(): void {
+    this.bridge.call({ progress: { lease: this.handle } })
+  }
+
+  /**
+   * Fences the open transaction on a `pg` client, so that it can't commit after another holder has
+   * taken over. The client must use the node's Postgres database. Roll back if this rejects.
+   *
+   * @throws {LeaseLostError} If the lease is lost.
+   * @throws {InvalidError} If `client` is a pool, or isn't in a transaction.
+   */
+  async fence(client: PostgresClient): Promise<void> {
+    await fence(this, client, 'fence')
+  }
+
+  /** @internal */
+  get bridge(): Bridge {
+    return this.#bridge
+  }
+
+  /** @internal */
+  get handle(): number {
+    return this.#handle
+  }
+
+  /** @internal Runs an operation. The lease can expire while its result is queued. */
+  protected async request(operation: Request): Promise<unknown> {
+    try {
+      return await this.bridge.run(operation)
+    } finally {
+      this.check()
+    }
+  }
+
+  /** @internal Returns whether `error` only means that the work stopped when it was asked to. */
+  isInterruption(error: unknown): boolean {
+    return (
+      (error instanceof LeaseLostError && this.trustLeft === 0) ||
+      isAbortOf(this.#ended?.signal, error) ||
+      isAbortOf(this.#drained?.signal, error)
+    )
+  }
+
+  /** @internal Invalidates the token and aborts the signal, ahead of the release itself. */
+  markReleased(): void {
+    this.#isReleased = true
+    this.#abortIfEnded()
+  }
+
+  /** @internal Reports that the work has stopped, and releases the lease in the background. */
+  finish(error?: string): void {
+    this.markReleased()
+    this.bridge.call({ finish: { lease: this.handle, error } })
+    this.bridge.untrack(this.handle)
+  }
+
+  #readToken(): number {
+    if (this.#isReleased) {
+      this.#loss ??= new LeaseLostError(`the lease on \`${this.key}\` was released`, 'released')
+    }
+    if (this.#loss) throw this.#loss
+    try {
+      return this.bridge.token(this.handle)
+    } catch (error) {
+      this.#loss = error as Error
+      throw error
+    }
+  }
+
+  #abortIfEnded(): void {
+    if (!this.#ended) return
+    try {
+      this.check()
+    } catch (error) {
+      this.#ended.abort(error)
+    }
+  }
+}
+
+function ignore(): void {}

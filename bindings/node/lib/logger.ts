@@ -1,0 +1,39 @@
+import { inspect, types } from 'node:util'
+
+/** Receives the node's logs, one string per call. You can pass `console`. */
+export interface Logger {
+  error(message: string): unknown
+  warn(message: string): unknown
+  info?(message: string): unknown
+  /** Only called if the `debug` option is set. */
+  debug?(message: string): unknown
+}
+
+/** Writes a log message, and never throws. */
+export type Log = (level: keyof Logger, message: string) => void
+
+/** Logs to `logger`. Without one, prints warnings and errors, or everything if `debug` is set. */
+export function createLog(logger: Logger | undefined, debug = false): Log {
+  return (level, message) => {
+    const print = () => console.error(`coordinator ${level}: ${message}`)
+    if (logger) new Promise(resolve => resolve(logger[level]?.(message))).catch(print)
+    else if (debug || level === 'error' || level === 'warn') print()
+  }
+}
+
+/** Describes a thrown value for the bridge, which only accepts valid Unicode. */
+export function summarize(error: unknown): string {
+  return (isError(error) ? `${error.name}: ${error.message}` : inspect(error)).toWellFormed()
+}
+
+/** Returns the stack traces of an error and its causes. Other properties could contain secrets. */
+export function stackTrace(error: unknown, depth = 5): string {
+  if (!isError(error)) return inspect(error)
+  const stack = error.stack ?? summarize(error)
+  if (error.cause === undefined || depth === 0) return stack
+  return `${stack}\ncaused by ${stackTrace(error.cause, depth - 1)}`
+}
+
+function isError(value: unknown): value is Error {
+  return value instanceof Error || types.isNativeError(value)
+}

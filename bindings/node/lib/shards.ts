@@ -1,0 +1,115 @@
+import { expect, hasMethods, text } from './arguments.js'
+import type { Bridge, Grant } from './bridge.js'
+import { InvalidError } from './errors.js'
+import { fence, type PostgresClient } from './fence.js'
+import { Lease } from './lease.js'
+
+/** A fixed list of item names, or a function that returns the current list. */
+export type ItemSource = Iterable<string> | (() => Iterable<string> | PromiseLike<Iterable<string>>)
+
+/** A lease with a checkpoint that passes from one owner to the next. */
+export class CheckpointedLease extends Lease {
+  /**
+   * Returns the checkpoint, or `undefined` if none has been saved. A checkpoint that is an integer
+   * beyond `Number.MAX_SAFE_INTEGER` is returned as a `bigint`.
+   *
+   * @throws {InvalidError} If the stored text isn't JSON.
+   */
+  async load<T = unknown>(): Promise<T | undefined> {
+    return this.#decode(await this.request({ load: { lease: this.handle } })) as T | undefined
+  }
+
+  /**
+   * Saves a JSON value or a `bigint` as the checkpoint. After a crash, the next owner repeats any
+   * work done since the last save.
+   *
+   * @throws {LeaseLostError} If the lease is lost.
+   */
+  async save(position: unknown): Promise<void> {
+    await this.request({ save: { lease: this.handle, position: encode(position) } })
+  }
+
+  /** Fences the client's transaction as `fence` does, and reads the checkpoint in it. */
+  async loadIn<T = unknown>(client: PostgresClient): Promise<T | undefined> {
+    return this.#decode(await fence(this, client, 'load')) as T | undefined
+  }
+
+  /** Fences the client's transaction, and saves the checkpoint atomically with your writes. */
+  async saveIn(client: PostgresClient, position: unknown): Promise<void> {
+    await fence(this, client, { save: encode(position) })
+  }
+
+  #decode(stored: unknown): unknown {
+    if (stored === null) return undefined
+    const json = text(stored, 'the stored checkpoint')
+    try {
+      const value: unknown = JSON.parse(json)
+      return /^-?\d+$/.test(json) && !Number.isSafeInteger(value) ? BigInt(json) : value
+    } catch (cause) {
+      throw new InvalidError(`the checkpoint of \`${this.key}\` isn't valid JSON`, { cause })
+    }
+  }
+}
+
+/** A shard that this member owns. */
+export class Shard extends CheckpointedLease {
+  /** The shard's number, from 0 to `count - 1`. */
+  readonly id: number
+  /** The number of shards in the keyspace. */
+  readonly count: number
+
+  /** @internal */
+  constructor(bridge: Bridge, grant: Grant) {
+    super(bridge, grant)
+    const { id, count } = grant as Grant & { id: number; count: number }
+    this.id = id
+    this.count = count
+  }
+
+  /** Returns whether `key` hashes to this shard. Every language uses the same hash. */
+  owns(key: string): boolean {
+    return this.bridge.call({ owns: { lease: this.handle, key: text(key, 'key') } }) as boolean
+  }
+}
+
+/** A named item that this member owns. */
+export class Item extends CheckpointedLease {
+  /** The name that the source listed. */
+  readonly name: string
+
+  /** @internal */
+  constructor(bridge: Bridge, grant: Grant) {
+    super(bridge, grant)
+    this.name = (grant as Grant & { name: string }).name
+  }
+}
+
+/** Checks a list of item names. A mistake must not become an empty list, which stops every item. */
+export function itemNames(names: unknown): string[] {
+  const isList = typeof names === 'object' && hasMethods(names, Symbol.iterator)
+  expect(isList, 'item names', 'an array or another iterable of strings')
+  return Array.from(names as Iterable<unknown>, name => text(name, 'each item name'))
+}
+
+function encode(position: unknown): string {
+  if (typeof position === 'bigint') return position.toString()
+  let json: string | undefined
+  try {
+    json = JSON.stringify(position, rejectLossyValues)
+  } catch (cause) {
+    throw new InvalidError('a checkpoint must be a JSON value', { cause })
+  }
+  expect(typeof json === 'string', 'a checkpoint', 'a JSON value')
+  return json
+}
+
+/** These values would be saved as `null` or `{}`, which would silently reset the position. */
+function rejectLossyValues(_key: string, value: unknown): unknown {
+  if (typeof value === 'number' && !Number.isFinite(value)) {
+    throw new TypeError(`cannot serialize ${String(value)}`)
+  }
+  if (value instanceof Promise || value instanceof Map || value instanceof Set) {
+    throw new TypeError(`cannot serialize a ${value.constructor.name}`)
+  }
+  return value
+}

@@ -1,0 +1,90 @@
+import type { Bridge, Request } from './bridge.js'
+import { ClosedError } from './errors.js'
+
+type Decode<T> = (item: unknown, payload: Buffer) => T
+
+/**
+ * A subscription or watch, to read with `for await`. It ends when you leave the loop, call `close`,
+ * or close the node.
+ */
+export class Stream<T> implements AsyncIterableIterator<T>, AsyncDisposable {
+  readonly #bridge: Bridge
+  readonly #decode: Decode<T>
+  readonly #signal?: AbortSignal
+  readonly #opened: Promise<unknown>
+  readonly #onAbort = () => this.close()
+  #id?: number
+  #items: T[] = []
+  #fetching?: Promise<void>
+  #isClosed = false
+
+  /** @internal */
+  constructor(bridge: Bridge, source: Request, signal?: AbortSignal, decode?: Decode<T>) {
+    this.#bridge = bridge
+    this.#decode = decode ?? (item => item as T)
+    this.#signal = signal
+    this.#opened = bridge.run({ open: source }, signal, id => (this.#id = id))
+    // `next` reports the error.
+    this.#opened.catch(() => signal?.removeEventListener('abort', this.#onAbort))
+    signal?.addEventListener('abort', this.#onAbort)
+  }
+
+  /** @internal */
+  async opened(): Promise<this> {
+    await this.#opened
+    return this
+  }
+
+  /** Waits for the next item. */
+  async next(): Promise<IteratorResult<T, undefined>> {
+    while (!this.#isClosed && this.#items.length === 0) await (this.#fetching ??= this.#fetch())
+    this.#signal?.throwIfAborted()
+    if (this.#isClosed) return { done: true, value: undefined }
+    return { done: false, value: this.#items.shift() as T }
+  }
+
+  /** Ends the stream, and discards any unread items. */
+  close(): void {
+    if (this.#isClosed) return
+    this.#isClosed = true
+    this.#items = []
+    this.#signal?.removeEventListener('abort', this.#onAbort)
+    if (this.#id !== undefined) this.#bridge.call({ cancel: { id: this.#id } })
+  }
+
+  /** Closes the stream when a `for await` loop exits early. */
+  return(): Promise<IteratorResult<T, undefined>> {
+    this.close()
+    return Promise.resolve({ done: true, value: undefined })
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this
+  }
+
+  /** Closes the stream at the end of an `await using` block. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.return()
+  }
+
+  async #fetch(): Promise<void> {
+    try {
+      await this.#opened
+      this.#items = await this.#nextBatch()
+      if (this.#items.length === 0) this.close()
+    } catch (error) {
+      this.close()
+      if (!(error instanceof ClosedError)) throw error
+    } finally {
+      this.#fetching = undefined
+    }
+  }
+
+  #nextBatch(): Promise<T[]> {
+    return new Promise((resolve, reject) => {
+      const decode = (items: unknown, payloads: Buffer[]) =>
+        resolve(payloads.map((payload, i) => this.#decode((items as unknown[])[i], payload)))
+      this.#bridge.start({ next: { stream: this.#id } }, { resolve: decode, reject })
+    })
+  }
+}

@@ -1,0 +1,93 @@
+//! Exposes [`coordinator_bridge::Bridge`] to the TypeScript code in `lib/`.
+//!
+//! The addon has no global state, so each worker thread can load it independently.
+#![allow(
+    clippy::needless_pass_by_value,
+    reason = "napi passes arguments by value"
+)]
+#![allow(missing_docs, reason = "napi generates undocumented functions")]
+
+use std::sync::Arc;
+
+use napi::bindgen_prelude::{Buffer, Function};
+use napi::threadsafe_function::ThreadsafeFunctionCallMode;
+use napi::{Env, Error, Result};
+use napi_derive::napi;
+
+/// One node and its thread. Handles and tokens are below 2^53, so they cross as numbers.
+#[napi]
+pub struct Bridge {
+    inner: Arc<coordinator_bridge::Bridge>,
+}
+
+/// An event as JSON, and the payloads of any messages in it.
+#[napi(object, object_from_js = false)]
+pub struct Event {
+    pub json: String,
+    pub payloads: Vec<Buffer>,
+}
+
+#[napi]
+impl Bridge {
+    /// Starts the thread. `wake` runs on the event loop when events are ready, and doesn't keep the
+    /// loop alive.
+    #[napi(constructor, catch_unwind)]
+    pub fn new(env: Env, wake: Function<(), ()>) -> Result<Self> {
+        let wake = wake.build_threadsafe_function().weak::<true>().build()?;
+        let bridge = coordinator_bridge::Bridge::new(move || {
+            // This only fails while the environment is shutting down.
+            wake.call((), ThreadsafeFunctionCallMode::NonBlocking);
+        });
+        let inner = Arc::new(bridge.map_err(to_js)?);
+        // Hooks run in reverse order, so the thread is joined before Node frees `wake`.
+        env.add_env_cleanup_hook(Arc::downgrade(&inner), |bridge| {
+            if let Some(bridge) = bridge.upgrade() {
+                bridge.stop();
+            }
+        })?;
+        Ok(Self { inner })
+    }
+
+    /// Starts an operation, and returns its handle.
+    #[napi(catch_unwind)]
+    pub fn start(&self, operation: String, payload: Option<&[u8]>) -> Result<i64> {
+        let payload = payload.unwrap_or_default().to_vec();
+        let handle = self.inner.start(&operation, payload).map_err(to_js)?;
+        Ok(handle.cast_signed())
+    }
+
+    /// Makes a request that needs no I/O.
+    #[napi(catch_unwind)]
+    pub fn call(&self, call: String) -> Result<String> {
+        self.inner.call(&call).map_err(to_js)
+    }
+
+    /// Returns a lease's fencing token, after checking the lease against the clock.
+    #[napi(catch_unwind)]
+    pub fn token(&self, lease: i64) -> Result<i64> {
+        let token = self.inner.token(lease.cast_unsigned()).map_err(to_js)?;
+        Ok(token.cast_signed())
+    }
+
+    /// Returns the queued events, and resets the stall timer.
+    #[napi(catch_unwind)]
+    pub fn take_events(&self) -> Result<Vec<Event>> {
+        let events = self.inner.take_events().map_err(to_js)?;
+        let events = events.into_iter().map(|event| Event {
+            json: event.json,
+            payloads: event.payloads.iter().map(|it| it.to_vec().into()).collect(),
+        });
+        Ok(events.collect())
+    }
+
+    /// Releases every lease and joins the thread.
+    #[napi(catch_unwind)]
+    pub fn stop(&self) {
+        self.inner.stop();
+    }
+}
+
+/// The message is JSON, which `lib/errors.ts` turns into a typed error.
+fn to_js(error: coordinator_bridge::Error) -> Error {
+    Error::from_reason(error.to_string())
+}

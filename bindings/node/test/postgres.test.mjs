@@ -1,0 +1,110 @@
+import assert from 'node:assert/strict'
+
+import { LeaseLostError } from 'coordinator-fleet'
+import { Pool } from 'pg'
+
+import { aborted, firstResult, next, setting, test, until } from './support/harness.mjs'
+import { POSTGRES, postgresClient, usePostgres } from './support/stores.mjs'
+
+async function setUp(t, parameters) {
+  const store = await usePostgres(t, parameters)
+  return { ...store, node: await t.connect({ ttl: 10_000 }), client: await postgresClient(t) }
+}
+
+test('fence requires a transaction, even if the client cannot report one', POSTGRES, async t => {
+  const { node, client } = await setUp(t)
+  const pool = new Pool({ connectionString: setting('POSTGRES_URL') })
+  t.defer(() => pool.end())
+  await node.lock('a', async held => {
+    await assert.rejects(held.fence(pool), /InvalidError.*not a pool/)
+    await assert.rejects(held.fence(), /InvalidError.*`pg` client/)
+    for (const connection of [client, { query: query => client.query(query) }]) {
+      await assert.rejects(held.fence(connection), /InvalidError.*BEGIN/)
+      await client.query('begin')
+      await held.fence(connection)
+      await assert.rejects(client.query('select 1 / 0'))
+      await assert.rejects(held.fence(connection), { code: '25P02' })
+      await client.query('rollback')
+    }
+  })
+})
+
+test('the server rejects a fence that arrives after a takeover', POSTGRES, async t => {
+  const { node, client } = await setUp(t)
+  const held = await node.lock('a')
+  const delayed = {
+    async query(query) {
+      await held.release()
+      return node.lock('a', () => client.query(query))
+    },
+  }
+  await client.query('begin')
+  await assert.rejects(held.fence(delayed), LeaseLostError)
+  assert.equal((await client.query('commit')).command, 'ROLLBACK')
+})
+
+test('saveIn commits or rolls back with the transaction', POSTGRES, async t => {
+  const { node, client } = await setUp(t)
+  const work = async lease => {
+    for (const [end, expected] of [
+      ['rollback', undefined],
+      ['commit', 7],
+    ]) {
+      await client.query('begin')
+      assert.equal(await lease.loadIn(client), undefined)
+      await lease.saveIn(client, 7)
+      assert.equal(await lease.loadIn(client), 7)
+      await client.query(end)
+      assert.equal(await lease.load(), expected)
+    }
+  }
+  await firstResult(it => node.shards('orders', { count: 1 }, it), work)
+  await firstResult(it => node.items('tenants', ['acme'], it), work)
+})
+
+test('a checkpoint that is not JSON is an error', POSTGRES, async t => {
+  const { node, client, schema } = await setUp(t)
+  await firstResult(
+    work => node.shards('orders', { count: 1 }, work),
+    async shard => {
+      await client.query(`select ${schema}.save_in($1, $2, '0/16B3748')`, [shard.key, shard.token])
+      await assert.rejects(shard.load(), /InvalidError.*isn't valid JSON/)
+    },
+  )
+})
+
+test('terminated sessions abort the work, and the node recovers', POSTGRES, async t => {
+  const { node, admin, schema } = await setUp(t)
+  const terms = []
+  node.election('e', term => {
+    terms.push({ token: term.token, signal: term.signal })
+    return term.waitForDrain()
+  })
+  await until(() => terms.length)
+  const held = await node.lock('a')
+  const { signal } = held
+  await admin.query(
+    'select pg_terminate_backend(pid) from pg_stat_activity where starts_with(application_name, $1)',
+    [schema],
+  )
+  await Promise.all([aborted(signal), aborted(terms[0].signal)])
+  await assert.rejects(held.release(), LeaseLostError)
+  await until(() => terms.at(-1).token > terms[0].token)
+})
+
+test('a durable subscription resumes from a cursor', POSTGRES, async t => {
+  const { node } = await setUp(t, { spill: 'always', cursors: 'counter' })
+  for (const text of ['one', 'two']) await node.publish('t', text)
+  const first = await next(await node.subscribe('t', { start: 'oldest' }))
+  const second = await next(await node.subscribe('t', { start: { after: first.cursor } }))
+  assert.deepEqual([first.text, second.text], ['one', 'two'])
+})
+
+test('a channel subscription receives NOTIFY', POSTGRES, async t => {
+  const { node, client, schema } = await setUp(t)
+  const messages = await node.subscribe(schema, { channel: true })
+  await client.query(`notify ${schema}, 'from SQL'`)
+  assert.equal((await next(messages)).text, 'from SQL')
+  await node.publish(schema, 'from Node', { channel: true })
+  assert.equal((await next(messages)).text, 'from Node')
+})

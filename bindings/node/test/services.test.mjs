@@ -1,0 +1,182 @@
+import assert from 'node:assert/strict'
+import { setTimeout as sleep } from 'node:timers/promises'
+
+import { InvalidError } from 'coordinator-fleet'
+
+import { aborted, firstResult, gate, next, SHORT_TTL, test, until } from './support/harness.mjs'
+
+const idle = lease => lease.waitForDrain()
+
+test('a closing leader drains before the standby takes over', async t => {
+  const [a, b] = [await t.connect(), await t.connect()]
+  const terms = b.watchLeader('e')
+  const events = []
+  const service = a.election('e', async term => {
+    events.push('started')
+    for await (const _ of term.every(10)) term.check()
+    events.push('drained')
+  })
+  const first = await next(terms, term => term?.leader === a.id)
+  await until(() => events.length)
+  const takeover = firstResult(
+    work => b.election('e', work),
+    () => events.push('took over'),
+  )
+  await Promise.all([a.close(), service.done, takeover])
+  assert.deepEqual(events, ['started', 'drained', 'took over'])
+  assert.ok((await next(terms, term => term?.leader === b.id)).token > first.token)
+})
+
+test('a leader campaigns again after throwing, and resigns by returning', async t => {
+  const node = await t.connect()
+  let terms = 0
+  const service = node.election('e', () => {
+    if (++terms === 1) throw new Error('boom', { cause: new Error('root') })
+  })
+  await service.done
+  assert.equal(terms, 2)
+  await t.logged(/^error: .*boom.*services\.test\.mjs.*caused by Error: root/s)
+})
+
+test('work can throw any value', async t => {
+  const node = await t.connect()
+  const values = [undefined, null, Symbol(), Object.create(null), new Error('\ud800')]
+  const results = values.map(async (value, i) => {
+    let terms = 0
+    await node.election(`e${i}`, () => ++terms === 1 && Promise.reject(value)).done
+    assert.equal(terms, 2)
+  })
+  await Promise.all(results)
+})
+
+test('stop aborts the work and waits for it', async t => {
+  const node = await t.connect()
+  const started = gate()
+  let hasStopped = false
+  const service = node.election('e', async term => {
+    started.resolve()
+    await aborted(term.signal)
+    await node.publish('cleanup', '')
+    hasStopped = true
+  })
+  await started
+  await service.stop()
+  assert.ok(hasStopped)
+})
+
+test('drainSignal interrupts a wait without failing the work', async t => {
+  const node = await t.connect()
+  const started = gate()
+  node.election('e', async term => {
+    started.resolve()
+    await sleep(60_000, null, { signal: term.drainSignal })
+  })
+  await started
+  await node.close()
+  assert.deepEqual(t.logs, [])
+})
+
+test('a schedule retries a run that fails or times out', async t => {
+  const node = await t.connect()
+  const runs = []
+  const options = { name: 'job', retries: 2, retryDelay: 10, timeout: 1000 }
+  node.schedule('@every 4s', options, async run => {
+    runs.push(run)
+    if (run.attempt === 1) throw new Error('boom')
+    if (run.attempt === 2) await aborted(run.signal)
+  })
+  const { due, manual } = await until(() => runs.find(run => run.attempt === 3))
+  const attempts = runs.filter(run => run.due.getTime() === due.getTime()).map(run => run.attempt)
+  assert.deepEqual([attempts, due.getTime() % 4000, manual], [[1, 2, 3], 0, false])
+})
+
+test('stopping a schedule lets its run finish', async t => {
+  const node = await t.connect()
+  let token
+  const service = node.schedule('@every 1s', { name: 'job' }, async run => {
+    service.stop()
+    await node.lock('other', () => {})
+    token = run.token
+  })
+  await service.done
+  assert.ok(token > 0)
+})
+
+test('shards move to a new member with their final checkpoints', async t => {
+  const [a, b] = [await t.connect({ ttl: 5000 }), await t.connect({ ttl: 5000 })]
+  const starts = []
+  const serve = node =>
+    node.shards('orders', { count: 4 }, async shard => {
+      starts.push({ count: shard.count, owns: shard.owns('key'), loaded: await shard.load() })
+      await shard.waitForDrain()
+      await shard.save(node.id)
+    })
+  serve(a)
+  await until(() => starts.length === 4)
+  assert.equal(starts.filter(it => it.owns).length, 1)
+  assert.ok(starts.splice(0).every(it => it.count === 4 && it.loaded === undefined))
+  serve(b)
+  await until(() => starts.length === 2)
+  assert.deepEqual(
+    starts.map(it => it.loaded),
+    [a.id, a.id],
+  )
+})
+
+test('checkpoints round-trip, and values that JSON would lose are rejected', async t => {
+  const node = await t.connect({ ttl: 5000 })
+  await firstResult(
+    work => node.shards('orders', { count: 1 }, work),
+    async shard => {
+      for (const value of [0, '', '7', null, false, 1.5, 2n ** 64n - 1n, { a: ['é\0'] }]) {
+        await shard.save(value)
+        assert.deepEqual(await shard.load(), value)
+      }
+      for (const value of [undefined, NaN, [Infinity], new Map(), gate(), idle, 'x'.repeat(1e6)]) {
+        await assert.rejects(shard.save(value), InvalidError)
+      }
+    },
+  )
+})
+
+test('a shard that throws appears in health and restarts', async t => {
+  const node = await t.connect({ ttl: SHORT_TTL })
+  let starts = 0
+  node.shards('orders', { count: 1 }, () => {
+    throw new Error(`boom ${++starts}`)
+  })
+  await until(() => starts > 1 && node.health().failures.some(it => /boom/.test(it.error)))
+})
+
+test('a wrong shard count is logged, and rejects `done` only for those who await it', async t => {
+  const [a, b] = [await t.connect({ ttl: 5000 }), await t.connect({ ttl: 5000 })]
+  await firstResult(
+    work => a.shards('orders', { count: 2 }, work),
+    () => {},
+  )
+  const service = b.shards('orders', { count: 3 }, idle)
+  await t.logged(/^error: keyspace `orders` stopped/)
+  await assert.rejects(service.done, InvalidError)
+})
+
+test('items follow their source, and keep running while it fails', async t => {
+  const node = await t.connect({ ttl: 5000 })
+  const events = []
+  let names = ['a', 'b']
+  node.items(
+    'tenants',
+    async () => names,
+    { refreshEvery: 200 },
+    async item => {
+      events.push(`start ${item.name}`)
+      await item.waitForDrain()
+      events.push(`stop ${item.name}`)
+    },
+  )
+  await until(() => events.length === 2)
+  names = { rows: [] }
+  await t.logged(/listing item set `tenants` failed.*must be an array/)
+  names = new Set(['b', 'c'])
+  await until(() => events.length >= 4)
+  assert.deepEqual(events.sort(), ['start a', 'start b', 'start c', 'stop a'])
+})

@@ -1,0 +1,64 @@
+"""Locks, leader election, schedules and sharding on the database you already run.
+
+This module is the asyncio API; start with `connect`. The blocking API is `coordinator_fleet.sync`.
+Durations are in seconds, and logs go to the `coordinator_fleet` logger. To see info or debug logs,
+set its level before the node starts.
+"""
+
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+from ._core.errors import (
+    BadCheckpoint,
+    Closed,
+    CoordinatorError,
+    Forked,
+    Invalid,
+    LeaseLost,
+    Timeout,
+    Unavailable,
+)
+from ._core.values import Failure, Gap, Health, Leader, Member, Message
+from ._native import __version__ as __version__
+
+__all__ = [
+    "BadCheckpoint",
+    "Closed",
+    "CoordinatorError",
+    "Failure",
+    "Forked",
+    "Gap",
+    "Health",
+    "Invalid",
+    "Item",
+    "Leader",
+    "Lease",
+    "LeaseLost",
+    "Lock",
+    "Member",
+    "Message",
+    "Node",
+    "Permit",
+    "Run",
+    "Shard",
+    "Stream",
+    "Timeout",
+    "Unavailable",
+    "connect",
+    "sync",
+]
+
+if TYPE_CHECKING:
+    from . import sync
+    from ._asyncio import Item, Lease, Lock, Node, Permit, Run, Shard, Stream, connect
+else:
+    # Each API loads on first use, so blocking programs don't pay for importing asyncio.
+    def __getattr__(name):
+        if name == "sync":
+            return import_module(".sync", __name__)
+        if name in __all__:
+            return getattr(import_module("._asyncio", __name__), name)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
+    def __dir__():
+        return [*__all__, "__version__"]

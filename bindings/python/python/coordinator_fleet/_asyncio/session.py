@@ -1,0 +1,146 @@
+"""Runs a session on an event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Coroutine
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from .._core.errors import Invalid
+from .._core.operation import Operation
+from .._core.protocol import Fields
+from .._core.session import Callback, Service, Session
+from .cancellation import CancelScope
+
+if TYPE_CHECKING:
+    from .leases import Lease
+
+# How long `close` waits for canceled tasks to clean up.
+_CLEANUP_TIMEOUT = 1
+
+
+class LoopSession(Session):
+    """Handles events on the loop that runs the work, so that a hung loop loses its leases."""
+
+    def __init__(self, options: Fields, credentials: Callback | None) -> None:
+        self.loop = asyncio.get_running_loop()
+        self._tasks: set[asyncio.Task[None]] = set()
+        super().__init__(options, credentials)
+        self.loop.add_reader(self.bridge.fileno(), self.dispatch)
+        self._spawn(self._close_with_loop(), "node")
+
+    def check_loop(self) -> None:
+        """Raise unless the caller is in the process and event loop that started the node."""
+        self.check_process()
+        if asyncio.get_running_loop() is not self.loop and not self.is_stopped:
+            raise Invalid("the node was started on a different event loop")
+
+    async def wait(self, operation: Operation) -> Any:
+        """Return an operation's result. Canceling the wait leaves the operation running."""
+        if not operation.done:
+            future = self.loop.create_future()
+            wake = partial(_resolve, future)
+            operation.add_callback(wake)
+            try:
+                await future
+            finally:
+                operation.remove_callback(wake)
+        return operation.result()
+
+    async def run(self, request: str, payload: bytes = b"") -> Any:
+        """Return a request's result. Canceling the wait cancels the request."""
+        self.check_loop()
+        operation = self.start(request, payload)
+        try:
+            return await self.wait(operation)
+        except asyncio.CancelledError:
+            self.cancel(operation)
+            raise
+
+    async def close(self, *, log_only: bool) -> None:
+        """Close the node, and wait for that unless the caller's own lease would prevent it."""
+        if self.is_inherited:
+            return
+        if self.loop.is_closed():
+            self.retire()
+            return
+        self.check_loop()
+        self.drain()
+        if not self.is_held_by(asyncio.current_task()):
+            await self.wait(self.closed)
+            if self._tasks:
+                await asyncio.wait(self._tasks, timeout=_CLEANUP_TIMEOUT)
+            self.report_close(log_only=log_only)
+
+    async def _close_with_loop(self) -> None:
+        try:
+            await self.wait(self.closed)
+        except asyncio.CancelledError:
+            # `asyncio.run` cancels every task, and waits for them before it closes the loop.
+            if not self.is_inherited:
+                self.drain()
+                await self.wait(self.closed)
+            raise
+
+    def _spawn(self, coroutine: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
+        # Bypass the task factory, since an eager task would run before its lease has an owner.
+        task = asyncio.Task(coroutine, loop=self.loop, name=f"coordinator {name}")
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    def _spawn_work(self, service: Service, lease: Lease) -> None:
+        async def work() -> None:
+            lease.check()
+            await service.work(lease)
+
+        task = self._spawn(work(), lease.key)
+        lease._owner, lease._scope = task, CancelScope(task)
+        # Unlike a `finally` clause, this also runs if the task is canceled before it starts.
+        task.add_done_callback(partial(self._on_work_done, lease))
+
+    def _on_work_done(self, lease: Lease, task: asyncio.Task[None]) -> None:
+        if task.cancelled():
+            self.finish(lease, asyncio.CancelledError())
+        elif (error := task.exception()) is not None:
+            self.fail(lease, error)
+        else:
+            self.finish(lease)
+
+    def _spawn_callback(self, handle: int, callback: Callback) -> None:
+        self._spawn(self._reply(handle, callback), callback.name)
+
+    async def _reply(self, handle: int, callback: Callback) -> None:
+        function = callback.function
+        try:
+            is_async = inspect.iscoroutinefunction(function)
+            value = function() if is_async else await asyncio.to_thread(function)
+            if inspect.isawaitable(value):
+                value = await value
+            self.call("reply", id=handle, value=callback.convert(value))
+        except asyncio.CancelledError:
+            self.call("reply", id=handle, error="the callback was canceled")
+            raise
+        except Exception as error:
+            self.reject(handle, callback, error)
+
+    def _on_lost(self, lease: Lease) -> None:
+        lease._scope.cancel()
+
+    def _on_stopped(self) -> None:
+        if not self.loop.is_closed():
+            self.loop.remove_reader(self.bridge.fileno())
+            for task in self._tasks:
+                task.cancel()
+
+    def _on_exit(self) -> None:
+        # A loop that is still running belongs to a daemon thread, and isn't safe to touch.
+        if not self.loop.is_running():
+            self.retire()
+
+
+def _resolve(future: asyncio.Future[None]) -> None:
+    if not future.done() and not future.get_loop().is_closed():
+        future.set_result(None)

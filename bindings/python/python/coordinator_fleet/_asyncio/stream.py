@@ -1,0 +1,46 @@
+"""The asyncio iterator for subscriptions and watches."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from contextlib import suppress
+from typing import Any
+
+from .._core.errors import Closed
+from .._core.streams import BaseStream, T
+from .session import LoopSession
+
+
+class Stream(BaseStream[LoopSession, T]):
+    """An async iterator that ends when it or its node is closed. Canceling a read loses nothing.
+
+    Use `async with` or `await` to make sure that a subscription is active before you continue.
+    """
+
+    def __await__(self) -> Generator[Any, None, Stream[T]]:
+        return self.__aenter__().__await__()
+
+    async def __aenter__(self) -> Stream[T]:
+        try:
+            self._session.check_loop()
+            await self._session.wait(self._opened)
+        except BaseException:
+            self.close()
+            raise
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
+
+    def __aiter__(self) -> Stream[T]:
+        return self
+
+    async def __anext__(self) -> T:
+        if not self._items:
+            self._session.check_loop()
+            with suppress(Closed):
+                while operation := self._fill():
+                    await self._session.wait(operation)
+        if not self._items:
+            raise StopAsyncIteration
+        return self._items.popleft()

@@ -1,0 +1,143 @@
+"""The parts of a lease that never wait."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
+
+from .._native import BridgeError
+from .errors import BadCheckpoint, Invalid
+from .protocol import Fields, encode, to_json, translate
+from .session import Session
+
+if TYPE_CHECKING:
+    from datetime import datetime
+
+SessionT = TypeVar("SessionT", bound=Session)
+
+
+class BaseLease(Generic[SessionT]):
+    """The lease methods that return immediately. Any thread may call them."""
+
+    def __init__(self, session: SessionT, fields: Fields) -> None:
+        self._session = session
+        self._fields = fields
+        self._handle: int = fields["handle"]
+        # The task or thread that runs the work.
+        self._owner: object = None
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.key!r}>"
+
+    @property
+    def key(self) -> str:
+        """The lease's key in the store."""
+        return str(self._fields["key"])
+
+    @property
+    def token(self) -> int:
+        """The fencing token, which is higher than every previous holder's.
+
+        Each read checks the clock and raises `LeaseLost` if the lease has ended, so read it again
+        for each write.
+        """
+        try:
+            return self._session.bridge.token(self._handle)
+        except BridgeError as error:
+            raise translate(error) from None
+
+    def check(self) -> None:
+        """Raise `LeaseLost` if the lease has ended. This doesn't contact the store."""
+        _ = self.token
+
+    @property
+    def trust_left(self) -> float:
+        """The seconds that the lease remains valid without a renewal, or 0 if it has ended."""
+        return float(self._session.call("trust_left", lease=self._handle))
+
+    @property
+    def draining(self) -> bool:
+        """Whether the work should wrap up for a shutdown or handoff. Can raise `LeaseLost`."""
+        return bool(self._session.call("is_draining", lease=self._handle))
+
+    def progress(self) -> None:
+        """Reset the timer of the lock's or service's `stall_limit`. Can raise `LeaseLost`."""
+        self._session.call("progress", lease=self._handle)
+
+    def _request(self, name: str, **fields: object) -> str:
+        self.check()
+        return encode(name, lease=self._handle, **fields)
+
+
+class BasePermit(BaseLease[SessionT]):
+    """The attributes of a semaphore's permit."""
+
+    @property
+    def slot(self) -> int:
+        """The permit's number, from 0 to `limit - 1`. Tokens increase per slot."""
+        return int(self._fields["slot"])
+
+
+class BaseRun(BaseLease[SessionT]):
+    """The attributes of a scheduled run."""
+
+    @property
+    def due(self) -> datetime:
+        """When the run was due, in UTC. Retries have the same due time."""
+        from datetime import datetime, timezone
+
+        return datetime.fromtimestamp(self._fields["due"] / 1000, timezone.utc)
+
+    @property
+    def attempt(self) -> int:
+        """The attempt number, starting at 1."""
+        return int(self._fields["attempt"])
+
+    @property
+    def manual(self) -> bool:
+        """Whether an operator started this run with `coordinator schedule run`."""
+        return bool(self._fields["manual"])
+
+
+class BaseShard(BaseLease[SessionT]):
+    """The attributes of a shard."""
+
+    @property
+    def id(self) -> int:
+        """The shard's number, from 0 to `count - 1`."""
+        return int(self._fields["id"])
+
+    @property
+    def count(self) -> int:
+        """The number of shards in the keyspace."""
+        return int(self._fields["count"])
+
+    def owns(self, key: str) -> bool:
+        """Return whether `key` maps to this shard. The mapping is the same in every language."""
+        return bool(self._session.call("owns", lease=self._handle, key=key))
+
+
+class BaseItem(BaseLease[SessionT]):
+    """The attributes of an item."""
+
+    @property
+    def name(self) -> str:
+        """The item's name."""
+        return str(self._fields["name"])
+
+
+def encode_position(position: object) -> str:
+    """Convert a position to the text of a checkpoint."""
+    try:
+        return to_json(position)
+    except (TypeError, ValueError) as error:
+        raise Invalid(f"cannot save the position: {error}") from None
+
+
+def decode_position(key: str, text: str | None, default: object) -> Any:
+    """Parse a checkpoint, or return `default` if there is none."""
+    try:
+        return default if text is None else json.loads(text)
+    except json.JSONDecodeError as error:
+        message = f"the checkpoint for `{key}` is not JSON: {error.doc[:80]!r}"
+        raise BadCheckpoint(message, error.doc) from None

@@ -1,0 +1,157 @@
+"""The node's lock methods, and the state of a lock's context manager."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from typing import Any, Generic, TypeVar
+
+from .lease import BaseLease, SessionT
+from .node import BaseNode
+from .operation import Operation
+from .protocol import encode
+
+LeaseT = TypeVar("LeaseT", bound=BaseLease[Any])
+LockT = TypeVar("LockT")
+TryLockT = TypeVar("TryLockT")
+SemaphoreT = TypeVar("SemaphoreT")
+
+
+class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT]):
+    """Creates locks. Nothing is acquired until you enter one."""
+
+    def lock(
+        self,
+        name: str,
+        *,
+        timeout: float | None = None,
+        ttl: float | None = None,
+        stall_limit: float | None = None,
+    ) -> LockT:
+        """Return an exclusive lock to use as a context manager or decorator. It isn't reentrant.
+
+        Args:
+            name: The lock's name within the group.
+            timeout: How long to wait before raising `Timeout`. Zero makes one attempt, and the
+                default is to wait indefinitely.
+            ttl: Overrides the node's TTL.
+            stall_limit: Lets the lease expire if the work goes this long without calling `progress`
+                or iterating over `every`. Off by default.
+        """
+        return self._lock(_acquire("lock", name, timeout=timeout, ttl=ttl, stall_limit=stall_limit))
+
+    def try_lock(
+        self, name: str, *, ttl: float | None = None, stall_limit: float | None = None
+    ) -> TryLockT:
+        """Like `lock`, but the context manager yields `None` if the lock is held.
+
+        The block runs either way, so check the value.
+        """
+        return self._try_lock(_acquire("lock", name, wait=False, ttl=ttl, stall_limit=stall_limit))
+
+    def semaphore(
+        self,
+        name: str,
+        limit: int,
+        *,
+        timeout: float | None = None,
+        ttl: float | None = None,
+        stall_limit: float | None = None,
+    ) -> SemaphoreT:
+        """Like `lock`, but allows up to `limit` holders (at most 256).
+
+        Every process must use the same limit.
+        """
+        kind = {"semaphore": {"limit": limit}}
+        return self._semaphore(
+            _acquire(kind, name, timeout=timeout, ttl=ttl, stall_limit=stall_limit)
+        )
+
+    def read_lock(
+        self,
+        name: str,
+        *,
+        timeout: float | None = None,
+        ttl: float | None = None,
+        stall_limit: float | None = None,
+    ) -> LockT:
+        """Like `lock`, but allows up to 64 readers while no process holds the `write_lock`."""
+        return self._lock(_acquire("read", name, timeout=timeout, ttl=ttl, stall_limit=stall_limit))
+
+    def write_lock(
+        self,
+        name: str,
+        *,
+        timeout: float | None = None,
+        ttl: float | None = None,
+        stall_limit: float | None = None,
+    ) -> LockT:
+        """Like `lock`, but also excludes holders of the `read_lock`. It is slower to acquire."""
+        return self._lock(
+            _acquire("write", name, timeout=timeout, ttl=ttl, stall_limit=stall_limit)
+        )
+
+    @abstractmethod
+    def _lock(self, request: str) -> LockT: ...
+
+    @abstractmethod
+    def _try_lock(self, request: str) -> TryLockT: ...
+
+    @abstractmethod
+    def _semaphore(self, request: str) -> SemaphoreT: ...
+
+
+def _acquire(kind: object, name: str, *, wait: bool = True, **options: object) -> str:
+    return encode("acquire", kind=kind, name=name, wait=wait, **options)
+
+
+class BaseLock(Generic[SessionT, LeaseT]):
+    """Tracks a lock's open blocks, so that tasks or threads can share one lock object."""
+
+    def __init__(
+        self,
+        node: BaseNode[SessionT],
+        request: str,
+        lease_type: type[LeaseT],
+        *,
+        waits: bool = True,
+    ) -> None:
+        self._node = node
+        self._request = request
+        self._lease_type = lease_type
+        self._waits = waits
+        self._blocks: list[tuple[object, LeaseT | None]] = []
+
+    def _open_block(self, session: SessionT, acquired: Operation, owner: object) -> LeaseT | None:
+        lease = None
+        if acquired.value:
+            lease = self._lease_type(session, acquired.value)
+            lease._owner = owner
+            session.admit(lease)
+        self._blocks.append((owner, lease))
+        return lease
+
+    def _close_block(self, owner: object) -> LeaseT | None:
+        blocks = self._blocks.copy()
+        # Frameworks may enter and exit a block in different tasks or threads.
+        if len(blocks) != 1:
+            blocks = [block for block in blocks if block[0] is owner]
+        if not blocks:
+            raise RuntimeError("a shared lock must be exited by the task or thread that entered it")
+        self._blocks.remove(blocks[-1])
+        return blocks[-1][1]
+
+    def _release(self, lease: LeaseT) -> Operation:
+        """Start the release, which completes even if the caller stops waiting."""
+        session: SessionT = lease._session
+        try:
+            lease.check()
+            return session.start(f'{{"release":{{"lease":{lease._handle}}}}}')
+        except BaseException:
+            session.finish(lease)
+            raise
+        finally:
+            session.forget(lease._handle)
+
+    def _check_can_decorate(self) -> None:
+        if not self._waits:
+            raise TypeError("try_lock cannot be a decorator; use lock(name, timeout=0)")

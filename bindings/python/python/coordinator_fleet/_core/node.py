@@ -1,0 +1,146 @@
+"""A node's settings, and the methods that never wait."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Generic
+
+from .lease import SessionT
+from .protocol import Fields, encode, validate
+from .session import Callback, Service, Session
+from .values import Failure, Health, Member
+
+Login = str | tuple[str, str]
+
+
+class BaseNode(ABC, Generic[SessionT]):
+    """Holds the settings and services, which outlive any one session."""
+
+    def __init__(
+        self,
+        url: str,
+        *,
+        group: str,
+        member: str | None = None,
+        metadata: Mapping[str, str] | None = None,
+        zone: str | None = None,
+        weight: int | None = None,
+        ttl: float | None = None,
+        drain_timeout: float | None = None,
+        stall_limit: float | None = None,
+        wait_for_store: float | None = None,
+        credentials: Callable[[], Login | Awaitable[Login]] | None = None,
+        keep_history: bool = False,
+        drain_on_request: bool = False,
+    ) -> None:
+        """Configure a node without connecting. Durations are in seconds.
+
+        Args:
+            url: `postgres://…`, `redis://…`, `mysql://…`, `sqlite:PATH` or `memory:`.
+            group: The fleet's name. Nodes coordinate only within their group.
+            member: A name that is stable across restarts. Only one process can use it at a time.
+                By default, each start generates a new name.
+            metadata: Entries that other members can read, up to 16 KiB in total.
+            zone: The node's availability zone. Shards are spread across zones.
+            weight: The node's relative share of shards and items. Defaults to 1.
+            ttl: How long leases last without a renewal. Defaults to 10.
+            drain_timeout: How long work may take to finish during a shutdown. Defaults to 10.
+                Shards and items have their own setting.
+            stall_limit: How long the event loop or the GIL may be blocked before the node stops
+                renewing its leases. Defaults to 60 or three TTLs, whichever is longer.
+            wait_for_store: How long to keep trying the first connection. Defaults to 0.
+            credentials: A plain or async function that returns a password or `(user, password)`
+                for each new connection. A plain function runs in a thread.
+            keep_history: Whether to record events for `coordinator history`.
+            drain_on_request: Whether `coordinator drain` may close this node.
+        """
+        if credentials is not None and not callable(credentials):
+            raise TypeError("credentials must be a function that returns the password")
+        self._options: Fields = {
+            "url": url,
+            "group": group,
+            "member": member,
+            "metadata": _copy(metadata),
+            "zone": zone,
+            "weight": weight,
+            "ttl": ttl,
+            "drain_timeout": drain_timeout,
+            "stall_limit": stall_limit,
+            "wait_for_store": wait_for_store,
+            "credentials": credentials is not None,
+            "keep_history": keep_history,
+            "drain_on_request": drain_on_request,
+        }
+        validate(encode("connect", **self._options))
+        self._credentials = (
+            None if credentials is None else Callback("credentials", credentials, _login)
+        )
+        self._services: dict[str, Service] = {}
+        self._session: SessionT | None = None
+
+    def __repr__(self) -> str:
+        return f"<Node group={self.group!r}>"
+
+    @property
+    def id(self) -> str:
+        """This process's member name."""
+        return str(self._connected().connected.value["id"])
+
+    @property
+    def group(self) -> str:
+        """The group's name."""
+        return str(self._options["group"])
+
+    def members(self) -> list[Member]:
+        """Return the group's live members, as last seen by this node."""
+        return [Member(**member) for member in self._connected().call("members")]
+
+    def announce(self, metadata: Mapping[str, str]) -> None:
+        """Replace this member's metadata. The store is updated in the background."""
+        self._connected().call("announce", metadata=_copy(metadata))
+
+    def health(self) -> Health:
+        """Return the node's health, for example for a readiness check."""
+        session = self._connected()
+        if session.is_stopped:
+            return Health(False, True, "left", [], [], None, None)
+        health = session.call("health")
+        failures = {it["name"]: it["error"] for it in health["failures"]} | session.failures
+        health["failures"] = [Failure(*failure) for failure in failures.items()]
+        health["ready"] &= not session.failures
+        return Health(**health)
+
+    def drain(self) -> None:
+        """Start closing the node without waiting. Any thread or signal handler may call this."""
+        if self._session:
+            self._session.drain()
+
+    @abstractmethod
+    def _connected(self) -> SessionT:
+        """Return a session that has joined the group."""
+
+    def _own_session(self) -> SessionT | None:
+        """Return the latest session, unless it failed to connect or belongs to the parent."""
+        session = self._session
+        if session is None or session.is_inherited or session.connected.error:
+            return None
+        return session
+
+    def _start_services(self, session: Session) -> None:
+        session.is_serving = True
+        for service in self._services.copy().values():
+            session.serve(service)
+
+
+def _copy(metadata: object) -> object:
+    return dict(metadata) if isinstance(metadata, Mapping) else metadata
+
+
+def _login(value: object) -> Fields:
+    match value:
+        case str(password):
+            return {"password": password}
+        case (str(user), str(password)):
+            return {"user": user, "password": password}
+    raise TypeError("the callback must return a password or (user, password), as strings")

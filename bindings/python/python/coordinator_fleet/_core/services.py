@@ -1,0 +1,194 @@
+"""The decorators that declare elections, schedules, shards and items."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from typing import Any, ClassVar, Generic, TypeVar
+
+from .errors import Invalid
+from .functions import check_accepts_lease, check_kind
+from .lease import BaseLease, SessionT
+from .node import BaseNode
+from .protocol import CLOSED, encode, exception, validate
+from .session import Callback, Service
+
+LeaseT = TypeVar("LeaseT")
+RunT = TypeVar("RunT")
+ShardT = TypeVar("ShardT")
+ItemT = TypeVar("ItemT")
+ResultT = TypeVar("ResultT")
+
+Decorator = Callable[[Callable[[LeaseT], ResultT]], Callable[[LeaseT], ResultT]]
+
+
+class ServiceMethods(BaseNode[SessionT], Generic[SessionT, LeaseT, RunT, ShardT, ItemT, ResultT]):
+    """Declares services, either before or after the node starts."""
+
+    _is_async: ClassVar[bool]
+    _lease_types: ClassVar[Mapping[str, type[BaseLease[Any]]]]
+
+    def election(
+        self,
+        name: str,
+        *,
+        ttl: float | None = None,
+        priority: int | None = None,
+        drain_timeout: float | None = None,
+        stall_limit: float | None = None,
+    ) -> Decorator[LeaseT, ResultT]:
+        """Run the decorated function with a `Lease` each time this node becomes the leader.
+
+        The node campaigns again after a loss, a handoff or an exception. If the function returns
+        without being asked to drain, the node leaves the election.
+
+        Args:
+            name: The election's name within the group.
+            ttl: Overrides the node's TTL.
+            priority: The leader hands off to a candidate with a higher priority. Defaults to 0.
+            drain_timeout: Overrides the node's drain timeout.
+            stall_limit: Lets the term expire if the work goes this long without calling `progress`
+                or iterating over `every`. Off by default.
+        """
+        return self._declare(
+            "election",
+            name=name,
+            ttl=ttl,
+            priority=priority,
+            drain_timeout=drain_timeout,
+            stall_limit=stall_limit,
+        )
+
+    def schedule(
+        self,
+        cron: str,
+        *,
+        name: str,
+        time_zone: str | None = None,
+        timeout: float | None = None,
+        skip_after: float | None = None,
+        jitter: float | None = None,
+        retries: int | None = None,
+        retry_delay: float | None = None,
+        retry_interrupted: bool = False,
+        spread: bool = False,
+    ) -> Decorator[RunT, ResultT]:
+        """Run the decorated function with a `Run` on one member each time it is due.
+
+        Args:
+            cron: Five crontab fields, six with seconds first, or a shorthand such as `@daily` or
+                `@every 90s`.
+            name: The schedule's name within the group.
+            time_zone: An IANA name such as `Europe/Berlin`. Defaults to UTC.
+            timeout: Ends the lease of an attempt that takes longer than this.
+            skip_after: Skips a run that would start later than this after its due time.
+            jitter: Delays each run by up to this long.
+            retries: How many times to retry after an exception or timeout. Defaults to 0.
+            retry_delay: The first delay between attempts, which then doubles. Defaults to 10.
+            retry_interrupted: Whether to also retry after a crash, shutdown or lost lease. Turn
+                this on if the job is safe to repeat.
+            spread: Whether to give each run to a random member instead of a permanent leader.
+        """
+        return self._declare(
+            "schedule",
+            name=name,
+            cron=cron,
+            time_zone=time_zone,
+            timeout=timeout,
+            skip_after=skip_after,
+            jitter=jitter,
+            retries=retries,
+            retry_delay=retry_delay,
+            retry_interrupted=retry_interrupted,
+            spread=spread,
+        )
+
+    def shards(
+        self,
+        name: str,
+        *,
+        count: int | None = None,
+        grace_period: float | None = None,
+        drain_timeout: float | None = None,
+        stall_limit: float | None = None,
+    ) -> Decorator[ShardT, ResultT]:
+        """Run the decorated function with each `Shard` that this node owns.
+
+        The function should run until its shard drains. After an exception, it restarts with
+        backoff.
+
+        Args:
+            name: The keyspace's name within the group.
+            count: The number of shards, which must be the same on every member. Defaults to 256.
+            grace_period: How long to reserve the shards of a named `member` while it restarts.
+            drain_timeout: How long work may take to finish during a handoff or shutdown.
+            stall_limit: Moves a shard whose work goes this long without using `progress`, `every`,
+                `load` or `save`. Off by default.
+        """
+        return self._declare(
+            "shards",
+            name=name,
+            count=count,
+            grace_period=grace_period,
+            drain_timeout=drain_timeout,
+            stall_limit=stall_limit,
+        )
+
+    def items(
+        self,
+        name: str,
+        names: Iterable[str] | Callable[[], Iterable[str] | Awaitable[Iterable[str]]],
+        *,
+        refresh_every: float | None = None,
+        grace_period: float | None = None,
+        drain_timeout: float | None = None,
+        stall_limit: float | None = None,
+    ) -> Decorator[ItemT, ResultT]:
+        """Run the decorated function with each `Item` that this node owns.
+
+        `names` is either a fixed list, or a plain or async function that is called every
+        `refresh_every` seconds (5 by default). If that function raises, the current items keep
+        running. An empty list stops them all. The other settings are the same as for `shards`.
+        """
+        return self._declare(
+            "items",
+            Callback(f"`{name}` names", names, _list_names) if callable(names) else None,
+            name=name,
+            names=None if callable(names) else _list_names(names),
+            refresh_every=refresh_every,
+            grace_period=grace_period,
+            drain_timeout=drain_timeout,
+            stall_limit=stall_limit,
+        )
+
+    def _declare(
+        self, kind: str, callback: Callback | None = None, **options: object
+    ) -> Decorator[Any, ResultT]:
+        request = validate(encode("serve", **{kind: options}))
+        name = f"{kind}/{options['name']}"
+
+        def decorate(work: Callable[[Any], ResultT]) -> Callable[[Any], ResultT]:
+            check_kind(work, is_async=self._is_async)
+            check_accepts_lease(work)
+            self._add_service(Service(name, request, self._lease_types[kind], work, callback))
+            return work
+
+        return decorate
+
+    def _add_service(self, service: Service) -> None:
+        session = self._own_session()
+        if session and session.is_draining:
+            raise exception(CLOSED)
+        if self._services.setdefault(service.name, service) is not service:
+            raise Invalid(f"service `{service.name}` is already declared on this node")
+        if session and session.is_serving:
+            session.serve(service)
+
+
+def _list_names(names: object) -> list[str]:
+    if isinstance(names, str | bytes) or not isinstance(names, Iterable):
+        raise Invalid(f"names: expected a list of strings, not {type(names).__name__}")
+    listed = list(names)
+    for name in listed:
+        if not isinstance(name, str):
+            raise Invalid(f"names: expected strings, but found {type(name).__name__}")
+    return listed

@@ -1,0 +1,93 @@
+"""Requests and buffering for the bus and for watches."""
+
+from __future__ import annotations
+
+import sys
+from collections import deque
+from collections.abc import Callable
+from typing import Any, Generic, TypeVar
+
+from .errors import Invalid
+from .lease import SessionT
+from .operation import Operation
+from .protocol import Fields, encode, to_json
+from .values import Gap, Leader, Member, Message
+
+T = TypeVar("T")
+
+# The request that opens a stream, and the function that converts each item and its payload.
+Source = tuple[str, Callable[[Any, bytes], T]]
+
+
+class BaseStream(Generic[SessionT, T]):
+    """Buffers one batch. A pending read survives a timeout or cancellation, so no item is lost."""
+
+    def __init__(self, session: SessionT, source: Source[T]) -> None:
+        request, self._convert = source
+        self._session = session
+        self._items: deque[T] = deque()
+        self._reading: Operation | None = None
+        self._is_open = False
+        self._opened = session.start(request)
+        self._is_open = True
+
+    def close(self) -> None:
+        """End the iteration. This also happens when the stream is garbage collected."""
+        if self._is_open:
+            self._is_open = False
+            self._items.clear()
+            self._session.cancel(self._opened)
+
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        if not is_finalizing():
+            self.close()
+
+    def _fill(self) -> Operation | None:
+        """Return the operation to wait for, or `None` if there is an item or the stream ended."""
+        if not self._opened.done or self._opened.error:
+            return self._opened
+        if self._is_open and self._reading and self._reading.done:
+            read, self._reading = self._reading, None
+            self._items.extend(map(self._convert, read.result(), read.payloads))
+            if not self._items:
+                self.close()
+        if self._items or not self._is_open:
+            return None
+        if not self._reading:
+            self._reading = self._session.start(encode("next", stream=self._opened.id))
+        return self._reading
+
+
+def members() -> Source[list[Member]]:
+    """Describe a watch of the member list."""
+    return to_json({"open": "members"}), lambda listed, _: [Member(**it) for it in listed]
+
+
+def leader(name: str) -> Source[Leader | None]:
+    """Describe a watch of an election."""
+    return encode("open", leader={"name": name}), _leader
+
+
+def topic(name: str, after: str | None, oldest: bool, **options: object) -> Source[Message | Gap]:
+    """Describe a subscription. A cursor takes precedence over `oldest`."""
+    start = {"after": after} if after is not None else "oldest" if oldest else None
+    return encode("open", topic={"topic": name, "start": start, **options}), _incoming
+
+
+def to_bytes(payload: object) -> bytes:
+    """Convert a payload for publishing."""
+    if isinstance(payload, str):
+        return payload.encode()
+    if isinstance(payload, bytes | bytearray | memoryview):
+        return bytes(payload)
+    raise Invalid(f"payload: expected bytes or str, not {type(payload).__name__}")
+
+
+def _leader(term: Fields | None, _: bytes) -> Leader | None:
+    return Leader(term["leader"], term["token"]) if term else None
+
+
+def _incoming(item: Fields, payload: bytes) -> Message | Gap:
+    if item["type"] == "gap":
+        return Gap(item["cause"], item["origin"], item["missing"])
+    return Message(payload, item["origin"], item["cursor"])

@@ -1,0 +1,77 @@
+"""Plain data. These are named tuples because `dataclasses` is slow to import."""
+
+import json
+from typing import Any, Literal, NamedTuple
+
+
+class Member(NamedTuple):
+    """A live member of the group."""
+
+    id: str
+    zone: str | None
+    weight: int
+    metadata: dict[str, str]
+
+
+class Leader(NamedTuple):
+    """The member that leads an election, and its term's fencing token."""
+
+    id: str
+    token: int
+
+
+class Message(NamedTuple):
+    """A message from the member `origin`. Only a durable bus sets `cursor`."""
+
+    payload: bytes
+    origin: str
+    cursor: str | None
+
+    @property
+    def text(self) -> str:
+        """The payload, decoded as UTF-8."""
+        return self.payload.decode()
+
+    def json(self) -> Any:
+        """Parse the payload as JSON."""
+        return json.loads(self.payload)
+
+
+class Gap(NamedTuple):
+    """Messages may have been lost, so reload any state that depends on them.
+
+    `origin` is their publisher and `missing` is their number, if known.
+    """
+
+    cause: str
+    origin: str | None
+    missing: int | None
+
+
+class Failure(NamedTuple):
+    """A service that has failed, or a shard or item whose work is failing."""
+
+    name: str
+    error: str
+
+
+class Health(NamedTuple):
+    """A snapshot of the node's health.
+
+    Attributes:
+        ready: Whether the node should pass a readiness check.
+        draining: Whether the node is shutting down.
+        membership: The node's status in its group.
+        work: The names of the work in progress.
+        failures: Failed services and failing work.
+        quarantine: The seconds until a new or restored store starts granting leases.
+        login_refused: The store's error, if it is rejecting the node's credentials.
+    """
+
+    ready: bool
+    draining: bool
+    membership: Literal["member", "joining", "left"]
+    work: list[str]
+    failures: list[Failure]
+    quarantine: float | None
+    login_refused: str | None

@@ -1,0 +1,11 @@
+"""The blocking API, for Django, Flask, Celery and scripts. Start with `Node`.
+
+Exceptions and data types such as `LeaseLost` and `Message` are in `coordinator_fleet`.
+"""
+
+from ._leases import Item, Lease, Permit, Run, Shard
+from ._lock import Lock
+from ._node import Node
+from ._stream import Stream
+
+__all__ = ["Item", "Lease", "Lock", "Node", "Permit", "Run", "Shard", "Stream"]

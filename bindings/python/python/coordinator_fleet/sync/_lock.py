@@ -1,0 +1,65 @@
+"""The blocking context manager for locks and semaphores."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import wraps
+from threading import current_thread
+from typing import Generic, ParamSpec, TypeVar, cast
+
+from .._core.errors import Closed, CoordinatorError
+from .._core.functions import check_kind, check_not_coroutine
+from .._core.locks import BaseLock
+from .._core.operation import Operation
+from ._leases import Lease
+from ._session import ThreadSession
+
+HeldT = TypeVar("HeldT", bound=Lease | None, covariant=True)
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class Lock(BaseLock[ThreadSession, Lease], Generic[HeldT]):
+    """Holds a lease during a `with` block, or during each call to a decorated function.
+
+    If the lease is lost, the block keeps running until it uses the lease or ends, which raises
+    `LeaseLost`. Threads can share and reuse one `Lock`.
+    """
+
+    def __enter__(self) -> HeldT:
+        session, acquiring = self._node._connected(), Operation()
+        try:
+            session.wait(session.start(self._request, operation=acquiring))
+            return cast(HeldT, self._open_block(session, acquiring, current_thread()))
+        except BaseException:
+            session.cancel(acquiring)
+            raise
+
+    def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
+        lease = self._close_block(current_thread())
+        if lease is None:
+            return
+        try:
+            releasing = self._release(lease)
+            # Don't delay Ctrl-C, or block the garbage collector as it destroys a generator.
+            if error is None or isinstance(error, Exception):
+                lease._session.wait(releasing)
+        except Closed:
+            pass  # The work completed under the lease, and the shutdown released it.
+        except CoordinatorError:
+            if error is None:
+                raise
+
+    def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
+        """Decorate a function so that each call holds the lock."""
+        self._check_can_decorate()
+        check_kind(function, is_async=False)
+
+        @wraps(function)
+        def locked(*args: P.args, **kwargs: P.kwargs) -> T:
+            with self:
+                result = function(*args, **kwargs)
+            check_not_coroutine(function, result)
+            return result
+
+        return locked

@@ -1,0 +1,43 @@
+"""The blocking iterator for subscriptions and watches."""
+
+from __future__ import annotations
+
+from .._core.errors import Closed
+from .._core.streams import BaseStream, Source, T
+from ._session import ThreadSession
+
+
+class Stream(BaseStream[ThreadSession, T]):
+    """An iterator and context manager that ends when it or its node is closed.
+
+    Read it from one thread at a time. Any thread may close it.
+    """
+
+    def __init__(self, session: ThreadSession, source: Source[T]) -> None:
+        super().__init__(session, source)
+        session.wait(self._opened)
+
+    def __enter__(self) -> Stream[T]:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def __iter__(self) -> Stream[T]:
+        return self
+
+    def __next__(self) -> T:
+        try:
+            return self.get()
+        except Closed:
+            raise StopIteration from None
+
+    def get(self, timeout: float | None = None) -> T:
+        """Return the next item. Raises `Timeout` if none arrives, or `Closed` at the end."""
+        self._session.check_process()
+        while operation := self._fill():
+            self._session.wait(operation, timeout)
+        try:
+            return self._items.popleft()
+        except IndexError:
+            raise Closed("the stream is closed") from None

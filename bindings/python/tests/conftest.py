@@ -1,0 +1,118 @@
+"""Gives each test its own store, and cleans up its processes."""
+
+import signal
+import uuid
+from contextlib import ExitStack, closing
+from urllib.parse import unquote, urlsplit
+
+import psycopg
+import pymysql
+import pytest
+import redis
+
+from coordinator_fleet import connect, sync
+from support import ROOT, Process, setting
+
+# Background jobs ignore SIGINT, and the child processes would inherit that.
+signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+@pytest.fixture
+def unique():
+    return f"py_{uuid.uuid4().hex[:12]}"
+
+
+@pytest.fixture
+def url(request):
+    return request.getfixturevalue(getattr(request, "param", "memory") + "_url")
+
+
+@pytest.fixture
+def memory_url(unique):
+    return f"memory:{unique}"
+
+
+@pytest.fixture
+def sqlite_url(tmp_path):
+    return f"sqlite:{tmp_path}/fleet.db"
+
+
+@pytest.fixture
+def postgres():
+    with psycopg.connect(setting("POSTGRES_URL"), autocommit=True) as connection:
+        yield connection
+
+
+@pytest.fixture
+def postgres_url(postgres, unique):
+    # Crash detection requires a TTL no longer than the connect timeout.
+    yield server_url(
+        "POSTGRES_URL", f"schema={unique}&application_name={unique}&connect_timeout=30"
+    )
+    postgres.execute(f"drop schema if exists {unique} cascade")
+
+
+@pytest.fixture
+def redis_client():
+    with redis.from_url(setting("REDIS_URL")) as client:
+        yield client
+
+
+@pytest.fixture
+def redis_url(redis_client, unique):
+    yield server_url("REDIS_URL", f"namespace={unique}")
+    for key in redis_client.scan_iter(f"*{unique}*", count=1000):
+        redis_client.delete(key)
+
+
+@pytest.fixture
+def mysql_url(unique):
+    yield server_url("MYSQL_URL", f"prefix={unique}")
+    parts = urlsplit(setting("MYSQL_URL"))
+    connection = pymysql.connect(
+        host=parts.hostname,
+        port=parts.port,
+        user=parts.username,
+        password=unquote(parts.password or ""),
+        database=parts.path[1:],
+    )
+    with connection, connection.cursor() as cursor:
+        cursor.execute(f"show tables like '{unique}%'")
+        for (table,) in cursor.fetchall():
+            cursor.execute(f"drop table {table}")
+
+
+def server_url(name, query):
+    base = setting(name)
+    return f"{base}{'&' if '?' in base else '?'}{query}&trust_empty_store=true"
+
+
+@pytest.fixture
+async def node(url):
+    async with connect(url, group="test") as node:
+        yield node
+
+
+@pytest.fixture
+async def peer(url):
+    async with connect(url, group="test") as node:
+        yield node
+
+
+@pytest.fixture
+def blocking(url):
+    with sync.Node(url, group="test") as node:
+        yield node
+
+
+@pytest.fixture
+def python(url):
+    """Start Python processes. They are killed before the store is removed."""
+    with ExitStack() as stack:
+        yield lambda *args, **options: stack.enter_context(closing(Process(*args, **options)))
+
+
+@pytest.fixture
+def program(python, url):
+    """Start a function in one of the files in `programs`."""
+    return lambda file, function: python(ROOT / f"tests/programs/{file}.py", function, url)

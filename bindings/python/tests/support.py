@@ -1,0 +1,107 @@
+"""Helpers for waiting and for running child processes."""
+
+import asyncio
+import os
+import queue
+import re
+import signal
+import subprocess
+import sys
+import threading
+import time
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+DEADLINE = 60
+# With a TTL of 30 s, a lease that is acquired within this time can't have expired.
+PROMPTLY = 15
+ROOT = Path(__file__).parent.parent
+STORES = ["memory", "sqlite", "postgres", "redis", "mysql"]
+
+
+def setting(name):
+    name = f"COORDINATOR_TEST_{name}"
+    if name not in os.environ:
+        (pytest.fail if os.environ.get("CI") else pytest.skip)(f"{name} is not set")
+    return os.environ[name]
+
+
+def on(*stores):
+    """Run a test once per store, instead of on `memory:`."""
+    return pytest.mark.parametrize("url", stores, indirect=True)
+
+
+async def soon(awaitable):
+    return await asyncio.wait_for(awaitable, DEADLINE)
+
+
+async def until_canceled():
+    await asyncio.sleep(DEADLINE)
+    pytest.fail("the task was not canceled")
+
+
+def block_until(condition):
+    deadline = time.monotonic() + DEADLINE
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.01)
+
+
+async def until(condition):
+    await asyncio.to_thread(block_until, condition)
+
+
+class Process:
+    """A Python process in its own process group, with its output merged into `lines`."""
+
+    def __init__(self, *args, **options):
+        self.popen = subprocess.Popen(
+            [sys.executable, "-u", "-X", "faulthandler", *map(str, args)],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            start_new_session=True,
+            **options,
+        )
+        self.lines = []
+        self._unread = queue.Queue()
+        self._reader = threading.Thread(target=self._read, daemon=True)
+        self._reader.start()
+
+    @property
+    def output(self):
+        return "\n".join(self.lines)
+
+    def expect(self, pattern):
+        """Skip to the next line that matches."""
+        deadline = time.monotonic() + DEADLINE
+        with suppress(queue.Empty):
+            while line := self._unread.get(timeout=max(0, deadline - time.monotonic())):
+                if match := re.search(pattern, line):
+                    return match
+        raise AssertionError(f"expected {pattern!r} in:\n{self.output}")
+
+    def resume(self):
+        print(file=self.popen.stdin, flush=True)
+
+    def wait(self):
+        code = self.popen.wait(2 * DEADLINE)
+        self._reader.join(DEADLINE)
+        return code
+
+    def close(self):
+        if self._reader.is_alive() or self.popen.poll() is None:
+            with suppress(ProcessLookupError):
+                os.killpg(self.popen.pid, signal.SIGKILL)
+        with self.popen:
+            self.wait()
+        print(self.output)
+
+    def _read(self):
+        for line in self.popen.stdout:
+            self.lines.append(line.rstrip())
+            self._unread.put(line)
+        self._unread.put("")

@@ -1,0 +1,56 @@
+"""The examples run their schedule once per due time, even when a worker is killed."""
+
+import os
+import re
+import signal
+import socket
+from contextlib import closing
+from http.client import HTTPConnection
+
+import pytest
+
+from support import DEADLINE, ROOT, on
+
+GUNICORN = "gunicorn flask_app:app --config gunicorn_config.py --bind fd://{fd}"
+SERVERS = {
+    "uvicorn": "uvicorn fastapi_app:app --fd {fd} --timeout-worker-healthcheck 60",
+    "gunicorn": GUNICORN,
+    "gunicorn-preload": f"{GUNICORN} --preload",
+}
+REPORT = r"report due at (\S+) in worker (\d+)"
+
+
+@on("sqlite")
+@pytest.mark.parametrize("command", SERVERS.values(), ids=SERVERS)
+def test_the_schedule_runs_once_per_due_time(python, url, tmp_path, command):
+    env = {
+        **os.environ,
+        "COORDINATOR_URL": url,
+        "HOME": str(tmp_path),
+        "PYTHONDONTWRITEBYTECODE": "1",
+    }
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        address, fd = listener.getsockname(), listener.fileno()
+        args = command.format(fd=fd).split()
+        server = python("-m", *args, "--workers=3", cwd=ROOT / "examples", env=env, pass_fds=[fd])
+    for _ in range(3):
+        server.expect("worker joined")
+    for request in [("POST", "/accounts/42/settle"), ("GET", "/ready")]:
+        with closing(HTTPConnection(*address, timeout=DEADLINE)) as http:
+            http.request(*request)
+            with http.getresponse() as response:
+                assert response.status == 200
+
+    server.expect(REPORT)
+    leader = server.expect(REPORT)[2]
+    os.kill(int(leader), signal.SIGKILL)
+    server.expect("worker joined")
+    while server.expect(REPORT)[2] == leader:
+        pass
+    server.popen.terminate()
+    assert server.wait() == 0
+
+    due_times, workers = zip(*re.findall(REPORT, server.output), strict=True)
+    assert len(set(due_times)) == len(due_times)
+    assert str(server.popen.pid) not in workers
+    assert "Traceback" not in server.output

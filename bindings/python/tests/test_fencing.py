@@ -1,0 +1,119 @@
+"""Fenced transactions with psycopg and asyncpg."""
+
+import asyncio
+from queue import Queue
+
+import asyncpg
+import psycopg
+import pytest
+from psycopg.rows import dict_row
+
+from coordinator_fleet import BadCheckpoint, Invalid, LeaseLost, connect
+from support import DEADLINE, on, setting, soon
+
+pytestmark = on("postgres")
+
+
+@pytest.fixture(params=["psycopg", "asyncpg"])
+async def db(request):
+    url = setting("POSTGRES_URL")
+    if request.param == "asyncpg":
+        async with asyncpg.create_pool(url, min_size=1) as pool, pool.acquire() as connection:
+            yield connection
+    else:
+        factories = {"row_factory": dict_row, "cursor_factory": psycopg.AsyncRawCursor}
+        async with await psycopg.AsyncConnection.connect(
+            url, autocommit=True, **factories
+        ) as connection:
+            yield connection
+
+
+@pytest.fixture
+def supersede(postgres, unique):
+    """Record a newer holder without the node noticing."""
+    return lambda held: postgres.execute(
+        f"update {unique}.fence set token = token + 1 where key = %s", [held.key]
+    )
+
+
+@pytest.fixture
+def shard(blocking):
+    shards = Queue()
+    blocking.shards("orders", count=1)(lambda shard: shards.put(shard) or shard.wait_for_drain())
+    return shards.get(timeout=DEADLINE)
+
+
+async def test_a_superseded_holder_is_fenced_off_and_rolls_back(node, db, supersede):
+    with pytest.raises(LeaseLost, match="superseded"):
+        async with node.lock("a") as held:
+            async with db.transaction():
+                await held.fence(db)
+            supersede(held)
+            async with db.transaction():
+                await held.fence(db)
+                pytest.fail("the fence accepted a stale token")
+    await db.execute("select 1")
+
+
+async def test_a_checkpoint_commits_or_rolls_back_with_the_transaction(node, db):
+    items = asyncio.Queue()
+
+    @node.items("tenants", ["100% $1"])
+    async def work(item):
+        items.put_nowait(item)
+        await item.wait_for_drain()
+
+    item = await soon(items.get())
+    async with db.transaction():
+        await item.save_in(db, await item.load_in(db, default=0) + 1)
+    with pytest.raises(KeyError):
+        async with db.transaction():
+            await item.save_in(db, 2)
+            assert await item.load_in(db) == 2
+            raise KeyError
+    assert await item.load() == 1
+
+
+async def test_a_fence_that_would_protect_nothing_is_rejected(node, db, postgres, memory_url):
+    async with node.lock("a") as held:
+        with pytest.raises(Invalid, match="requires a transaction"):
+            await held.fence(db)
+        for wrong in (asyncpg.create_pool(setting("POSTGRES_URL")), postgres, None):
+            with pytest.raises(TypeError, match="runs your transaction"):
+                await held.fence(wrong)
+    async with (
+        connect(memory_url, group="test") as other,
+        other.lock("a") as held,
+        db.transaction(),
+    ):
+        with pytest.raises(Invalid, match="not granted by Postgres"):
+            await held.fence(db)
+
+
+def test_a_superseded_blocking_holder_is_fenced_off(blocking, postgres, supersede):
+    with pytest.raises(LeaseLost, match="superseded"), blocking.lock("a") as held:
+        with pytest.raises(Invalid, match="requires a transaction"):
+            held.fence(postgres)
+        supersede(held)
+        with postgres.transaction():
+            held.fence(postgres)
+            pytest.fail("the fence accepted a stale token")
+
+
+def test_implicit_transactions_work_and_driver_errors_pass_through(shard):
+    with psycopg.connect(setting("POSTGRES_URL")) as db:
+        shard.save_in(db, [1])
+        db.commit()
+        with pytest.raises(psycopg.errors.DivisionByZero):
+            db.execute("select 1 / 0")
+        with pytest.raises(psycopg.errors.InFailedSqlTransaction):
+            shard.fence(db)
+        db.rollback()
+        assert shard.load_in(db) == [1]
+
+
+def test_a_checkpoint_that_is_not_json_is_an_error(shard, postgres, unique):
+    postgres.execute(f"select {unique}.save_in(%s, %s, '0/16B3')", [shard.key, shard.token])
+    with pytest.raises(BadCheckpoint) as raised:
+        shard.load(default=0)
+    assert raised.value.text == "0/16B3"

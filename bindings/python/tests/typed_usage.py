@@ -1,0 +1,32 @@
+"""Checked by mypy and never run. Each `type: ignore` marks a mistake that mypy must detect."""
+
+from typing_extensions import assert_type
+
+from coordinator_fleet import Gap, Lease, Message, Permit, Run, Shard, connect, sync
+
+
+async def asyncio_api() -> None:
+    node = await connect("memory:", group="test")
+    async with node.try_lock("a") as held, node.semaphore("b", 2) as permit:
+        assert_type(held, Lease | None)
+        assert_type(permit, Permit)
+    async for message in node.subscribe("topic"):
+        assert_type(message, Message | Gap)
+
+    @node.shards("orders")  # type: ignore[arg-type]
+    async def wrong_lease(run: Run) -> None: ...
+
+    @node.shards("orders")  # type: ignore[arg-type]
+    def not_async(shard: Shard) -> None: ...
+
+
+def blocking_api(node: sync.Node) -> None:
+    with node.lock("a") as held:
+        assert_type(held, sync.Lease)
+
+    @node.lock("a")
+    def double(number: int) -> int:
+        return 2 * number
+
+    assert_type(double(1), int)
+    double("1")  # type: ignore[arg-type]

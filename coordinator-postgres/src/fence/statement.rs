@@ -1,0 +1,106 @@
+//! The SQL that fences a transaction, independent of any client library.
+
+use coordinator_backend_kit::check_position;
+use coordinator_core::{BoxError, Lease, StoreId};
+
+use super::error::FenceError;
+use crate::names::Schema;
+
+/// The statement behind [`Fence`](crate::Fence) and [`SaveIn`](crate::SaveIn), for clients that
+/// [`PgTx`](crate::PgTx) doesn't support.
+///
+/// Get the lease from [`LeaseGuard::lease`](coordinator_core::LeaseGuard::lease), and run
+/// [`Self::sql`] with [`Self::parameters`] inside your transaction. The statement also checks that
+/// the transaction is connected to the store that granted the lease.
+#[derive(Debug, Clone)]
+pub struct FenceStatement {
+    lease: Lease,
+    sql: String,
+    parameters: Vec<String>,
+}
+
+impl FenceStatement {
+    /// Fences the transaction.
+    pub fn fence(lease: &Lease) -> Result<Self, FenceError> {
+        Self::calling(lease, "fence($3, $4::text::bigint)")
+    }
+
+    /// Fences a shard, and returns its position in the second column.
+    pub fn load(lease: &Lease) -> Result<Self, FenceError> {
+        Self::calling(lease, "load_in($3, $4::text::bigint)")
+    }
+
+    /// Fences a shard and saves its position.
+    pub fn save(lease: &Lease, position: String) -> Result<Self, FenceError> {
+        let mut statement = Self::calling(lease, "save_in($3, $4::text::bigint, $5)")?;
+        check_position(&position).map_err(|error| FenceError::Rejected {
+            key: lease.key.clone(),
+            source: error.into(),
+        })?;
+        statement.parameters.push(position);
+        Ok(statement)
+    }
+
+    /// Returns the SQL. Its placeholders (`$1`, `$2`, …) each appear once, in order.
+    pub fn sql(&self) -> &str {
+        &self.sql
+    }
+
+    /// Returns the parameters, which all have the type `text`.
+    pub fn parameters(&self) -> &[String] {
+        &self.parameters
+    }
+
+    /// Interprets your client's error, given the server's SQLSTATE `code` and `detail` field.
+    pub fn error(&self, code: Option<&str>, detail: Option<&str>, source: BoxError) -> FenceError {
+        let (lease, detail) = (&self.lease, detail.unwrap_or_default());
+        let key = lease.key.clone();
+        match code {
+            Some("CO002") => FenceError::Refused {
+                key,
+                token: lease.token,
+                higher: detail.parse().unwrap_or_default(),
+            },
+            Some("CO003") => FenceError::NoRow { key },
+            Some("CO004") => FenceError::OtherStore {
+                lease: lease.store.clone(),
+                found: format!("the transaction is connected to `{detail}`"),
+            },
+            // The schema or its functions do not exist.
+            Some("3F000" | "42883") => FenceError::OtherStore {
+                lease: lease.store.clone(),
+                found: "the transaction's database has no such schema".to_owned(),
+            },
+            Some("40001" | "40P01") => FenceError::Conflict { key, source },
+            Some(code) if !code.starts_with("08") && !code.starts_with("57") => {
+                FenceError::Rejected { key, source }
+            }
+            Some(_) | None => FenceError::Unavailable { key, source },
+        }
+    }
+
+    fn calling(lease: &Lease, function: &str) -> Result<Self, FenceError> {
+        let (cluster, database, schema) =
+            location(&lease.store).ok_or_else(|| FenceError::OtherStore {
+                lease: lease.store.clone(),
+                found: "the lease was not granted by Postgres".to_owned(),
+            })?;
+        let sql =
+            format!("select {{schema}}.check_store($1, $2)::text, {{schema}}.{function}::text");
+        let token = i64::from(lease.token).to_string();
+        Ok(Self {
+            lease: lease.clone(),
+            sql: schema.sql(&sql),
+            parameters: [cluster, database, lease.key.as_str(), &token]
+                .map(str::to_owned)
+                .into(),
+        })
+    }
+}
+
+/// Parses a store ID of the form `postgres:cluster/database/schema`.
+fn location(store: &StoreId) -> Option<(&str, &str, Schema)> {
+    let (cluster, rest) = store.as_str().strip_prefix("postgres:")?.split_once('/')?;
+    let (database, schema) = rest.rsplit_once('/')?;
+    Some((cluster, database, Schema::new(schema).ok()?))
+}

@@ -1,0 +1,38 @@
+//! `cargo xtask bindings`: builds, tests and lints the Python and Node packages.
+//!
+//! The bindings are a separate workspace with their own target directory, so the other commands
+//! need neither Python nor Node.
+
+mod bench;
+mod build;
+mod installation;
+mod lint;
+mod suites;
+mod tools;
+
+pub(crate) use self::bench::run as bench;
+use self::build::Profile;
+pub(crate) use self::lint::run as lint;
+pub(crate) use self::suites::{build_for_ci, test_for_ci};
+use crate::error::Error;
+
+pub(crate) fn run(arguments: &[String]) -> Result<(), Error> {
+    match arguments {
+        [] => release(),
+        [command] if command == "lint" => lint(),
+        [command, names @ ..] if command == "test" => suites::run(names),
+        _ => Err(Error::Usage(
+            "usage: cargo xtask bindings [lint | test [python|node|fleet]..]".to_owned(),
+        )),
+    }
+}
+
+fn release() -> Result<(), Error> {
+    let profile = Profile::Release;
+    profile.build_wheel()?;
+    profile.build_tarball()?;
+    println!("\nInstall the packages in your project with:\n");
+    println!("  pip install '{}'", profile.wheel()?.display());
+    println!("  npm install '{}'", profile.tarball()?.display());
+    Ok(())
+}

@@ -1,0 +1,67 @@
+//! Installs the packages outside the checkout, so that tests can only use the packaged files.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use coordinator_servers::Folder;
+
+use super::build::Profile;
+use super::tools::{Venv, npm, source};
+use crate::error::Error;
+use crate::process;
+
+/// The variable that holds the path of the Rust member.
+pub(super) const MEMBER: &str = "COORDINATOR_TEST_MEMBER";
+
+/// A temporary directory with the same layout as `bindings`.
+pub(super) struct Installation {
+    folder: Folder,
+    profile: Profile,
+}
+
+impl Installation {
+    pub(super) fn new(profile: Profile) -> Result<Self, Error> {
+        let folder = Folder::new(None)?;
+        Ok(Self { folder, profile })
+    }
+
+    /// Copies some entries of a directory in `bindings`, and returns the new directory.
+    pub(super) fn copy(&self, directory: &str, entries: &[&str]) -> Result<PathBuf, Error> {
+        let (from, to) = (source(directory), self.folder.path().join(directory));
+        for entry in entries {
+            let copied = copy(&from.join(entry), &to.join(entry));
+            copied.map_err(Error::io(format!("copy bindings/{directory}/{entry}")))?;
+        }
+        Ok(to)
+    }
+
+    pub(super) fn copy_all(&self, directory: &str) -> Result<PathBuf, Error> {
+        self.copy(directory, &[""])
+    }
+
+    pub(super) fn install_wheel(&self) -> Result<Venv, Error> {
+        let venv = Venv::open(self.folder.path().join("venv"))?;
+        process::run(venv.install(&[]).arg(self.profile.wheel()?))?;
+        Ok(venv)
+    }
+
+    /// Installs the tarball in `project`, along with the project's own dependencies.
+    pub(super) fn install_tarball(&self, project: &Path) -> Result<(), Error> {
+        let mut install = npm(project, &["install", "--prefix=.", "--ignore-scripts"]);
+        process::run(install.arg(self.profile.tarball()?))
+    }
+}
+
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    if from.ends_with("node_modules") || from.ends_with("__pycache__") {
+        return Ok(());
+    }
+    if !from.is_dir() {
+        to.parent().map_or(Ok(()), fs::create_dir_all)?;
+        return fs::copy(from, to).map(drop);
+    }
+    fs::read_dir(from)?.try_for_each(|entry| {
+        let name = entry?.file_name();
+        copy(&from.join(&name), &to.join(&name))
+    })
+}

@@ -1,0 +1,51 @@
+//! `cargo xtask bindings lint`: checks formatting, lints and types in all three languages.
+
+use super::tools::{self, REQUIREMENTS, Venv, cargo, npm, source};
+use crate::error::Error;
+use crate::report::Steps;
+use crate::{process, script_lints};
+
+/// The typed modules of the mixed-fleet tests and the benchmarks. mypy follows their imports.
+const HARNESSES: [&str; 2] = ["tests/scenario.py", "bench/run.py"];
+
+pub(crate) fn run() -> Result<(), Error> {
+    let mut steps = Steps::default();
+    steps.step("rustfmt", || process::run(&mut cargo(&["fmt", "--check"])));
+    steps.step("clippy", clippy);
+    steps.step("ruff", ruff);
+    steps.step("mypy", mypy);
+    steps.step("eslint and tsc on the Node package", || {
+        tools::install_node_tools()?;
+        process::run(&mut npm(&source("node"), &["run", "lint"]))
+    });
+    steps.step("eslint on other scripts", script_lints::eslint);
+    steps.finish()
+}
+
+fn clippy() -> Result<(), Error> {
+    let mut clippy = cargo(&["clippy", "--locked", "--workspace", "--all-targets"]);
+    process::run(clippy.args(["--", "-D", "warnings"]))
+}
+
+fn ruff() -> Result<(), Error> {
+    let tools = Venv::for_tools()?;
+    tools.install_tool("ruff")?;
+    let ruff = || tools.command("ruff", &source(""));
+    let linted = process::run(ruff().args(["check", "--no-cache"]));
+    linted.and(process::run(ruff().args([
+        "format",
+        "--check",
+        "--no-cache",
+    ])))
+}
+
+fn mypy() -> Result<(), Error> {
+    let tools = Venv::for_tools()?;
+    process::run(&mut tools.install(&["--no-compile", "--requirement", REQUIREMENTS]))?;
+    let check = |directory, files: &[&str]| {
+        let mut mypy = tools.command("mypy", &source(directory));
+        mypy.env("MYPY_CACHE_DIR", tools::target_dir().join("mypy"));
+        process::run(mypy.arg("--strict").args(files))
+    };
+    check("python", &[]).and(check("", &HARNESSES))
+}

@@ -1,0 +1,161 @@
+//! `cargo xtask bindings test`: runs the test suites against installed debug packages.
+
+use std::env;
+use std::path::{self, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use coordinator_servers::MySql;
+
+use super::build::Profile;
+use super::installation::{Installation, MEMBER};
+use super::tools::{REQUIREMENTS, npm};
+use crate::error::Error;
+use crate::process;
+use crate::provision::{Servers, mysql};
+use crate::report::Steps;
+
+const CLI: &str = "COORDINATOR_TEST_CLI";
+const MYSQL_URL: &str = "COORDINATOR_TEST_MYSQL_URL";
+
+/// The timeout per suite.
+const LIMIT: Duration = Duration::from_mins(10);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Suite {
+    Python,
+    Node,
+    Fleet,
+}
+
+const SUITES: [Suite; 3] = [Suite::Python, Suite::Node, Suite::Fleet];
+
+pub(super) fn run(names: &[String]) -> Result<(), Error> {
+    let suites = select(names)?;
+    match suites[..] {
+        [Suite::Python] => Profile::Debug.build_wheel()?,
+        [Suite::Node] => Profile::Debug.build_tarball()?,
+        _ => Profile::Debug.build_all()?,
+    }
+    if env::var_os(CLI).is_none() {
+        let mut build = process::cargo(["build", "-p", "coordinator-cli", "--features=mysql"]);
+        process::run(&mut build)?;
+    }
+    test(&suites)
+}
+
+pub(crate) fn build_for_ci() -> Result<(), Error> {
+    Profile::Debug.build_all()
+}
+
+/// Tests the output of [`build_for_ci`], using the CLI that the slow tier built.
+pub(crate) fn test_for_ci() -> Result<(), Error> {
+    test(&SUITES)
+}
+
+fn select(names: &[String]) -> Result<Vec<Suite>, Error> {
+    if names.is_empty() {
+        return Ok(SUITES.to_vec());
+    }
+    let find = |name: &String| {
+        let found = SUITES.into_iter().find(|suite| suite.name() == name);
+        found.ok_or_else(|| {
+            Error::Usage(format!(
+                "unknown suite `{name}`; expected python, node or fleet"
+            ))
+        })
+    };
+    names.iter().map(find).collect()
+}
+
+fn test(suites: &[Suite]) -> Result<(), Error> {
+    let installation = Installation::new(Profile::Debug)?;
+    let servers = Servers::for_quick_tier()?;
+    let needs_mysql = suites != [Suite::Fleet] && env::var_os(MYSQL_URL).is_none();
+    let mysql = if needs_mysql { mysql::start()? } else { None };
+    let mut steps = Steps::default();
+    for suite in suites {
+        steps.step(suite.name(), || {
+            let mut command = suite.install(&installation)?;
+            servers.set_env(&mut command);
+            command.envs(mysql.iter().map(MySql::url).map(|url| (MYSQL_URL, url)));
+            command
+                .env(CLI, cli()?)
+                .env(MEMBER, Profile::Debug.member());
+            process::run_for(&mut command, LIMIT)
+        });
+    }
+    steps.finish()
+}
+
+fn cli() -> Result<PathBuf, Error> {
+    let built = || process::built("debug", "coordinator").get_program().into();
+    let cli = path::absolute(env::var_os(CLI).unwrap_or_else(built));
+    cli.map_err(Error::io(format!("resolve {CLI}")))
+}
+
+impl Suite {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Python => "python",
+            Self::Node => "node",
+            Self::Fleet => "fleet",
+        }
+    }
+
+    /// Installs the suite and its dependencies, and returns the command that runs it.
+    fn install(self, installation: &Installation) -> Result<Command, Error> {
+        match self {
+            Self::Python => install_python(installation),
+            Self::Node => install_node(installation),
+            Self::Fleet => install_fleet(installation),
+        }
+    }
+}
+
+fn install_python(installation: &Installation) -> Result<Command, Error> {
+    let entries = ["pyproject.toml", "README.md", "examples", "tests"];
+    let project = installation.copy("python", &entries)?;
+    let venv = installation.install_wheel()?;
+    process::run(&mut venv.install(&["--no-compile", "--requirement", REQUIREMENTS]))?;
+    let mut pytest = venv.command("pytest", &project);
+    pytest.args(["-ra", "--basetemp=../tmp", "tests"]);
+    Ok(pytest)
+}
+
+fn install_node(installation: &Installation) -> Result<Command, Error> {
+    let entries = [
+        "package.json",
+        "package-lock.json",
+        "README.md",
+        "examples",
+        "test",
+    ];
+    let project = installation.copy("node", &entries)?;
+    // Under its own name, the project would resolve imports of the package to itself.
+    process::run(&mut npm(&project, &["pkg", "set", "name=tests"]))?;
+    installation.install_tarball(&project)?;
+    Ok(npm(&project, &["test"]))
+}
+
+fn install_fleet(installation: &Installation) -> Result<Command, Error> {
+    let project = installation.copy_all("tests")?;
+    installation.install_tarball(&project)?;
+    let venv = installation.install_wheel()?;
+    venv.install_tool("pytest")?;
+    let mut pytest = venv.command("pytest", &project);
+    pytest.args(["-ra", "--tb=short"]);
+    Ok(pytest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn selects_the_named_suites_or_all_of_them() {
+        assert_eq!(select(&[]).unwrap(), SUITES);
+        assert_eq!(select(&["node".to_owned()]).unwrap(), [Suite::Node]);
+        assert!(matches!(select(&["go".to_owned()]), Err(Error::Usage(_))));
+    }
+}

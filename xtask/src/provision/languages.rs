@@ -1,0 +1,50 @@
+//! Finds the Python and Node tools that the bindings need. CI installs any that are missing.
+
+use std::process::Command;
+
+use super::in_ci;
+use super::install::{Package, install};
+use crate::error::Error;
+
+/// Each package, and a command that succeeds if a suitable version is installed.
+const PROBES: [(Package, &str, &[&str]); 3] = [
+    (
+        Package::PythonVenv,
+        "python3",
+        &[
+            "-c",
+            "import ensurepip, sys; sys.exit(sys.version_info < (3, 10))",
+        ],
+    ),
+    (
+        Package::Node,
+        "node",
+        &[
+            "-e",
+            "process.exit(+(parseInt(process.versions.node) < 20))",
+        ],
+    ),
+    (Package::Npm, "npm", &["--version"]),
+];
+
+/// Runs `work` if the tools are available. Otherwise, reports a skip, or fails in CI.
+pub(crate) fn if_available(work: impl FnOnce() -> Result<(), Error>) -> Result<(), Error> {
+    const NEEDED: &str = "the bindings need Python 3.10+ with venv, and Node 20+ with npm";
+    for (package, program, arguments) in PROBES {
+        let probe = || Command::new(program).args(arguments).output();
+        let is_found = || probe().is_ok_and(|output| output.status.success());
+        if is_found() {
+            continue;
+        }
+        if !in_ci() {
+            println!("SKIPPED: {NEEDED}");
+            return Ok(());
+        }
+        if !(install(package)? && is_found()) {
+            return Err(Error::Server(format!(
+                "no suitable `{program}` found; {NEEDED}"
+            )));
+        }
+    }
+    work()
+}
