@@ -1,13 +1,16 @@
-//! Drives a soak run and checks its results.
+//! Drives a soak run.
+
+mod final_checks;
+mod injection;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
+use std::{io, mem};
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 
 use super::faults::Fault;
 use super::fleet::{DURABLE, ELECTIONS, Fleet, NEWS, SHARDS};
@@ -15,7 +18,6 @@ use super::hold_log::HoldLog;
 use super::messages::Messages;
 use super::server::{Server, Store};
 use coordinator_harness::process::{Event, now};
-use coordinator_harness::{Direction, Mode};
 
 /// The part of a run that is reserved for startup and shutdown.
 const STARTUP_AND_SHUTDOWN: Duration = Duration::from_secs(22);
@@ -23,18 +25,8 @@ const STARTUP_AND_SHUTDOWN: Duration = Duration::from_secs(22);
 const LINE_EVERY: Duration = Duration::from_secs(10);
 /// The time limit for all nodes to start, or for the fleet to recover.
 const MAX_WAIT: Duration = Duration::from_secs(30);
-/// How long a session may linger on the server after the node has closed its end. A statement can
-/// block for 30 s, after which the session stays idle for a while.
-const HALF_CLOSED: Duration = Duration::from_secs(60);
 /// The maximum interval between lease reports from a live holder.
 const RECENT: Duration = Duration::from_secs(2);
-/// The allowance for transient sessions, such as pooled readers.
-const SPARE_SESSIONS: i64 = 8;
-/// How much a listener's memory may grow after warm-up, in megabytes.
-const GROWTH: f64 = 24.0;
-/// The maximum row count of any table except the log. The limit can be low because a run only uses
-/// a few member names.
-const ROWS: i64 = 2_000;
 
 /// The parameters of a run.
 #[derive(Debug, Clone)]
@@ -239,136 +231,16 @@ impl<T: FnMut(&str)> Soak<'_, T> {
             // A node that starts during a fault reports the failure and exits. Restart it, as a
             // supervisor would.
             (Some("failed"), ..) if !self.ready.contains(&index) && is_unreachable(&event.text) => {
-                self.fleet.nodes[index].is_exiting = true;
-                let again = Instant::now() + Duration::from_secs(1);
-                self.later.push((again, Recovery::Start(index)));
+                // If the node was also killed, its restart is already scheduled.
+                if !mem::replace(&mut self.fleet.nodes[index].is_exiting, true) {
+                    let again = Instant::now() + Duration::from_secs(1);
+                    self.later.push((again, Recovery::Start(index)));
+                }
             }
             (Some("failed" | "error" | "malformed"), ..) => {
                 self.violated(&format!("node {process_name}: {}", event.text));
             }
             _ => (),
-        }
-    }
-
-    /// Picks a random fault, ensuring that every run includes at least one server restart.
-    fn next_fault(&mut self, is_late: bool) -> Fault {
-        if self.server.is_file() {
-            return Fault::of_process(&mut self.random, self.fleet.nodes.len());
-        }
-        let nodes = self.fleet.nodes.iter().enumerate();
-        let proxied = nodes.filter(|(_, node)| node.proxy.is_some());
-        let proxied: Vec<_> = proxied.map(|(index, _)| index).collect();
-        let fault = Fault::random(&mut self.random, self.fleet.nodes.len(), &proxied);
-        let restart = Fault::Restart(true);
-        if is_late && !self.faults.contains_key(restart.kind()) {
-            return restart;
-        }
-        fault
-    }
-
-    async fn inject(&mut self, fault: Fault) -> io::Result<()> {
-        if self.plan.trace {
-            let line = format!("{:6.1} s: {fault}", self.began.elapsed().as_secs_f64());
-            (self.report_progress)(&line);
-        }
-        if self.try_inject(fault).await? {
-            *self.faults.entry(fault.kind()).or_default() += 1;
-        }
-        Ok(())
-    }
-
-    /// Injects a fault. Returns `false` if it doesn't apply, for example because the node is
-    /// already down.
-    async fn try_inject(&mut self, fault: Fault) -> io::Result<bool> {
-        let after = |duration: Duration| Instant::now() + duration;
-        match fault {
-            Fault::Kill(index, downtime) => {
-                let node = &mut self.fleet.nodes[index];
-                let Some(program) = node.program.as_mut().filter(|_| !node.is_exiting) else {
-                    return Ok(false);
-                };
-                node.is_exiting = true;
-                program.kill()?;
-                self.later.push((after(downtime), Recovery::Start(index)));
-            }
-            Fault::Suspend(index, duration) => {
-                let node = &mut self.fleet.nodes[index];
-                let can = !node.is_exiting && !node.suspended;
-                let Some(program) = node.program.as_mut().filter(|_| can) else {
-                    return Ok(false);
-                };
-                program.suspend()?;
-                node.suspended = true;
-                self.later.push((after(duration), Recovery::Resume(index)));
-            }
-            Fault::Terminate(which) => {
-                let ended = self.server.terminate(which).await;
-                ended.map_err(io::Error::other)?;
-            }
-            Fault::Hold(index, duration) => {
-                self.network(index, Mode::Hold);
-                self.later.push((after(duration), Recovery::Pass(index)));
-            }
-            Fault::Lose(index, duration) => {
-                self.network(index, Mode::Lose);
-                self.later.push((after(duration), Recovery::Reset(index)));
-            }
-            Fault::Reset(index) => self.end_fault(Recovery::Reset(index)).await?,
-            Fault::HalfClose(index, duration) => {
-                if let Some(proxy) = &self.fleet.nodes[index].proxy {
-                    proxy.close_server_side().await;
-                }
-                self.later
-                    .push((after(duration), Recovery::CloseClientSide(index)));
-            }
-            Fault::Restart(graceful) => {
-                self.server.restart(graceful).await?;
-            }
-        }
-        Ok(true)
-    }
-
-    async fn end_fault(&mut self, after: Recovery) -> io::Result<()> {
-        match after {
-            Recovery::Start(index) => {
-                // Handle the old process's last output first.
-                while self.fleet.nodes[index].program.is_some() {
-                    let program = self.fleet.nodes[index].program.as_mut();
-                    let event = match program {
-                        Some(program) => program.next().await,
-                        None => None,
-                    };
-                    self.on_event(index, event);
-                }
-                self.fleet.start_node(index)?;
-            }
-            Recovery::Resume(index) => {
-                let node = &mut self.fleet.nodes[index];
-                if let Some(program) = node.program.as_mut().filter(|_| node.suspended) {
-                    // This can fail if the process was killed but hasn't been reaped yet.
-                    drop(program.resume());
-                }
-                node.suspended = false;
-            }
-            Recovery::Pass(index) => self.network(index, Mode::Pass),
-            Recovery::Reset(index) => {
-                if let Some(proxy) = &self.fleet.nodes[index].proxy {
-                    proxy.reset_all().await;
-                }
-                self.network(index, Mode::Pass);
-            }
-            Recovery::CloseClientSide(index) => {
-                if let Some(proxy) = &self.fleet.nodes[index].proxy {
-                    proxy.close_client_side().await;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn network(&self, index: usize, mode: Mode) {
-        if let Some(proxy) = &self.fleet.nodes[index].proxy {
-            proxy.set(Direction::Both, mode);
         }
     }
 
@@ -382,172 +254,6 @@ impl<T: FnMut(&str)> Soak<'_, T> {
             .chain(elections)
             .chain(["l".to_owned()])
             .all(|name| is_held(&name))
-    }
-
-    /// Checks that the fleet returns to its initial state after the last fault.
-    async fn check_recovery(&mut self, sessions: i64, memory: &[Option<f64>]) -> io::Result<()> {
-        while !self.later.is_empty() {
-            let last = self.later.iter().map(|(at, _)| *at).max();
-            self.listen(last.unwrap_or_else(Instant::now)).await?;
-        }
-        let all = self.fleet.nodes.len();
-        let recovers = Instant::now();
-        let is_healthy = |soak: &Self| soak.ready.len() == all && soak.all_held();
-        if !self.listen_until(is_healthy).await? {
-            self.violated("the fleet did not recover after the last fault");
-        }
-        let took = recovers.elapsed();
-        self.found(format!(
-            "all leases were held again {took:.1?} after the last fault"
-        ));
-        let arrived = |soak: &Self| soak.topics[DURABLE].outstanding() < 100;
-        if !self.listen_until(arrived).await? {
-            self.violated("the durable subscriber did not catch up");
-        }
-        self.compare_memory(memory);
-        self.compare_sessions("after the faults", sessions + SPARE_SESSIONS)
-            .await?;
-        self.line().await;
-        Ok(())
-    }
-
-    fn compare_memory(&mut self, before: &[Option<f64>]) {
-        for (number, (before, after)) in before.iter().zip(self.memory()).enumerate() {
-            let (Some(before), Some(after)) = (before, after) else {
-                self.found("memory usage is not available on this system".to_owned());
-                continue;
-            };
-            let line =
-                format!("subscriber {number} memory: {before:.1} MB before, {after:.1} MB after");
-            if after - before > GROWTH {
-                self.violated(&line);
-            }
-            self.found(line);
-        }
-    }
-
-    /// Waits until there are at most `max` sessions.
-    async fn compare_sessions(&mut self, when: &str, max: i64) -> io::Result<()> {
-        let end = Instant::now() + HALF_CLOSED;
-        loop {
-            let sessions = self.sessions().await;
-            if sessions <= max {
-                self.found(format!("sessions {when}: {sessions} (limit {max})"));
-                return Ok(());
-            }
-            if Instant::now() >= end {
-                self.violated(&format!("sessions {when}: {sessions} (limit {max})"));
-                return Ok(());
-            }
-            self.listen(Instant::now() + Duration::from_millis(250))
-                .await?;
-        }
-    }
-
-    /// Shuts all nodes down, then reads the log and checks the tables.
-    async fn leave(&mut self) -> io::Result<()> {
-        for node in &mut self.fleet.nodes {
-            if node.listens() {
-                continue;
-            }
-            node.is_exiting = true;
-            if let Some(program) = node.program.as_mut() {
-                program.send("quit")?;
-            }
-        }
-        let published = |soak: &Self| {
-            let nodes = soak.fleet.nodes.iter();
-            nodes
-                .filter(|node| !node.listens())
-                .all(|node| node.program.is_none())
-        };
-        if !self.listen_until(published).await? {
-            self.violated("some nodes did not exit on request");
-        }
-        if !self
-            .listen_until(|soak| soak.topics[DURABLE].outstanding() == 0)
-            .await?
-        {
-            self.violated("the durable subscriber did not receive the last accepted messages");
-        }
-        let mut topics = vec![NEWS];
-        if !self.server.is_file() {
-            self.read_log().await?;
-            topics.push(DURABLE);
-        }
-        for topic in topics {
-            for line in self.topics[topic].delivery_violations() {
-                self.violated(&format!("{topic}: {line}"));
-            }
-        }
-        for node in &mut self.fleet.nodes {
-            node.is_exiting = true;
-            if let Some(program) = node.program.as_mut() {
-                program.send("quit")?;
-            }
-        }
-        if !self
-            .listen_until(|soak| soak.fleet.nodes.iter().all(|node| node.program.is_none()))
-            .await?
-        {
-            self.violated("some subscribers did not exit on request");
-        }
-        self.compare_sessions("after shutdown", 0).await?;
-        self.compare_rows().await;
-        Ok(())
-    }
-
-    /// Checks that a late subscriber finds every accepted message in the log.
-    async fn read_log(&mut self) -> io::Result<()> {
-        let mut reader = self.fleet.start_reader()?;
-        let mut received = BTreeSet::new();
-        let [accepted, ..] = self.topics[DURABLE].counts();
-        let reading = async {
-            while let Some(event) = reader.next().await {
-                let mut words = event.text.split(' ');
-                if words.next() == Some("got")
-                    && let Some(number) = words.nth(2).and_then(|word| word.parse().ok())
-                {
-                    received.insert(number);
-                }
-                // The log may also contain messages whose publish was never acknowledged.
-                if received.len() as u64 >= accepted
-                    && self.topics[DURABLE].lost_durably(&received).is_empty()
-                {
-                    return;
-                }
-            }
-        };
-        // Messages that are still missing after this are reported below.
-        drop(timeout(MAX_WAIT, reading).await);
-        for line in self.topics[DURABLE].lost_durably(&received) {
-            self.violated(&format!("durable: {line}"));
-        }
-        self.found(format!(
-            "durable: {accepted} accepted, {} found in the log",
-            received.len()
-        ));
-        reader.send("quit")?;
-        drop(timeout(MAX_WAIT, reader.end()).await);
-        Ok(())
-    }
-
-    async fn compare_rows(&mut self) {
-        let rows = match self.server.rows().await {
-            Ok(rows) => rows,
-            Err(why) => return self.violated(&why),
-        };
-        for (table, count) in &rows {
-            let log = ["log", "message"].iter().any(|word| table.contains(word));
-            if !log && *count > ROWS {
-                self.violated(&format!("{table} has {count} rows; the limit is {ROWS}"));
-            }
-        }
-        let rows: Vec<_> = rows
-            .iter()
-            .map(|(table, count)| format!("{table} {count}"))
-            .collect();
-        self.found(format!("rows: {}", rows.join(", ")));
     }
 
     async fn sessions(&self) -> i64 {
