@@ -3,8 +3,8 @@
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
 use coordinator_backend_kit::Mutex;
@@ -134,10 +134,19 @@ impl PauseSwitch {
     }
 }
 
-/// A member's simulated process, which acts as its node's executor.
+/// A member's simulated process.
+#[derive(Debug)]
 pub(crate) struct SimProcess {
     pub(crate) pause_switch: Arc<PauseSwitch>,
-    tasks: Mutex<Tasks>,
+    /// Weak because the store outlives its nodes, and a task handle keeps its runtime's file
+    /// descriptors open.
+    tasks: Mutex<Weak<Mutex<Tasks>>>,
+}
+
+/// Spawns a node's tasks in its simulated process.
+pub(crate) struct SimExecutor {
+    pause_switch: Arc<PauseSwitch>,
+    tasks: Arc<Mutex<Tasks>>,
     runtime: HomeRuntime,
     /// The runtime to fall back on if the first task is spawned from outside a runtime.
     connected_on: Option<Handle>,
@@ -166,6 +175,16 @@ impl SimProcess {
         Self {
             pause_switch: Arc::new(PauseSwitch::new(paused)),
             tasks: Mutex::default(),
+        }
+    }
+
+    /// Creates the process's only executor.
+    pub(crate) fn executor(&self) -> SimExecutor {
+        let tasks = Arc::default();
+        *self.tasks.lock() = Arc::downgrade(&tasks);
+        SimExecutor {
+            pause_switch: self.pause_switch.clone(),
+            tasks,
             runtime: HomeRuntime::default(),
             connected_on: Handle::try_current().ok(),
         }
@@ -174,27 +193,31 @@ impl SimProcess {
     /// Drops all tasks without any cleanup, like `kill -9`.
     pub(crate) fn crash(&self) {
         self.pause_switch.crash();
-        let tasks = std::mem::take(&mut self.tasks.lock().handles);
-        for task in tasks {
+        let Some(tasks) = self.tasks.lock().upgrade() else {
+            return;
+        };
+        let handles = std::mem::take(&mut tasks.lock().handles);
+        for task in handles {
             task.abort();
         }
     }
-
-    fn runtime(&self) -> Option<Handle> {
-        self.runtime.handle().or_else(|| self.connected_on.clone())
-    }
 }
 
-impl Executor for SimProcess {
+impl Executor for SimExecutor {
     fn spawn(&self, task: Task) {
+        let runtime = self.runtime.handle().or_else(|| self.connected_on.clone());
         // Without a runtime, or after a crash, the task is dropped.
-        let Some(runtime) = self.runtime().filter(|_| !self.pause_switch.is_crashed()) else {
+        let Some(runtime) = runtime.filter(|_| !self.pause_switch.is_crashed()) else {
             return;
         };
-        let pause_switch = self.pause_switch.clone();
+        let (pause_switch, tasks) = (self.pause_switch.clone(), self.tasks.clone());
+        let task = async move {
+            // A crash must also find the tasks that outlive the executor.
+            let _tasks = tasks;
+            pause_switch.pausable(task).await;
+        };
         // Don't hold the lock while spawning. A runtime that is shutting down drops the task
         // immediately, and the task's destructor may call `spawn`.
-        let task = async move { pause_switch.pausable(task).await };
         let handle = runtime.spawn(task).abort_handle();
         self.tasks.lock().add(handle.clone());
         if self.pause_switch.is_crashed() {
@@ -203,7 +226,7 @@ impl Executor for SimProcess {
     }
 }
 
-impl fmt::Debug for SimProcess {
+impl fmt::Debug for SimExecutor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Process")
             .field("pause_switch", &self.pause_switch)

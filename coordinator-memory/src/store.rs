@@ -88,7 +88,7 @@ impl MemoryStore {
         let parts = StoreAdapter::new(connection.clone(), self.server.clone());
         Backend {
             clock: Some(clock),
-            executor: Some(process),
+            executor: Some(Arc::new(process.executor())),
             seed: Some(seed),
             ..Backend::from_store(parts).with_bus(connection)
         }

@@ -118,7 +118,7 @@ async def test_a_canceled_start_can_be_repeated(url):
         pass
 
 
-@on("redis")
+@on("memory", "redis")
 async def test_closed_nodes_leave_no_descriptors_or_tasks(url):
     descriptors, tasks = len(os.listdir("/proc/self/fd")), asyncio.all_tasks()
     for _ in range(20):
