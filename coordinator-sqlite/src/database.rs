@@ -2,7 +2,7 @@
 //! one flush.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Weak, mpsc};
 use std::time::{Duration, Instant};
 use std::{io, iter, thread};
 
@@ -35,7 +35,7 @@ type Request = (Statements, oneshot::Sender<Result<(), StoreError>>);
 #[derive(Clone)]
 pub(crate) struct Database {
     path: Arc<Path>,
-    requests: mpsc::SyncSender<Request>,
+    requests: Arc<mpsc::SyncSender<Request>>,
     waiters: SharedWaiters,
     pub(crate) liveness: Arc<Liveness>,
     pub(crate) fast_takeover: bool,
@@ -45,7 +45,9 @@ impl Database {
     pub(crate) fn open(path: PathBuf, max_ttl: Duration, fast_takeover: bool) -> io::Result<Self> {
         let (requests, queue) = mpsc::sync_channel(16 * MAX_BATCH);
         let (path, waiters) = (Arc::<Path>::from(path), SharedWaiters::default());
+        let requests = Arc::new(requests);
         let worker = Worker {
+            handles: Arc::downgrade(&requests),
             path: path.clone(),
             waiters: waiters.clone(),
             folder: None,
@@ -103,6 +105,7 @@ fn busy(path: &Path) -> StoreError {
 }
 
 struct Worker {
+    handles: Weak<mpsc::SyncSender<Request>>,
     path: Arc<Path>,
     waiters: SharedWaiters,
     folder: Option<RunFolder>,
@@ -119,6 +122,9 @@ impl Worker {
     fn serve(mut self, queue: &mpsc::Receiver<Request>) {
         for first in queue {
             let folder = self.folder.take().and_then(RunFolder::lock);
+            if self.is_closed() {
+                break;
+            }
             let folder = folder.map_or_else(
                 || RunFolder::open(&self.path, self.max_ttl, &self.waiters),
                 Ok,
@@ -139,8 +145,17 @@ impl Worker {
         self.connection = None;
     }
 
+    /// Returns whether every handle was dropped. The application may then delete the files, and
+    /// serving an abandoned request would create them again.
+    fn is_closed(&self) -> bool {
+        self.handles.strong_count() == 0
+    }
+
     fn transact(&mut self, folder: &mut RunFolder, batch: Vec<Statements>) -> Result<(), BoxError> {
         let _no_forks = delay_forks();
+        if self.is_closed() {
+            return Ok(());
+        }
         let mark = folder.mark()?;
         folder.set_mark(mark)?;
         // An error drops the connection, so the next request reopens the file.
@@ -274,5 +289,33 @@ impl Worker {
         } else {
             StoreError::rejected(text)
         }
+    }
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use std::fs::{self, File};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_abandoned_request_does_not_recreate_deleted_files() {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, folder) = (directory.path().join("db"), directory.path().join("db-run"));
+        let database = Database::open(path.clone(), Duration::from_secs(30), true).unwrap();
+        database.run(|_| Ok(())).await.unwrap();
+
+        let lock = File::open(folder.join("lock")).unwrap();
+        lock.lock().unwrap();
+        let (caller, handled) = oneshot::channel();
+        let request: Request = (Box::new(|_| Ok(())), caller);
+        database.requests.send(request).unwrap();
+        drop(database);
+        fs::remove_file(path).unwrap();
+        fs::remove_dir_all(folder).unwrap();
+        lock.unlock().unwrap();
+
+        handled.await.ok();
+        assert_eq!(directory.path().read_dir().unwrap().count(), 0);
     }
 }

@@ -5,7 +5,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use std::{fmt, io, mem, process};
 
-use coordinator_node::Calendar;
+use coordinator_node::{Calendar, sqlite};
 use tokio::runtime::{self, Runtime};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -173,6 +173,8 @@ impl Inner {
         runtime.shutdown_timeout(Duration::from_millis(100));
         logs::detach();
         session.watchdog.thread_exited();
+        // Wait for any SQLite transaction in progress, so that the host can delete the files.
+        drop(sqlite::pause_for_fork());
     }
 }
 
