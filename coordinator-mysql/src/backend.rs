@@ -19,6 +19,7 @@ use crate::members::Members;
 use crate::poller::Poller;
 use crate::pool::Pool;
 use crate::records::Records;
+use crate::statement::Statement;
 use crate::task::Task;
 use crate::{janitor, schema};
 
@@ -93,6 +94,18 @@ impl MySqlBackend {
     /// Returns the version of the table layout.
     pub fn schema_version(&self) -> u64 {
         schema::VERSION
+    }
+
+    /// Checks that the user may delete old rows, without deleting any. Only cleanup needs that
+    /// privilege, so connecting succeeds without it.
+    pub async fn check_cleanup(&self) -> Result<(), ConnectError> {
+        let pool = &self.store.records.pool;
+        for table in ["record", "counter", "message"] {
+            let sql = format!("DELETE FROM {{p}}_{table} WHERE FALSE AND {{writable}}");
+            let deleted = pool.write(Statement::new(sql)).await;
+            deleted.map_err(|error| ConnectError::from_store(pool.config().address(), &error))?;
+        }
+        Ok(())
     }
 }
 

@@ -19,6 +19,11 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
             report.ok("version", store.server_version());
             report.ok("primary", "yes");
             report.ok("schema", format!("version {}", store.schema_version()));
+            if let Err(error) = store.check_cleanup().await {
+                report
+                    .problem("cleanup", with_causes(&error))
+                    .means("Old rows can't be deleted, so the tables will keep growing.");
+            }
             backend::examine(report, store.into(), group).await?;
         }
         Err(ConnectError::NotInitialized { .. }) => backend::not_initialized(report),

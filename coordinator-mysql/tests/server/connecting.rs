@@ -136,6 +136,25 @@ async fn only_creating_the_tables_needs_more_than_data_privileges() {
     guard.fence(&mut pool.begin().await.unwrap()).await.unwrap();
 }
 
+#[tokio::test]
+async fn the_cleanup_check_finds_a_missing_delete_privilege() {
+    let Some(sandbox) = Sandbox::shared() else {
+        return;
+    };
+    let user = "CREATE USER $ IDENTIFIED BY 'SECRET'; \
+        GRANT SELECT, INSERT, UPDATE, CREATE ON app.* TO $";
+    sandbox.run(user).await;
+    let config = sandbox.config_at(&sandbox.server.url_as(&sandbox.prefix, "SECRET"));
+    let check = async || {
+        let backend = MySqlBackend::connect(config.clone()).await.unwrap();
+        backend.check_cleanup().await
+    };
+    let error = check().await.unwrap_err().to_string();
+    assert!(error.contains("DELETE command denied"), "{error}");
+    sandbox.run("GRANT DELETE ON app.* TO $").await;
+    check().await.unwrap();
+}
+
 /// P22
 #[tokio::test]
 async fn a_lease_survives_a_password_rotation() {
