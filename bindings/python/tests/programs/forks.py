@@ -9,7 +9,7 @@ import traceback
 import warnings
 from contextlib import suppress
 
-from coordinator_fleet import Forked, Unavailable, connect, sync
+from coordinator_fleet import Forked, connect, sync
 
 warnings.filterwarnings("ignore", ".*multi-threaded", DeprecationWarning)
 URL = sys.argv[2]
@@ -103,20 +103,16 @@ def busy_parent():
             with node.lock("busy"):
                 node.publish("topic", "")
 
-    def close(node):
-        # A saturated store may not confirm the shutdown in time.
-        with suppress(Unavailable):
-            node.close()
-
     def reconnect():
         while not done.is_set():
-            close(sync.Node(URL, group="test").start())
+            # One group would exceed SQLite's member limit, which counts those that have left.
+            sync.Node(URL, group=os.urandom(8).hex()).start().close()
 
     def child():
         with node.lock("child", timeout=60):
             # Each process has its own memory store, which generates the same names.
             assert node.id != parent_id or URL.startswith("memory:")
-        close(node)
+        node.close()
 
     threads = [threading.Thread(target=it, daemon=True) for it in (churn, churn, reconnect)]
     for thread in threads:
