@@ -17,6 +17,7 @@ mod json;
 mod leases;
 mod locks;
 mod logs;
+mod memory;
 mod protocol;
 mod services;
 mod session;

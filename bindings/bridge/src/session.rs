@@ -20,7 +20,7 @@ use crate::services::Runner;
 use crate::streams::{Stream, topic};
 use crate::table::{Handle, Table, lock, new_handle};
 use crate::watchdog::Watchdog;
-use crate::{fence, json, locks, logs};
+use crate::{fence, json, locks, logs, memory};
 
 const DEFAULT_STALL_LIMIT: Duration = Duration::from_secs(60);
 
@@ -74,7 +74,7 @@ impl Session {
             self.operations.remove(id);
             match result {
                 Ok((value, payloads)) => {
-                    self.events.push_with(&Notice::Done { id, value }, payloads)
+                    self.events.push_with(&Notice::Done { id, value }, payloads);
                 }
                 Err(error) => self.events.push(&Notice::Failed { id, error }),
             }
@@ -82,6 +82,7 @@ impl Session {
         id
     }
 
+    #[expect(clippy::unit_arg, reason = "`()` converts to null")]
     async fn run(
         &self,
         id: Handle,
@@ -135,6 +136,7 @@ impl Session {
         Ok((value, Vec::new()))
     }
 
+    #[expect(clippy::unit_arg, reason = "`()` converts to null")]
     pub(crate) fn call(self: &Arc<Self>, call: Call) -> Result<Value, Error> {
         let held = |lease| self.leases.get(lease);
         Ok(match call {
@@ -181,7 +183,7 @@ impl Session {
         node.shutdown().await.ok();
     }
 
-    async fn connect(&self, id: Handle, mut options: Connect) -> Result<Value, Error> {
+    async fn connect(&self, id: Handle, options: Connect) -> Result<Value, Error> {
         let level = if options.debug == Some(true) {
             Level::DEBUG
         } else if options.quiet == Some(true) {
@@ -199,12 +201,12 @@ impl Session {
             ));
         }
         self.watchdog.set_stall_limit(stall_limit);
-        if options.url.starts_with("memory:") {
-            // Keep a forked child out of its copy of the parent's store.
-            options.url = format!("{}/{}", options.url, std::process::id());
-        }
+        let builder = match options.url.strip_prefix("memory:") {
+            Some(name) => Node::builder(options.group).backend(memory::connect(name)),
+            None => Node::builder(options.group).url(options.url),
+        };
         let mut builder = configure!(
-            Node::builder(options.group).url(options.url), options,
+            builder, options,
             member, zone, weight, ttl, drain_timeout, wait_for_store;
             keep_history, drain_on_request
         );

@@ -1,5 +1,6 @@
 //! Subscriptions and watches. The host pulls their items, so a slow reader gets backpressure.
 
+use coordinator_node::core::check_name;
 use coordinator_node::{Bytes, Cursor, Node, Start, Topic};
 use futures_util::StreamExt as _;
 use futures_util::stream::{BoxStream, unfold};
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::error::Error;
+use crate::error::{Error, Kind};
 use crate::json;
 use crate::protocol::{Source, StartAt};
 
@@ -48,7 +49,10 @@ impl Stream {
                 request.await?.map(json::incoming).boxed()
             }
             Source::Members => members(node),
-            Source::Leader { name } => terms(node, name),
+            Source::Leader { name } => {
+                check_name("election", &name).map_err(|it| Error::new(Kind::Invalid, it))?;
+                terms(node, name)
+            }
         };
         let batches = Mutex::new(items.ready_chunks(MAX_BATCH).boxed());
         Ok(Self {

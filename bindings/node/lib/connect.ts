@@ -23,7 +23,8 @@ export async function connect(url: string | URL, options: ConnectOptions): Promi
     return typeof login === 'string' ? { password: login } : login
   }
   try {
-    const identity = await bridge.run({ connect: settings }, signal, id => {
+    const quiet = logger?.info === undefined
+    const identity = await bridge.run({ connect: { ...settings, quiet } }, signal, id => {
       bridge.callbacks.set(id, { name: 'the credentials callback', get })
     })
     return new Node(bridge, identity as Pick<Node, 'id' | 'group'>)

@@ -90,6 +90,14 @@ test('a schedule retries a run that fails or times out', async t => {
   assert.deepEqual([attempts, due.getTime() % 4000, manual], [[1, 2, 3], 0, false])
 })
 
+test('a memory store uses the real date', async t => {
+  const started = new Date()
+  const node = await t.connect()
+  const due = gate()
+  node.schedule('@every 1s', { name: 'job' }, run => due.resolve(run.due))
+  assert.ok((await due) >= started)
+})
+
 test('stopping a schedule lets its run finish', async t => {
   const node = await t.connect()
   let token

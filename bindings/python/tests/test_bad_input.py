@@ -60,6 +60,7 @@ def test_an_invalid_setting_is_named(name, value):
         ("found int", lambda node: node.items("a", [1])),
         ("payload", lambda node: node.publish("a", 5)),
         ("topic", lambda node: node.subscribe(None)),
+        ("election", lambda node: node.watch_leader("").get(5)),
         ("timeout", lambda node: node.subscribe("a").get(-1)),
         ("port", lambda node: node.announce({"port": 80})),
         ("already declared", lambda node: [node.election("a")(plain) for _ in range(2)]),

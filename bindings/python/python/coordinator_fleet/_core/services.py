@@ -79,7 +79,8 @@ class ServiceMethods(BaseNode[SessionT], Generic[SessionT, LeaseT, RunT, ShardT,
                 `@every 90s`.
             name: The schedule's name within the group.
             time_zone: An IANA name such as `Europe/Berlin`. Defaults to UTC.
-            timeout: Ends the lease of an attempt that takes longer than this.
+            timeout: Ends the lease of an attempt that takes longer than this. A thread that doesn't
+                check its lease can then overlap the next attempt.
             skip_after: Skips a run that would start later than this after its due time.
             jitter: Delays each run by up to this long.
             retries: How many times to retry after an exception or timeout. Defaults to 0.
