@@ -6,7 +6,8 @@ import { type Log, type Logger, stackTrace, summarize } from './logger.js'
 
 // Keep the real timers, in case the application's tests install fake ones.
 const { clearInterval, setImmediate, setInterval } = timers
-const MAX_DELAY = 2 ** 31 - 1
+/** The longest delay that Node's timers support. */
+export const MAX_DELAY = 2 ** 31 - 1
 
 /** A request, as defined in the bridge's `protocol.rs`. */
 export type Request = string | Record<string, unknown>

@@ -16,7 +16,7 @@ export async function connect(url: string | URL, options: ConnectOptions): Promi
     ...convert(CONNECT, options),
     group: text((options as ConnectOptions | undefined)?.group, 'the `group` option'),
   }
-  const { credentials, logger, debug, signal } = options
+  const { credentials, logger, debug, signal, drainTimeout } = options
   const bridge = new Bridge(createLog(logger, debug))
   const get = async () => {
     const login = await credentials?.()
@@ -27,7 +27,7 @@ export async function connect(url: string | URL, options: ConnectOptions): Promi
     const identity = await bridge.run({ connect: { ...settings, quiet } }, signal, id => {
       bridge.callbacks.set(id, { name: 'the credentials callback', get })
     })
-    return new Node(bridge, identity as Pick<Node, 'id' | 'group'>)
+    return new Node(bridge, identity as Pick<Node, 'id' | 'group'>, drainTimeout)
   } catch (error) {
     bridge.close()
     throw error

@@ -6,6 +6,7 @@ import { acquire, type Lock, type Permit } from './locks.js'
 import { summarize } from './logger.js'
 import type {
   ElectionOptions,
+  HandoffOptions,
   ItemOptions,
   LockOptions,
   PublishOptions,
@@ -29,14 +30,16 @@ export class Node implements AsyncDisposable {
   /** Resolves when the node has closed, after `close` or `coordinator drain`. Never rejects. */
   readonly closed: Promise<void>
   readonly #bridge: Bridge
+  readonly #drainTimeout: number
   #closing?: Promise<void>
   #finalHealth?: Health
 
   /** @internal */
-  constructor(bridge: Bridge, { id, group }: Pick<Node, 'id' | 'group'>) {
+  constructor(bridge: Bridge, { id, group }: Pick<Node, 'id' | 'group'>, drainTimeout = 10_000) {
     this.id = id
     this.group = group
     this.#bridge = bridge
+    this.#drainTimeout = drainTimeout
     const close = () => this.close().catch(() => undefined)
     this.closed = bridge.run('closing').then(close, close)
   }
@@ -108,8 +111,15 @@ export class Node implements AsyncDisposable {
   election(name: string, ...rest: unknown[]): Service {
     const [options, work] = args.optionsAndWork(rest)
     const election = { name: args.text(name, 'name'), ...args.convert(args.ELECTION, options) }
+    const drainTimeout = this.#drainTimeoutOf(options)
     const label = `election \`${name}\``
-    return new Service(this.#bridge, { label, request: { election }, leaseType: Lease, work })
+    return new Service(this.#bridge, {
+      label,
+      request: { election },
+      leaseType: Lease,
+      work,
+      drainTimeout,
+    })
   }
 
   /**
@@ -132,21 +142,34 @@ export class Node implements AsyncDisposable {
       request: { schedule },
       leaseType: ScheduledRun,
       work,
+      drainTimeout: this.#drainTimeout,
     })
   }
 
   /**
    * Divides a keyspace among the members, and calls `work` for each shard that this member owns.
-   * The work should run until the shard drains. If it throws, it restarts after a delay.
+   * The work should run until the shard drains. If it throws, it restarts after a delay. If it
+   * returns early, the shard stays idle until it is reassigned.
    */
   shards(name: string, work: Work<Shard>): Service
   /** Divides a keyspace among the members, with options such as `count`. */
   shards(name: string, options: ShardOptions, work: Work<Shard>): Service
   shards(name: string, ...rest: unknown[]): Service {
     const [options, work] = args.optionsAndWork(rest)
-    const shards = { name: args.text(name, 'name'), ...args.convert(args.SHARDS, options) }
+    const drainTimeout = this.#drainTimeoutOf(options)
+    const shards = {
+      name: args.text(name, 'name'),
+      ...args.convert(args.SHARDS, options),
+      ...args.convert(args.SHARDS, { drainTimeout }),
+    }
     const label = `keyspace \`${name}\``
-    return new Service(this.#bridge, { label, request: { shards }, leaseType: Shard, work })
+    return new Service(this.#bridge, {
+      label,
+      request: { shards },
+      leaseType: Shard,
+      work,
+      drainTimeout,
+    })
   }
 
   /**
@@ -160,12 +183,19 @@ export class Node implements AsyncDisposable {
     const [options, work] = args.optionsAndWork(rest)
     const isFixed = typeof source !== 'function'
     const names = isFixed ? itemNames(source) : undefined
-    const items = { name: args.text(name, 'name'), names, ...args.convert(args.ITEMS, options) }
+    const drainTimeout = this.#drainTimeoutOf(options)
+    const items = {
+      name: args.text(name, 'name'),
+      names,
+      ...args.convert(args.ITEMS, options),
+      ...args.convert(args.ITEMS, { drainTimeout }),
+    }
     return new Service(this.#bridge, {
       label: `item set \`${name}\``,
       request: { items },
       leaseType: Item,
       work,
+      drainTimeout,
       listItems: isFixed ? undefined : async () => itemNames(await source()),
     })
   }
@@ -242,6 +272,10 @@ export class Node implements AsyncDisposable {
   /** Closes the node at the end of an `await using` block. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.close()
+  }
+
+  #drainTimeoutOf(options: unknown): number {
+    return (options as HandoffOptions | undefined)?.drainTimeout ?? this.#drainTimeout
   }
 
   async #close(): Promise<void> {

@@ -1,8 +1,11 @@
+import { AsyncResource } from 'node:async_hooks'
+
 import { callback } from './arguments.js'
-import type { Bridge, Grant, Request } from './bridge.js'
-import { ClosedError } from './errors.js'
+import { type Bridge, type Grant, MAX_DELAY, type Request } from './bridge.js'
+import { ClosedError, TimeoutError } from './errors.js'
 import { Lease, type Work } from './lease.js'
 import { stackTrace, summarize } from './logger.js'
+import { CheckpointedLease } from './shards.js'
 
 interface Definition {
   /** Names the service in logs. */
@@ -10,6 +13,7 @@ interface Definition {
   request: Request
   leaseType: typeof Lease
   work: unknown
+  drainTimeout: number
   listItems?: () => Promise<string[]>
 }
 
@@ -25,6 +29,7 @@ export class Service implements AsyncDisposable {
   readonly #definition: Definition
   readonly #id: number
   readonly #running = new Set<Promise<void>>()
+  #hasWarned = false
 
   /** @internal */
   constructor(bridge: Bridge, definition: Definition) {
@@ -34,27 +39,47 @@ export class Service implements AsyncDisposable {
     this.#definition = definition
     let end!: (error?: unknown) => void
     const ended = new Promise(resolve => (end = resolve))
+    const inContext = captureContext()
     this.#id = bridge.start(
       { serve: request },
-      { resolve: () => end(), reject: end, work: grant => this.#spawn(grant) },
+      { resolve: () => end(), reject: end, work: grant => inContext(() => this.#spawn(grant)) },
     )
-    if (listItems) bridge.callbacks.set(this.#id, { name: `listing ${label}`, get: listItems })
+    if (listItems) {
+      bridge.callbacks.set(this.#id, { name: `listing ${label}`, get: () => inContext(listItems) })
+    }
     this.done = ended.then(error => this.#end(error))
     this.done.catch(() => undefined)
   }
 
   /**
-   * Stops the service on this member, and returns `done`. A scheduled run finishes first. Other
+   * Stops the service on this member, and waits for `done`. A scheduled run finishes first. Other
    * work loses its lease immediately; to let it drain instead, close the node.
+   *
+   * Don't await this in the service's own work. Ignoring it doesn't cause an unhandled rejection.
+   *
+   * @throws {TimeoutError} If work is still running after the `drainTimeout`. The service still
+   *   stops when that work ends; await `done` to wait without a limit.
    */
   stop(): Promise<void> {
     this.#bridge.call({ cancel: { id: this.#id } })
-    return this.done
+    const { label, drainTimeout } = this.#definition
+    // Without a limit, work that awaits its own stop would hold its lease forever.
+    const stopped = new Promise<void>((resolve, reject) => {
+      const message =
+        `${label} is still running after the drain timeout; ` +
+        `don't await \`stop\` in the service's own work, and await \`done\` to wait for slow work`
+      const expire = () => reject(new TimeoutError(message))
+      const timer = setTimeout(expire, Math.min(drainTimeout, MAX_DELAY)).unref()
+      void this.done.then(resolve, reject).finally(() => clearTimeout(timer))
+    })
+    stopped.catch(() => undefined)
+    return stopped
   }
 
   /** Stops the service at the end of an `await using` block. */
   [Symbol.asyncDispose](): Promise<void> {
-    return this.stop()
+    void this.stop()
+    return this.done
   }
 
   #spawn(grant: Grant): void {
@@ -69,6 +94,7 @@ export class Service implements AsyncDisposable {
     try {
       lease.check()
       await work(lease)
+      this.#warnIfIdle(lease)
     } catch (error) {
       if (!lease.isInterruption(error)) {
         failure = summarize(error)
@@ -79,6 +105,16 @@ export class Service implements AsyncDisposable {
     }
   }
 
+  #warnIfIdle(lease: Lease): void {
+    if (this.#hasWarned || !(lease instanceof CheckpointedLease) || lease.draining) return
+    this.#hasWarned = true
+    this.#bridge.log(
+      'warn',
+      `work on \`${lease.key}\` returned and won't run again until it is reassigned; ` +
+        'loop on `every` or await `waitForDrain`',
+    )
+  }
+
   async #end(error: unknown): Promise<void> {
     const hasFailed = error instanceof Error && !(error instanceof ClosedError)
     if (hasFailed) this.#bridge.log('error', `${this.#definition.label} stopped: ${error.message}`)
@@ -86,6 +122,12 @@ export class Service implements AsyncDisposable {
     await Promise.all(this.#running)
     if (hasFailed) throw error
   }
+}
+
+/** Captures the async context. Each call gets a copy, so `enterWith` can't affect other work. */
+function captureContext(): <T>(call: () => T) => T {
+  const context = new AsyncResource('CoordinatorService')
+  return call => context.runInAsyncScope(() => AsyncResource.bind(call)())
 }
 
 /** One attempt at a scheduled job. */

@@ -1,3 +1,5 @@
+import { types } from 'node:util'
+
 import { expect, hasMethods, text } from './arguments.js'
 import type { Bridge, Grant } from './bridge.js'
 import { InvalidError } from './errors.js'
@@ -11,7 +13,8 @@ export type ItemSource = Iterable<string> | (() => Iterable<string> | PromiseLik
 export class CheckpointedLease extends Lease {
   /**
    * Returns the checkpoint, or `undefined` if none has been saved. A checkpoint that is an integer
-   * beyond `Number.MAX_SAFE_INTEGER` is returned as a `bigint`.
+   * beyond `Number.MAX_SAFE_INTEGER` is returned as a `bigint`. A smaller one is always a `number`,
+   * and a `Date` is returned as a string.
    *
    * @throws {InvalidError} If the stored text isn't JSON.
    */
@@ -104,11 +107,14 @@ function encode(position: unknown): string {
 }
 
 /** These values would be saved as `null` or `{}`, which would silently reset the position. */
-function rejectLossyValues(_key: string, value: unknown): unknown {
+function rejectLossyValues(this: Record<string, unknown>, key: string, value: unknown): unknown {
+  if (value === null && types.isDate(this[key])) {
+    throw new TypeError('cannot serialize an invalid Date')
+  }
   if (typeof value === 'number' && !Number.isFinite(value)) {
     throw new TypeError(`cannot serialize ${String(value)}`)
   }
-  if (value instanceof Promise || value instanceof Map || value instanceof Set) {
+  if (types.isPromise(value) || types.isMap(value) || types.isSet(value)) {
     throw new TypeError(`cannot serialize a ${value.constructor.name}`)
   }
   return value

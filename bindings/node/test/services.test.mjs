@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict'
+import { AsyncLocalStorage } from 'node:async_hooks'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { runInNewContext } from 'node:vm'
 
-import { InvalidError } from 'coordinator-fleet'
+import { InvalidError, TimeoutError } from 'coordinator-fleet'
 
 import { aborted, firstResult, gate, next, SHORT_TTL, test, until } from './support/harness.mjs'
 
@@ -62,6 +64,59 @@ test('stop aborts the work and waits for it', async t => {
   await started
   await service.stop()
   assert.ok(hasStopped)
+})
+
+test('work that awaits its own stop does not block the fleet', async t => {
+  const [a, b] = [await t.connect({ drainTimeout: 100 }), await t.connect()]
+  let error
+  const service = a.schedule('@every 1s', { name: 'job' }, async () => {
+    service.stop() // Ignoring the promise must not cause an unhandled rejection.
+    error = await service.stop().catch(it => it)
+  })
+  assert.ok((await until(() => error)) instanceof TimeoutError)
+  await service.done
+  await new Promise(resolve => b.schedule('@every 1s', { name: 'job' }, resolve))
+})
+
+test("shards and items inherit the node's drain timeout", async t => {
+  const node = await t.connect({ ttl: 5000, drainTimeout: Infinity })
+  let [started, saved] = [0, 0]
+  const work = async lease => {
+    started++
+    await lease.waitForDrain()
+    await sleep(11_000) // The default is 10 s.
+    await lease.save(1)
+    saved++
+  }
+  node.shards('orders', { count: 1 }, work)
+  node.items('tenants', ['acme'], work)
+  await until(() => started === 2)
+  await node.close()
+  assert.equal(saved, 2)
+  assert.doesNotMatch(t.logs.join(), /returned/)
+})
+
+test('shard work that returns early logs one warning', async t => {
+  const node = await t.connect({ ttl: 5000 })
+  let runs = 0
+  node.shards('orders', { count: 2 }, () => runs++)
+  await until(() => runs === 2)
+  assert.equal(t.logs.filter(line => /^warn: .*returned/.test(line)).length, 1)
+})
+
+test('callbacks run in the async context that declared the service', async t => {
+  const storage = new AsyncLocalStorage()
+  t.defer(() => storage.disable())
+  const node = await storage.run('connect', () => t.connect({ ttl: 5000 }))
+  const seen = []
+  const work = item => {
+    seen.push([item.name, storage.getStore()])
+    storage.enterWith('another item')
+    return idle(item)
+  }
+  storage.run('service', () => node.items('tenants', () => ['a', storage.getStore()], work))
+  await until(() => seen.length === 2)
+  assert.deepEqual(Object.fromEntries(seen), { a: 'service', service: 'service' })
 })
 
 test('drainSignal interrupts a wait without failing the work', async t => {
@@ -142,6 +197,10 @@ test('checkpoints round-trip, and values that JSON would lose are rejected', asy
       }
       for (const value of [undefined, NaN, [Infinity], new Map(), gate(), idle, 'x'.repeat(1e6)]) {
         await assert.rejects(shard.save(value), InvalidError)
+      }
+      // Jest runs tests in another realm, where `instanceof` fails.
+      for (const source of ['new Date(NaN)', '[new Date(NaN)]', 'new Set()', 'Promise.resolve()']) {
+        await assert.rejects(shard.save(runInNewContext(source)), InvalidError)
       }
     },
   )
