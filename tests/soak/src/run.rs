@@ -232,7 +232,8 @@ impl<T: FnMut(&str)> Soak<'_, T> {
             // supervisor would.
             (Some("failed"), ..) if !self.ready.contains(&index) && is_unreachable(&event.text) => {
                 // If the node was also killed, its restart is already scheduled.
-                if !mem::replace(&mut self.fleet.nodes[index].is_exiting, true) {
+                let was_killed = mem::replace(&mut self.fleet.nodes[index].is_exiting, true);
+                if !was_killed {
                     let again = Instant::now() + Duration::from_secs(1);
                     self.later.push((again, Recovery::Start(index)));
                 }
