@@ -151,3 +151,33 @@ def test_invalid_positions_are_rejected(blocking):
             shard.save(position)
     shard.save(None)
     assert shard.load(default=1) is None
+
+
+def test_a_generator_can_exit_a_shared_semaphore_on_another_thread(blocking):
+    semaphore = blocking.semaphore("a", 2)
+
+    def hold():
+        with semaphore as permit:
+            yield permit
+
+    generators = [hold(), hold()]
+    with ThreadPoolExecutor() as pool:
+        first, second = pool.map(next, generators)
+    next(generators[0], None)
+    assert second.trust_left and not first.trust_left
+    next(generators[1], None)
+
+
+def test_serve_restarts_a_node_that_it_closed(url):
+    node, terms = Node(url, group="test"), []
+    node.election("leader")(lambda term: terms.append(term) or node.drain())
+    node.serve()
+    node.serve()
+    assert len(terms) == 2
+
+
+def test_a_closing_node_cannot_be_started(blocking):
+    with blocking.lock("a"):
+        blocking.drain()
+        with pytest.raises(Closed, match="still closing"):
+            blocking.start()

@@ -175,3 +175,26 @@ async def test_terminated_postgres_sessions_cancel_the_work(node, postgres, uniq
             await asyncio.sleep(PROMPTLY)
     async with node.lock("b", timeout=DEADLINE):
         pass
+
+
+async def test_a_swallowed_cancellation_is_repeated_until_the_block_ends(node):
+    with pytest.raises(LeaseLost):
+        async with node.lock("a", stall_limit=0.1, ttl=2):
+            with pytest.raises(asyncio.CancelledError):
+                await until_canceled()
+            await until_canceled()
+    await asyncio.sleep(1.1)  # A leftover timer would cancel this.
+
+
+async def test_generators_that_share_a_semaphore_release_their_own_permits(node):
+    semaphore = node.semaphore("a", 2)
+
+    async def hold():
+        async with semaphore as permit:
+            yield permit
+
+    generators = [hold(), hold()]
+    first, second = [await anext(it) for it in generators]
+    await anext(generators[0], None)
+    assert second.trust_left and not first.trust_left
+    await anext(generators[1], None)

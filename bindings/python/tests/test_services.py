@@ -169,3 +169,16 @@ def test_services_declared_without_a_loop_run_after_each_start(url):
     asyncio.run(main())
     asyncio.run(main())
     assert len(tokens) == 2
+
+
+async def test_serve_restarts_a_node_that_it_closed(url):
+    node, terms = connect(url, group="test"), []
+
+    @node.election("leader")
+    async def lead(term):
+        terms.append(term)
+        node.drain()
+
+    await soon(node.serve())
+    await soon(node.serve())
+    assert len(terms) == 2

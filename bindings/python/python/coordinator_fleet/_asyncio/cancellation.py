@@ -6,6 +6,9 @@ import asyncio
 import sys
 from typing import Any
 
+# How long canceled work has to clean up before it is canceled again.
+_REPEAT_INTERVAL = 1
+
 
 class CancelScope:
     """The part of a task that runs under one lease."""
@@ -13,17 +16,28 @@ class CancelScope:
     def __init__(self, task: asyncio.Task[Any]) -> None:
         self._task = task
         self._earlier_requests = _cancelling(task)
-        self._is_canceled = False
+        self._requests = 0
+        self._timer: asyncio.TimerHandle | None = None
 
     def cancel(self) -> None:
-        """Cancel the task, at most once."""
-        if not self._is_canceled:
-            self._is_canceled = True
+        """Cancel the task repeatedly until it leaves the scope.
+
+        One request isn't enough. Before Python 3.12, even `asyncio.wait_for` can swallow it.
+        """
+        if self._timer:
+            self._timer.cancel()
+        if not self._task.done():
+            self._requests += 1
             _cancel(self._task)
+            self._timer = self._task.get_loop().call_later(_REPEAT_INTERVAL, self.cancel)
 
     def exit(self) -> bool:
-        """Withdraw this scope's cancellation, and return whether it was the only one."""
-        return self._is_canceled and _uncancel(self._task) <= self._earlier_requests
+        """Withdraw this scope's cancellations, and return whether they were the only ones."""
+        if not self._timer:
+            return False
+        self._timer.cancel()
+        remaining = [_uncancel(self._task) for _ in range(self._requests)]
+        return remaining[-1] <= self._earlier_requests
 
 
 if sys.version_info >= (3, 11):

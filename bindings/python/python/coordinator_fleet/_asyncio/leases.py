@@ -24,7 +24,8 @@ from .session import LoopSession
 class Lease(BaseLease[LoopSession]):
     """A held lock or a term of leadership, which the node renews in the background.
 
-    Losing the lease cancels its task. Cancellation doesn't stop threads, so code that runs in
+    Losing the lease cancels its task, and again every second until the work stops. Protect slower
+    cleanup with `asyncio.shield`. Cancellation doesn't stop threads, so code that runs in
     `asyncio.to_thread` must call `check` or read `token` between steps.
     """
 

@@ -9,7 +9,7 @@ from typing import Any, Generic, ParamSpec, TypeVar, cast
 
 from .._core.errors import Closed, CoordinatorError
 from .._core.functions import check_kind
-from .._core.locks import BaseLock
+from .._core.locks import BaseLock, calling_generator
 from .cancellation import CancelScope
 from .leases import Lease
 from .session import LoopSession
@@ -35,7 +35,7 @@ class Lock(BaseLock[LoopSession, Lease], Generic[HeldT]):
         acquiring = session.start(self._request)
         try:
             await session.wait(acquiring)
-            if lease := self._open_block(session, acquiring, task):
+            if lease := self._open_block(session, acquiring, task, calling_generator()):
                 lease._scope = CancelScope(task)
             return cast(HeldT, lease)
         except BaseException:
@@ -45,7 +45,7 @@ class Lock(BaseLock[LoopSession, Lease], Generic[HeldT]):
     async def __aexit__(
         self, _type: object, error: BaseException | None, _traceback: object
     ) -> None:
-        lease = self._close_block(_current_task())
+        lease = self._close_block(_current_task(), calling_generator())
         if lease is None:
             return
         is_canceled_by_loss = lease._scope.exit() and isinstance(error, asyncio.CancelledError)

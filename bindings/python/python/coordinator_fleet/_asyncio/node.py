@@ -53,6 +53,7 @@ class Node(
         session = self._own_session()
         if session and session.loop.is_closed():
             session.retire()
+        self._check_not_closing()
         if session is None or session.closed.done:
             session = self._session = LoopSession(self._options, self._credentials)
         session.check_loop()
@@ -70,11 +71,12 @@ class Node(
         This starts the node if necessary. If a service fails permanently, this raises its error.
         SIGTERM drains the node unless you have installed your own handler.
         """
-        # Don't undo a `close` that happened just before this call.
+        # Don't undo a `close` that happened just before this call, unless it ended an earlier one.
         session = self._own_session()
-        if not (session and session.is_draining):
+        if not (session and session.is_draining) or (session.was_served and session.closed.done):
             await self.start()
         session = self._connected()
+        session.was_served = True
         with drain_on_sigterm(session):
             try:
                 await session.wait(session.interrupted)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from abc import ABC, abstractmethod
 from typing import Any, Generic, TypeVar
 
@@ -14,6 +15,9 @@ LeaseT = TypeVar("LeaseT", bound=BaseLease[Any])
 LockT = TypeVar("LockT")
 TryLockT = TypeVar("TryLockT")
 SemaphoreT = TypeVar("SemaphoreT")
+
+# `CO_GENERATOR | CO_ASYNC_GENERATOR`, without the slow import of `inspect`.
+_GENERATOR_FLAGS = 0x20 | 0x200
 
 
 class LockMethods(ABC, Generic[LockT, TryLockT, SemaphoreT]):
@@ -104,6 +108,16 @@ def _acquire(kind: object, name: str, *, wait: bool = True, **options: object) -
     return encode("acquire", kind=kind, name=name, wait=wait, **options)
 
 
+def calling_generator() -> object:
+    """Return the frame of the generator that is entering or exiting a lock, if there is one.
+
+    A generator can move between threads or tasks, as FastAPI's dependencies do, and several can
+    interleave in one. Only its frame identifies its block.
+    """
+    frame = sys._getframe(1).f_back
+    return frame if frame and frame.f_code.co_flags & _GENERATOR_FLAGS else None
+
+
 class BaseLock(Generic[SessionT, LeaseT]):
     """Tracks a lock's open blocks, so that tasks or threads can share one lock object."""
 
@@ -121,20 +135,22 @@ class BaseLock(Generic[SessionT, LeaseT]):
         self._waits = waits
         self._blocks: list[tuple[object, LeaseT | None]] = []
 
-    def _open_block(self, session: SessionT, acquired: Operation, owner: object) -> LeaseT | None:
+    def _open_block(
+        self, session: SessionT, acquired: Operation, owner: object, generator: object
+    ) -> LeaseT | None:
         lease = None
         if acquired.value:
             lease = self._lease_type(session, acquired.value)
             lease._owner = owner
             session.admit(lease)
-        self._blocks.append((owner, lease))
+        self._blocks.append((generator or owner, lease))
         return lease
 
-    def _close_block(self, owner: object) -> LeaseT | None:
+    def _close_block(self, owner: object, generator: object) -> LeaseT | None:
         blocks = self._blocks.copy()
         # Frameworks may enter and exit a block in different tasks or threads.
         if len(blocks) != 1:
-            blocks = [block for block in blocks if block[0] is owner]
+            blocks = [block for block in blocks if block[0] is (generator or owner)]
         if not blocks:
             raise RuntimeError("a shared lock must be exited by the task or thread that entered it")
         self._blocks.remove(blocks[-1])

@@ -6,6 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Generic
 
+from .errors import Closed
 from .lease import SessionT
 from .protocol import Fields, encode, validate
 from .session import Callback, Service, Session
@@ -126,6 +127,11 @@ class BaseNode(ABC, Generic[SessionT]):
         if session is None or session.is_inherited or session.connected.error:
             return None
         return session
+
+    def _check_not_closing(self) -> None:
+        session = self._own_session()
+        if session and session.is_draining and not session.closed.done:
+            raise Closed("the node is still closing; wait for `close` before starting it again")
 
     def _start_services(self, session: Session) -> None:
         session.is_serving = True

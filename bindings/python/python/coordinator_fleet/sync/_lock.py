@@ -9,7 +9,7 @@ from typing import Generic, ParamSpec, TypeVar, cast
 
 from .._core.errors import Closed, CoordinatorError
 from .._core.functions import check_kind, check_not_coroutine
-from .._core.locks import BaseLock
+from .._core.locks import BaseLock, calling_generator
 from .._core.operation import Operation
 from ._leases import Lease
 from ._session import ThreadSession
@@ -30,13 +30,14 @@ class Lock(BaseLock[ThreadSession, Lease], Generic[HeldT]):
         session, acquiring = self._node._connected(), Operation()
         try:
             session.wait(session.start(self._request, operation=acquiring))
-            return cast(HeldT, self._open_block(session, acquiring, current_thread()))
+            lease = self._open_block(session, acquiring, current_thread(), calling_generator())
+            return cast(HeldT, lease)
         except BaseException:
             session.cancel(acquiring)
             raise
 
     def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
-        lease = self._close_block(current_thread())
+        lease = self._close_block(current_thread(), calling_generator())
         if lease is None:
             return
         try:

@@ -50,6 +50,7 @@ class Node(
 
         You can start a node again after closing it, or in a forked child.
         """
+        self._check_not_closing()
         self._start_services(self._connect(reopen=True))
         return self
 
@@ -61,7 +62,9 @@ class Node(
         """
         from .._core.signals import drain_on_sigterm
 
-        session = self._connected()
+        previous = self._own_session()
+        session = self._connect(reopen=previous is not None and previous.was_served)
+        session.was_served = True
         with drain_on_sigterm(session):
             try:
                 self._start_services(session)
