@@ -19,6 +19,7 @@ use crate::ownership::{create_database, find_unwritable};
 use crate::presence::{highest_revision, publish_revision};
 use crate::run_folder::{Mark, RunFolder, file_id, has_other_users, last_user};
 use crate::schema;
+use crate::sharing::{self, SharedFile};
 use crate::transaction::Transaction;
 
 /// The request timeout. It is shorter than the kit's timeout, so that callers get our more specific
@@ -56,6 +57,7 @@ impl Database {
             max_ttl,
             clean_at: Instant::now(),
             has_warned_of_wal: false,
+            shared: None,
         };
         let thread = thread::Builder::new().name("coordinator-sqlite".into());
         thread.spawn(move || worker.serve(&queue))?;
@@ -116,6 +118,8 @@ struct Worker {
     max_ttl: Duration,
     clean_at: Instant,
     has_warned_of_wal: bool,
+    /// Once this is set, even a read is unsafe: it could roll back the application's journal.
+    shared: Option<SharedFile>,
 }
 
 impl Worker {
@@ -156,6 +160,7 @@ impl Worker {
         if self.is_closed() {
             return Ok(());
         }
+        self.shared.clone().map_or(Ok(()), Err)?;
         let mark = folder.mark()?;
         folder.set_mark(mark)?;
         // An error drops the connection, so the next request reopens the file.
@@ -171,6 +176,10 @@ impl Worker {
         // Drop the page cache. SQLite validates the cache with a change counter, which can repeat
         // after a restore.
         connection.release_memory()?;
+        if let Some(shared) = sharing::detect(&connection)? {
+            tracing::error!("cannot use `{}`: {shared}", self.path.display());
+            return Err(self.shared.insert(shared).clone().into());
+        }
         let is_cleaned = Instant::now() >= self.clean_at
             && !delete_old_messages(&connection, folder.message_clock);
         if is_cleaned {
@@ -275,7 +284,7 @@ impl Worker {
             StoreError::indeterminate(format!("{text}; free up disk space"))
         } else if code == Some(ErrorCode::DatabaseBusy) {
             StoreError::unavailable(format!("{text}; another program has a transaction open"))
-        } else if self.last.is_some() {
+        } else if self.last.is_some() && self.shared.is_none() {
             // After startup, make the error retryable so that callers keep retrying until the file
             // is repaired.
             StoreError::indeterminate(text)

@@ -88,11 +88,13 @@ mod presence;
 mod records;
 mod run_folder;
 mod schema;
+mod sharing;
 mod transaction;
 
 pub use config::{ConnectError, SqliteConfig};
 pub use fork::{ForkGuard, pause_for_fork};
 pub use rusqlite::version as sqlite_version;
+pub use sharing::reject_shared_files;
 
 /// Internals shared by Coordinator's own crates. **Not public API**: anything in this module may
 /// change or disappear in any release.
