@@ -57,6 +57,7 @@ impl Bridge {
             stopping: CancellationToken::new(),
             thread: Mutex::default(),
         });
+        sqlite::reject_shared_files();
         fork::register(&inner.session.watchdog);
         let shared = inner.clone();
         let thread = thread::Builder::new()

@@ -3,9 +3,11 @@
 //! Unlike a Rust future, the host's work can't be dropped or suspended. Each guard therefore stays
 //! here until the host reports that its work has stopped, and an unconfirmed lease counts as lost.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use coordinator_node::core::Key;
 use coordinator_node::{
     Leadership, Lease, LeaseGuard as _, LeaseView, LockGuard, Lost, LostCause, OwnedItem,
     OwnedShard, Permit, ReleaseError, ScheduledRun, WorkResult,
@@ -13,13 +15,15 @@ use coordinator_node::{
 use futures_util::FutureExt as _;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use crate::error::{Error, Kind};
 use crate::events::{Events, Notice};
 use crate::table::{Handle, Table, lock, new_handle};
+
+const DEFAULT_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) enum Guard {
     Lock(LockGuard),
@@ -58,6 +62,8 @@ pub(crate) struct Leases {
     events: Arc<Events>,
     held: Table<Arc<HeldLease>>,
     work: Table<oneshot::Sender<Finished>>,
+    drain_timeout: Mutex<Duration>,
+    idle_services: Mutex<BTreeSet<Handle>>,
 }
 
 impl Leases {
@@ -66,12 +72,28 @@ impl Leases {
             events,
             held: Table::default(),
             work: Table::default(),
+            drain_timeout: Mutex::new(DEFAULT_DRAIN_TIMEOUT),
+            idle_services: Mutex::default(),
         }
+    }
+
+    /// Returns the node's drain timeout.
+    pub(crate) fn drain_timeout(&self) -> Duration {
+        *lock(&self.drain_timeout)
+    }
+
+    pub(crate) fn set_drain_timeout(&self, timeout: Duration) {
+        *lock(&self.drain_timeout) = timeout;
     }
 
     /// Keeps `guard` for the host, and returns `{handle, key, …}`. The lease also counts as lost
     /// once `canceled` fires.
-    pub(crate) fn hold(&self, handle: Handle, guard: Guard, canceled: CancellationToken) -> Value {
+    pub(crate) fn hold(
+        self: &Arc<Self>,
+        handle: Handle,
+        guard: Guard,
+        canceled: CancellationToken,
+    ) -> Value {
         let (view, mut description) = guard.describe();
         let key = view
             .lease()
@@ -85,19 +107,38 @@ impl Leases {
             guard: Mutex::new(Some(Arc::new(guard))),
             error: OnceLock::new(),
             ended: CancellationToken::new(),
-            next_tick: Mutex::default(),
+            acquired: Instant::now(),
         });
         self.held.insert(handle, held.clone());
-        tokio::spawn(async move {
-            let lost = tokio::select! {
-                biased;
-                () = held.ended.cancelled() => return,
-                lost = held.view.lost_or_unconfirmed() => lost,
-                () = canceled.cancelled() => Lost::new(key, LostCause::Released),
-            };
-            held.lose(lost);
-        });
+        tokio::spawn(self.clone().supervise(held, key, canceled));
         description
+    }
+
+    /// Reports the lease's loss. A canceled or briefly unconfirmed lease is still being renewed, so
+    /// this also releases it if the host never does.
+    async fn supervise(
+        self: Arc<Self>,
+        held: Arc<HeldLease>,
+        key: Key,
+        canceled: CancellationToken,
+    ) {
+        let view = &held.view;
+        tokio::select! {
+            biased;
+            () = held.ended.cancelled() => {}
+            lost = view.lost_or_unconfirmed() => drop(held.lose(lost)),
+            () = canceled.cancelled() => drop(held.lose(Lost::new(key.clone(), LostCause::Released))),
+        }
+        let is_held = || self.held.get(held.handle).is_some();
+        // As in a drain that overruns, the work gets the drain timeout and then the trust window.
+        let overrun = async {
+            sleep(self.drain_timeout()).await;
+            sleep(view.trust_left()).await;
+        };
+        if is_held() && view.run(overrun).await.is_ok() && is_held() {
+            warn!("work on `{key}` did not stop after losing its lease; releasing it anyway");
+            self.finish(held.handle, None);
+        }
     }
 
     /// Asks the host to run a service's work, and waits for it to finish.
@@ -108,8 +149,29 @@ impl Leases {
         let lease = self.hold(handle, guard, canceled.clone());
         let _cancel_on_drop = canceled.drop_guard();
         self.events.push(&Notice::Work { service, lease });
-        let (result, _guard) = finished.await?;
+        let (result, guard) = finished.await?;
+        if let (Ok(()), Some(guard)) = (&result, &guard) {
+            self.warn_if_idle(service, guard);
+        }
         Ok(result?)
+    }
+
+    /// Warns once per service about a shard or item whose work returned without being asked to.
+    fn warn_if_idle(&self, service: Handle, guard: &Guard) {
+        let view = match guard {
+            Guard::Shard(shard) => shard.view(),
+            Guard::Item(item) => item.view(),
+            _ => return,
+        };
+        if let Ok(Lease { key, .. }) = view.lease()
+            && view.draining().now_or_never().is_none()
+            && lock(&self.idle_services).insert(service)
+        {
+            warn!(
+                "work on `{key}` returned and won't run again until it is reassigned; loop on \
+                 `every` to keep it running"
+            );
+        }
     }
 
     /// Returns the lease if it is still valid.
@@ -172,7 +234,7 @@ pub(crate) struct HeldLease {
     /// Why the lease ended.
     error: OnceLock<Error>,
     ended: CancellationToken,
-    next_tick: Mutex<Option<Instant>>,
+    acquired: Instant,
 }
 
 impl HeldLease {
@@ -205,13 +267,16 @@ impl HeldLease {
         (lost, lock(&self.guard).take())
     }
 
-    pub(crate) async fn tick(&self, period: Duration) -> Result<bool, Error> {
-        let due = lock(&self.next_tick).unwrap_or_else(Instant::now);
-        let ticked = self
-            .while_held(self.view.until_drain(sleep_until(due)))
-            .await?;
-        *lock(&self.next_tick) = Some((due + period).max(Instant::now()));
-        Ok(ticked.is_some())
+    /// Waits until `due`, and returns when the next tick is due. Both count from the acquisition.
+    pub(crate) async fn tick(
+        &self,
+        due: Option<Duration>,
+        period: Duration,
+    ) -> Result<Option<f64>, Error> {
+        let due = due.unwrap_or_else(|| self.acquired.elapsed());
+        let wait = self.view.until_drain(sleep_until(self.acquired + due));
+        let ticked = self.while_held(wait).await?;
+        Ok(ticked.map(|()| (due + period).max(self.acquired.elapsed()).as_secs_f64()))
     }
 
     pub(crate) async fn draining(&self) -> Result<(), Error> {

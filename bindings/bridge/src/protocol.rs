@@ -30,10 +30,12 @@ pub(crate) enum Operation {
     Release {
         lease: Handle,
     },
-    /// Returns true immediately and then once per period, or false when the work should drain.
+    /// Returns the `due` to send with the next tick, or null when the work should drain. The first
+    /// tick has no `due`, and is immediate.
     Tick {
         lease: Handle,
         period: Seconds,
+        due: Option<Seconds>,
     },
     /// Returns when the work should drain. A scheduled run that sees the drain signal is recorded
     /// as interrupted, so start this only at the user's request.

@@ -60,14 +60,15 @@ impl Runner {
     }
 
     async fn shards(self, options: Shards) -> Result<(), RunError> {
-        let config = ShardConfig::new(options.name, options.count.unwrap_or(DEFAULT_SHARDS));
+        let config = ShardConfig::new(options.name, options.count.unwrap_or(DEFAULT_SHARDS))
+            .drain_timeout(self.leases.drain_timeout());
         let config = configure!(config, options, grace_period, drain_timeout, stall_limit);
         let work = move |shard| self.leases.work(self.id, Guard::Shard(shard));
         self.node.sharding(config).run(work).await
     }
 
     async fn items(self, options: Items) -> Result<(), RunError> {
-        let config = ItemConfig::new(options.name);
+        let config = ItemConfig::new(options.name).drain_timeout(self.leases.drain_timeout());
         let config = configure!(
             config,
             options,

@@ -101,8 +101,9 @@ impl Session {
                     .into()
             }
             Operation::Release { lease } => self.leases.release(lease).await?.into(),
-            Operation::Tick { lease, period } => {
-                self.leases.get(lease)?.tick(period.0).await?.into()
+            Operation::Tick { lease, period, due } => {
+                let due = due.map(Duration::from);
+                self.leases.get(lease)?.tick(due, period.0).await?.into()
             }
             Operation::Draining { lease } => self.leases.get(lease)?.draining().await?.into(),
             Operation::Load { lease } => self.leases.get(lease)?.load().await?.into(),
@@ -201,6 +202,9 @@ impl Session {
             ));
         }
         self.watchdog.set_stall_limit(stall_limit);
+        if let Some(timeout) = options.drain_timeout {
+            self.leases.set_drain_timeout(timeout.0);
+        }
         let builder = match options.url.strip_prefix("memory:") {
             Some(name) => Node::builder(options.group).backend(memory::connect(name)),
             None => Node::builder(options.group).url(options.url),

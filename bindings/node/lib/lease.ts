@@ -100,14 +100,14 @@ export class Lease {
   }
 
   /**
-   * Yields immediately and then every `period` milliseconds, until the work should drain. Use one
-   * loop per lease at a time.
+   * Yields immediately and then every `period` milliseconds, until the work should drain.
    *
    * @throws {LeaseLostError} If the lease is lost.
    */
   async *every(period: number): AsyncIterableIterator<void> {
     const tick = { lease: this.handle, period: duration(period, 'period') }
-    while (await this.request({ tick })) yield
+    let due: unknown
+    while ((due = await this.request({ tick: { ...tick, due } })) !== null) yield
   }
 
   /** Resets the timer of this lease's `stallLimit`. Throws if the lease has ended. */

@@ -157,11 +157,7 @@ export class Node implements AsyncDisposable {
   shards(name: string, ...rest: unknown[]): Service {
     const [options, work] = args.optionsAndWork(rest)
     const drainTimeout = this.#drainTimeoutOf(options)
-    const shards = {
-      name: args.text(name, 'name'),
-      ...args.convert(args.SHARDS, options),
-      ...args.convert(args.SHARDS, { drainTimeout }),
-    }
+    const shards = { name: args.text(name, 'name'), ...args.convert(args.SHARDS, options) }
     const label = `keyspace \`${name}\``
     return new Service(this.#bridge, {
       label,
@@ -184,12 +180,7 @@ export class Node implements AsyncDisposable {
     const isFixed = typeof source !== 'function'
     const names = isFixed ? itemNames(source) : undefined
     const drainTimeout = this.#drainTimeoutOf(options)
-    const items = {
-      name: args.text(name, 'name'),
-      names,
-      ...args.convert(args.ITEMS, options),
-      ...args.convert(args.ITEMS, { drainTimeout }),
-    }
+    const items = { name: args.text(name, 'name'), names, ...args.convert(args.ITEMS, options) }
     return new Service(this.#bridge, {
       label: `item set \`${name}\``,
       request: { items },

@@ -5,7 +5,6 @@ import { type Bridge, type Grant, MAX_DELAY, type Request } from './bridge.js'
 import { ClosedError, TimeoutError } from './errors.js'
 import { Lease, type Work } from './lease.js'
 import { stackTrace, summarize } from './logger.js'
-import { CheckpointedLease } from './shards.js'
 
 interface Definition {
   /** Names the service in logs. */
@@ -29,7 +28,6 @@ export class Service implements AsyncDisposable {
   readonly #definition: Definition
   readonly #id: number
   readonly #running = new Set<Promise<void>>()
-  #hasWarned = false
 
   /** @internal */
   constructor(bridge: Bridge, definition: Definition) {
@@ -94,7 +92,6 @@ export class Service implements AsyncDisposable {
     try {
       lease.check()
       await work(lease)
-      this.#warnIfIdle(lease)
     } catch (error) {
       if (!lease.isInterruption(error)) {
         failure = summarize(error)
@@ -103,16 +100,6 @@ export class Service implements AsyncDisposable {
     } finally {
       lease.finish(failure)
     }
-  }
-
-  #warnIfIdle(lease: Lease): void {
-    if (this.#hasWarned || !(lease instanceof CheckpointedLease) || lease.draining) return
-    this.#hasWarned = true
-    this.#bridge.log(
-      'warn',
-      `work on \`${lease.key}\` returned and won't run again until it is reassigned; ` +
-        'loop on `every` or await `waitForDrain`',
-    )
   }
 
   async #end(error: unknown): Promise<void> {

@@ -101,6 +101,8 @@ test('shard work that returns early logs one warning', async t => {
   let runs = 0
   node.shards('orders', { count: 2 }, () => runs++)
   await until(() => runs === 2)
+  await t.logged(/returned/)
+  await node.close()
   assert.equal(t.logs.filter(line => /^warn: .*returned/.test(line)).length, 1)
 })
 
@@ -143,6 +145,29 @@ test('a schedule retries a run that fails or times out', async t => {
   const { due, manual } = await until(() => runs.find(run => run.attempt === 3))
   const attempts = runs.filter(run => run.due.getTime() === due.getTime()).map(run => run.attempt)
   assert.deepEqual([attempts, due.getTime() % 4000, manual], [[1, 2, 3], 0, false])
+})
+
+test('a stopped election whose work hangs gives up its lease', async t => {
+  const [a, b] = [await t.connect({ drainTimeout: 100 }), await t.connect()]
+  const [leading, hang] = [gate(), gate()]
+  t.defer(hang.resolve)
+  const service = a.election('e', { ttl: SHORT_TTL }, term => (leading.resolve(term), hang))
+  const term = await leading
+  const trustedUntil = performance.now() + term.trustLeft
+  service.stop()
+  let takenAt
+  b.election('e', () => (takenAt = performance.now()))
+  assert.ok((await until(() => takenAt)) > trustedUntil)
+})
+
+test('each `every` loop has its own timer', async t => {
+  const node = await t.connect()
+  await node.lock('a', async held => {
+    await held.every(3_600_000).next()
+    const [ticks, started] = [held.every(20), performance.now()]
+    for (let count = 0; count < 3; count++) assert.equal((await ticks.next()).done, false)
+    assert.ok(performance.now() - started >= 40)
+  })
 })
 
 test('a memory store uses the real date', async t => {

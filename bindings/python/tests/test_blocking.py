@@ -1,7 +1,12 @@
 """The blocking API."""
 
+import logging
+import sqlite3
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from itertools import islice
 from queue import Queue
 
 import pytest
@@ -181,3 +186,39 @@ def test_a_closing_node_cannot_be_started(blocking):
         blocking.drain()
         with pytest.raises(Closed, match="still closing"):
             blocking.start()
+
+
+def test_each_every_loop_has_its_own_timer(blocking):
+    with blocking.lock("a") as held:
+        next(held.every(3600))
+        started = time.monotonic()
+        assert len(list(islice(held.every(0.02), 3))) == 3
+        assert time.monotonic() - started >= 0.04
+
+
+def test_a_log_handler_that_uses_the_node_does_not_block_it(blocking, monkeypatch):
+    errors = Queue()
+
+    class Publisher(logging.Handler):
+        def emit(self, record):
+            try:
+                blocking.publish("logs", record.getMessage())
+            except Invalid as error:
+                errors.put(error)
+                raise
+
+    monkeypatch.setattr(logging.getLogger("coordinator_fleet"), "handlers", [Publisher()])
+    blocking.election("invalid", ttl=3600)(print)
+    assert "QueueHandler" in str(errors.get(timeout=DEADLINE))
+    block_until(lambda: not blocking.health().ready)
+    with blocking.lock("a") as held:
+        assert held.token
+
+
+@on("sqlite")
+def test_a_sqlite_file_with_the_applications_tables_is_rejected(url):
+    Node(url, group="test").start().close()
+    with closing(sqlite3.connect(url.removeprefix("sqlite:"))) as connection:
+        connection.execute("create table orders (id)")
+    with pytest.raises(Invalid, match=r"`orders`.*separate file"):
+        Node(url, group="test").start()

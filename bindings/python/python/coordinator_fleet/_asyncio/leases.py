@@ -33,7 +33,8 @@ class Lease(BaseLease[LoopSession]):
 
     async def every(self, period: float) -> AsyncIterator[None]:
         """Yield immediately and then every `period` seconds, until the work should drain."""
-        while await self._session.run(self._request("tick", period=period)):
+        run, due = self._session.run, None
+        while (due := await run(self._request("tick", period=period, due=due))) is not None:
             self.check()
             yield
 

@@ -253,7 +253,8 @@ class Session(ABC):
         error, name = serving.error, serving.service.name
         if error and not isinstance(exception(error), Closed):
             self.failures[name] = error["message"]
-            self.log.error("service `%s` failed: %s", name, error["message"])
+            with suppress(Exception):
+                self.log.error("service `%s` failed: %s", name, error["message"])
             self.interrupted.complete(error=error)
 
     def _stop_if_idle(self) -> None:

@@ -28,7 +28,8 @@ class Lease(BaseLease[ThreadSession]):
 
     def every(self, period: float) -> Iterator[None]:
         """Yield immediately and then every `period` seconds, until the work should drain."""
-        while self._session.run(self._request("tick", period=period)):
+        run, due = self._session.run, None
+        while (due := run(self._request("tick", period=period, due=due))) is not None:
             self.check()
             yield
 

@@ -26,6 +26,7 @@ class ThreadSession(Session):
 
     def __init__(self, options: Fields, credentials: Callback | None) -> None:
         self._working: set[BaseLease[Any]] = set()
+        self._listener: int | None = None
         super().__init__(options, credentials)
         try:
             _spawn("events", self._listen)
@@ -36,6 +37,8 @@ class ThreadSession(Session):
     def wait(self, operation: Operation, timeout: float | None = None) -> Any:
         """Return an operation's result. A timeout or interrupt leaves the operation running."""
         if not operation.done:
+            if threading.get_ident() == self._listener:
+                raise Invalid("a log handler can't wait for the node; use a `QueueHandler`")
             done = threading.Lock()
             done.acquire()
             operation.add_callback(done.release)
@@ -63,11 +66,13 @@ class ThreadSession(Session):
             self.report_close(log_only=log_only)
 
     def _listen(self) -> None:
+        self._listener = threading.get_ident()
         poller = select.poll()
         poller.register(self.bridge.fileno(), select.POLLIN)
         while not self.is_stopped and not self.is_inherited:
             poller.poll()
             self.dispatch()
+        self._listener = None
 
     def _spawn_work(self, service: Service, lease: BaseLease[Any]) -> None:
         self._working.add(lease)
