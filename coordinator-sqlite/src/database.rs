@@ -321,6 +321,7 @@ mod tests {
         database.requests.send(request).unwrap();
         drop(database);
         fs::remove_file(path).unwrap();
+        fs::remove_file(directory.path().join("db-journal")).unwrap();
         fs::remove_dir_all(folder).unwrap();
         lock.unlock().unwrap();
 
