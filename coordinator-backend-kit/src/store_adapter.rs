@@ -171,6 +171,10 @@ pub trait CheckpointRequests: Send + Sync + 'static {
     {
         async { Ok(None) }
     }
+    /// See [`CheckpointStore::list_version`].
+    fn list_version(&self, _group: &Group, _keyspace: &Keyspace) -> Option<u64> {
+        None
+    }
     /// See [`CheckpointStore::replace`]. Returns `None` (the default) if unsupported.
     fn replace(
         &self,
@@ -459,6 +463,10 @@ impl<R: CheckpointRequests, S: StoreInfo> CheckpointStore for StoreAdapter<R, S>
         let request = self.requests.list(group, keyspace);
         let list = optional(check_keyspace(group, keyspace), request).await;
         list.map_err(|error| error.into_checkpoint_error("list", keyspace))
+    }
+
+    fn list_version(&self, group: &Group, keyspace: &Keyspace) -> Option<u64> {
+        self.requests.list_version(group, keyspace)
     }
 
     async fn replace(

@@ -15,6 +15,9 @@ use crate::numbers::{FencingToken, ShardId};
 /// The maximum size of a position, in bytes.
 pub const MAX_POSITION_BYTES: usize = 64 * 1024;
 
+/// The keyspace of operators' requests to schedules, which every process with a schedule follows.
+pub const SCHEDULE_REQUESTS: &str = "coordinator:schedule-requests";
+
 /// A shard's progress, as an opaque string chosen by the application.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position(Arc<str>);
@@ -227,6 +230,14 @@ pub trait CheckpointStore: Send + Sync + 'static {
     ) -> Result<BTreeMap<ShardId, StoredCheckpoint>, CheckpointError> {
         let _ = group;
         Err(CheckpointError::rejected("list", keyspace, UNSUPPORTED))
+    }
+
+    /// Returns a value that changes soon after the result of [`list`](Self::list) does, if the
+    /// store can tell without a request. Callers that poll `list` skip it while the value stays the
+    /// same. The default implementation returns `None`.
+    fn list_version(&self, group: &Group, keyspace: &Keyspace) -> Option<u64> {
+        let _ = (group, keyspace);
+        None
     }
 
     /// `async fn replace(&self, group, keyspace, shard, new) -> Result<bool, CheckpointError>`

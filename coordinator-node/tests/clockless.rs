@@ -1,5 +1,7 @@
 //! Short-lived processes on a store without a clock, where old holders start out unconfirmed (Y8).
 
+#[cfg(feature = "schedule")]
+mod schedules;
 mod store;
 
 use std::time::Duration;
@@ -29,7 +31,7 @@ impl Cluster {
         }
     }
 
-    async fn node(&self, name: &str) -> Node {
+    async fn backend(&self, name: &str) -> Backend {
         let host = Backend {
             bus: None,
             ..self.hosts.connect(name)
@@ -37,7 +39,11 @@ impl Cluster {
         let backend = ClocklessBackend::new("clockless")
             .trust_empty_store(true)
             .based_on(host);
-        let backend = backend.connect(self.store.clone()).await.unwrap();
+        backend.connect(self.store.clone()).await.unwrap()
+    }
+
+    async fn node(&self, name: &str) -> Node {
+        let backend = self.backend(name).await;
         let builder = Node::builder("test").member(name).ttl(TTL);
         builder.backend(backend).start().await.unwrap()
     }

@@ -1,16 +1,19 @@
 //! Checkpoint requests, and the limit on their rate.
 
 use std::collections::BTreeMap;
+use std::hash::{Hash as _, Hasher as _};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use coordinator_core::__private::SCHEDULE_REQUESTS;
 use coordinator_core::rules::CheckpointRecord;
 use coordinator_core::{
     Checkpoint, FencingToken, Group, Keyspace, Load, Position, Save, ShardId, StoredCheckpoint,
 };
 use tokio::time::{Instant, sleep_until};
+use xxhash_rust::xxh3::Xxh3;
 
 use super::handle::Handle;
 use super::name::Kind;
@@ -125,6 +128,20 @@ impl CheckpointRequests for Checkpoints {
             stored.extend(shard.zip(checkpoint.stored()));
         }
         Ok(Some(stored))
+    }
+
+    fn list_version(&self, group: &Group, keyspace: &Keyspace) -> Option<u64> {
+        let records = self.handle.records();
+        let is_watched = keyspace.as_str() == SCHEDULE_REQUESTS;
+        if !is_watched || !records.namespace.is_mirror_current() || records.identity.is_suspect() {
+            return None;
+        }
+        let folder = Kind::Checkpoint.folder(&[group.as_str(), keyspace.as_str()]);
+        let mut version = Xxh3::with_seed(records.identity.last().id());
+        for (name, record) in records.namespace.mirror.lock().records(&folder) {
+            (name, &record.entry.value).hash(&mut version);
+        }
+        Some(version.finish())
     }
 
     async fn replace(

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use coordinator_core::__private::SCHEDULE_REQUESTS;
 use coordinator_core::Key;
 
 use crate::safe_name::safe_name;
@@ -81,10 +82,11 @@ impl RecordName {
         self.0.trim_end_matches(|it| it != '.')
     }
 
-    /// Returns whether a watch must include the record. Checkpoints are left out, because only
-    /// their owner reads them.
+    /// Returns whether a watch must include the record. Checkpoints are left out because only
+    /// their owner reads them, except for those that hold operators' requests to schedules.
     pub fn is_watched(&self) -> bool {
-        self.kind() != Some(Kind::Checkpoint)
+        let keyspace = self.0.split('.').nth(2);
+        self.kind() != Some(Kind::Checkpoint) || keyspace == Some(&safe_name(SCHEDULE_REQUESTS))
     }
 
     pub(super) fn kind(&self) -> Option<Kind> {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use coordinator_core::__private::SCHEDULE_REQUESTS;
 use coordinator_core::{
     CheckpointError, CheckpointStore, FencingToken, Group, Keyspace, Position, ShardId,
     StoredCheckpoint,
@@ -41,7 +42,7 @@ pub(crate) struct Requests {
 }
 
 impl Row for Requests {
-    const KEYSPACE: &str = "coordinator:schedule-requests";
+    const KEYSPACE: &str = SCHEDULE_REQUESTS;
 }
 
 impl Requests {

@@ -18,7 +18,7 @@ use tracing::{debug, warn};
 use crate::runtime::backend_call::call_within;
 use crate::runtime::context::Context;
 use crate::runtime::watch;
-use crate::schedule::catalog::{Listing, Requests, Table};
+use crate::schedule::catalog::{Listing, Requests, Row as _, Table};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How far timers may drift from the store's clock before they are recomputed.
@@ -39,6 +39,8 @@ pub(crate) struct Reading {
     time: StoreTime,
     received: Instant,
     requests: BTreeMap<String, Requests>,
+    /// The store's version of the requests, taken before they were read.
+    version: Option<u64>,
 }
 
 impl Reading {
@@ -46,12 +48,25 @@ impl Reading {
         context: &Context,
         store: &dyn CheckpointStore,
     ) -> Result<Self, CheckpointError> {
+        Self::read_after(None, context, store).await
+    }
+
+    /// Reuses the requests in `previous` if the store knows of no change since then.
+    async fn read_after(
+        previous: Option<Arc<Self>>,
+        context: &Context,
+        store: &dyn CheckpointStore,
+    ) -> Result<Self, CheckpointError> {
+        let version = store.list_version(&context.group, &Requests::KEYSPACE.into());
         let time = async {
             let time = store.store_time(&context.group).await?;
             let local = || StoreTime::new(context.clock.wall_millis());
             Ok((time.unwrap_or_else(local), Instant::now()))
         };
         let requests = async {
+            if let Some(same) = previous.filter(|it| version.is_some() && it.version == version) {
+                return Ok(same.requests.clone());
+            }
             match Table::read(store, &context.group).await {
                 // Stores don't have to support listing.
                 Err(error) if error.kind() == ErrorKind::Rejected => Ok(BTreeMap::new()),
@@ -63,6 +78,7 @@ impl Reading {
             time,
             received,
             requests,
+            version,
         })
     }
 
@@ -92,6 +108,8 @@ pub(crate) struct Poller {
     is_listed: AtomicBool,
     polls_started: AtomicU64,
     poll_wanted: Notify,
+    /// Whether the next poll must read the requests even if they appear to be unchanged.
+    is_read_wanted: AtomicBool,
     /// The latest reading and the number of its poll.
     latest: watch::Sender<Option<(u64, Arc<Reading>)>>,
     /// The latest reading that sleeping schedules needed to know about.
@@ -111,6 +129,7 @@ impl Poller {
             is_listed: AtomicBool::new(false),
             polls_started: AtomicU64::new(0),
             poll_wanted: Notify::new(),
+            is_read_wanted: AtomicBool::new(false),
             latest: watch::Sender::new(None),
             announced: watch::Sender::new(None),
         })
@@ -138,12 +157,16 @@ impl Poller {
     async fn run(self: Arc<Self>, context: Arc<Context>, store: Arc<dyn CheckpointStore>) {
         let mut backoff = Backoff::new(Duration::from_millis(20), POLL_INTERVAL);
         let (mut is_skewed, mut is_rejected) = (false, false);
+        let mut previous = None;
         loop {
             let poll = self.polls_started.fetch_add(1, Ordering::SeqCst) + 1;
-            match call_within(context.timing.ttl(), Reading::read(&context, &*store)).await {
+            let is_read_wanted = self.is_read_wanted.swap(false, Ordering::SeqCst);
+            let reusable = previous.take().filter(|_| !is_read_wanted);
+            let read = Reading::read_after(reusable, &context, &*store);
+            match call_within(context.timing.ttl(), read).await {
                 Ok(Ok(reading)) => {
                     warn_about_skew(&context, &reading, &mut is_skewed);
-                    self.publish(poll, Arc::new(reading));
+                    self.publish(poll, previous.insert(Arc::new(reading)).clone());
                     self.update_catalog(&context, &*store).await;
                     backoff.reset();
                     is_rejected = false;
@@ -221,6 +244,7 @@ impl Subscription {
 
     /// Returns a view that was read after this call. Concurrent calls share one poll.
     pub(crate) async fn fresh(&self) -> View {
+        self.poller.is_read_wanted.store(true, Ordering::SeqCst);
         let started = self.poller.polls_started.load(Ordering::SeqCst);
         self.poller.poll_wanted.notify_one();
         self.after_poll(started).await

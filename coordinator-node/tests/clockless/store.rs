@@ -22,6 +22,16 @@ impl Store {
         self.0.lock().write_time = write_time;
     }
 
+    /// Returns the number of list requests so far.
+    pub(super) fn lists(&self) -> u64 {
+        self.0.lock().lists
+    }
+
+    /// Leaves the watches open, but stops reporting changes to checkpoints.
+    pub(super) fn hide_checkpoints(&self) {
+        self.0.lock().hides_checkpoints = true;
+    }
+
     /// Queues a write, and returns when it will complete.
     fn queue_write(&self) -> Instant {
         let (mut state, now) = (self.0.lock(), Instant::now());
@@ -34,6 +44,8 @@ impl Store {
 struct State {
     records: BTreeMap<RecordName, Entry>,
     writes: u64,
+    lists: u64,
+    hides_checkpoints: bool,
     write_time: Duration,
     busy_until: Option<Instant>,
     watchers: Vec<mpsc::Sender<(RecordName, Option<Entry>)>>,
@@ -53,7 +65,8 @@ impl State {
             Some(entry) => self.records.insert(name.clone(), entry.clone()),
             None => self.records.remove(name),
         };
-        if name.is_watched() {
+        let is_hidden = self.hides_checkpoints && name.as_str().starts_with("checkpoint.");
+        if name.is_watched() && !is_hidden {
             self.watchers
                 .retain(|it| it.try_send((name.clone(), new.cloned())).is_ok());
         }
@@ -73,7 +86,9 @@ impl ClocklessStore for Store {
     }
 
     async fn list(&self, folder: &str) -> Result<Listing, BoxError> {
-        Ok(self.0.lock().list(|name| name.as_str().starts_with(folder)))
+        let mut state = self.0.lock();
+        state.lists += 1;
+        Ok(state.list(|name| name.as_str().starts_with(folder)))
     }
 
     async fn swap(
