@@ -70,16 +70,30 @@ impl KubernetesBackend {
     }
 
     async fn open(connection: Connection, config: KubernetesConfig) -> Result<Self, ConnectError> {
-        let saves_per_second = config.saves_per_second()?;
-        let namespace = config
-            .namespace
+        let namespace = (config.namespace.clone())
             .unwrap_or_else(|| connection.client().default_namespace().to_owned());
         check_label("namespace", &namespace)?;
-        let (api, prefix) = (
-            Arc::new(Api::new(connection, namespace.clone())),
-            config.prefix,
-        );
+        let api = Arc::new(Api::new(connection, namespace));
+        let attempt = || Box::pin(Self::initialize(api.clone(), &config));
+        match attempt().await {
+            // A starting API server denies every request until it has loaded its Roles, so a denial
+            // is only final if the server was ready before the request.
+            Err(ConnectError::Forbidden(denial)) => match in_time(api.stream("/readyz")).await {
+                Ok(_) => attempt().await,
+                Err(_) => Err(ConnectError::Unreachable {
+                    server: api.connection.server.clone(),
+                    reason: format!("it is not ready; if this persists: {denial}"),
+                }),
+            },
+            outcome => outcome,
+        }
+    }
+
+    async fn initialize(api: Arc<Api>, config: &KubernetesConfig) -> Result<Self, ConnectError> {
+        let saves_per_second = config.saves_per_second()?;
+        let (namespace, prefix) = (api.namespace.clone(), config.prefix.clone());
         let store = LeaseStore::new(api.clone(), Names::new(&prefix, &config.shared_leases));
+        in_time(store.check_can_delete()).await?;
         if !config.migrate
             && in_time(store.load(&RecordName::identity()))
                 .await?

@@ -21,7 +21,7 @@ pub enum ConnectError {
     /// The kubeconfig or in-cluster configuration is missing or unusable.
     #[error("cannot configure the Kubernetes client: {0}")]
     BadKubeconfig(String),
-    /// No connection could be established.
+    /// No connection could be established, or the API server is still starting.
     #[error("cannot connect to {server}: {reason}")]
     Unreachable {
         /// A description of the API server, with its address if known.
@@ -64,8 +64,7 @@ pub enum ConnectError {
 }
 
 impl ConnectError {
-    /// Returns whether the error is retryable. [`Self::Forbidden`] isn't, although an API server
-    /// that is still starting can briefly deny valid requests.
+    /// Returns whether the error is retryable.
     pub fn is_transient(&self) -> bool {
         matches!(self, Self::Unreachable { .. })
             || matches!(self, Self::Store(error) if error.kind() != ErrorKind::Rejected)

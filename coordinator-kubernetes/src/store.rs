@@ -43,6 +43,16 @@ impl LeaseStore {
         }
     }
 
+    /// Fails if the account can't delete Leases. Every attempt to connect would otherwise leave its
+    /// probe Lease behind.
+    pub(crate) async fn check_can_delete(&self) -> Result<(), BoxError> {
+        let path = format!("{}/coordinator-permission-check", self.api.leases());
+        let body = json!({ "dryRun": ["All"] }).to_string();
+        let lane = &self.api.lanes.other;
+        let request = self.api.call(lane, Method::DELETE, &path, body.into());
+        request.await.map(|_: Option<IgnoredAny>| ())
+    }
+
     fn path(&self, name: &RecordName) -> String {
         format!("{}/{}", self.api.leases(), self.names.lease(name))
     }

@@ -1,6 +1,8 @@
 //! URLs, and the errors that connecting reports.
 
 use std::fs;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use coordinator_kubernetes::{ConnectError, KubernetesBackend, KubernetesConfig, LoginRefused};
@@ -117,7 +119,7 @@ async fn bad_credentials_are_a_refused_login() -> Tested {
 }
 
 #[tokio::test]
-async fn each_missing_verb_is_reported() -> Tested {
+async fn each_missing_verb_is_reported_without_leaving_a_lease_behind() -> Tested {
     const VERBS: [&str; 6] = ["get", "list", "watch", "create", "update", "delete"];
     let Some(sandbox) = Sandbox::new() else {
         return Ok(());
@@ -126,6 +128,14 @@ async fn each_missing_verb_is_reported() -> Tested {
         "/apis/rbac.authorization.k8s.io/v1/namespaces/{}/roles/leases",
         sandbox.namespace
     );
+    let leases = format!(
+        "/apis/coordination.k8s.io/v1/namespaces/{}/leases",
+        sandbox.namespace
+    );
+    let count = || {
+        let list = sandbox.server.request("GET", &leases, "").unwrap();
+        list.matches("\"uid\"").count()
+    };
     for missing in VERBS {
         let verbs: Vec<_> = VERBS.into_iter().filter(|it| *it != missing).collect();
         let role = format!(
@@ -142,7 +152,34 @@ async fn each_missing_verb_is_reported() -> Tested {
                 })
         })
         .await;
+        let before = count();
+        failure(sandbox.config()).await;
+        assert_eq!(count(), before, "without `{missing}`");
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_denial_by_a_starting_server_is_not_final() -> Tested {
+    let Some(sandbox) = Sandbox::new() else {
+        return Ok(());
+    };
+    let connect = |denials: usize| {
+        let requests = AtomicUsize::new(0);
+        let client = sandbox.intercept(move |client, mut request| {
+            if requests.fetch_add(1, SeqCst) < denials {
+                *request.uri_mut() = "/api/v1/nodes/forbidden".parse().unwrap();
+            }
+            async move { Ok(client.send(request).await?) }
+        });
+        KubernetesBackend::with_client(client, sandbox.config())
+    };
+    let error = connect(usize::MAX).await.unwrap_err();
+    assert!(
+        error.is_transient() && error.to_string().contains("not ready"),
+        "{error}"
+    );
+    connect(1).await?;
     Ok(())
 }
 
