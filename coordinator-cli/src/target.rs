@@ -257,7 +257,11 @@ async fn connect_to_mysql(url: &str, access: Access) -> anyhow::Result<Backend> 
         Access::Own => config,
         Access::Inspect | Access::Follow | Access::Release => config.migrate(false).cleanup(false),
     };
-    Ok(MySqlBackend::connect(config).await?.into())
+    let store = MySqlBackend::connect(config).await?;
+    if matches!(access, Access::Own) {
+        store.check_writes().await?;
+    }
+    Ok(store.into())
 }
 
 /// Returns whether the file is empty, or is missing from an existing directory.

@@ -96,14 +96,27 @@ impl MySqlBackend {
         schema::VERSION
     }
 
+    /// Checks that the user may insert and update rows, without changing any. Connecting to an
+    /// existing store succeeds without those privileges.
+    pub async fn check_writes(&self) -> Result<(), ConnectError> {
+        self.check("INSERT INTO {t} SELECT * FROM {t} WHERE FALSE")
+            .await?;
+        self.check("UPDATE {t} SET id = id WHERE FALSE").await
+    }
+
     /// Checks that the user may delete old rows, without deleting any. Only cleanup needs that
     /// privilege, so connecting succeeds without it.
     pub async fn check_cleanup(&self) -> Result<(), ConnectError> {
+        self.check("DELETE FROM {t} WHERE FALSE").await
+    }
+
+    /// Runs a statement on each data table, substituting its name for `{t}`.
+    async fn check(&self, sql: &str) -> Result<(), ConnectError> {
         let pool = &self.store.records.pool;
-        for table in ["record", "counter", "message"] {
-            let sql = format!("DELETE FROM {{p}}_{table} WHERE FALSE AND {{writable}}");
-            let deleted = pool.write(Statement::new(sql)).await;
-            deleted.map_err(|error| ConnectError::from_store(pool.config().address(), &error))?;
+        for table in ["{p}_record", "{p}_counter", "{p}_message"] {
+            let sql = sql.replace("{t}", table) + " AND {writable}";
+            let checked = pool.write(Statement::new(sql)).await;
+            checked.map_err(|error| ConnectError::from_store(pool.config().address(), &error))?;
         }
         Ok(())
     }

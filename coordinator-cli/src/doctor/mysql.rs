@@ -19,6 +19,11 @@ pub(super) async fn examine(report: &mut Report, url: &str, group: &Group) -> Re
             report.ok("version", store.server_version());
             report.ok("primary", "yes");
             report.ok("schema", format!("version {}", store.schema_version()));
+            if let Err(error) = store.check_writes().await {
+                report
+                    .problem("rights", with_causes(&error))
+                    .means(NO_START);
+            }
             if let Err(error) = store.check_cleanup().await {
                 report
                     .problem("cleanup", with_causes(&error))

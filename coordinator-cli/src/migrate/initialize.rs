@@ -24,6 +24,7 @@ pub(super) async fn kubernetes(url: &str) -> Result<String> {
 #[cfg(feature = "mysql")]
 pub(super) async fn mysql(url: &str) -> Result<String> {
     let store = MySqlBackend::connect(MySqlConfig::from_url(url)?.migrate(true)).await?;
+    store.check_writes().await?;
     wait_for_grants(store.clone().into()).await?;
     Ok(format!(
         "the database is ready, at schema version {}",

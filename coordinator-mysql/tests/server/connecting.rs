@@ -137,22 +137,33 @@ async fn only_creating_the_tables_needs_more_than_data_privileges() {
 }
 
 #[tokio::test]
-async fn the_cleanup_check_finds_a_missing_delete_privilege() {
+async fn the_checks_find_each_missing_privilege() {
     let Some(sandbox) = Sandbox::shared() else {
         return;
     };
     let user = "CREATE USER $ IDENTIFIED BY 'SECRET'; \
-        GRANT SELECT, INSERT, UPDATE, CREATE ON app.* TO $";
+        GRANT SELECT, INSERT, UPDATE, DELETE, CREATE ON app.* TO $";
     sandbox.run(user).await;
     let config = sandbox.config_at(&sandbox.server.url_as(&sandbox.prefix, "SECRET"));
     let check = async || {
         let backend = MySqlBackend::connect(config.clone()).await.unwrap();
+        backend.check_writes().await?;
         backend.check_cleanup().await
     };
-    let error = check().await.unwrap_err().to_string();
-    assert!(error.contains("DELETE command denied"), "{error}");
-    sandbox.run("GRANT DELETE ON app.* TO $").await;
     check().await.unwrap();
+    for privilege in ["INSERT", "UPDATE", "DELETE"] {
+        sandbox
+            .run(&format!("REVOKE {privilege} ON app.* FROM $"))
+            .await;
+        let error = check().await.unwrap_err().to_string();
+        assert!(
+            error.contains(&format!("{privilege} command denied")),
+            "{error}"
+        );
+        sandbox
+            .run(&format!("GRANT {privilege} ON app.* TO $"))
+            .await;
+    }
 }
 
 /// P22
