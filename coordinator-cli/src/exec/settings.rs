@@ -42,12 +42,13 @@ pub(crate) struct MemberOptions {
 impl MemberOptions {
     pub(crate) fn log_filter(&self) -> &'static str {
         // Silence the node's clock warning and failure log. The warning's advice only applies to
-        // Rust programs, and the failure log duplicates our own error.
+        // Rust programs, and the failure log duplicates our own error. kube logs every failed request.
         if self.quiet {
-            "warn,coordinator_node::runtime::clock=off,coordinator_node::runtime::failures=off"
+            "warn,coordinator_node::runtime::clock=off,coordinator_node::runtime::failures=off,\
+             kube_client=off"
         } else {
             "warn,coordinator_node::runtime::clock=off,coordinator_node::runtime::failures=off,\
-             coordinator::=info,coordinator_node::schedule=info,\
+             kube_client=off,coordinator::=info,coordinator_node::schedule=info,\
              coordinator_node::election::handover=info"
         }
     }

@@ -441,7 +441,7 @@ impl Driver {
     }
 
     fn read_documents(&mut self, identity: MemoryId) {
-        warn!(member = %self.shared.context.member_id, memory = %identity, "the store identity has changed");
+        warn!(member = %self.shared.context.member_id, %identity, "the store identity has changed");
         self.known = Versions::default();
         self.unverified_identity = Some(identity.clone());
         self.update_state(|state| state.store_identity = Some(identity));
