@@ -87,6 +87,25 @@ async fn an_unresponsive_ledger_does_not_delay_locks_or_duplicate_entries() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_suspended_leaders_term_ends_before_its_successors_begins() {
+    let store = MemoryStore::new();
+    let (a, b) = (recording(&store, "a").await, recording(&store, "b").await);
+    let _old = lead(&a.election("e")).await;
+    pass(1.0).await;
+    store.link("a").pause();
+    let _new = within(60.0, b.election("e").campaign()).await.unwrap();
+    pass(5.0).await;
+    store.link("a").resume();
+    pass(5.0).await;
+    let entries = history(&store, "election").await;
+    assert_eq!(
+        entries.last().unwrap().to.as_ref(),
+        Some(b.id()),
+        "{entries:#?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_crash_is_recorded_as_the_cause_of_takeovers() {
     let store = MemoryStore::new();
     for name in ["a", "b"] {

@@ -232,6 +232,11 @@ impl LeaseState {
         self.trusted_until().map(drop)
     }
 
+    /// Returns the last trust deadline that was set on this state, even if it has passed.
+    pub(crate) fn deadline(&self) -> Moment {
+        Moment::since_origin(Duration::from_nanos(self.until.load(Ordering::Acquire)))
+    }
+
     /// Marks the lease as lost, and returns the first recorded cause.
     pub(crate) fn lose(&self, cause: LostCause) -> LostCause {
         let first = self.end_trust(cause);
@@ -545,8 +550,7 @@ impl LeaseState {
             let until = window.state.trusted_until();
             return until.map_err(|lost| self.lost_by(self.end_trust(lost.cause)));
         }
-        let until = Moment::since_origin(Duration::from_nanos(self.until.load(Ordering::Acquire)));
-        let now = self.clock.now();
+        let (until, now) = (self.deadline(), self.clock.now());
         if now < until {
             return Ok(until);
         }

@@ -43,7 +43,9 @@ impl TermRecord {
             });
     }
 
-    pub(super) fn end(mut self, context: &Context, cause: LostCause) {
+    /// Records the end of the term. A suspended process only gets here after the next term has
+    /// begun, so the entry is dated no later than the trust `deadline`.
+    pub(super) fn end(mut self, context: &Context, cause: LostCause, deadline: Moment) {
         let cause = match cause {
             LostCause::Released => self.drain_cause.as_deref().unwrap_or("released it"),
             LostCause::Expired => "could not renew in time",
@@ -53,7 +55,7 @@ impl TermRecord {
         };
         self.entry.cause = format!("{} {cause}", context.member_id);
         self.entry.from = Some(context.member_id.clone());
-        self.entry.at += context.now().since(self.began);
+        self.entry.at += context.now().min(deadline).since(self.began);
         if let Some(recorder) = &context.history {
             recorder.record(&self.entry);
         }

@@ -107,7 +107,7 @@ impl Driver {
         self.alarm.cancel();
         let cause = state.lose(cause);
         if let Some(record) = self.record.take() {
-            record.end(&self.context, cause);
+            record.end(&self.context, cause, state.deadline());
         }
         let CampaignConfig { key, label, .. } = &self.config;
         let token = state.lease_info().token;
