@@ -2,12 +2,13 @@
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use crate::error::Error;
 use crate::process;
+
+const EXCERPT_LINES: usize = 25;
 
 /// A program that runs in the background.
 pub(crate) struct Background {
@@ -38,15 +39,31 @@ impl Background {
     pub(crate) fn finish(mut self) -> Result<(), Error> {
         let status = self.child.wait();
         let status = status.map_err(Error::io(format!("wait for `{}`", self.name)))?;
-        let shown = fs::read(&self.output).and_then(|output| io::stdout().write_all(&output));
-        shown.map_err(Error::io(format!("show {}", self.output.display())))?;
+        let output = fs::read(&self.output);
+        let output = output.map_err(Error::io(format!("read {}", self.output.display())))?;
+        let output = String::from_utf8_lossy(&output);
+        print!("{output}");
         drop(fs::remove_file(&self.output)); // Already printed.
         if status.success() {
             return Ok(());
         }
-        let (program, code) = (self.name.to_owned(), status.code());
-        Err(Error::Failed { program, code })
+        // CI systems often keep only the end of a log, so repeat the cause in the final summary.
+        let (name, cause) = (self.name, failure_excerpt(&output));
+        Err(Error::Unexpected(format!(
+            "`{name}` failed ({status}):\n{cause}"
+        )))
     }
+}
+
+/// Returns the lines leading up to the first failed step, or the last lines if there are no steps.
+fn failure_excerpt(output: &str) -> String {
+    let lines: Vec<_> = output.lines().collect();
+    let is_failure = |line: &&str| line.starts_with("==> ") && line.contains(": ");
+    let end = lines
+        .iter()
+        .position(is_failure)
+        .map_or(lines.len(), |it| it + 1);
+    lines[end.saturating_sub(EXCERPT_LINES)..end].join("\n")
 }
 
 /// Creates a command that runs at the lowest priority, so it uses only idle CPU time.
@@ -62,4 +79,19 @@ pub(crate) fn with_niceness(niceness: u8, program: impl AsRef<OsStr>) -> Command
     let mut nice = Command::new("nice");
     nice.args(["-n", &niceness.to_string()]).arg(program);
     nice
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_excerpt_ends_at_the_first_failed_step() {
+        let noise = "noise\n".repeat(100);
+        let output = format!("{noise}==> lints\nthe cause\n==> lints: failed\n==> docs\n{noise}");
+        let excerpt = failure_excerpt(&output);
+        assert!(excerpt.ends_with("the cause\n==> lints: failed"));
+        assert_eq!(excerpt.lines().count(), EXCERPT_LINES);
+        assert_eq!(failure_excerpt("a\nb\n"), "a\nb");
+    }
 }
