@@ -68,7 +68,7 @@
 //! # Limits
 //!
 //! - The file must be on a local disk, not NFS. Containers must share the file's whole directory.
-//! - A group scales to about 50 members, including any that left in the last hour.
+//! - A group scales to about 50 members.
 //! - Locks aren't fair.
 //! - The bus isn't durable. Messages are kept for a minute, and payloads are limited to 16 MiB.
 //!

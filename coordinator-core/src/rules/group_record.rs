@@ -210,6 +210,14 @@ impl GroupRecord {
         true
     }
 
+    /// Deletes the oldest tombstones until at most `limit` remain.
+    pub fn limit_tombstones(&mut self, limit: usize) {
+        let ended = self.members.values().filter(|it| it.tombstone.is_some());
+        for _ in limit..ended.count() {
+            self.discard_oldest_tombstone();
+        }
+    }
+
     /// Returns all members, including those that have ended.
     pub fn snapshot(&self, now: Moment) -> Snapshot {
         let members = self.members.iter();

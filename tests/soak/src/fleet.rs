@@ -86,13 +86,16 @@ const ROLES: &[Role] = &[
     SUBSCRIBER,
 ];
 
-/// The roles on SQLite. Each has a name, because departed members count toward its group size limit.
+/// The roles on SQLite, which has no network or durable bus.
 const FILE_ROLES: &[Role] = &[
     file_worker("n0"),
     file_worker("n1"),
     file_worker("n2"),
     file_worker("n3"),
-    file_worker("n4"),
+    Role {
+        member: None,
+        ..file_worker("")
+    },
     SUBSCRIBER,
 ];
 
