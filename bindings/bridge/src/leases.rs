@@ -87,12 +87,13 @@ impl Leases {
     }
 
     /// Keeps `guard` for the host, and returns `{handle, key, …}`. The lease also counts as lost
-    /// once `canceled` fires.
+    /// once `canceled` fires, after which the work has `drain_timeout` to stop.
     pub(crate) fn hold(
         self: &Arc<Self>,
         handle: Handle,
         guard: Guard,
         canceled: CancellationToken,
+        drain_timeout: Duration,
     ) -> Value {
         let (view, mut description) = guard.describe();
         let key = view
@@ -110,7 +111,7 @@ impl Leases {
             acquired: Instant::now(),
         });
         self.held.insert(handle, held.clone());
-        tokio::spawn(self.clone().supervise(held, key, canceled));
+        tokio::spawn(self.clone().supervise(held, key, canceled, drain_timeout));
         description
     }
 
@@ -121,6 +122,7 @@ impl Leases {
         held: Arc<HeldLease>,
         key: Key,
         canceled: CancellationToken,
+        drain_timeout: Duration,
     ) {
         let view = &held.view;
         tokio::select! {
@@ -132,7 +134,7 @@ impl Leases {
         let is_held = || self.held.get(held.handle).is_some();
         // As in a drain that overruns, the work gets the drain timeout and then the trust window.
         let overrun = async {
-            sleep(self.drain_timeout()).await;
+            sleep(drain_timeout).await;
             sleep(view.trust_left()).await;
         };
         if is_held() && view.run(overrun).await.is_ok() && is_held() {
@@ -142,11 +144,16 @@ impl Leases {
     }
 
     /// Asks the host to run a service's work, and waits for it to finish.
-    pub(crate) async fn work(self: Arc<Self>, service: Handle, guard: Guard) -> WorkResult {
+    pub(crate) async fn work(
+        self: Arc<Self>,
+        service: Handle,
+        guard: Guard,
+        drain_timeout: Duration,
+    ) -> WorkResult {
         let (handle, canceled) = (new_handle(), CancellationToken::new());
         let (sender, finished) = oneshot::channel();
         self.work.insert(handle, sender);
-        let lease = self.hold(handle, guard, canceled.clone());
+        let lease = self.hold(handle, guard, canceled.clone(), drain_timeout);
         let _cancel_on_drop = canceled.drop_guard();
         self.events.push(&Notice::Work { service, lease });
         let (result, guard) = finished.await?;
@@ -276,7 +283,10 @@ impl HeldLease {
         let due = due.unwrap_or_else(|| self.acquired.elapsed());
         let wait = self.view.until_drain(sleep_until(self.acquired + due));
         let ticked = self.while_held(wait).await?;
-        Ok(ticked.map(|()| (due + period).max(self.acquired.elapsed()).as_secs_f64()))
+        // A tick that is more than a period late restarts the timer, so that two never coincide.
+        let (now, next) = (self.acquired.elapsed(), due + period);
+        let next = if next > now { next } else { now + period };
+        Ok(ticked.map(|()| next.as_secs_f64()))
     }
 
     pub(crate) async fn draining(&self) -> Result<(), Error> {

@@ -96,8 +96,9 @@ impl Session {
             Operation::Closing => self.node()?.draining().await.into(),
             Operation::Acquire(options) => {
                 let guard = Box::pin(locks::acquire(&self.node()?, options)).await?;
+                let drain_timeout = self.leases.drain_timeout();
                 guard
-                    .map(|guard| self.leases.hold(id, guard, canceled.clone()))
+                    .map(|guard| self.leases.hold(id, guard, canceled.clone(), drain_timeout))
                     .into()
             }
             Operation::Release { lease } => self.leases.release(lease).await?.into(),

@@ -23,15 +23,21 @@ export function createLog(logger: Logger | undefined, debug = false): Log {
 
 /** Describes a thrown value for the bridge, which only accepts valid Unicode. */
 export function summarize(error: unknown): string {
-  return (isError(error) ? `${error.name}: ${error.message}` : inspect(error)).toWellFormed()
+  return (isError(error) ? `${error.name}: ${error.message}` : describe(error)).toWellFormed()
 }
 
 /** Returns the stack traces of an error and its causes. Other properties could contain secrets. */
 export function stackTrace(error: unknown, depth = 5): string {
-  if (!isError(error)) return inspect(error)
+  if (!isError(error)) return describe(error)
   const stack = error.stack ?? summarize(error)
   if (error.cause === undefined || depth === 0) return stack
   return `${stack}\ncaused by ${stackTrace(error.cause, depth - 1)}`
+}
+
+/** Describes a thrown value that isn't an `Error`, without any properties except its message. */
+function describe(value: unknown): string {
+  const message = (value as { message?: unknown } | null | undefined)?.message
+  return typeof message === 'string' ? message : inspect(value, { depth: -1 })
 }
 
 function isError(value: unknown): value is Error {

@@ -65,7 +65,7 @@ export class Service implements AsyncDisposable {
     const stopped = new Promise<void>((resolve, reject) => {
       const message =
         `${label} is still running after the drain timeout; ` +
-        `don't await \`stop\` in the service's own work, and await \`done\` to wait for slow work`
+        `its callback must return when its signal aborts, and must not await \`stop\` itself`
       const expire = () => reject(new TimeoutError(message))
       const timer = setTimeout(expire, Math.min(drainTimeout, MAX_DELAY)).unref()
       void this.done.then(resolve, reject).finally(() => clearTimeout(timer))
@@ -76,8 +76,7 @@ export class Service implements AsyncDisposable {
 
   /** Stops the service at the end of an `await using` block. */
   [Symbol.asyncDispose](): Promise<void> {
-    void this.stop()
-    return this.done
+    return this.stop()
   }
 
   #spawn(grant: Grant): void {

@@ -160,6 +160,42 @@ test('a stopped election whose work hangs gives up its lease', async t => {
   assert.ok((await until(() => takenAt)) > trustedUntil)
 })
 
+test("a stopped election's work gets the election's own drain timeout", async t => {
+  const [a, b] = [await t.connect({ drainTimeout: 3_600_000 }), await t.connect()]
+  const [leading, hang] = [gate(), gate()]
+  t.defer(hang.resolve)
+  const service = a.election('e', { ttl: SHORT_TTL, drainTimeout: 100 }, () => {
+    leading.resolve()
+    return hang
+  })
+  await leading
+  await assert.rejects(service[Symbol.asyncDispose](), TimeoutError)
+  let hasTakenOver = false
+  b.election('e', () => (hasTakenOver = true))
+  await until(() => hasTakenOver)
+})
+
+test("a thrown object's properties aren't logged", async t => {
+  const node = await t.connect()
+  node.election('e', () => Promise.reject({ config: { password: 'hunter2' } }))
+  await t.logged(/threw/)
+  await node.close()
+  assert.doesNotMatch(t.logs.join(), /hunter2/)
+})
+
+test('`every` waits a full period after a late tick', async t => {
+  const node = await t.connect()
+  await node.lock('a', async held => {
+    const ticks = held.every(50)
+    await ticks.next()
+    await sleep(200)
+    const started = performance.now()
+    await ticks.next()
+    await ticks.next()
+    assert.ok(performance.now() - started >= 50)
+  })
+})
+
 test('each `every` loop has its own timer', async t => {
   const node = await t.connect()
   await node.lock('a', async held => {

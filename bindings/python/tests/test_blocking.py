@@ -5,7 +5,7 @@ import sqlite3
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 from itertools import islice
 from queue import Queue
 
@@ -171,6 +171,28 @@ def test_a_generator_can_exit_a_shared_semaphore_on_another_thread(blocking):
     next(generators[0], None)
     assert second.trust_left and not first.trust_left
     next(generators[1], None)
+
+
+def test_generators_can_share_a_semaphore_through_exit_stacks(blocking):
+    semaphore = blocking.semaphore("a", 2)
+
+    def hold():
+        with ExitStack() as stack:
+            yield stack.enter_context(semaphore)
+
+    generators = [hold(), hold()]
+    first, second = map(next, generators)
+    next(generators[0], None)
+    assert second.trust_left and not first.trust_left
+    next(generators[1], None)
+
+
+def test_serve_restarts_a_closed_node(url):
+    node, terms = Node(url, group="test"), []
+    node.start().close()
+    node.election("leader")(lambda term: terms.append(term) or node.drain())
+    node.serve()
+    assert terms
 
 
 def test_serve_restarts_a_node_that_it_closed(url):

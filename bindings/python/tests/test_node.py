@@ -90,6 +90,20 @@ async def test_canceling_serve_drains_the_work(node):
     assert tokens
 
 
+async def test_serve_restarts_a_closed_node(url):
+    node, terms = connect(url, group="test"), []
+    async with node:
+        pass
+
+    @node.election("leader")
+    async def lead(term):
+        terms.append(term)
+        node.drain()
+
+    await soon(node.serve())
+    assert terms
+
+
 async def test_close_cancels_work_at_the_drain_timeout(url):
     node = await connect(url, group="test", drain_timeout=0.2)
     with pytest.raises(LeaseLost, match="overran"):

@@ -71,12 +71,11 @@ class Node(
         This starts the node if necessary. If a service fails permanently, this raises its error.
         SIGTERM drains the node unless you have installed your own handler.
         """
-        # Don't undo a `close` that happened just before this call, unless it ended an earlier one.
         session = self._own_session()
-        if not (session and session.is_draining) or (session.was_served and session.closed.done):
+        if not (session and session.is_draining) or (session.may_restart and session.closed.done):
             await self.start()
         session = self._connected()
-        session.was_served = True
+        session.may_restart = True
         with drain_on_sigterm(session):
             try:
                 await session.wait(session.interrupted)

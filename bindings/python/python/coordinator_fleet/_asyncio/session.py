@@ -70,6 +70,7 @@ class LoopSession(Session):
         self.drain()
         if not self.is_held_by(asyncio.current_task()):
             await self.wait(self.closed)
+            self.may_restart = True
             if self._tasks:
                 await asyncio.wait(self._tasks, timeout=_CLEANUP_TIMEOUT)
             self.report_close(log_only=log_only)

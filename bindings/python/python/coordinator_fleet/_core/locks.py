@@ -115,6 +115,8 @@ def calling_generator() -> object:
     interleave in one. Only its frame identifies its block.
     """
     frame = sys._getframe(1).f_back
+    while frame and frame.f_globals.get("__name__") == "contextlib":  # Look past an exit stack.
+        frame = frame.f_back
     return frame if frame and frame.f_code.co_flags & _GENERATOR_FLAGS else None
 
 
@@ -133,7 +135,7 @@ class BaseLock(Generic[SessionT, LeaseT]):
         self._request = request
         self._lease_type = lease_type
         self._waits = waits
-        self._blocks: list[tuple[object, LeaseT | None]] = []
+        self._blocks: list[tuple[object, object, LeaseT | None]] = []
 
     def _open_block(
         self, session: SessionT, acquired: Operation, owner: object, generator: object
@@ -143,18 +145,23 @@ class BaseLock(Generic[SessionT, LeaseT]):
             lease = self._lease_type(session, acquired.value)
             lease._owner = owner
             session.admit(lease)
-        self._blocks.append((generator or owner, lease))
+        self._blocks.append((generator or owner, owner, lease))
         return lease
 
     def _close_block(self, owner: object, generator: object) -> LeaseT | None:
         blocks = self._blocks.copy()
         # Frameworks may enter and exit a block in different tasks or threads.
         if len(blocks) != 1:
-            blocks = [block for block in blocks if block[0] is (generator or owner)]
+            own = [block for block in blocks if block[0] is (generator or owner)]
+            # An exit stack can also be closed outside the generator that filled it.
+            blocks = own or [block for block in blocks if block[1] is owner]
         if not blocks:
-            raise RuntimeError("a shared lock must be exited by the task or thread that entered it")
+            raise RuntimeError(
+                "a shared lock must be exited by the task or thread that entered it; "
+                "call `node.lock` or `node.semaphore` for each use instead of sharing the result"
+            )
         self._blocks.remove(blocks[-1])
-        return blocks[-1][1]
+        return blocks[-1][2]
 
     def _release(self, lease: LeaseT) -> Operation:
         """Start the release, which completes even if the caller stops waiting."""

@@ -58,7 +58,8 @@ class Session(ABC):
         connected: Completes when the node has joined its group, or failed to.
         interrupted: Completes when the node starts closing, or with a failed service's error.
         closed: Completes when the node has closed.
-        was_served: Whether `serve` has been called. A later call restarts a closed node.
+        may_restart: Whether a `serve` or a `close` has waited for this session, so that the next
+            `serve` is a restart. Otherwise, it honors a drain that was requested just before it.
     """
 
     def __init__(self, options: Fields, credentials: Callback | None) -> None:
@@ -68,7 +69,7 @@ class Session(ABC):
         self.leases: dict[int, BaseLease[Any]] = {}
         self.failures: dict[str, str] = {}
         self.interrupted, self.closed = Operation(), Operation()
-        self.is_serving = self.is_draining = self.is_stopped = self.was_served = False
+        self.is_serving = self.is_draining = self.is_stopped = self.may_restart = False
         self._is_retired = False
         self._pid = os.getpid()
         self._credentials = credentials

@@ -63,8 +63,8 @@ class Node(
         from .._core.signals import drain_on_sigterm
 
         previous = self._own_session()
-        session = self._connect(reopen=previous is not None and previous.was_served)
-        session.was_served = True
+        session = self._connect(reopen=previous is not None and previous.may_restart)
+        session.may_restart = True
         with drain_on_sigterm(session):
             try:
                 self._start_services(session)

@@ -63,6 +63,7 @@ class ThreadSession(Session):
         self.drain()
         if not self.is_inherited and not self.is_held_by(threading.current_thread()):
             self.wait(self.closed)
+            self.may_restart = True
             self.report_close(log_only=log_only)
 
     def _listen(self) -> None:
