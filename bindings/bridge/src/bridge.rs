@@ -1,5 +1,6 @@
 //! The host's entry point, which owns the node's thread.
 
+use std::sync::mpsc::{self, Receiver};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{Error, Kind};
-use crate::events::{Event, Events};
+use crate::events::{Event, Events, Waiter};
 use crate::protocol::{Operation, Service, parse};
 use crate::session::Session;
 use crate::table::{Handle, lock};
@@ -78,6 +79,26 @@ impl Bridge {
 
     /// Starts an operation, and returns the `id` of its events. Only `publish` uses `payload`.
     pub fn start(&self, operation: &str, payload: Vec<u8>) -> Result<Handle, Error> {
+        self.spawn(operation, payload, None)
+    }
+
+    /// Like [`Self::start`], but if a thread is blocked on the receiver when the operation ends,
+    /// the result goes straight to that thread instead of the queue. This saves a thread switch.
+    pub fn start_direct(
+        &self,
+        operation: &str,
+        payload: Vec<u8>,
+    ) -> Result<(Handle, Receiver<Event>), Error> {
+        let (waiter, result) = mpsc::sync_channel(0);
+        Ok((self.spawn(operation, payload, Some(waiter))?, result))
+    }
+
+    fn spawn(
+        &self,
+        operation: &str,
+        payload: Vec<u8>,
+        waiter: Option<Waiter>,
+    ) -> Result<Handle, Error> {
         let inner = self.inner()?;
         if inner.stopping.is_cancelled() {
             return Err(Error::closed());
@@ -86,7 +107,7 @@ impl Bridge {
         Ok(inner
             .session
             .clone()
-            .start(parse_operation(operation)?, payload.into()))
+            .start(parse_operation(operation)?, payload.into(), waiter))
     }
 
     /// Makes a request that needs no I/O, and returns its result as JSON.

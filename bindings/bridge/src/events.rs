@@ -2,6 +2,7 @@
 
 use std::mem;
 use std::sync::Mutex;
+use std::sync::mpsc::{SyncSender, TrySendError};
 
 use coordinator_node::Bytes;
 use serde::Serialize;
@@ -58,6 +59,9 @@ pub(crate) enum Notice {
     },
 }
 
+/// A channel without a buffer, so that an event is either received or queued.
+pub(crate) type Waiter = SyncSender<Event>;
+
 type Wake = Box<dyn Fn() + Send>;
 
 pub(crate) struct Events(Mutex<Queue>);
@@ -79,14 +83,22 @@ impl Events {
     }
 
     pub(crate) fn push(&self, notice: &Notice) {
-        self.push_with(notice, Vec::new());
+        self.deliver(notice, Vec::new(), None);
     }
 
-    pub(crate) fn push_with(&self, notice: &Notice, payloads: Vec<Bytes>) {
+    /// Hands the event to `waiter` if it is ready to receive, and otherwise queues it.
+    pub(crate) fn deliver(&self, notice: &Notice, payloads: Vec<Bytes>, waiter: Option<Waiter>) {
         let json = json!(notice).to_string();
+        let mut event = Event { json, payloads };
+        if let Some(waiter) = waiter {
+            match waiter.try_send(event) {
+                Ok(()) => return,
+                Err(TrySendError::Full(it) | TrySendError::Disconnected(it)) => event = it,
+            }
+        }
         let mut queue = lock(&self.0);
         if queue.events.len() < MAX_BACKLOG || !matches!(notice, Notice::Log { .. }) {
-            queue.events.push(Event { json, payloads });
+            queue.events.push(event);
             queue.signal();
         }
     }

@@ -13,7 +13,7 @@ use tracing::Level;
 
 use crate::callbacks::Callbacks;
 use crate::error::{Error, Kind};
-use crate::events::{Events, Notice};
+use crate::events::{Events, Notice, Waiter};
 use crate::leases::Leases;
 use crate::protocol::{Call, Connect, Operation, Service, configure};
 use crate::services::Runner;
@@ -55,7 +55,12 @@ impl Session {
     }
 
     /// Spawns an operation. Tasks start in order, which keeps publishes and saves in order.
-    pub(crate) fn start(self: Arc<Self>, operation: Operation, payload: Bytes) -> Handle {
+    pub(crate) fn start(
+        self: Arc<Self>,
+        operation: Operation,
+        payload: Bytes,
+        waiter: Option<Waiter>,
+    ) -> Handle {
         let (id, canceled) = (new_handle(), CancellationToken::new());
         self.operations.insert(id, canceled.clone());
         // Dropping a schedule would release its lease during a run, so it stops itself instead.
@@ -72,12 +77,11 @@ impl Session {
                 }),
             };
             self.operations.remove(id);
-            match result {
-                Ok((value, payloads)) => {
-                    self.events.push_with(&Notice::Done { id, value }, payloads);
-                }
-                Err(error) => self.events.push(&Notice::Failed { id, error }),
-            }
+            let (notice, payloads) = match result {
+                Ok((value, payloads)) => (Notice::Done { id, value }, payloads),
+                Err(error) => (Notice::Failed { id, error }, Vec::new()),
+            };
+            self.events.deliver(&notice, payloads, waiter);
         });
         id
     }

@@ -15,6 +15,9 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
 use pyo3::{create_exception, intern};
 
+/// Signal handlers can't run during a native wait, so it must be short.
+const MAX_DIRECT_WAIT: std::time::Duration = std::time::Duration::from_millis(5);
+
 create_exception!(
     _native,
     BridgeError,
@@ -87,6 +90,23 @@ impl Bridge {
             .map_err(raise)?;
         operation.setattr(attribute, id)?;
         pending.set_item(id, operation)
+    }
+
+    /// Like `start`, but blocks briefly. Returns the final event if it arrives in that time.
+    fn start_and_wait(
+        &self,
+        request: &str,
+        operation: &Bound<'_, PyAny>,
+        pending: &Bound<'_, PyDict>,
+    ) -> PyResult<Option<String>> {
+        let py = operation.py();
+        let attribute = intern!(py, "id");
+        let started = self.shared.bridge.start_direct(request, Vec::new());
+        let (id, result) = started.map_err(raise)?;
+        operation.setattr(attribute, id)?;
+        pending.set_item(id, operation)?;
+        let event = py.detach(move || result.recv_timeout(MAX_DIRECT_WAIT));
+        Ok(event.ok().map(|it| it.json))
     }
 
     /// Makes a request that needs no I/O.

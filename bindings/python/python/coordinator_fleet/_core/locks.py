@@ -168,7 +168,7 @@ class BaseLock(Generic[SessionT, LeaseT]):
         session: SessionT = lease._session
         try:
             lease.check()
-            return session.start(f'{{"release":{{"lease":{lease._handle}}}}}')
+            return session.start_short(f'{{"release":{{"lease":{lease._handle}}}}}')
         except BaseException:
             session.finish(lease)
             raise

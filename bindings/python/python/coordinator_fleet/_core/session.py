@@ -106,6 +106,10 @@ class Session(ABC):
             raise translate(error) from None
         return operation
 
+    def start_short(self, request: str, operation: Operation | None = None) -> Operation:
+        """Start a request that usually takes one round trip, and that the caller will wait for."""
+        return self.start(request, operation=operation)
+
     def call(self, name: str, /, **fields: object) -> Any:
         """Make a request that returns immediately."""
         try:

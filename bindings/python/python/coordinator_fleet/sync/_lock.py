@@ -29,7 +29,7 @@ class Lock(BaseLock[ThreadSession, Lease], Generic[HeldT]):
     def __enter__(self) -> HeldT:
         session, acquiring = self._node._connected(), Operation()
         try:
-            session.wait(session.start(self._request, operation=acquiring))
+            session.wait(session.start_short(self._request, acquiring))
             lease = self._open_block(session, acquiring, current_thread(), calling_generator())
             return cast(HeldT, lease)
         except BaseException:

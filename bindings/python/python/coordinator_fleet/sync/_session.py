@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import select
+import sys
 import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -12,8 +13,9 @@ from .._core.errors import Invalid, Timeout
 from .._core.functions import check_not_coroutine
 from .._core.lease import BaseLease
 from .._core.operation import Operation
-from .._core.protocol import Fields
+from .._core.protocol import Fields, decode, translate
 from .._core.session import Callback, Service, Session
+from .._native import BridgeError
 
 _EXIT_POLL_INTERVAL = 0.02
 
@@ -33,6 +35,19 @@ class ThreadSession(Session):
         except BaseException:
             self.retire()
             raise
+
+    def start_short(self, request: str, operation: Operation | None = None) -> Operation:
+        """Receive a prompt result on the caller's thread, instead of through the listener."""
+        # A native wait would block gevent's other greenlets.
+        if "gevent" in sys.modules:
+            return super().start_short(request, operation)
+        operation = operation or Operation()
+        try:
+            if event := self.bridge.start_and_wait(request, operation, self._pending):
+                self._handle(decode(event), [])
+        except BridgeError as error:
+            raise translate(error) from None
+        return operation
 
     def wait(self, operation: Operation, timeout: float | None = None) -> Any:
         """Return an operation's result. A timeout or interrupt leaves the operation running."""
