@@ -189,8 +189,10 @@ def test_generators_can_share_a_semaphore_through_exit_stacks(blocking):
 
 def test_serve_restarts_a_closed_node(url):
     node, terms = Node(url, group="test"), []
-    node.start().close()
     node.election("leader")(lambda term: terms.append(term) or node.drain())
+    with node:
+        block_until(lambda: terms)
+    terms.clear()
     node.serve()
     assert terms
 

@@ -91,17 +91,18 @@ async def test_canceling_serve_drains_the_work(node):
 
 
 async def test_serve_restarts_a_closed_node(url):
-    node, terms = connect(url, group="test"), []
-    async with node:
-        pass
+    node, has_led = connect(url, group="test"), asyncio.Event()
 
     @node.election("leader")
     async def lead(term):
-        terms.append(term)
+        has_led.set()
         node.drain()
 
+    async with node:
+        await soon(has_led.wait())
+    has_led.clear()
     await soon(node.serve())
-    assert terms
+    assert has_led.is_set()
 
 
 async def test_close_cancels_work_at_the_drain_timeout(url):
