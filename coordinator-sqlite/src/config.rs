@@ -69,6 +69,11 @@ impl SqliteConfig {
         let rest = url.strip_prefix("sqlite:").unwrap_or_default();
         let has_authority = rest.starts_with("//");
         let rest = rest.strip_prefix("//").unwrap_or(rest);
+        if has_authority && has_password(rest) {
+            return Err(BadUrl(
+                "a SQLite URL has no user or password; use a file path, such as `sqlite:fleet.db`",
+            ));
+        }
         let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
         if matches!(path, "" | ":memory:" | "/:memory:") {
             return Err(BadUrl(
@@ -193,4 +198,24 @@ fn real_path(path: &Path) -> io::Result<PathBuf> {
         return Err(io::Error::other("not a file"));
     }
     path.canonicalize()
+}
+
+/// Returns whether `text` starts with `user:password@`, which later errors would print as a path. A
+/// file or directory that already has such a name is still accepted.
+fn has_password(text: &str) -> bool {
+    let first = text.split(['/', '?']).next().unwrap_or_default();
+    let user_info = first.rsplit_once('@').map(|it| it.0);
+    user_info.is_some_and(|it| it.contains(':')) && !Path::new(first).exists()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_with_a_password_is_rejected_without_showing_it() {
+        let error = SqliteConfig::from_url("sqlite://me:hunter2@host/db").unwrap_err();
+        assert!(!format!("{error} {error:?}").contains("hunter2"));
+        assert!(SqliteConfig::from_url("sqlite:///data/a:b@c.db").is_ok());
+    }
 }
