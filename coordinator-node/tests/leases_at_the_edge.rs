@@ -288,26 +288,6 @@ async fn maximum_durations_do_not_overflow() {
     running.await.unwrap().expect("work should exit cleanly");
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_zero_tick_period_does_not_starve_other_tasks() {
-    let store = MemoryStore::new();
-    let a = node(&store, "a").await;
-    let term = lead(&a.election("e")).await;
-    let others = tokio::spawn(async move {
-        let mut turns = 0;
-        while turns < 100 {
-            tokio::task::yield_now().await;
-            turns += 1;
-        }
-    });
-    let mut ticks = 0;
-    while !others.is_finished() && ticks < 1_000_000 {
-        assert!(term.tick(Duration::ZERO).await);
-        ticks += 1;
-    }
-    assert!(others.is_finished(), "the other task was starved");
-}
-
 /// Shutting down on a signal is as fast as calling `shutdown`.
 #[tokio::test(start_paused = true)]
 async fn shutdown_on_a_signal_only_waits_for_the_work() {

@@ -48,6 +48,7 @@ mod shards_at_the_edge;
 mod shards_under_faults;
 mod shared_locks;
 mod shutdown;
+mod ticks;
 mod transfer;
 mod unconfirmed;
 mod vote;

@@ -97,9 +97,10 @@ macro_rules! impl_lease_guard {
             /// Waits for the next tick, or returns `false` if the work is asked to drain or the
             /// lease is lost. Cancel safe.
             ///
-            /// The first tick is immediate, and later ones are `period` apart. Missed ticks are
-            /// skipped, and each call counts as progress. A guard has only one timer, so use
-            /// `tokio::time::interval` if you need another.
+            /// The first tick is immediate, and later ones are `period` apart. After a slow
+            /// iteration, one overdue tick is immediate and any others are skipped. Each call counts
+            /// as progress. A guard has only one timer, so use `tokio::time::interval` if you need
+            /// another.
             #[must_use = "`false` means the work should stop"]
             pub async fn tick(&self, period: std::time::Duration) -> bool {
                 self.state().tick(period).await

@@ -514,9 +514,9 @@ impl LeaseState {
         }
         // Don't let a tiny period starve other tasks.
         tokio::task::coop::consume_budget().await;
-        // Skip missed ticks.
-        let next = (due + period).max(self.clock.now());
-        *self.next_tick.lock() = Some(next);
+        // If the next tick has been missed too, restart the timer so that the two don't coincide.
+        let (now, next) = (self.clock.now(), due + period);
+        *self.next_tick.lock() = Some(if next > now { next } else { now + period });
         true
     }
 
