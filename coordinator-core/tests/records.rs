@@ -40,6 +40,16 @@ fn later_fields(record: &impl Codec) -> usize {
         .count()
 }
 
+/// K3.
+#[test]
+fn a_group_stores_its_high_water_mark() {
+    let mut group = GroupRecord::from_bytes(GROUP.as_bytes()).unwrap();
+    group.limit_departed(0, Moment::since_origin(Duration::from_hours(1)));
+    let written: Value = serde_json::from_slice(&group.to_bytes()).unwrap();
+    assert_eq!(written["high_water"], 6);
+    assert_eq!(GroupRecord::from_bytes(&group.to_bytes()).unwrap(), group);
+}
+
 #[test]
 fn modifying_a_record_preserves_unknown_fields() {
     let now = Moment::since_origin(Duration::from_micros(1));

@@ -25,7 +25,7 @@ use crate::store_error::StoreError;
 /// # Limits
 /// - A write takes four round trips.
 /// - Each group is a single record that every heartbeat rewrites. This scales to about 50 members.
-///   The record also keeps the last 128 members that left or expired, for up to an hour. With more than
+///   The record also keeps 128 members that left or expired, for up to an hour. With more than
 ///   eight members, change notifications are staggered over up to 4 s.
 /// - Locks aren't fair: a release wakes all waiters, and the first one to retry acquires the lock.
 ///   If a holder crashes, waiters must wait for its lease to expire, unless the store implements

@@ -27,9 +27,9 @@ use crate::store_error::StoreError;
 const SMALL_GROUP: u64 = 8;
 const MAX_HINT_DELAY: Duration = Duration::from_secs(4);
 /// Every heartbeat rewrites the whole group, so a crash loop must not grow it without limit. This
-/// covers two restarts of the largest supported group. A planner that needs an older tombstone
+/// covers two restarts of the largest supported group. A planner that needs an older entry
 /// waits for `max_ttl` instead (G7).
-const MAX_TOMBSTONES: usize = 128;
+const MAX_DEPARTED: usize = 128;
 
 type StoreResult<T> = Result<T, StoreError>;
 
@@ -250,7 +250,7 @@ impl MemberRequests for Tables {
         let joined = self.on_group(&join.group, move |members, at| {
             // Versions must not repeat even if the entire group record was lost.
             members.inherit(at.identity);
-            members.limit_tombstones(MAX_TOMBSTONES);
+            members.limit_departed(MAX_DEPARTED, at.context.now);
             let last = members.last_incarnation(&request.id);
             let joined = members.join(&request, &at.identity.id(), at.context);
             if let Ok(Joined::Member { incarnation, .. }) = joined {

@@ -1,19 +1,21 @@
 //! A group's stored members. Each incarnation has one entry, which becomes a tombstone when the
 //! incarnation ends.
 
+mod pruning;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 #[cfg(feature = "codec")]
 use super::codec::{json_codec, object};
-use super::context::{NUMBER_RETENTION, Refusal, RequestContext, millis};
+use super::context::{Refusal, RequestContext, millis};
 use super::member_record::{MemberRecord, Tombstone};
 use super::timed_record::{TimedRecord, rebase};
 use super::unknown::Unknown;
 use crate::document::{MemberKey, MemberLife};
 use crate::member::{
     EndReason, Eviction, Heartbeat, HeartbeatOutcome, Join, Joined, Leave, MAX_MEMBERS, Member,
-    Snapshot, TOMBSTONE_RETENTION, Versions,
+    Snapshot, Versions,
 };
 use crate::names::{MemberId, MemoryId};
 use crate::numbers::{Incarnation, Instance, Version};
@@ -21,8 +23,6 @@ use crate::time::Moment;
 
 /// Expiries within this window count as flapping (S7).
 const FLAP_WINDOW: Duration = Duration::from_mins(10);
-/// The minimum interval between sweeps.
-const SWEEP_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The members of one group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -32,12 +32,14 @@ pub struct GroupRecord {
     members: BTreeMap<MemberLife, MemberRecord>,
     /// The last incarnation of each member whose entries were deleted (K3).
     retired: BTreeMap<MemberId, Incarnation>,
+    /// The highest incarnation that was removed from `retired` early. New ones exceed it (K3).
+    high_water: Option<Incarnation>,
     last_sweep: Moment,
     unknown: Unknown,
 }
 
 #[cfg(feature = "codec")]
-object! { GroupRecord { members_version, reports_version, members, retired, last_sweep; ..unknown } }
+object! { GroupRecord { members_version, reports_version, members, retired, high_water, last_sweep; ..unknown } }
 #[cfg(feature = "codec")]
 json_codec!(GroupRecord);
 
@@ -195,29 +197,6 @@ impl GroupRecord {
         Ok(self.not_ended(&member, context.now).is_empty())
     }
 
-    /// Deletes the oldest tombstone, to fit the record into a store with a size limit. Returns
-    /// `false` if there is none.
-    pub fn discard_oldest_tombstone(&mut self) -> bool {
-        let members = self.members.iter();
-        let ended = members.filter_map(|(key, it)| Some((it.tombstone.as_ref()?.recorded_at, key)));
-        let Some(oldest) = ended.min().map(|(_, key)| key.clone()) else {
-            return false;
-        };
-        self.members.remove(&oldest);
-        let (id, incarnation) = oldest;
-        let last = self.retired.entry(id).or_default();
-        *last = incarnation.max(*last);
-        true
-    }
-
-    /// Deletes the oldest tombstones until at most `limit` remain.
-    pub fn limit_tombstones(&mut self, limit: usize) {
-        let ended = self.members.values().filter(|it| it.tombstone.is_some());
-        for _ in limit..ended.count() {
-            self.discard_oldest_tombstone();
-        }
-    }
-
     /// Returns all members, including those that have ended.
     pub fn snapshot(&self, now: Moment) -> Snapshot {
         let members = self.members.iter();
@@ -343,7 +322,7 @@ impl GroupRecord {
         if self.members.len() >= MAX_MEMBERS && live.count() >= MAX_MEMBERS {
             return Err(Refusal::GroupFull);
         }
-        let last = self.last_incarnation(&join.id);
+        let last = self.last_incarnation(&join.id).max(self.high_water);
         let incarnation = Incarnation::new(context.next_number(last, join.floor)?);
         if context.quarantine.is_none() {
             let former = self.incarnations_of(&join.id);
@@ -391,38 +370,6 @@ impl GroupRecord {
             });
             bump(&mut self.members_version);
         }
-    }
-
-    /// Limits the record's size by tombstoning members that have been due for an hour and deleting
-    /// old tombstones. Joins call this automatically, and it runs at most once a minute.
-    pub fn sweep(&mut self, context: RequestContext) {
-        let now = context.now;
-        if now.since(self.last_sweep) < SWEEP_INTERVAL {
-            return;
-        }
-        self.last_sweep = now;
-        let cutoff = now - TOMBSTONE_RETENTION;
-        if context.quarantine.is_none() {
-            let due = self.members.iter().filter(|(_, it)| it.expires < cutoff);
-            let due: Vec<_> = due.map(|(member_key, _)| member_key.clone()).collect();
-            self.mark_due_as_ended(&due, now);
-        }
-        let recorded = |record: &MemberRecord| Some(record.tombstone.as_ref()?.recorded_at);
-        let mut times: Vec<_> = self.members.values().filter_map(recorded).collect();
-        times.sort_unstable();
-        let oldest_needed = times.iter().nth_back(MAX_MEMBERS - 1).copied();
-        self.members.retain(|(id, incarnation), record| {
-            let is_surplus = |at| Some(at) < oldest_needed && !record.may_have_shards();
-            let should_delete = recorded(record).is_some_and(|at| at < cutoff || is_surplus(at));
-            // A generated name is only reused by the same process, which supplies its own floor.
-            if should_delete && (record.fixed || incarnation.get() >= millis(now)) {
-                let last = self.retired.entry(id.clone()).or_default();
-                *last = (*last).max(*incarnation);
-            }
-            !should_delete
-        });
-        let oldest = millis(now - NUMBER_RETENTION);
-        self.retired.retain(|_, last| last.get() >= oldest);
     }
 }
 

@@ -1,5 +1,6 @@
 //! The stored state of one incarnation of a member.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 #[cfg(feature = "codec")]
@@ -7,7 +8,7 @@ use super::codec::object;
 use super::timed_record::{clamp, rebase};
 use super::unknown::{Unknown, Verbatim};
 use crate::member::{EndReason, Heartbeat, Member, MemberState, Profile, Report};
-use crate::names::MemberId;
+use crate::names::{Keyspace, MemberId};
 use crate::numbers::{Incarnation, Instance};
 use crate::time::Moment;
 
@@ -110,12 +111,15 @@ impl MemberRecord {
         )
     }
 
+    /// Returns the keyspaces that this incarnation serves, or served until it drained.
+    pub(super) fn keyspaces(&self) -> BTreeSet<&Keyspace> {
+        let served = self.profile.get().keyspaces.iter();
+        served.chain(self.report.get().keys()).collect()
+    }
+
     /// Returns whether a document might refer to this incarnation.
     pub(super) fn may_have_shards(&self) -> bool {
-        self.fixed
-            || self.evicted
-            || !self.profile.get().keyspaces.is_empty()
-            || !self.report.get().is_empty()
+        self.fixed || self.evicted || !self.keyspaces().is_empty()
     }
 
     pub(super) fn is_live(&self, now: Moment) -> bool {

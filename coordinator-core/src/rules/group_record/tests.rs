@@ -276,6 +276,61 @@ fn a_sweep_keeps_the_newest_tombstones_and_those_of_shard_owners() {
     assert_eq!(["owner", "9", "10"].map(is_kept), [true, false, true]);
 }
 
+/// K3.
+#[test]
+fn a_forgotten_name_gets_a_higher_incarnation_after_a_backward_clock_step() {
+    let mut members = GroupRecord::default();
+    let first = join(&mut members, "a", 1, 7_200);
+    members.limit_departed(0, context(7_320).now);
+    assert_eq!(members.last_incarnation(&"a".into()), Some(first));
+    members.limit_departed(0, context(7_321).now);
+    assert_eq!(members.last_incarnation(&"a".into()), None);
+    assert!(join(&mut members, "a", 2, 0) > first);
+}
+
+/// G7.
+#[test]
+fn the_limit_spares_live_members_and_announces_deletions() {
+    let mut members = GroupRecord::default();
+    let oldest = join(&mut members, "c", 1, 0);
+    join(&mut members, "b", 2, 1);
+    join(&mut members, "a", 3, 20);
+    let (before, now) = (members.versions(), context(20).now);
+    members.limit_departed(1, now);
+    let snapshot = members.snapshot(now);
+    let kept: Vec<_> = snapshot.members.iter().map(|it| it.id.as_str()).collect();
+    assert_eq!(kept, ["a", "b"]);
+    assert!(snapshot.versions.members > before.members);
+    assert_eq!(
+        members.end_if_due(&"c".into(), oldest, context(20)),
+        Ok(false)
+    );
+}
+
+/// G7.
+#[test]
+fn unrelated_restarts_do_not_displace_entries_that_a_planner_needs() {
+    let mut members = GroupRecord::default();
+    let mut crashed = request("crashed", 1);
+    crashed.profile.keyspaces.insert("users".into());
+    members.begin(&crashed, context(0)).unwrap();
+    // Draining removes a keyspace from the profile, but not from the report.
+    let mut last_beat = heartbeat("drained", join(&mut members, "drained", 2, 0), 1);
+    last_beat
+        .report
+        .insert("orders".into(), KeyspaceReport::default());
+    beat(&mut members, &last_beat, 1);
+    members.leave(&last_beat.id, last_beat.incarnation, context(1).now);
+    members.evict(&"evicted".into(), Incarnation::new(1), context(1));
+    for second in 40..50 {
+        join(&mut members, &format!("job-{second}"), 3, second);
+    }
+    members.limit_departed(4, context(100).now);
+    let snapshot = members.snapshot(context(100).now);
+    let kept: Vec<_> = snapshot.members.iter().map(|it| it.id.as_str()).collect();
+    assert_eq!(kept, ["crashed", "drained", "evicted", "job-48", "job-49"]);
+}
+
 /// R3.
 #[test]
 fn a_backward_clock_step_does_not_extend_a_membership_beyond_its_ttl() {

@@ -414,7 +414,10 @@ impl Driver {
     fn evict(&mut self, (member, incarnation): MemberLife, cause: EvictCause) {
         let (label, why) = match cause {
             EvictCause::Overran => ("overran", "it did not release its shards in time"),
-            EvictCause::Missing => ("missing", "the store has no record of it"),
+            EvictCause::Missing => (
+                "missing",
+                "the store has no record of it, so its shards wait for max_ttl",
+            ),
         };
         warn!(keyspace = %self.keyspace, %member, %incarnation, cause = why, "evicting");
         let labels = [("keyspace", self.keyspace.as_str()), ("cause", label)];
