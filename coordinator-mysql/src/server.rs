@@ -10,11 +10,15 @@ use crate::statement::{Row, Statement};
 /// Overrides every server default that the statements depend on. `READ COMMITTED` avoids gap locks
 /// and most locks in subqueries. sqlx has no TCP keepalive, so `wait_timeout` is what
 /// frees the sessions of a host that has vanished.
+///
+/// The session must never be left in a transaction, or a disconnect would roll back acknowledged
+/// renewals. `completion_type` and `init_connect` can each start one despite `autocommit`.
 const SET_UP: &str = "\
     SET NAMES utf8mb4, time_zone = '+00:00', autocommit = 1, sql_safe_updates = 0, \
         sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', sql_big_selects = 1, \
         sql_select_limit = 18446744073709551615, innodb_lock_wait_timeout = 1, \
-        lock_wait_timeout = 4, wait_timeout = 120; \
+        lock_wait_timeout = 4, wait_timeout = 120, completion_type = 'NO_CHAIN'; \
+    COMMIT; \
     SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED; \
     SELECT UNIX_TIMESTAMP(); \
     SHOW GLOBAL STATUS LIKE 'Uptime'; \

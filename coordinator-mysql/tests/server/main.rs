@@ -11,5 +11,6 @@ mod first_grant;
 mod interceptor;
 mod read_only;
 mod sandbox;
+mod session_defaults;
 #[cfg(feature = "tls")]
 mod tls;
