@@ -90,7 +90,7 @@ fn load(
     path: Option<&PathBuf>,
     context: Option<String>,
 ) -> Result<(Config, Option<String>), KubeconfigError> {
-    let mut file = path.map_or_else(Kubeconfig::read, Kubeconfig::read_from)?;
+    let mut file = path.map_or_else(read_default, Kubeconfig::read_from)?;
     let context = context.or(file.current_context.take());
     file.current_context.clone_from(&context);
     let has_proxy = configured_proxy(&file).is_some();
@@ -99,6 +99,17 @@ fn load(
         config.proxy_url = None;
     }
     Ok((config, context))
+}
+
+/// Reads `KUBECONFIG` or `~/.kube/config`. Like kubectl, and unlike kube, this skips missing files
+/// in a list.
+fn read_default() -> Result<Kubeconfig, KubeconfigError> {
+    let list = env::var_os("KUBECONFIG").unwrap_or_default();
+    env::split_paths(&list)
+        .filter(|path| !matches!(path.try_exists(), Ok(false)))
+        .map(Kubeconfig::read_from)
+        .reduce(|merged, next| merged?.merge(next?))
+        .unwrap_or_else(Kubeconfig::read)
 }
 
 fn configured_proxy(file: &Kubeconfig) -> Option<&String> {
@@ -134,7 +145,8 @@ fn in_cluster() -> Result<Config, ConnectError> {
     Config::incluster().map_err(|error| {
         ConnectError::BadKubeconfig(format!(
             "found neither a readable ~/.kube/config nor a pod's service account ({error}); set \
-             KUBECONFIG, or use `kubernetes:?kubeconfig=PATH`"
+             KUBECONFIG, use `kubernetes:?kubeconfig=PATH`, or enable the pod's \
+             `automountServiceAccountToken`"
         ))
     })
 }

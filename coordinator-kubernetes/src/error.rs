@@ -31,7 +31,8 @@ pub enum ConnectError {
     },
     /// The API server's certificate isn't trusted.
     #[error(
-        "cannot verify the Kubernetes API server: {0}; check the kubeconfig's `server` and `certificate-authority`"
+        "cannot verify the Kubernetes API server: {0}; check the kubeconfig's `server` and \
+         `certificate-authority`, or the service account's `ca.crt` in a pod"
     )]
     BadCertificate(String),
     /// The credentials were rejected or couldn't be obtained.
@@ -121,6 +122,9 @@ pub(crate) fn login_refused(error: &AuthError) -> LoginRefused {
             "the kubeconfig's credential plugin failed ({status}): {}",
             excerpt(String::from_utf8_lossy(&out.stderr).trim())
         ),
+        AuthError::InvalidBearerToken(_) => {
+            "the token contains a control character; remove any trailing newline".to_owned()
+        }
         AuthError::AuthExecParse(_) => {
             "the kubeconfig's credential plugin did not print an ExecCredential".to_owned()
         }

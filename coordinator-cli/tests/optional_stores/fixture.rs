@@ -83,7 +83,7 @@ impl Store {
         }
     }
 
-    fn command(&self, words: &str) -> Command {
+    pub(crate) fn command(&self, words: &str) -> Command {
         let mut command = self.lab.command(words);
         command.env("COORDINATOR_URL", &self.url);
         command

@@ -7,6 +7,7 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 
 use crate::fixture::{READY, Store};
+use crate::lab::Process;
 
 /// Y8.
 #[test]
@@ -106,6 +107,33 @@ fn exec_does_not_reap_a_credential_plugin() {
     let plugin = json!({ "apiVersion": version, "command": "sh", "args": args });
     let store = with_user(server, "plugin", &format!("exec: {plugin}"));
     store.expect("exec --lock a echo locked", 0, "locked");
+}
+
+#[test]
+fn a_kubeconfig_list_may_include_missing_files() {
+    let Some(server) = Kubernetes::shared() else {
+        return;
+    };
+    let store = Store::at("kubernetes:", READY);
+    let valid = format!("missing::{}", server.kubeconfig().display());
+    for (list, part) in [
+        (&*valid, "is ready"),
+        ("missing", "cannot read the kubeconfig"),
+    ] {
+        let mut command = store.command("migrate");
+        command.env("KUBECONFIG", list);
+        Process::start(command).after(part);
+    }
+}
+
+#[test]
+fn a_newline_in_a_token_is_explained() {
+    let Some(server) = Kubernetes::shared() else {
+        return;
+    };
+    let store = with_user(server, "newline", r#"token: "hunter2\n""#);
+    let text = store.expect("locks", 69, "remove any trailing newline");
+    assert!(!text.contains("hunter2"), "{text}");
 }
 
 fn with_user(server: &Kubernetes, name: &str, user: &str) -> Store {
