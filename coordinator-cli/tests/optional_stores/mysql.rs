@@ -37,3 +37,17 @@ fn a_wrong_password_is_neither_retried_nor_shown() {
         assert!(!text.contains("hunter2"), "{text}");
     }
 }
+
+#[test]
+fn a_read_only_user_can_inspect_but_other_commands_name_the_missing_privilege() {
+    let Some(server) = MySql::shared() else {
+        return;
+    };
+    let mut store = Store::at(&server.url(), READY);
+    store.expect("migrate", 0, "ready");
+    store.url = store.url.replace(&server.url(), &server.read_only_url());
+    store.expect("locks", 0, "");
+    for command in ["migrate", "exec --elect e -- true"] {
+        store.expect(command, 69, "command denied");
+    }
+}

@@ -106,6 +106,11 @@ impl MySql {
         self.url_as("admin", &self.password)
     }
 
+    /// Returns the URL for a user with only the `SELECT` privilege.
+    pub fn read_only_url(&self) -> String {
+        self.url_as("reader", &self.password)
+    }
+
     /// Returns the URL for another user.
     pub fn url_as(&self, user: &str, password: &str) -> String {
         format!(
@@ -178,9 +183,11 @@ impl MySql {
         }
         let sql = format!(
             "CREATE DATABASE IF NOT EXISTS app;\n\
-             CREATE USER IF NOT EXISTS admin IDENTIFIED BY '{}';\n\
-             GRANT ALL ON *.* TO admin WITH GRANT OPTION;\n",
-            self.password
+             CREATE USER IF NOT EXISTS admin IDENTIFIED BY '{password}';\n\
+             GRANT ALL ON *.* TO admin WITH GRANT OPTION;\n\
+             CREATE USER IF NOT EXISTS reader IDENTIFIED BY '{password}';\n\
+             GRANT SELECT ON app.* TO reader;\n",
+            password = self.password
         );
         self.folder.write("init.sql", &sql, None).map(drop)
     }
