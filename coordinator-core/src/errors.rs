@@ -80,7 +80,7 @@ macro_rules! backend_errors {
             /// The store may have lost data, and won't grant leases until all earlier ones have
             /// expired.
             // See I2.
-            #[error("cannot {operation} {} `{}`: the store is quarantined for up to {ends_within:?} \
+            #[error("cannot {operation} {} `{}`: the store is quarantined for up to {ends_within:.0?} \
              because it is new or may have lost data", $what, excerpt(&.$field.to_string()))]
             Quarantined {
                 /// The operation.

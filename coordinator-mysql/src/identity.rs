@@ -297,7 +297,7 @@ impl Identity {
 
 fn warn(reason: &str, quarantine: Duration) {
     tracing::warn!(
-        "MySQL may have lost data ({reason}); no new leases for {quarantine:.0?}, current \
-         holders are unaffected"
+        "the MySQL store is new or may have lost data ({reason}); no new leases for \
+         {quarantine:.0?}, current holders are unaffected"
     );
 }

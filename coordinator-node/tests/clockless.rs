@@ -8,11 +8,14 @@ use std::time::Duration;
 
 use coordinator_backend_kit::clockless::ClocklessBackend;
 use coordinator_memory::MemoryStore;
-use coordinator_node::{Backend, Node, PlacementError, ShardConfig, StartPositions, TransferError};
+use coordinator_node::{
+    Backend, LockConfig, Node, PlacementError, ShardConfig, StartPositions, TransferError,
+};
 use tokio::time::timeout;
 
 use self::store::Store;
 use crate::support::fleet::{Log, serve, until};
+use crate::support::logs::Logs;
 use crate::support::{Stopwatch, lead, pass, within};
 
 const TTL: Duration = Duration::from_secs(10);
@@ -157,6 +160,20 @@ async fn a_single_attempt_does_not_wait_for_a_holder_that_renewed_recently() {
             "{wanted:?}: {is_acquired} after {seconds} s"
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_for_a_dead_holder_does_not_suggest_a_deadlock() {
+    let (cluster, logs) = (Cluster::new(), Logs::capture());
+    let lock = cluster
+        .node("old")
+        .await
+        .lock(LockConfig::new("a").ttl(TTL * 2));
+    let _guard = lock.acquire().await.unwrap();
+    cluster.crash("old").await;
+    assert!(cluster.attempt(Kind::Lock).await.0);
+    assert_eq!(logs.count(&["still waiting", "earlier lease"]), 1);
+    assert_eq!(logs.count(&["nest locks"]), 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -26,6 +26,7 @@ macro_rules! on_both_stores {
 
 on_both_stores! {
     only_migrate_initializes_the_store("migrate=false&max_ttl=5s"),
+    a_lock_waiter_explains_the_quarantine("max_ttl=10m"),
     a_killed_supervisor_is_replaced_before_its_ttl(READY),
     a_suspended_supervisor_loses_its_program_and_lock(READY),
     locks_exclude_each_other(READY),
@@ -43,6 +44,12 @@ fn only_migrate_initializes_the_store(store: &Store) {
     assert!(!again.contains("waiting"), "{again}");
     store.expect("doctor --json", 0, r#""found": "accepted""#);
     store.expect("exec --lock a --try --ttl 5s echo locked", 0, "locked");
+}
+
+fn a_lock_waiter_explains_the_quarantine(store: &Store) {
+    store.expect("exec --lock a --try true", 69, "is quarantined");
+    let mut waiter = store.exec("--lock a", WORKER);
+    waiter.after("waiting for lock `a` until the store's quarantine ends");
 }
 
 /// W9.

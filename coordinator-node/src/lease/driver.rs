@@ -261,7 +261,7 @@ impl Driver {
             None => self.failed(request, None),
         };
         if let Event::Held { holder, .. } = &event {
-            self.wait.blocker = Blocker::Holder(holder.owner.clone());
+            self.wait.blocker = Blocker::from(holder);
         }
         let outcome = match event {
             Event::Renewed { .. } => "renewed",

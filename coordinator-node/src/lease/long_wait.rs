@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coordinator_core::{Key, MemberId, Moment};
+use coordinator_core::{Holder, Key, MemberId, Moment};
 use tracing::warn;
 
 use crate::runtime::active_work::WorkKind;
@@ -14,7 +14,19 @@ const MAX_INTERVAL: Duration = Duration::from_hours(1);
 /// Why the last acquire failed.
 pub(super) enum Blocker {
     Holder(MemberId),
+    /// A lease that may have been abandoned (Y8).
+    Unconfirmed,
     Error(String),
+}
+
+impl From<&Holder> for Blocker {
+    fn from(holder: &Holder) -> Self {
+        if holder.unconfirmed {
+            Self::Unconfirmed
+        } else {
+            Self::Holder(holder.owner.clone())
+        }
+    }
 }
 
 /// Tracks how long a campaign has waited. Warns after 10 s, 30 s, 90 s and so on, and at least
@@ -56,6 +68,10 @@ impl LongWait {
             Blocker::Holder(holder) => warn!(
                 %key, %holder, ?waited,
                 "still waiting for a lock; if you nest locks, always acquire them in the same order"
+            ),
+            Blocker::Unconfirmed => warn!(
+                %key, ?waited,
+                "still waiting for a lock; this process must first see any earlier lease expire"
             ),
             Blocker::Error(error) => warn!(%key, %error, ?waited, "still waiting for a lock"),
         }

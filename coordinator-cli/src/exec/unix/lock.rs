@@ -136,7 +136,10 @@ impl LockMode<'_> {
                     if self.time_left(began).is_zero() {
                         return Ok(None);
                     }
-                    log_quarantine.call_once(|| info!("{}", self.request.waiting(None)));
+                    log_quarantine.call_once(|| {
+                        let waiting = self.request.waiting(None);
+                        info!("{waiting} until the store's quarantine ends");
+                    });
                     deadline = recovery_deadline();
                 }
                 Err(error @ AcquireError::Unavailable { .. }) if Instant::now() < deadline => {
