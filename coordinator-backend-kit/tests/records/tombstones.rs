@@ -74,22 +74,26 @@ async fn a_crash_loop_keeps_only_the_newest_tombstones() {
     assert_eq!(kept, started[200 - 129..]);
 }
 
-async fn assert_growth_stops(has_static_name: bool, leaves: bool) {
-    let mut service = Service::new(has_static_name).await;
-    // Both the entries and the retired names are at their limits now.
-    service.restart(257, leaves).await;
-    let full = service.stored_bytes();
-    service.restart(100, leaves).await;
-    let later = service.stored_bytes();
-    assert!(later <= full, "grew from {full} to {later} bytes");
-}
+mod load {
+    use super::Service;
 
-#[tokio::test(start_paused = true)]
-async fn members_that_leave_under_new_names_do_not_accumulate() {
-    assert_growth_stops(true, true).await;
-}
+    async fn assert_growth_stops(has_static_name: bool, leaves: bool) {
+        let mut service = Service::new(has_static_name).await;
+        // Both the entries and the retired names are at their limits now.
+        service.restart(257, leaves).await;
+        let full = service.stored_bytes();
+        service.restart(100, leaves).await;
+        let later = service.stored_bytes();
+        assert!(later <= full, "grew from {full} to {later} bytes");
+    }
 
-#[tokio::test(start_paused = true)]
-async fn members_that_expire_under_new_names_do_not_accumulate() {
-    assert_growth_stops(false, false).await;
+    #[tokio::test(start_paused = true)]
+    async fn members_that_leave_under_new_names_do_not_accumulate() {
+        assert_growth_stops(true, true).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn members_that_expire_under_new_names_do_not_accumulate() {
+        assert_growth_stops(false, false).await;
+    }
 }
