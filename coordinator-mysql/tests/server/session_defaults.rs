@@ -8,16 +8,16 @@ async fn assert_writes_are_committed(setting: &str) {
         return;
     };
     let sandbox = Sandbox::on(&server);
-    // DDL commits implicitly, so create the tables in another session.
+    // DDL commits implicitly, so prepare the store in another session.
     let observer = sandbox.locks().await;
+    let (held, token) = take(&observer, "old").await;
+    observer.release(&held, token, None).await.unwrap();
     // `init_connect` doesn't apply to administrators.
     sandbox
         .run("CREATE USER $ IDENTIFIED BY 'SECRET'; GRANT ALL ON app.* TO $")
         .await;
     let config = sandbox.config_at(&server.url_as(&sandbox.prefix, "SECRET"));
     let locks = connect(config).await.locks.unwrap();
-    let (held, token) = take(&observer, "old").await;
-    observer.release(&held, token, None).await.unwrap();
 
     // Only the first grant of a key uses an explicit transaction.
     for key in ["old", "new"] {
