@@ -1,5 +1,8 @@
 use super::*;
-use crate::{Epoch, Group, Keyspace, KeyspaceReport, MemberState, Profile, Report, ShardId};
+use crate::{
+    Epoch, Group, Keyspace, KeyspaceReport, MemberState, Profile, Report, ShardId,
+    TOMBSTONE_RETENTION,
+};
 
 const TTL: Duration = Duration::from_secs(10);
 
