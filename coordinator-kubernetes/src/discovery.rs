@@ -5,10 +5,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{env, io};
 
-use http::Uri;
+use http::{HeaderValue, Uri};
 use hyper_util::client::proxy::matcher::Matcher;
+use kube::client::AuthError;
 use kube::config::{Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
+use secrecy::ExposeSecret as _;
 
 use crate::config::KubernetesConfig;
 use crate::error::{ConnectError, login_refused};
@@ -64,6 +66,13 @@ impl Cluster {
 
     /// Builds a client, which reads the token file or runs the credential plugin.
     pub(crate) fn client(&self) -> Result<Client, ConnectError> {
+        // kube panics if an inline token isn't a valid header value.
+        if let Some(token) = &self.config.auth_info.token
+            && let Err(error) = HeaderValue::from_str(token.expose_secret())
+        {
+            let error = AuthError::InvalidBearerToken(error);
+            return Err(ConnectError::LoginRefused(login_refused(&error)));
+        }
         // kube uses the process's default provider, and panics if rustls has two to choose from.
         rustls::crypto::ring::default_provider()
             .install_default()

@@ -126,16 +126,6 @@ fn a_kubeconfig_list_may_include_missing_files() {
     }
 }
 
-#[test]
-fn a_newline_in_a_token_is_explained() {
-    let Some(server) = Kubernetes::shared() else {
-        return;
-    };
-    let store = with_user(server, "newline", r#"token: "hunter2\n""#);
-    let text = store.expect("locks", 69, "remove any trailing newline");
-    assert!(!text.contains("hunter2"), "{text}");
-}
-
 fn with_user(server: &Kubernetes, name: &str, user: &str) -> Store {
     let path = server.write_kubeconfig(name, "default", user).unwrap();
     Store::at(&format!("kubernetes:?kubeconfig={}", path.display()), READY)

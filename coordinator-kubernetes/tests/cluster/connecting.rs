@@ -102,6 +102,7 @@ async fn bad_credentials_are_a_refused_login() -> Tested {
         |status| format!("exec: {{command: sh, args: [-c, 'echo {SECRET}; exit {status}']}}");
     for (user, advice) in [
         (format!("token: {SECRET}"), "renew the token"),
+        (format!(r#"token: "{SECRET}\n""#), "trailing newline"),
         (plugin(0), "ExecCredential"),
         (plugin(1), "plugin failed"),
     ] {
