@@ -363,7 +363,7 @@ pub enum EndReason {
 /// 8. Tombstones are kept for at least [`TOMBSTONE_RETENTION`], and their age is measured on the
 ///    store's clock. For tombstones that no document refers to, the store only needs to keep the
 ///    newest [`MAX_MEMBERS`]. A tombstone's report may be discarded. A store with limited space may
-///    delete the oldest tombstones and due members early, which can delay a takeover by its maximum
+///    delete older tombstones and due members early, which can delay a takeover by its maximum
 ///    TTL. This may also increase the members version.
 /// 9. Groups are independent of each other.
 /// 10. The store's identity changes after data loss. During the quarantine, members can join and

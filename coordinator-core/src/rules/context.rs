@@ -7,8 +7,8 @@ use crate::member::MAX_MEMBERS;
 use crate::numbers::{NUMBER_LIMIT, next_number};
 use crate::time::Moment;
 
-/// How long a store keeps the last incarnation of each member name. Stores without a high-water
-/// mark keep each key's last token for the same period. After that, the clock has advanced far
+/// How long a store keeps each member name's last incarnation and each key's last token, unless a
+/// high-water mark replaces them earlier. After that, the clock has advanced far
 /// enough to guarantee that new incarnations and tokens are higher.
 // See K3.
 pub const NUMBER_RETENTION: Duration = Duration::from_hours(7 * 24);
