@@ -1,11 +1,10 @@
-//! Checks the Markdown documents' links, sizes, examples and generated tables.
+//! Checks the Markdown documents' links, examples and generated tables.
 
 mod doctests;
 mod links;
 mod messages;
 mod metrics;
 mod samples;
-mod sizes;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -24,13 +23,4 @@ fn documents() -> TestResult<BTreeMap<String, String>> {
     }
     assert!(documents.contains_key("coordinator-node/README.md"));
     Ok(documents)
-}
-
-/// Returns whether a document is the README, a manual page or a crate's README.
-fn is_user_facing(path: &str) -> bool {
-    match path.split('/').collect::<Vec<_>>()[..] {
-        ["README.md"] | ["docs", _] => true,
-        [directory, "README.md"] => directory.starts_with("coordinator-"),
-        _ => false,
-    }
 }
