@@ -13,7 +13,10 @@ use crate::process;
 /// The variable that holds the path of the Rust member.
 pub(super) const MEMBER: &str = "COORDINATOR_TEST_MEMBER";
 
-/// A temporary directory with the same layout as `bindings`.
+/// The recordings of past releases, relative to the repository's root.
+const RELEASES: &str = "tests/released";
+
+/// A temporary directory with the same layout as the repository.
 pub(super) struct Installation {
     folder: Folder,
     profile: Profile,
@@ -27,7 +30,8 @@ impl Installation {
 
     /// Copies some entries of a directory in `bindings`, and returns the new directory.
     pub(super) fn copy(&self, directory: &str, entries: &[&str]) -> Result<PathBuf, Error> {
-        let (from, to) = (source(directory), self.folder.path().join(directory));
+        let from = source(directory);
+        let to = self.folder.path().join("bindings").join(directory);
         for entry in entries {
             let copied = copy(&from.join(entry), &to.join(entry));
             copied.map_err(Error::io(format!("copy bindings/{directory}/{entry}")))?;
@@ -37,6 +41,22 @@ impl Installation {
 
     pub(super) fn copy_all(&self, directory: &str) -> Result<PathBuf, Error> {
         self.copy(directory, &[""])
+    }
+
+    /// Copies the `python` or `node` recording of every release that has one.
+    pub(super) fn copy_recordings(&self, package: &str) -> Result<(), Error> {
+        let to = self.folder.path().join(RELEASES);
+        let copied = fs::read_dir(process::root().join(RELEASES)).and_then(|releases| {
+            for release in releases {
+                let release = release?;
+                let recording = release.path().join(package);
+                if recording.is_dir() {
+                    copy(&recording, &to.join(release.file_name()).join(package))?;
+                }
+            }
+            Ok(())
+        });
+        copied.map_err(Error::io(format!("copy {RELEASES}/*/{package}")))
     }
 
     pub(super) fn install_wheel(&self) -> Result<Venv, Error> {

@@ -116,6 +116,7 @@ impl Suite {
 fn install_python(installation: &Installation) -> Result<Command, Error> {
     let entries = ["pyproject.toml", "README.md", "examples", "tests"];
     let project = installation.copy("python", &entries)?;
+    installation.copy_recordings("python")?;
     let venv = installation.install_wheel()?;
     process::run(&mut venv.install(&["--no-compile", "--requirement", REQUIREMENTS]))?;
     let mut pytest = venv.command("pytest", &project);
@@ -132,6 +133,7 @@ fn install_node(installation: &Installation) -> Result<Command, Error> {
         "test",
     ];
     let project = installation.copy("node", &entries)?;
+    installation.copy_recordings("node")?;
     // Under its own name, the project would resolve imports of the package to itself.
     process::run(&mut npm(&project, &["pkg", "set", "name=tests"]))?;
     installation.install_tarball(&project)?;
