@@ -1,6 +1,7 @@
 //! Embedded schema migrations, tracked in the `history` table.
 //!
-//! For the current function definitions, read `sql/current` instead of the migrations.
+//! Functions are edited in `sql/current`, and `cargo xtask sql` generates the next migration from
+//! them. `sql/README.md` describes the workflow.
 //!
 //! # Writing a migration
 //!
@@ -19,10 +20,11 @@
 //!   the `ALTER TABLE`.
 //! - Keep writing the old packet format until every member can read the new one. Older releases
 //!   report unknown versions as `Malformed` and count them in `coordinator_bus_malformed_total`.
-//! - Copy each new or changed function to `sql/current`. A test checks that the two match.
 //!
 //! Schema version 1 clients can still run alongside this build. That support consists of the
 //! functions in `sql/current/compatibility.sql`, their callers, and the `Leases` setting.
+
+mod steps;
 
 use std::time::Duration;
 
@@ -36,10 +38,8 @@ use crate::config::{Leases, PostgresConfig};
 use crate::error::{ConnectError, server_message};
 use crate::names::Schema;
 use crate::store_error::ErrorWithAdvice;
-
-/// The schema version this build requires. Newer versions also work because migrations are
-/// additive.
-pub(crate) const VERSION: i32 = 3;
+use steps::STEPS;
+pub(crate) use steps::VERSION;
 
 /// How many times to attempt a migration that hits a lock timeout, and the delay between attempts.
 const MAX_ATTEMPTS: u32 = 30;
@@ -47,68 +47,6 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A migration's version and its files, in order.
 type Step = (i32, &'static [&'static str]);
-
-/// Defines the store identity. It is part of migrations 1 and 2, because a new schema needs it from
-/// the start.
-const STORE_IDENTITY: &str = include_str!("../sql/memory.sql");
-
-const STEPS: &[Step] = &[
-    (
-        1,
-        &[
-            STORE_IDENTITY,
-            include_str!("../sql/0001/00_base.sql"),
-            include_str!("../sql/0001/05_bells.sql"),
-            include_str!("../sql/0001/10_locks.sql"),
-            include_str!("../sql/0001/15_row_leases.sql"),
-            include_str!("../sql/0001/20_members.sql"),
-            include_str!("../sql/0001/25_deaths.sql"),
-            include_str!("../sql/0001/30_assignments.sql"),
-            include_str!("../sql/0001/40_checkpoints.sql"),
-            include_str!("../sql/0001/50_bus.sql"),
-            include_str!("../sql/0001/50_fences.sql"),
-            include_str!("../sql/0001/55_log_kept.sql"),
-            include_str!("../sql/0001/60_janitor.sql"),
-        ],
-    ),
-    (
-        2,
-        &[
-            STORE_IDENTITY,
-            include_str!("../sql/0002/05_restored.sql"),
-            include_str!("../sql/0002/10_processes.sql"),
-            include_str!("../sql/0002/15_members.sql"),
-            include_str!("../sql/0002/20_leases.sql"),
-            include_str!("../sql/0002/30_cleaning.sql"),
-            include_str!("../sql/0002/40_topic_ids.sql"),
-            include_str!("../sql/0002/45_publish.sql"),
-            include_str!("../sql/0002/50_views.sql"),
-            // Interoperates with processes that still use schema version 1 (P21).
-            include_str!("../sql/0002/90_old_programs.sql"),
-        ],
-    ),
-    (
-        3,
-        &[
-            include_str!("../sql/0003/00_base.sql"),
-            include_str!("../sql/0003/10_clock.sql"),
-            include_str!("../sql/0003/20_released_names.sql"),
-            include_str!("../sql/0003/30_data_loss.sql"),
-            include_str!("../sql/0003/40_restoring.sql"),
-            include_str!("../sql/0003/45_single_leases.sql"),
-            include_str!("../sql/0003/47_wait_queues.sql"),
-            include_str!("../sql/0003/48_takeover.sql"),
-            include_str!("../sql/0003/50_messages.sql"),
-            include_str!("../sql/0003/55_members.sql"),
-            include_str!("../sql/0003/56_census.sql"),
-            include_str!("../sql/0003/58_items.sql"),
-            include_str!("../sql/0003/60_owners.sql"),
-            include_str!("../sql/0003/62_views.sql"),
-            include_str!("../sql/0003/80_privileges.sql"),
-            include_str!("../sql/0003/90_first_start.sql"),
-        ],
-    ),
-];
 
 /// Infers the version from the schema's functions. Used when `history` is empty, such as after a
 /// schema-only restore or a `truncate`.

@@ -26,6 +26,7 @@ mod report;
 mod script_lints;
 mod sim;
 mod soak;
+mod sql;
 mod targets;
 mod test;
 
@@ -90,6 +91,9 @@ Usage: cargo xtask <command> [arguments]
                            --list            List the mutants and exempt rules without building
                            --write           Also save the results to target/mutants/report.md
                            --tree            Only create the mutated workspace copy, for manual runs
+  sql                    Generate the next Postgres migration from coordinator-postgres/sql/current
+                           --check           Fail if it is stale, or if a released migration changed
+                           --release         Freeze it, so that later changes start a new migration
   citations [ARGS]       List the files that implement and test each protocol rule and scenario
   check-targets [TARGET..]
                          Run `cargo check` for macOS and Windows, skipping targets that are missing
@@ -140,6 +144,7 @@ fn run(mut arguments: Vec<String>) -> Result<(), Error> {
         "bindings" => bindings::run(&arguments),
         "sim" => sim::run(&arguments),
         "soak" => soak::run(&arguments),
+        "sql" => sql::run(&arguments),
         "models" => models::run(&arguments),
         "mutants" => mutants::run(&arguments),
         "check-targets" => targets::run(&arguments),

@@ -1,10 +1,8 @@
 -- Publishing from SQL, and reading the durable log. Topic and member names are stored as bytes,
 -- because they may contain NUL.
---
--- This is a reference listing, not a migration. See `glossary.sql`.
 
 -- Publishes a message when the caller's transaction commits.
-create function {schema}.publish(the_group text, the_topic text, message bytea)
+create or replace function {schema}.publish(the_group text, the_topic text, message bytea)
 returns void language plpgsql volatile as $$
 declare
     wire constant bytea := convert_to(replace(replace(the_group, '%', '%25'), '/', '%2F')
@@ -39,13 +37,13 @@ begin
 end $$;
 
 -- Publishes a text message, encoded as UTF-8.
-create function {schema}.publish(the_group text, the_topic text, message text)
+create or replace function {schema}.publish(the_group text, the_topic text, message text)
 returns void language sql volatile as $$
     select {schema}.publish(the_group, the_topic, convert_to(message, 'UTF8'))
 $$;
 
 -- Raises an error unless a group or topic name is 1 to 512 bytes.
-create function {schema}.check_name(what text, name text)
+create or replace function {schema}.check_name(what text, name text)
 returns void language plpgsql immutable as $$
 declare
     size constant integer := coalesce(octet_length(convert_to(name, 'UTF8')), 0);
@@ -66,7 +64,7 @@ end $$;
 --
 -- Settings can't be removed from a session, so topics are hashed into 4,096 slots. A collision just
 -- starts a new stream.
-create function {schema}.session_stream(
+create or replace function {schema}.session_stream(
     wire bytea, is_stored boolean, out instance uuid, out sequence bigint, out topic uuid
 )
 language plpgsql volatile as $$
@@ -95,7 +93,7 @@ end $$;
 
 -- Sends a best-effort message in the format of `src/packet.rs`. A message that doesn't fit in a
 -- notification is stored and sent by reference (U7).
-create function {schema}.send_packet(
+create or replace function {schema}.send_packet(
     wire bytea, origin bytea, instance uuid, sequence bigint, message bytea
 ) returns void
 language plpgsql volatile as $$
@@ -117,13 +115,14 @@ begin
 end $$;
 
 -- Encodes bytes as a base64 packet blob (U6).
-create function {schema}.packet_blob(bytes bytea) returns text language sql immutable as $$
+create or replace function {schema}.packet_blob(bytes bytea)
+returns text language sql immutable as $$
     select length(letters) || '~' || letters
         from translate(encode(bytes, 'base64'), chr(10) || '=', '') as letters
 $$;
 
 -- Returns the log's identity. A cursor is only valid for the log that issued it (U15).
-create function {schema}.log_identity() returns text language plpgsql volatile as $$
+create or replace function {schema}.log_identity() returns text language plpgsql volatile as $$
 declare
     birth uuid := (select known.birth from {schema}.identity as known);
 begin
@@ -135,7 +134,7 @@ end $$;
 
 -- Returns the current head of the log. In counter mode, `numbers` holds the number of each topic's
 -- latest message.
-create function {schema}.log_here(wanted uuid[], counted boolean)
+create or replace function {schema}.log_here(wanted uuid[], counted boolean)
 returns table (identity text, snapshot text, numbers bigint[]) language plpgsql volatile as $$
 begin
     if counted then
@@ -151,7 +150,7 @@ end $$;
 -- Reads the messages after a position, up to the oldest open write transaction, in a single
 -- snapshot (U9). Always returns at least one row describing the log. Its `xid` is null if there are
 -- no messages.
-create function {schema}.log_read(
+create or replace function {schema}.log_read(
     wanted uuid[], names bytea[], after_xid xid8, after_id bigint, most integer, most_bytes bigint
 )
 returns table (
@@ -203,7 +202,7 @@ end $$;
 
 -- The counter mode version of `log_read`. `after` holds the number of the last message read from
 -- each topic.
-create function {schema}.log_read_numbers(
+create or replace function {schema}.log_read_numbers(
     wanted uuid[], names bytea[], after bigint[], most integer, most_bytes bigint
 )
 returns table (
@@ -260,7 +259,7 @@ end $$;
 -- Assigns numbers to committed rows that don't have one yet (U12). Never call it in the publisher's
 -- own transaction. Locking and reading are separate statements, so that the read sees everything
 -- the previous lock holder missed.
-create function {schema}.log_number(topics uuid[]) returns bigint
+create or replace function {schema}.log_number(topics uuid[]) returns bigint
 language plpgsql volatile set enable_seqscan = off set jit = off
 set plan_cache_mode = force_generic_plan as $$
 declare
@@ -297,7 +296,7 @@ end $$;
 
 -- Returns the position just before the first row stored at or after `since`. This is used to resume
 -- from a cursor that was issued before the log was replaced (U15).
-create function {schema}.log_rewind(wanted uuid[], since bigint)
+create or replace function {schema}.log_rewind(wanted uuid[], since bigint)
 returns table (xid text, id bigint, numbers bigint[]) language plpgsql volatile as $$
 #variable_conflict use_column
 declare
@@ -319,7 +318,7 @@ begin
 end $$;
 
 -- Describes the session or prepared transaction that is holding back the watermark (U16).
-create function {schema}.log_blocker() returns text language sql volatile as $$
+create or replace function {schema}.log_blocker() returns text language sql volatile as $$
     select coalesce(
         (select 'prepared transaction ' || quote_literal(prepared.gid) || ' of ' || prepared.owner
             from pg_catalog.pg_prepared_xacts as prepared
@@ -334,7 +333,7 @@ $$;
 
 -- Returns whether the log has transaction IDs ahead of this server's, as it can after restoring a
 -- dump. Such rows stay invisible until the server catches up (U15).
-create function {schema}.log_is_ahead() returns boolean language sql volatile as $$
+create or replace function {schema}.log_is_ahead() returns boolean language sql volatile as $$
     select exists (
         select from {schema}.log_topics() as one (topic) cross join lateral (
             select log.xid from {schema}.log where log.topic = one.topic
@@ -344,7 +343,7 @@ $$;
 
 -- Moves the rows that `log_is_ahead` detects to the current transaction, preserving their order.
 -- Returns the number of rows repaired.
-create function {schema}.log_repair() returns bigint language plpgsql volatile as $$
+create or replace function {schema}.log_repair() returns bigint language plpgsql volatile as $$
 declare
     unseen xid8;
     mended bigint;
@@ -368,7 +367,7 @@ begin
 end $$;
 
 -- Returns the topics that have rows, using an emulated index skip scan.
-create function {schema}.log_topics() returns setof uuid language sql volatile as $$
+create or replace function {schema}.log_topics() returns setof uuid language sql volatile as $$
     with recursive found as (
         (select log.topic from {schema}.log order by log.topic limit 1)
         union all

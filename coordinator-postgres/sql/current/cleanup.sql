@@ -3,13 +3,13 @@
 -- Checkpoints are never deleted, and neither are the assignments that define their shards.
 -- `log_floor` and `log_counter` also keep one row per topic, so that old cursors can detect gaps
 -- and numbers are never reused (U12).
---
--- This is a reference listing, not a migration. See `glossary.sql`.
 
 -- Runs one batch of the general cleanup. A round starts every `every` milliseconds across the
 -- fleet, and `more` is true until it is complete. Nothing is deleted during a quarantine, because
 -- holders may still restore their leases (I6).
-create function {schema}.sweep(alone bigint, every bigint, out gone bigint, out more boolean)
+create or replace function {schema}.sweep(
+    alone bigint, every bigint, out gone bigint, out more boolean
+)
 language plpgsql volatile as $$
 declare
     most constant integer := 1000;
@@ -61,7 +61,8 @@ end $$;
 
 -- Deletes waiters, processes and spilled payloads that have been stale for an hour, then unused
 -- lock names.
-create function {schema}.sweep_leases(most integer) returns bigint language plpgsql volatile as $$
+create or replace function {schema}.sweep_leases(most integer)
+returns bigint language plpgsql volatile as $$
 declare
     old timestamptz := clock_timestamp() - interval '1 hour';
 begin
@@ -79,7 +80,7 @@ end $$;
 
 -- Deletes the next batch of unused lock names on behalf of `sweep`, so that older clients follow
 -- the same rules. Ignores `most`, because a limit on deleted rows doesn't limit the rows read.
-create function {schema}.sweep_lease_rows(most integer)
+create or replace function {schema}.sweep_lease_rows(most integer)
 returns bigint language plpgsql volatile as $$
 declare
     batch record;
@@ -93,7 +94,7 @@ end $$;
 
 -- Deletes completed claim announcements, and assignments that have no members or checkpoints and
 -- haven't changed for seven days.
-create function {schema}.sweep_keyspaces(most integer)
+create or replace function {schema}.sweep_keyspaces(most integer)
 returns bigint language plpgsql volatile as $$
 declare
     old bigint := {schema}.forgettable();
@@ -123,7 +124,7 @@ end $$;
 
 -- Runs `sweep_group` on idle groups, and deletes those with no members, incarnations or keyspaces
 -- left. `more` is true if the batch was full.
-create function {schema}.sweep_groups(
+create or replace function {schema}.sweep_groups(
     most integer, quarantine bigint, out gone bigint, out more boolean
 )
 language plpgsql volatile as $$
@@ -158,7 +159,7 @@ end $$;
 -- Creates tombstones for members that expired over an hour ago, and deletes old tombstones that no
 -- assignment refers to. Runs at most once a minute, and returns whether it created any tombstones.
 -- The caller must lock the group.
-create function {schema}.sweep_group(the_group uuid, quarantine bigint)
+create or replace function {schema}.sweep_group(the_group uuid, quarantine bigint)
 returns boolean language plpgsql volatile as $$
 declare
     moment timestamptz := clock_timestamp();
@@ -198,7 +199,7 @@ end $$;
 -- Keeps membership responses small. Expired members are included in every response, so they become
 -- tombstones after a minute, and only the newest 4,096 tombstones are kept. Members that an
 -- assignment refers to are exempt. The caller must lock the group.
-create function {schema}.thin_out(the_group uuid, quarantine bigint, moment timestamptz)
+create or replace function {schema}.thin_out(the_group uuid, quarantine bigint, moment timestamptz)
 returns void language plpgsql volatile as $$
 declare
     due record;
@@ -228,7 +229,7 @@ end $$;
 
 -- Returns the threshold for deleting incarnations, epochs and versions. They are derived from the
 -- clock, so new values will exceed any value that is seven days behind it (K1).
-create function {schema}.forgettable() returns bigint language sql volatile as $$
+create or replace function {schema}.forgettable() returns bigint language sql volatile as $$
     select {schema}.wall() - 604800000
 $$;
 
@@ -238,7 +239,7 @@ $$;
 --
 -- `has_more` is true until the round is complete, and `shortened` counts the rows corrected after a
 -- clock step. At the end of a round, `large_tables` lists the candidates for `compact_table`.
-create function {schema}.sweep_names(
+create or replace function {schema}.sweep_names(
     advisory_key bigint, interval_ms bigint, out deleted_rows bigint, out has_more boolean,
     out shortened bigint, out large_tables text[]
 )
@@ -295,7 +296,7 @@ end $$;
 
 -- Deletes the rows of unused lock names within a `ctid` range, and returns the number deleted.
 -- Skips locked rows, which are in use. The caller must hold the janitor's advisory lock.
-create function {schema}.delete_free_names(first tid, last tid)
+create or replace function {schema}.delete_free_names(first tid, last tid)
 returns bigint language plpgsql volatile
 set jit = off set enable_seqscan = off set enable_hashjoin = off set enable_mergejoin = off as $$
 declare
@@ -391,7 +392,7 @@ end $$;
 
 -- Returns whether a key's fence can be deleted: its token is below `old`, it has no lease row or
 -- announced takeover, and any version 1 lease ended before `before`.
-create function {schema}.is_spent(the_id uuid, old bigint, before timestamptz)
+create or replace function {schema}.is_spent(the_id uuid, old bigint, before timestamptz)
 returns boolean language sql stable as $$
     select f.token < old
         and not exists (select from {schema}.row_lease as r where r.id = f.id)
@@ -408,12 +409,13 @@ returns boolean language sql stable as $$
 $$;
 
 -- Returns the cleanup cutoff. Lock names that became free before this time can be deleted.
-create function {schema}.long_free() returns timestamptz language sql volatile as $$
+create or replace function {schema}.long_free() returns timestamptz language sql volatile as $$
     select clock_timestamp() - interval '2 minutes'
 $$;
 
 -- Returns the tables that hold rows for each lock name.
-create function {schema}.name_tables() returns setof pg_catalog.regclass language sql stable as $$
+create or replace function {schema}.name_tables()
+returns setof pg_catalog.regclass language sql stable as $$
     select unnest(array[
         '{schema}.row_lease', '{schema}.fence', '{schema}.closing', '{schema}.lease_waiter',
             '{schema}.beat', '{schema}.pulse'
@@ -423,7 +425,9 @@ $$;
 -- Returns the `ctid` range of the batch that starts at `page`, or of the first batch if `page` is
 -- null. `next_page` is null for the last batch. A batch covers a fixed number of pages in each of
 -- `name_tables()`, so it stays short regardless of table size.
-create function {schema}.name_batch(page bigint, out first tid, out last tid, out next_page bigint)
+create or replace function {schema}.name_batch(
+    page bigint, out first tid, out last tid, out next_page bigint
+)
 language plpgsql volatile as $$
 declare
     first_page constant bigint := coalesce(page, 0);
@@ -447,7 +451,8 @@ end $$;
 -- The rewrite takes an exclusive lock on the table, so it only runs if it will finish quickly, and
 -- it uses a very short lock timeout. The function is `security definer` because only a table's
 -- owner can rewrite it.
-create function {schema}.compact_table(name text) returns boolean language plpgsql volatile
+create or replace function {schema}.compact_table(name text)
+returns boolean language plpgsql volatile
 security definer set search_path = pg_catalog, pg_temp set lock_timeout = '20ms' set jit = off as $$
 declare
     max_rows constant integer := 10000;
@@ -505,14 +510,15 @@ end $$;
 -- Makes the server terminate this session if the client freezes before committing. Through a pooler
 -- or an application's pool, the commit is a separate round trip, and this transaction's locks block
 -- other processes until it arrives.
-create function {schema}.require_prompt_commit() returns void language plpgsql volatile as $$
+create or replace function {schema}.require_prompt_commit()
+returns void language plpgsql volatile as $$
 begin
     perform pg_catalog.set_config('idle_in_transaction_session_timeout', '500ms', true);
 end $$;
 
 -- Records the caller's retention and cursor mode, then cleans the log. Called by processes with a
 -- durable bus.
-create function {schema}.log_keep(alone bigint, for_millis bigint, by_number boolean)
+create or replace function {schema}.log_keep(alone bigint, for_millis bigint, by_number boolean)
 returns bigint language plpgsql volatile as $$
 begin
     insert into {schema}.log_kept as known (retention, counted) values (for_millis, by_number)
@@ -522,7 +528,8 @@ begin
 end $$;
 
 -- Cleans the log using the recorded retention. Called by processes without a durable bus.
-create function {schema}.log_clean_left(alone bigint) returns bigint language plpgsql volatile as $$
+create or replace function {schema}.log_clean_left(alone bigint)
+returns bigint language plpgsql volatile as $$
 declare
     known {schema}.log_kept;
 begin
@@ -534,7 +541,7 @@ begin
 end $$;
 
 -- Deletes a batch of expired messages and records the new floor (U14). Returns the number deleted.
-create function {schema}.log_clean(alone bigint, retention bigint, counted boolean)
+create or replace function {schema}.log_clean(alone bigint, retention bigint, counted boolean)
 returns bigint language plpgsql volatile set enable_seqscan = off set jit = off
 set plan_cache_mode = force_generic_plan as $$
 declare
@@ -582,7 +589,8 @@ end $$;
 
 -- Deletes up to 1,000 spilled payloads that are over a minute old (U14). Returns the number
 -- deleted.
-create function {schema}.spill_clean(alone bigint) returns bigint language plpgsql volatile as $$
+create or replace function {schema}.spill_clean(alone bigint)
+returns bigint language plpgsql volatile as $$
 declare
     gone bigint;
 begin

@@ -1,30 +1,31 @@
 -- Helpers for time, sequence numbers, commits and notifications.
---
--- This is a reference listing, not a migration. See `glossary.sql`.
 
 -- Returns the server's wall clock in milliseconds since the Unix epoch.
-create function {schema}.wall() returns bigint language sql volatile as $$
+create or replace function {schema}.wall() returns bigint language sql volatile as $$
     select floor(extract(epoch from clock_timestamp()) * 1000)::bigint
 $$;
 
 -- Converts a timestamp to microseconds since the Unix epoch. Declared `stable`, like the functions
 -- it calls, so that it can be inlined.
-create function {schema}.clock_micros(moment timestamptz) returns bigint language sql stable as $$
+create or replace function {schema}.clock_micros(moment timestamptz)
+returns bigint language sql stable as $$
     select (extract(epoch from moment) * 1000000)::bigint
 $$;
 
 -- Converts an interval to microseconds.
-create function {schema}.microseconds(span interval) returns bigint language sql immutable as $$
+create or replace function {schema}.microseconds(span interval)
+returns bigint language sql immutable as $$
     select (pg_catalog.date_part('epoch', span) * 1000000)::bigint
 $$;
 
 -- Converts microseconds to an interval.
-create function {schema}.span_of(microseconds bigint) returns interval language sql immutable as $$
+create or replace function {schema}.span_of(microseconds bigint)
+returns interval language sql immutable as $$
     select microseconds * interval '1 microsecond'
 $$;
 
 -- Returns the schema's maximum TTL.
-create function {schema}.max_ttl() returns interval language sql stable as $$
+create or replace function {schema}.max_ttl() returns interval language sql stable as $$
     select i.max_ttl * interval '1 millisecond' from {schema}.identity as i
 $$;
 
@@ -33,7 +34,7 @@ $$;
 -- clock.
 --
 -- Callers read `last` first, so if its row was just deleted, this function sees the deleted token.
-create function {schema}.next_number(last bigint, floor bigint)
+create or replace function {schema}.next_number(last bigint, floor bigint)
 returns bigint language plpgsql volatile as $$
 declare
     wall bigint := {schema}.wall();
@@ -52,7 +53,7 @@ end $$;
 
 -- Makes this transaction's commit wait for the WAL flush and for any synchronous standby,
 -- regardless of the session's defaults (I8).
-create function {schema}.commit_durably() returns void language plpgsql volatile as $$
+create or replace function {schema}.commit_durably() returns void language plpgsql volatile as $$
 begin
     if pg_catalog.current_setting('synchronous_commit') in ('off', 'local') then
         perform pg_catalog.set_config('synchronous_commit', 'on', true);
@@ -65,7 +66,7 @@ begin
 end $$;
 
 -- Returns the channel that carries all of this schema's notifications.
-create function {schema}.channel() returns text language sql immutable as $$
+create or replace function {schema}.channel() returns text language sql immutable as $$
     select pg_catalog.btrim('{schema}', '"') || '_bus'
 $$;
 
@@ -74,18 +75,17 @@ $$;
 --
 -- A full NOTIFY queue would make the commit fail, so nothing is sent once the queue is 90% full.
 -- Notifications are only hints, and all waiters also poll.
-create function {schema}.ring(bell text, what uuid) returns void language sql volatile as $$
+create or replace function {schema}.ring(bell text, what uuid)
+returns void language sql volatile as $$
     select case when pg_catalog.pg_notification_queue_usage() < 0.9
         then pg_catalog.pg_notify({schema}.channel(), bell || what::text) end
 $$;
 
 -- Splits a `group/kind/name` key, unescaping `/` and `%` in the group. Used by the `leases` view.
-create function {schema}.key_parts(key text, out group_name text, out kind text, out name text)
+create or replace function {schema}.key_parts(
+    key text, out group_name text, out kind text, out name text
+)
 language sql immutable as $$
     select replace(replace(parts[1], '%2F', '/'), '%25', '%'), parts[2], coalesce(parts[3], key)
     from regexp_match(key, '^([^/]*)/([^/]*)/(.*)$') as parts
 $$;
-
--- Marks migration 3 as applied, even if `history` has been emptied.
-create function {schema}.schema_version_3()
-returns integer language sql immutable as $$ select 3 $$;

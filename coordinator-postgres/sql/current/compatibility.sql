@@ -3,8 +3,6 @@
 --
 -- Version 1 clients hold a lease either as an advisory lock or as a row, depending on
 -- `identity.leases`. A `_1` suffix marks an original function that a later migration wrapped.
---
--- This is a reference listing, not a migration. See `glossary.sql`.
 
 --
 -- Called by current functions, to respect version 1 leases
@@ -16,7 +14,7 @@
 --   'held'  a version 1 client holds the lease
 --   'kept'  it released the lease, which is reserved for another member
 --   'busy'  it is about to acquire the lease
-create function {schema}.held_by_old_program(
+create or replace function {schema}.held_by_old_program(
     the_id uuid, claimer text, old_lock bigint, out told {schema}.row_view
 )
 language plpgsql volatile as $$
@@ -64,7 +62,7 @@ end $$;
 
 -- Returns whether a version 1 client is releasing the lease right now. Otherwise locks the fence
 -- until commit, so that a later release sees the new waiter.
-create function {schema}.is_freed_by_old_program(the_id uuid)
+create or replace function {schema}.is_freed_by_old_program(the_id uuid)
 returns boolean language plpgsql volatile as $$
 begin
     perform from {schema}.fence as f where f.id = the_id and f.path <> 'row' for share skip locked;
@@ -73,7 +71,7 @@ begin
 end $$;
 
 -- Copies a release and its reservation to the fence row, where version 1 clients look for them.
-create function {schema}.release_to_old_programs(the_id uuid)
+create or replace function {schema}.release_to_old_programs(the_id uuid)
 returns void language plpgsql volatile as $$
 begin
     perform from {schema}.fence as f where f.id = the_id for update skip locked;
@@ -90,7 +88,7 @@ end $$;
 
 -- Runs `check_continuity` for version 2 clients, which only track the store identity and WAL
 -- position.
-create function {schema}.log_position(
+create or replace function {schema}.log_position(
     known bigint, known_memory text, out present bigint, out present_memory text
 )
 language plpgsql volatile as $$
@@ -107,7 +105,7 @@ end $$;
 
 -- Waits up to `patience` milliseconds for the key's lock. The wait is bounded because it holds back
 -- vacuum (P2).
-create function {schema}.lease_wait(
+create or replace function {schema}.lease_wait(
     of uuid, named text, locked bigint, confirm bigint, patience bigint
 )
 returns {schema}.lease_view language plpgsql volatile as $$
@@ -128,7 +126,7 @@ end $$;
 
 -- Tries to take the key's lock. If it is locked but no holder is recorded, retries briefly, because
 -- the session that holds the lock is about to start or end its term.
-create function {schema}.lease_try(
+create or replace function {schema}.lease_try(
     of uuid, named text, locked bigint, confirm bigint, patience bigint
 )
 returns {schema}.lease_view language plpgsql volatile as $$
@@ -153,7 +151,8 @@ end $$;
 
 -- Returns a lease's state. Version 1 clients use `wall` as the lower bound for new tokens, so it is
 -- raised above the highest deleted token.
-create function {schema}.lease_view(of uuid, named text, locked bigint) returns {schema}.lease_view
+create or replace function {schema}.lease_view(of uuid, named text, locked bigint)
+returns {schema}.lease_view
 language plpgsql volatile as $$
 declare
     view {schema}.lease_view := {schema}.lease_view_1(of, named, locked);
@@ -163,7 +162,7 @@ begin
 end $$;
 
 -- Returns the state that a client needs to decide when its term can start.
-create function {schema}.lease_view_1(of uuid, named text, locked bigint)
+create or replace function {schema}.lease_view_1(of uuid, named text, locked bigint)
 returns {schema}.lease_view
 language plpgsql volatile as $$
 declare
@@ -224,7 +223,7 @@ begin
 end $$;
 
 -- Waits up to `rest` milliseconds for the previous holder's term lock.
-create function {schema}.lease_await_term(term bigint, rest bigint) returns boolean
+create or replace function {schema}.lease_await_term(term bigint, rest bigint) returns boolean
 language plpgsql volatile as $$
 begin
     perform pg_catalog.set_config('lock_timeout', greatest(1, rest)::text, true);
@@ -235,7 +234,7 @@ exception when lock_not_available then
 end $$;
 
 -- Calls `lease_announce_1` unless a row lease is active.
-create function {schema}.lease_announce(of uuid, named text, number bigint, ttl bigint)
+create or replace function {schema}.lease_announce(of uuid, named text, number bigint, ttl bigint)
 returns bigint language plpgsql volatile as $$
 begin
     if {schema}.lasts_by_row(of) then
@@ -246,7 +245,7 @@ end $$;
 
 -- Announces a takeover, so that new transactions with older tokens can't starve it (F2). Also
 -- limits the session's statement and idle time to one TTL (F3).
-create function {schema}.lease_announce_1(of uuid, named text, number bigint, ttl bigint)
+create or replace function {schema}.lease_announce_1(of uuid, named text, number bigint, ttl bigint)
 returns bigint
 language plpgsql volatile as $$
 declare
@@ -264,7 +263,7 @@ begin
 end $$;
 
 -- Calls `lease_begin_1` unless a row lease is active.
-create function {schema}.lease_begin(
+create or replace function {schema}.lease_begin(
     of uuid, named text, locked bigint, number bigint, holder text, process uuid, claim bigint,
     lasts bigint, direct boolean, witnessed boolean
 ) returns table (quarantine bigint, started boolean) language plpgsql volatile as $$
@@ -278,7 +277,7 @@ begin
 end $$;
 
 -- Starts a term. A nonzero `quarantine` means that nothing was granted (I2).
-create function {schema}.lease_begin_1(
+create or replace function {schema}.lease_begin_1(
     of uuid, named text, locked bigint, number bigint, holder text, process uuid, claim bigint,
     lasts bigint, direct boolean, witnessed boolean
 ) returns table (quarantine bigint, started boolean) language plpgsql volatile as $$
@@ -297,7 +296,7 @@ begin
 end $$;
 
 -- Records a grant and sends a notification, unless a higher token exists.
-create function {schema}.lease_write(
+create or replace function {schema}.lease_write(
     of uuid, named text, locked bigint, number bigint, holder text, process uuid, claim bigint,
     lasts bigint, direct boolean, witnessed boolean
 ) returns boolean language plpgsql volatile as $$
@@ -331,7 +330,9 @@ begin
 end $$;
 
 -- Renews a lease. Returns no rows if it has ended.
-create function {schema}.lease_ping(of uuid, number bigint, ttl bigint, witnessed boolean)
+create or replace function {schema}.lease_ping(
+    of uuid, number bigint, ttl bigint, witnessed boolean
+)
 returns table (pid integer, idle text) language plpgsql volatile as $$
 begin
     if pg_catalog.current_setting('synchronous_standby_names') = '' then
@@ -352,7 +353,7 @@ begin
 end $$;
 
 -- Restores the lease of a version 1 client that still holds its advisory lock.
-create function {schema}.lease_register(
+create or replace function {schema}.lease_register(
     of uuid, named text, locked bigint, number bigint, holder text, process uuid, claim bigint,
     lasts bigint, direct boolean, witnessed boolean
 ) returns boolean language plpgsql volatile as $$
@@ -371,7 +372,9 @@ begin
 end $$;
 
 -- Calls `lease_release_1`, then notifies the next queued waiter.
-create function {schema}.lease_release(of uuid, number bigint, process uuid, successor text)
+create or replace function {schema}.lease_release(
+    of uuid, number bigint, process uuid, successor text
+)
 returns boolean language plpgsql volatile as $$
 declare
     lasted boolean := {schema}.lease_release_1(of, number, process, successor);
@@ -382,7 +385,9 @@ begin
 end $$;
 
 -- Releases a lease, and returns whether it was still valid.
-create function {schema}.lease_release_1(of uuid, number bigint, process uuid, successor text)
+create or replace function {schema}.lease_release_1(
+    of uuid, number bigint, process uuid, successor text
+)
 returns boolean language plpgsql volatile as $$
 declare
     lasted boolean;
@@ -402,7 +407,8 @@ begin
 end $$;
 
 -- Locks a row lease and returns whether it is active.
-create function {schema}.lasts_by_row(the_id uuid) returns boolean language plpgsql volatile as $$
+create or replace function {schema}.lasts_by_row(the_id uuid)
+returns boolean language plpgsql volatile as $$
 begin
     perform from {schema}.row_lease as r where r.id = the_id for update;
     return exists (select from {schema}.row_lease as r
@@ -410,14 +416,14 @@ begin
 end $$;
 
 -- An inlined version of `ring` for leases, which is faster to plan.
-create function {schema}.lease_ring(of uuid) returns void language sql volatile as $$
+create or replace function {schema}.lease_ring(of uuid) returns void language sql volatile as $$
     select case when pg_catalog.pg_notification_queue_usage() < 0.9
         then pg_catalog.pg_notify(pg_catalog.btrim('{schema}', '"') || '_bus', 'l' || of::text) end
 $$;
 
 -- Warms up a waiter's session by running the takeover path and rolling it back. Forces generic
 -- plans, which would otherwise only be cached after five executions.
-create function {schema}.lease_rehearse() returns void language plpgsql volatile as $$
+create or replace function {schema}.lease_rehearse() returns void language plpgsql volatile as $$
 declare
     none uuid := pg_catalog.gen_random_uuid();
     spare bigint := (pg_catalog.random() * 9007199254740992)::bigint;
@@ -452,7 +458,7 @@ end $$;
 --   'was_released'  this claim was already granted and released
 --   'quarantined'   no grants for another `quarantine` milliseconds
 --   'numbers'       no more tokens are available
-create function {schema}.row_acquire(
+create or replace function {schema}.row_acquire(
     the_id uuid, the_key text, claimer text, its_instance uuid, its_attempt bigint, its_ttl bigint,
     its_floor bigint, out told {schema}.row_view
 ) language plpgsql volatile as $$
@@ -517,7 +523,7 @@ begin
 end $$;
 
 -- Calls `row_release_1`, then notifies the next queued waiter.
-create function {schema}.row_release(
+create or replace function {schema}.row_release(
     the_id uuid, its_instance uuid, its_token bigint, successor text
 ) returns boolean
 language plpgsql volatile as $$
@@ -532,7 +538,7 @@ begin
 end $$;
 
 -- Releases a lease if this grant still holds it, and sends a notification.
-create function {schema}.row_release_1(
+create or replace function {schema}.row_release_1(
     the_id uuid, its_instance uuid, its_token bigint, successor text
 ) returns boolean
 language plpgsql volatile as $$
@@ -557,7 +563,7 @@ end $$;
 --
 
 -- The predecessor of `enter_group`. It has the same verdicts, but also returns the members.
-create function {schema}.join_group(
+create or replace function {schema}.join_group(
     the_group uuid, group_name text, the_member uuid, member_name text, its_instance uuid,
     is_fixed boolean, its_ttl bigint, its_floor bigint, its_metadata text[], its_zone text,
     its_weight bigint, its_keyspaces text[], its_format integer, is_direct text
@@ -666,7 +672,7 @@ begin
 end $$;
 
 -- Returns all of a group's members, with the placeholder verdict 'snapshot'.
-create function {schema}.snapshot(the_group uuid, group_name text)
+create or replace function {schema}.snapshot(the_group uuid, group_name text)
 returns setof {schema}.members_answer
 language plpgsql volatile as $$
 declare
@@ -680,7 +686,7 @@ end $$;
 
 -- Records a member's liveness lock, or returns false if the member has ended. This only activates
 -- the proof before the first heartbeat, so that a delayed call can't undo a withdrawal.
-create function {schema}.stake_life(
+create or replace function {schema}.stake_life(
     the_group uuid, the_member uuid, the_life bigint, its_key bigint, session text
 ) returns boolean
 language plpgsql volatile as $$
@@ -699,7 +705,7 @@ end $$;
 
 -- Returns the member to watch. This is the next member in ID order (wrapping around) that has a
 -- liveness proof and belongs to another process.
-create function {schema}.next_life(the_group uuid, own uuid[])
+create or replace function {schema}.next_life(the_group uuid, own uuid[])
 returns table (name text, incarnation bigint)
 language plpgsql volatile as $$
 declare
@@ -724,7 +730,9 @@ end $$;
 --   'quiet'   the hint lock is still held
 --   'living'  the liveness lock is still held
 --   'free'    both are free
-create function {schema}.watch_life(its_hint bigint, its_key bigint, rearm bigint, patience bigint)
+create or replace function {schema}.watch_life(
+    its_hint bigint, its_key bigint, rearm bigint, patience bigint
+)
 returns text
 language plpgsql volatile as $$
 begin

@@ -1,9 +1,7 @@
 -- Decodes assignment documents for the `owners` view.
---
--- This is a reference listing, not a migration. See `glossary.sql`.
 
 -- Reads a LEB128 number, and advances the offset `at` past it.
-create function {schema}.read_varint(bytes bytea, inout at integer, out number bigint)
+create or replace function {schema}.read_varint(bytes bytea, inout at integer, out number bigint)
 language plpgsql immutable as $$
 begin
     number := 0;
@@ -15,7 +13,7 @@ begin
 end $$;
 
 -- Reads a length-prefixed string, and advances the offset `at` past it.
-create function {schema}.read_string(bytes bytea, inout at integer, out string text)
+create or replace function {schema}.read_string(bytes bytea, inout at integer, out string text)
 language plpgsql stable as $$
 declare
     size record := {schema}.read_varint(bytes, at);
@@ -25,7 +23,9 @@ begin
 end $$;
 
 -- Reads `total` run-length encoded numbers, and advances the offset `at` past them.
-create function {schema}.read_runs(bytes bytea, total integer, inout at integer, out numbers integer[])
+create or replace function {schema}.read_runs(
+    bytes bytea, total integer, inout at integer, out numbers integer[]
+)
 language plpgsql immutable as $$
 declare
     size record;
@@ -47,7 +47,7 @@ end $$;
 -- Returns a row for each shard or item of an assignment document. The format is described in
 -- `coordinator-core/src/document/codec.rs`. Decoding stops at anything unreadable, so that one
 -- keyspace can't break a query on the others.
-create function {schema}.document_slots(document bytea, epoch bigint)
+create or replace function {schema}.document_slots(document bytea, epoch bigint)
 returns table (shard integer, item text, owner text, incarnation bigint, token bigint, state text)
 language plpgsql stable as $$
 declare

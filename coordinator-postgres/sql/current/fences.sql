@@ -1,11 +1,9 @@
 -- Fencing for application transactions (F1, C2). Unlike the other operations, these raise errors,
 -- so that a stale holder's transaction can't commit.
---
--- This is a reference listing, not a migration. See `glossary.sql`.
 
 -- Checks a lock, election or shard token, and blocks takeovers until the caller's transaction ends.
 -- Raises `CO002` if the token is stale, or `CO003` if the key is unknown.
-create function {schema}.fence(the_key text, its_token bigint)
+create or replace function {schema}.fence(the_key text, its_token bigint)
 returns void language plpgsql volatile as $$
 declare
     at record;
@@ -31,7 +29,7 @@ begin
 end $$;
 
 -- Fences a shard and returns its position, within the caller's transaction.
-create function {schema}.load_in(the_key text, its_token bigint)
+create or replace function {schema}.load_in(the_key text, its_token bigint)
 returns text language plpgsql volatile as $$
 declare
     at record;
@@ -47,7 +45,7 @@ begin
 end $$;
 
 -- Fences a shard and saves its position, within the caller's transaction.
-create function {schema}.save_in(the_key text, its_token bigint, its_position text)
+create or replace function {schema}.save_in(the_key text, its_token bigint, its_position text)
 returns void language plpgsql volatile as $$
 declare
     at record;
@@ -79,7 +77,7 @@ begin
 end $$;
 
 -- Fences a shard and returns its keyspace ID. A higher token also claims the shard (C2).
-create function {schema}.fence_shard(
+create or replace function {schema}.fence_shard(
     the_key text, its_group text, its_keyspace text, its_shard integer, its_token bigint
 )
 returns uuid language plpgsql volatile as $$
@@ -115,7 +113,9 @@ end $$;
 
 -- Returns the ID of an item's checkpoint keyspace, `$item/set/name`, as clients compute it (N3).
 -- Raises `CO003` if the keyspace isn't an item's, or if its set is unknown.
-create function {schema}.item_checkpoint_id(the_key text, its_group text, its_keyspace text)
+create or replace function {schema}.item_checkpoint_id(
+    the_key text, its_group text, its_keyspace text
+)
 returns uuid language plpgsql volatile as $$
 declare
     its_set text := replace(replace(split_part(its_keyspace, '/', 2), '%2F', '/'), '%25', '%');
@@ -130,7 +130,7 @@ begin
 end $$;
 
 -- Parses a `group/shard/keyspace/number` key. Returns nulls for any other key.
-create function {schema}.shard_of_key(
+create or replace function {schema}.shard_of_key(
     the_key text, out its_group text, out its_keyspace text, out its_shard integer
 )
 language plpgsql immutable as $$
@@ -143,7 +143,7 @@ begin
 end $$;
 
 -- Raises `CO004` unless this database granted the lease or replaced the one that did.
-create function {schema}.check_store(cluster text, database text)
+create or replace function {schema}.check_store(cluster text, database text)
 returns void language plpgsql volatile as $$
 declare
     here text := (select c.system_identifier::text from pg_catalog.pg_control_system() as c);
@@ -161,7 +161,7 @@ begin
 end $$;
 
 -- Raises `CO002` for a stale token, with the higher token in `detail`.
-create function {schema}.refuse(the_key text, its_token bigint, higher bigint)
+create or replace function {schema}.refuse(the_key text, its_token bigint, higher bigint)
 returns void language plpgsql volatile as $$
 begin
     raise exception 'token % for "%" was superseded by %', its_token, the_key, higher
@@ -170,7 +170,8 @@ begin
 end $$;
 
 -- Raises `CO003` for an unknown key.
-create function {schema}.refuse_unknown(the_key text) returns void language plpgsql volatile as $$
+create or replace function {schema}.refuse_unknown(the_key text)
+returns void language plpgsql volatile as $$
 begin
     raise exception 'no lease found for "%"', the_key
         using errcode = 'CO003',

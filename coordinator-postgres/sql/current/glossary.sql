@@ -1,10 +1,9 @@
--- This directory lists the current definition of every function in the schema, grouped by topic. It
--- is for reference only. The numbered migrations create the schema, including its tables, types and
--- views. `{schema}` stands for the quoted schema name.
+-- This directory is the source of every function in the schema, grouped by topic. To change or add
+-- one, edit these files and run `cargo xtask sql`, which generates the next migration. Tables, types
+-- and views are defined only in the migrations. See `../README.md` for the workflow.
 --
--- To change a function, add a migration and make the same change here. The test in
--- `tests/integration/tests/postgres/listing.rs` compares these files with a migrated schema,
--- ignoring comments and whitespace. IDs such as P20 refer to `docs/internals/protocols.md`.
+-- `{schema}` stands for the quoted schema name. IDs such as P20 refer to
+-- `docs/internals/protocols.md`.
 --
 --   leases.sql         acquiring, renewing, releasing and waiting
 --   liveness.sql       crash detection

@@ -1,10 +1,8 @@
 -- Store identity, quarantine, and recovery from data loss or a clock that was set back (I1 to I5,
 -- R3).
---
--- This is a reference listing, not a migration. See `glossary.sql`.
 
 -- Returns the identities and settings that a client reads on each new session.
-create function {schema}.hello()
+create or replace function {schema}.hello()
 returns table (
     memory text, session text, quarantine bigint, max_ttl bigint, birth uuid, leases text
 )
@@ -18,7 +16,7 @@ end $$;
 
 -- Returns the full store identity and the remaining quarantine in milliseconds. Starts a quarantine
 -- if the identity has changed (I2).
-create function {schema}.terms(out memory text, out quarantine bigint)
+create or replace function {schema}.terms(out memory text, out quarantine bigint)
 language plpgsql volatile as $$
 declare
     present constant text := {schema}.memory();
@@ -39,7 +37,7 @@ end $$;
 
 -- Returns the remaining quarantine in milliseconds, or 0 if there is none (I2). Starts a quarantine
 -- if the store identity has changed.
-create function {schema}.quarantine() returns bigint language plpgsql volatile as $$
+create or replace function {schema}.quarantine() returns bigint language plpgsql volatile as $$
 declare
     present text := {schema}.memory();
     known {schema}.identity;
@@ -67,7 +65,7 @@ end $$;
 
 -- Returns the server's time and when it last noticed a possible data loss (null if it never has),
 -- both in microseconds. Starts a quarantine if the store identity has changed.
-create function {schema}.store_time(out clock bigint, out intact_since bigint)
+create or replace function {schema}.store_time(out clock bigint, out intact_since bigint)
 language plpgsql volatile set jit = off as $$
 declare
     noticed timestamptz;
@@ -84,7 +82,7 @@ end $$;
 
 -- Returns the server's part of the store identity (I1): the cluster ID, the timeline, and the OID
 -- of the `identity` table. Restoring a dump changes that OID even though the rows are the same.
-create function {schema}.memory() returns text language plpgsql volatile as $$
+create or replace function {schema}.memory() returns text language plpgsql volatile as $$
 declare
     -- Cache the cluster ID, because the server reads it from a file and it can't change during a
     -- session.
@@ -117,7 +115,7 @@ end $$;
 
 -- Returns an ID for the current server run. It changes whenever a restart or crash closes all
 -- sessions.
-create function {schema}.session_identity() returns text language plpgsql volatile as $$
+create or replace function {schema}.session_identity() returns text language plpgsql volatile as $$
 declare
     marker uuid;
 begin
@@ -132,7 +130,7 @@ end $$;
 
 -- Call this after restoring a backup or disk snapshot. It blocks new leases for `max_ttl`; current
 -- holders keep theirs.
-create function {schema}.restored() returns void language plpgsql volatile as $$
+create or replace function {schema}.restored() returns void language plpgsql volatile as $$
 begin
     update {schema}.identity set birth = pg_catalog.gen_random_uuid(), memory = 'restored';
     -- If the identity row is missing, the first process that connects starts the quarantine.
@@ -148,7 +146,7 @@ end $$;
 -- `earliest_clock` is the earliest time the server's clock can show unless it was set back, or null
 -- on a process's first check. `grace` is how long a new process should wait for running ones to
 -- reconnect. Both are in microseconds, as are `known_age`, `clock` and `clock_step`.
-create function {schema}.check_data(
+create or replace function {schema}.check_data(
     caller_max_ttl bigint, caller_leases text, trusts_empty boolean, known_identity text,
     known_position bigint, known_age bigint, grant_id uuid, grant_token bigint,
     earliest_clock bigint, out is_standby boolean, out loss text, out current_identity text,
@@ -231,7 +229,7 @@ end $$;
 --
 -- `known_at` is when the process observed `known_identity` and `known_position`. `grant_id` and
 -- `grant_token` identify a lease it was granted under that identity. All three may be null.
-create function {schema}.check_continuity(
+create or replace function {schema}.check_continuity(
     known_identity text, known_position bigint, known_at timestamptz, grant_id uuid,
     grant_token bigint, out loss text, out current_identity text, out current_position bigint
 ) language plpgsql volatile as $$
@@ -281,7 +279,7 @@ end $$;
 
 -- Checks that the data is still in the database where it was last seen. If data was lost, returns a
 -- description of the evidence. Otherwise, returns null.
-create function {schema}.check_database() returns text language plpgsql volatile as $$
+create or replace function {schema}.check_database() returns text language plpgsql volatile as $$
 declare
     known {schema}.provenance;
 begin
@@ -316,7 +314,7 @@ end $$;
 
 -- Returns an ID that differs between a database and its copies (`create database ... template`, or
 -- a Neon branch).
-create function {schema}.database_id() returns text language plpgsql stable as $$
+create or replace function {schema}.database_id() returns text language plpgsql stable as $$
 declare
     -- Cache the OID, because every lease request needs it and it can't change during a session.
     database text := nullif(pg_catalog.current_setting('coordinator.database', true), '');
@@ -332,7 +330,7 @@ end $$;
 -- Briefly blocks new leases in a store that is probably new but may have replaced an existing
 -- store. If a process that used the old store reconnects in that time, the grace period becomes a
 -- full quarantine (I5).
-create function {schema}.start_grace() returns void language plpgsql volatile as $$
+create or replace function {schema}.start_grace() returns void language plpgsql volatile as $$
 begin
     if {schema}.reconnect_grace() > interval '0' and {schema}.quarantine() = 0 then
         update {schema}.identity
@@ -344,7 +342,7 @@ end $$;
 -- Returns how long running processes need to reconnect to a replacement server: three times their
 -- maximum reconnect delay. If the server rejects their logins at first, they back off for up to 4 s
 -- and may miss this window. Only `quarantine_new_schema` covers that case.
-create function {schema}.reconnect_grace() returns interval language sql stable as $$
+create or replace function {schema}.reconnect_grace() returns interval language sql stable as $$
     select least(
         coalesce(nullif(pg_catalog.current_setting('coordinator.reconnect_grace', true),
             '')::interval, interval '1.5 seconds'),
@@ -353,14 +351,15 @@ create function {schema}.reconnect_grace() returns interval language sql stable 
 $$;
 
 -- Raises a retryable error for a schema whose tables were emptied.
-create function {schema}.raise_empty_schema() returns void language plpgsql volatile as $$
+create or replace function {schema}.raise_empty_schema()
+returns void language plpgsql volatile as $$
 begin
     raise exception 'the tables of schema % were emptied; a running process will reinitialize them within seconds', '{schema}'
         using errcode = 'object_not_in_prerequisite_state';
 end $$;
 
 -- Marks the data as lost after a `truncate`, so that the next request starts a quarantine.
-create function {schema}.record_truncation() returns trigger language plpgsql as $$
+create or replace function {schema}.record_truncation() returns trigger language plpgsql as $$
 begin
     update {schema}.identity set birth = pg_catalog.gen_random_uuid(), memory = 'restored';
     if tg_table_name = 'row_lease' then
@@ -370,7 +369,7 @@ begin
 end $$;
 
 -- Marks the data as lost when the identity row is loaded from a data-only dump.
-create function {schema}.record_load() returns trigger language plpgsql as $$
+create or replace function {schema}.record_load() returns trigger language plpgsql as $$
 begin
     new.birth := pg_catalog.gen_random_uuid();
     new.memory := 'restored';
@@ -379,7 +378,8 @@ end $$;
 
 -- Shortens the given leases and their successor reservations after the clock was set back. Returns
 -- the number of rows changed.
-create function {schema}.shorten_leases(ids uuid[]) returns bigint language plpgsql volatile
+create or replace function {schema}.shorten_leases(ids uuid[])
+returns bigint language plpgsql volatile
 set jit = off set enable_seqscan = off as $$
 declare
     longest constant interval := {schema}.max_ttl();
@@ -422,7 +422,7 @@ end $$;
 -- Shortens member expiries after the clock was set back. Also resets tombstone timestamps that are
 -- in the future to the current time, because grace periods are measured from them. Returns the
 -- number of members changed.
-create function {schema}.shorten_members() returns bigint language plpgsql volatile as $$
+create or replace function {schema}.shorten_members() returns bigint language plpgsql volatile as $$
 declare
     longest constant interval := {schema}.max_ttl();
     the_group uuid;
@@ -459,6 +459,6 @@ end $$;
 
 -- Returns the latest timestamp that isn't considered to be in the future. The margin prevents small
 -- clock corrections from being logged.
-create function {schema}.near_future() returns timestamptz language sql volatile as $$
+create or replace function {schema}.near_future() returns timestamptz language sql volatile as $$
     select clock_timestamp() + interval '1 second'
 $$;

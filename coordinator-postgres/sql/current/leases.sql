@@ -5,14 +5,12 @@
 -- by its 1-based `place`. They report failures as verdicts, because an error would abort the whole
 -- batch, and they skip locked rows instead of waiting (P20). TTLs and `free_in` are in
 -- microseconds.
---
--- This is a reference listing, not a migration. See `glossary.sql`.
 
 -- Acquires one lease, with the same arguments, verdicts and effects as a batch of one (P25).
 --
 -- This function grants a lease only if nothing is in the way, and reports one that is clearly
 -- held or reserved. It leaves every other case to `acquire_leases`, before writing anything.
-create function {schema}.acquire_lease(
+create or replace function {schema}.acquire_lease(
     lease_id uuid, lease_key text, claimer text, claim_instance uuid, claim_attempt bigint,
     ttl_micros bigint, token_floor bigint, old_lock bigint, waits_out boolean, proves boolean,
     out result {schema}.row_view
@@ -132,7 +130,7 @@ begin
 end $$;
 
 -- Releases one lease, with the same arguments, verdicts and effects as a batch of one (P25).
-create function {schema}.release_lease(
+create or replace function {schema}.release_lease(
     lease_id uuid, claim_instance uuid, lease_token bigint, successor text
 ) returns text language plpgsql volatile
 set jit = off set plan_cache_mode = force_generic_plan set enable_seqscan = off
@@ -177,7 +175,7 @@ end $$;
 --   'busy'          the row is locked or another claim won a race, so retry
 --   'taken'         a different key hashes to the same ID
 --   'numbers'       no more tokens are available
-create function {schema}.acquire_leases(
+create or replace function {schema}.acquire_leases(
     ids uuid[], keys text[], owners text[], instances uuid[], attempts bigint[], ttls bigint[],
     floors bigint[], old_locks bigint[], waits_out boolean, proves boolean
 ) returns table (
@@ -286,7 +284,7 @@ end $$;
 --   'busy'          a version 1 client is about to acquire it
 --   'quarantined'   no grants for another `quarantine` milliseconds
 --   'numbers'       no more tokens are available
-create function {schema}.answer_claim(
+create or replace function {schema}.answer_claim(
     known {schema}.row_lease, its_fence {schema}.fence, the_id uuid, claimer text,
     its_instance uuid, its_attempt bigint, its_floor bigint, old_lock bigint, waits_out boolean,
     quarantine bigint, moment timestamptz, out told {schema}.row_view
@@ -334,7 +332,8 @@ end $$;
 -- Returns whether the holder's process is dead and its liveness proof covered this lease. A proof
 -- doesn't cover longer TTLs (P18), or leases acquired through a backend without a proof, such as
 -- one behind a pooler (P13).
-create function {schema}.holder_is_dead(the_id uuid) returns boolean language plpgsql volatile as $$
+create or replace function {schema}.holder_is_dead(the_id uuid)
+returns boolean language plpgsql volatile as $$
 begin
     return exists (
         select from {schema}.row_lease as r
@@ -348,7 +347,7 @@ end $$;
 -- Advances each newly granted lease's fence to its token, and returns the IDs of the leases whose
 -- fences were raised. If a previous holder's transaction has a fence locked, the takeover is
 -- announced in `closing` instead, which rejects that holder's new transactions (F2).
-create function {schema}.raise_fences(granted uuid[], moment timestamptz, proves boolean)
+create or replace function {schema}.raise_fences(granted uuid[], moment timestamptz, proves boolean)
 returns uuid[] language plpgsql volatile as $$
 declare
     free uuid[] := array(select f.id from {schema}.fence as f where f.id = any (granted)
@@ -393,7 +392,7 @@ end $$;
 --   'lost'    the lease has ended
 --   'busy'    a fenced transaction is in the way, so the lease was renewed and the caller must
 --             retry
-create function {schema}.row_raise(
+create or replace function {schema}.row_raise(
     the_id uuid, the_key text, claimer text, its_instance uuid, its_attempt bigint,
     its_token bigint, its_ttl bigint
 )
@@ -436,7 +435,7 @@ begin
 end $$;
 
 -- Like `row_raise`, with the same verdicts, but marks the lease as not covered by a liveness proof.
-create function {schema}.raise_unproven(
+create or replace function {schema}.raise_unproven(
     the_id uuid, the_key text, claimer text, its_instance uuid, its_attempt bigint,
     its_token bigint, its_ttl bigint
 ) returns text language plpgsql volatile as $$
@@ -456,7 +455,7 @@ end $$;
 --   'lost'       expired, released or granted to another claim
 --   'forgotten'  not renewed, but the store is in quarantine, so try `row_renew` (I6)
 --   'busy'       the row is locked, so retry
-create function {schema}.renew_leases(
+create or replace function {schema}.renew_leases(
     ids uuid[], instances uuid[], tokens bigint[], ttls bigint[], are_trusted boolean[]
 )
 returns table (place bigint, verdict text) language plpgsql volatile
@@ -497,7 +496,7 @@ end $$;
 
 -- Renews a valid lease (R2), or restores one that the store has lost. `registered` is true if the
 -- fence must be raised again.
-create function {schema}.row_renew(
+create or replace function {schema}.row_renew(
     the_id uuid, the_key text, claimer text, its_instance uuid, its_attempt bigint,
     its_token bigint, its_ttl bigint, out renewed boolean, out registered boolean
 ) language plpgsql volatile as $$
@@ -549,7 +548,7 @@ end $$;
 -- Returns whether cleanup may have deleted this grant or a later one for the same key. As long as
 -- the key has a fence, any later grant shows up in `fence` or `closing`. An older copy of the data
 -- needs no special case, because its missing grants all have tokens above its `highest`.
-create function {schema}.may_be_superseded(lease_id uuid, lease_token bigint)
+create or replace function {schema}.may_be_superseded(lease_id uuid, lease_token bigint)
 returns boolean language sql volatile as $$
     select exists (select from {schema}.deleted_token as d
         where lease_token <= d.highest and not d.leases_lost)
@@ -563,7 +562,7 @@ $$;
 --   'released'  the lease is now free or reserved for a successor
 --   'not_held'  this grant had already ended
 --   'busy'      the row is locked, so retry
-create function {schema}.release_leases(
+create or replace function {schema}.release_leases(
     ids uuid[], instances uuid[], tokens bigint[], successors text[]
 )
 returns table (place bigint, verdict text) language plpgsql volatile
@@ -608,7 +607,9 @@ end $$;
 --   'held'  `owner` holds it for another `free_in`
 --   'kept'  reserved for `owner` for another `free_in`
 --   'free'  neither held nor reserved
-create function {schema}.lease_holder(the_id uuid, the_key text, out told {schema}.row_view)
+create or replace function {schema}.lease_holder(
+    the_id uuid, the_key text, out told {schema}.row_view
+)
 language plpgsql volatile as $$
 begin
     told := {schema}.held_by_old_program(the_id, null, null);
@@ -618,14 +619,14 @@ begin
 end $$;
 
 -- Calls `row_look` with the current time.
-create function {schema}.row_holder(the_id uuid, the_key text)
+create or replace function {schema}.row_holder(the_id uuid, the_key text)
 returns {schema}.row_view language sql volatile as $$
     select {schema}.row_look(the_id, the_key, clock_timestamp())
 $$;
 
 -- Returns the state of a lease row at `moment`: 'held' by `owner`, 'kept' (reserved) for `owner`,
 -- or 'free'.
-create function {schema}.row_look(
+create or replace function {schema}.row_look(
     the_id uuid, the_key text, moment timestamptz, out told {schema}.row_view
 )
 language plpgsql stable as $$
@@ -663,7 +664,7 @@ end $$;
 --   'kept'   queued behind a reservation
 --   'busy'   the row is locked, so retry
 --   'taken'  a different key hashes to the same ID
-create function {schema}.wait_for_lease(
+create or replace function {schema}.wait_for_lease(
     the_id uuid, the_key text, claimer text, its_instance uuid, its_attempt bigint, its_bell uuid,
     lasts bigint, old_lock bigint, waits_out boolean, out told {schema}.row_view
 ) language plpgsql volatile as $$
@@ -716,7 +717,7 @@ end $$;
 -- Notifies the next waiter, and returns the member to reserve the lease for, which is `successor`
 -- if one is given. The caller must hold the lease's row lock, which prevents new waiters from
 -- joining the queue.
-create function {schema}.call_waiter(the_id uuid, successor text)
+create or replace function {schema}.call_waiter(the_id uuid, successor text)
 returns text language plpgsql volatile
 -- Read the queue in index order, even if it was short when the plans were cached.
 set enable_sort = off set jit = off as $$
@@ -756,7 +757,8 @@ end $$;
 
 -- Notifies a waiter that it is next in line, so that it rechecks when the current reservation
 -- expires.
-create function {schema}.tell_next(its_bell uuid) returns void language sql volatile as $$
+create or replace function {schema}.tell_next(its_bell uuid)
+returns void language sql volatile as $$
     -- A `where` clause would prevent inlining, and the function would be replanned on every call.
     select case when pg_catalog.pg_notification_queue_usage() < 0.9
         then pg_catalog.pg_notify({schema}.channel(), 'l' || its_bell::text || '+') end
@@ -764,7 +766,7 @@ $$;
 
 -- Returns whether a different claim from the same member was just notified, and so owns the
 -- reservation.
-create function {schema}.is_anothers_turn(
+create or replace function {schema}.is_anothers_turn(
     the_id uuid, member text, its_instance uuid, its_attempt bigint
 ) returns boolean language plpgsql volatile set enable_sort = off set jit = off as $$
 declare
@@ -780,7 +782,7 @@ end $$;
 
 -- Warms up a session by running a grant, a wait and a release, then rolling them back. Compiling
 -- and planning take ten times as long as executing, which would slow down a takeover.
-create function {schema}.rehearse_leases() returns void language plpgsql volatile as $$
+create or replace function {schema}.rehearse_leases() returns void language plpgsql volatile as $$
 declare
     none uuid := pg_catalog.gen_random_uuid();
     spare bigint := (pg_catalog.random() * 9007199254740992)::bigint;

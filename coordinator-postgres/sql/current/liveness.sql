@@ -4,15 +4,13 @@
 -- `process`. If a recorded lock is free, both sessions have closed and the process is considered
 -- dead. Processes form a ring, ordered by lock key, in which each process waits on the next
 -- process's lock.
---
--- This is a reference listing, not a migration. See `glossary.sql`.
 
 -- Records the liveness lock for all of a process's instances, or withdraws it if `the_lock` is
 -- null. If `seen_members` is set, the proof also covers the process's members.
 --
 -- Returns the server run in which the proof is valid, and whether the process had been marked as
 -- dead, in which case its leases may have been taken over.
-create function {schema}.process_report(
+create or replace function {schema}.process_report(
     instances uuid[], the_backend uuid, the_version bigint, the_lock bigint, the_silence bigint,
     seen_members boolean
 ) returns table (run text, was_dead boolean) language plpgsql volatile as $$
@@ -52,7 +50,8 @@ end $$;
 -- Notifies the previous process in the ring to start watching this one. Call it in a separate
 -- transaction after the report, so that if two processes report concurrently, the later call sees
 -- both reports.
-create function {schema}.process_enters(the_lock bigint) returns void language sql volatile as $$
+create or replace function {schema}.process_enters(the_lock bigint)
+returns void language sql volatile as $$
     select {schema}.ring('l', {schema}.process_bell(before.lock)) from (
         select p.lock from {schema}.process as p
             where p.lock <> the_lock and not p.dead
@@ -62,7 +61,8 @@ create function {schema}.process_enters(the_lock bigint) returns void language s
 $$;
 
 -- Returns the lock of the next process in the ring.
-create function {schema}.process_next(own bigint) returns bigint language sql stable as $$
+create or replace function {schema}.process_next(own bigint)
+returns bigint language sql stable as $$
     select p.lock from {schema}.process as p
         where p.lock <> own and not p.dead
             and p.server_start = pg_catalog.pg_postmaster_start_time()
@@ -70,7 +70,8 @@ create function {schema}.process_next(own bigint) returns bigint language sql st
 $$;
 
 -- Returns the notification subject that signals a ring change to the process holding `the_lock`.
-create function {schema}.process_bell(the_lock bigint) returns uuid language sql immutable as $$
+create or replace function {schema}.process_bell(the_lock bigint)
+returns uuid language sql immutable as $$
     select pg_catalog.lpad(pg_catalog.to_hex(the_lock), 32, '0')::uuid
 $$;
 
@@ -79,7 +80,9 @@ $$;
 --
 -- This commits every 500 ms, because one long wait would hold back vacuum on every table and slow
 -- down reads of frequently updated rows.
-create procedure {schema}.process_watch(the_lock bigint, patience bigint, inout has_died boolean)
+create or replace procedure {schema}.process_watch(
+    the_lock bigint, patience bigint, inout has_died boolean
+)
 language plpgsql as $$
 declare
     ends_at timestamptz := clock_timestamp() + patience * interval '1 millisecond';
@@ -127,7 +130,7 @@ end $$;
 -- The caller must already hold `the_lock`. A process reports a change of lock before releasing the
 -- old one, so this can't match a live process that has switched to a new lock. Lease rows are left
 -- alone, so that clients can still choose to wait out the TTL.
-create function {schema}.process_died(the_lock bigint)
+create or replace function {schema}.process_died(the_lock bigint)
 returns boolean language plpgsql volatile as $$
 declare
     gone uuid[];
@@ -153,7 +156,7 @@ end $$;
 
 -- Ends the members of all dead processes, including any left over by a watcher that crashed.
 -- Returns false if a lock wasn't available within `patience` milliseconds.
-create function {schema}.end_dead_members(patience bigint)
+create or replace function {schema}.end_dead_members(patience bigint)
 returns boolean language plpgsql volatile as $$
 begin
     perform pg_catalog.set_config('lock_timeout', patience::text, true);
@@ -171,7 +174,7 @@ end $$;
 
 -- Ends one member and notifies its group if its process is dead. Returns whether the process was
 -- dead.
-create function {schema}.note_death(the_group uuid, the_member uuid, the_life bigint)
+create or replace function {schema}.note_death(the_group uuid, the_member uuid, the_life bigint)
 returns boolean
 language plpgsql volatile as $$
 declare
@@ -191,7 +194,7 @@ end $$;
 
 -- Turns a member into a tombstone if its process is dead (G5). A proof from an earlier server run
 -- is ignored (I1). The caller must lock the group and the member, and notify the group.
-create function {schema}.bury_if_dead(
+create or replace function {schema}.bury_if_dead(
     the_group uuid, the_member uuid, the_life bigint, moment timestamptz
 ) returns boolean
 language plpgsql volatile as $$
@@ -220,7 +223,7 @@ end $$;
 
 -- Warms up the crash detection session by simulating the crash of a lease holder, then rolling it
 -- back.
-create function {schema}.rehearse_death() returns void language plpgsql volatile as $$
+create or replace function {schema}.rehearse_death() returns void language plpgsql volatile as $$
 declare
     none uuid := pg_catalog.gen_random_uuid();
     spare bigint := (pg_catalog.random() * 9007199254740992)::bigint;

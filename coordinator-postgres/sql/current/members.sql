@@ -1,8 +1,6 @@
 -- Group membership. `member` has one row per incarnation. An incarnation is 'live' until it
 -- expires, then 'due' until it becomes a tombstone, and 'ended' after that. TTLs are in
 -- microseconds.
---
--- This is a reference listing, not a migration. See `glossary.sql`.
 
 -- Joins a group with a new incarnation, or returns the existing one if the same instance retries.
 --
@@ -12,7 +10,7 @@
 --   'full'         the group has 4,096 live members
 --   'quarantined'  a static name can't join for another `quarantine` milliseconds
 --   'numbers'      no more incarnation numbers are available
-create function {schema}.enter_group(
+create or replace function {schema}.enter_group(
     the_group uuid, group_name text, the_member uuid, member_name text, its_instance uuid,
     is_fixed boolean, its_ttl bigint, its_floor bigint, its_metadata text[], its_zone text,
     its_weight bigint, its_keyspaces text[], its_format integer, out verdict text,
@@ -128,7 +126,7 @@ end $$;
 --   'alive'    accepted
 --   'expired'  the member has ended or is unknown
 --   'evicted'  the member was evicted
-create function {schema}.heartbeat(
+create or replace function {schema}.heartbeat(
     the_group uuid, the_member uuid, the_life bigint, its_beat bigint, its_ttl bigint,
     known_members bigint, known_reports bigint, wants_reports boolean, is_direct text,
     has_profile boolean, its_metadata text[], its_zone text, its_weight bigint,
@@ -240,7 +238,7 @@ end $$;
 -- Returns the members that changed since the caller's versions, plus all due members and `own`.
 -- Returns the whole group if the caller has no versions or a different store identity. There is at
 -- least one row if the group exists and `is_wanted` is true.
-create function {schema}.members_since(
+create or replace function {schema}.members_since(
     is_wanted boolean, the_group uuid, own uuid, known_memory text, known_members bigint,
     known_reports bigint
 ) returns table (
@@ -321,7 +319,7 @@ begin
 end $$;
 
 -- Removes a member that is leaving voluntarily. Returns false if its membership had already ended.
-create function {schema}.leave_group(the_group uuid, the_member uuid, the_life bigint)
+create or replace function {schema}.leave_group(the_group uuid, the_member uuid, the_life bigint)
 returns boolean
 language plpgsql volatile as $$
 declare
@@ -348,7 +346,7 @@ end $$;
 --   'marked'   a live member is now marked as evicted
 --   'entered'  an unknown member was recorded as evicted
 --   'ended'    the member had already ended or expired
-create function {schema}.evict_member(
+create or replace function {schema}.evict_member(
     the_group uuid, group_name text, the_member uuid, member_name text, the_life bigint
 ) returns text language plpgsql volatile as $$
 declare
@@ -390,7 +388,7 @@ begin
 end $$;
 
 -- Locks a group's row, creating it if needed. Always take this lock before any member row lock.
-create function {schema}.lock_group(the_group uuid, group_name text)
+create or replace function {schema}.lock_group(the_group uuid, group_name text)
 returns void language plpgsql volatile as $$
 declare
     known text;
@@ -410,7 +408,9 @@ begin
 end $$;
 
 -- Bumps a group's member and report versions as requested, and notifies the group.
-create function {schema}.grow(the_group uuid, grows_members boolean, grows_reports boolean)
+create or replace function {schema}.grow(
+    the_group uuid, grows_members boolean, grows_reports boolean
+)
 returns void
 language plpgsql volatile as $$
 begin
@@ -427,7 +427,7 @@ end $$;
 
 -- Returns 'live', 'due' or 'ended', or null for an unknown member. To act on the result, lock the
 -- row before reading the clock, which avoids racing with a heartbeat.
-create function {schema}.standing_of(
+create or replace function {schema}.standing_of(
     the_group uuid, the_member uuid, the_life bigint, moment timestamptz
 ) returns text
 language sql stable as $$
@@ -439,7 +439,7 @@ $$;
 
 -- Turns a member into a tombstone with the reason `how` and the end time `at`. The caller must lock
 -- the group and the member.
-create function {schema}.bury(
+create or replace function {schema}.bury(
     the_group uuid, the_member uuid, the_life bigint, how text, at timestamptz, moment timestamptz
 )
 returns void language plpgsql volatile as $$
@@ -457,7 +457,7 @@ begin
 end $$;
 
 -- Turns a member into a tombstone if it has expired.
-create function {schema}.bury_if_due(
+create or replace function {schema}.bury_if_due(
     the_group uuid, the_member uuid, the_life bigint, moment timestamptz
 ) returns void
 language plpgsql volatile as $$
@@ -476,7 +476,9 @@ end $$;
 
 -- Returns a group's members as of the caller's snapshot, optionally filtered by name and
 -- incarnation.
-create function {schema}.lives(the_group uuid, moment timestamptz, the_member uuid, the_life bigint)
+create or replace function {schema}.lives(
+    the_group uuid, moment timestamptz, the_member uuid, the_life bigint
+)
 returns setof {schema}.member_view language sql stable as $$
     select m.name, m.incarnation, m.instance, m.fixed, m.evicted, m.ttl, m.beat,
         case when m.ended_at is not null then 'ended' when m.expires_at <= moment then 'due'
@@ -493,7 +495,7 @@ returns setof {schema}.member_view language sql stable as $$
 $$;
 
 -- Builds a response with a verdict but no members.
-create function {schema}.bare_answer(verdict text, quarantine bigint, memory text)
+create or replace function {schema}.bare_answer(verdict text, quarantine bigint, memory text)
 returns {schema}.members_answer
 language plpgsql immutable as $$
 declare
@@ -507,7 +509,7 @@ end $$;
 
 -- Trigger that records member changes for `members_since`. The writer must lock the group first and
 -- bump its versions afterward.
-create function {schema}.note_change() returns trigger language plpgsql as $$
+create or replace function {schema}.note_change() returns trigger language plpgsql as $$
 begin
     insert into {schema}.member_change as c (group_id, member_id, incarnation, changed)
         select new.group_id, new.member_id, new.incarnation, g.members + g.reports + 1
@@ -518,7 +520,7 @@ end $$;
 
 -- Trigger that clears a tombstone's metadata and report, because tombstones are sent to every
 -- member.
-create function {schema}.strip_tombstone() returns trigger language plpgsql as $$
+create or replace function {schema}.strip_tombstone() returns trigger language plpgsql as $$
 begin
     new.metadata := '{}';
     new.report_keyspaces := '{}';

@@ -1,11 +1,9 @@
 -- Shard assignments and checkpoints. Each keyspace has one assignment document, updated by
 -- compare-and-swap. Each checkpoint is fenced by the highest token that has claimed its shard.
---
--- This is a reference listing, not a migration. See `glossary.sql`.
 
 -- Fences out planners with lower tokens and returns the assignment. If a higher token is already
 -- recorded, returns it in `fenced_by` instead.
-create function {schema}.lead(
+create or replace function {schema}.lead(
     the_id uuid, the_group uuid, its_group text, its_keyspace text, its_token bigint
 )
 returns table (fenced_by bigint, epoch bigint, document bytea) language plpgsql volatile as $$
@@ -34,7 +32,7 @@ end $$;
 --   'living'       `living` holds the 1-based indexes of members that may still be live
 --   'quarantined'  no changes for another `number` milliseconds
 --   'numbers'      no more epochs are available
-create function {schema}.swap(
+create or replace function {schema}.swap(
     the_id uuid, the_group uuid, its_group text, its_keyspace text, its_token bigint,
     expected bigint, its_floor bigint, new_document bytea, new_members text[], new_lives bigint[],
     ended_members uuid[], ended_lives bigint[]
@@ -97,7 +95,7 @@ begin
 end $$;
 
 -- Locks and returns a keyspace's row, creating it if needed.
-create function {schema}.lock_assignment(
+create or replace function {schema}.lock_assignment(
     the_id uuid, the_group uuid, its_group text, its_keyspace text
 )
 returns {schema}.assignment language plpgsql volatile as $$
@@ -118,7 +116,8 @@ begin
 end $$;
 
 -- Returns whether any of the group's assignments refers to this incarnation.
-create function {schema}.is_named(the_group uuid, member_name text, the_life bigint) returns boolean
+create or replace function {schema}.is_named(the_group uuid, member_name text, the_life bigint)
+returns boolean
 language sql stable as $$
     select exists (
         select from {schema}.assignment as a,
@@ -129,7 +128,7 @@ $$;
 
 -- Claims a shard and returns its position in `saved` (C1). Sets `fenced_by` if a higher token has
 -- claimed it, and `busy` if its row is locked and the caller should retry.
-create function {schema}.load_checkpoint(
+create or replace function {schema}.load_checkpoint(
     the_id uuid, the_shard integer, its_group text, its_keyspace text, its_token bigint,
     out busy boolean, out fenced_by bigint, out saved text
 ) language plpgsql volatile as $$
@@ -158,7 +157,7 @@ end $$;
 --   'superseded'  a later save with this token is already stored
 --   'fenced'      `fenced_by` is a higher token, or null if the shard was never claimed
 --   'busy'        the row is locked, so retry
-create function {schema}.save_checkpoint(
+create or replace function {schema}.save_checkpoint(
     the_id uuid, the_shard integer, its_group text, its_keyspace text, its_token bigint,
     its_number bigint, its_position text, out verdict text, out fenced_by bigint
 ) language plpgsql volatile as $$
@@ -188,7 +187,7 @@ end $$;
 
 -- Locks a checkpoint and raises its fence to the token. If the row doesn't exist, creates it when
 -- `makes` is set and returns null otherwise.
-create function {schema}.claim(
+create or replace function {schema}.claim(
     the_id uuid, the_shard integer, its_group text, its_keyspace text, its_token bigint,
     makes boolean
 )
@@ -222,7 +221,7 @@ end $$;
 
 -- Announces a claim that is waiting for a transaction. The previous owner's new transactions are
 -- then rejected, so they can't starve the claim (F2).
-create function {schema}.announce_claim(the_id uuid, the_shard integer, its_token bigint)
+create or replace function {schema}.announce_claim(the_id uuid, the_shard integer, its_token bigint)
 returns void
 language sql volatile as $$
     insert into {schema}.claiming as c (keyspace_id, shard, token)
@@ -233,7 +232,7 @@ $$;
 
 -- Returns whether another transaction has locked a checkpoint. Waiting instead would block
 -- heartbeats on the same session.
-create function {schema}.is_busy(the_id uuid, the_shard integer)
+create or replace function {schema}.is_busy(the_id uuid, the_shard integer)
 returns boolean language plpgsql volatile as $$
 begin
     perform from {schema}.checkpoint as c where c.keyspace_id = the_id and c.shard = the_shard

@@ -3,11 +3,10 @@
 --
 -- Unsigned 64-bit values are stored bit for bit in `bigint`. The helpers use PL/pgSQL because they
 -- would be twice as slow if written as SQL functions.
---
--- This is a reference listing, not a migration. See `glossary.sql`.
 
 -- Returns a topic's ID. The name includes its group prefix, so inputs under 9 bytes can't occur.
-create function {schema}.topic_id(wire bytea) returns uuid language plpgsql immutable as $$
+create or replace function {schema}.topic_id(wire bytea)
+returns uuid language plpgsql immutable as $$
 declare
     tagged constant bytea := decode('746f70696300', 'hex') || wire;
 begin
@@ -17,7 +16,8 @@ begin
 end $$;
 
 -- Hashes 9 to 16 bytes.
-create function {schema}.xxh3_short(bytes bytea) returns uuid language plpgsql immutable as $$
+create or replace function {schema}.xxh3_short(bytes bytea)
+returns uuid language plpgsql immutable as $$
 declare
     prime_2 constant bigint := x'C2B2AE3D27D4EB4F'::bigint;
     size constant integer := octet_length(bytes);
@@ -40,7 +40,8 @@ begin
 end $$;
 
 -- Hashes 17 to 240 bytes.
-create function {schema}.xxh3_middle(bytes bytea) returns uuid language plpgsql immutable as $$
+create or replace function {schema}.xxh3_middle(bytes bytea)
+returns uuid language plpgsql immutable as $$
 declare
     prime_1 constant numeric := x'9E3779B185EBCA87'::bigint;
     size constant integer := octet_length(bytes);
@@ -77,7 +78,8 @@ begin
 end $$;
 
 -- Hashes more than 240 bytes.
-create function {schema}.xxh3_long(bytes bytea) returns uuid language plpgsql immutable as $$
+create or replace function {schema}.xxh3_long(bytes bytea)
+returns uuid language plpgsql immutable as $$
 declare
     size constant integer := octet_length(bytes);
     last constant integer := (size - 1) / 64;
@@ -121,7 +123,9 @@ begin
 end $$;
 
 -- Adds the 16 bytes at `at` to an accumulator, and mixes in the 16 bytes at `other`.
-create function {schema}.xxh3_mix(sum bigint, bytes bytea, at integer, other integer, key integer)
+create or replace function {schema}.xxh3_mix(
+    sum bigint, bytes bytea, at integer, other integer, key integer
+)
 returns bigint
 language plpgsql immutable as $$ begin
     return {schema}.xxh3_low(sum::numeric + {schema}.xxh3_fold(
@@ -132,7 +136,7 @@ language plpgsql immutable as $$ begin
 end $$;
 
 -- Applies the final bit mixing step.
-create function {schema}.xxh3_avalanche(number bigint)
+create or replace function {schema}.xxh3_avalanche(number bigint)
 returns bigint language plpgsql immutable as $$
 declare
     mixed constant bigint := {schema}.xxh3_low((number
@@ -142,7 +146,7 @@ begin
 end $$;
 
 -- XORs the two halves of a 128-bit product.
-create function {schema}.xxh3_fold(one bigint, other bigint)
+create or replace function {schema}.xxh3_fold(one bigint, other bigint)
 returns bigint language plpgsql immutable as $$
 declare
     product constant numeric := {schema}.xxh3_product(one, other);
@@ -151,27 +155,27 @@ begin
 end $$;
 
 -- Multiplies two unsigned 64-bit values.
-create function {schema}.xxh3_product(one bigint, other bigint)
+create or replace function {schema}.xxh3_product(one bigint, other bigint)
 returns numeric language plpgsql immutable as $$ begin
     return mod(one + 18446744073709551616, 18446744073709551616) * mod(other + 18446744073709551616,
         18446744073709551616);
 end $$;
 
 -- Returns the low 64 bits.
-create function {schema}.xxh3_low(number numeric)
+create or replace function {schema}.xxh3_low(number numeric)
 returns bigint language plpgsql immutable as $$ begin
     return mod(mod(number, 18446744073709551616) + 27670116110564327424,
         18446744073709551616) - 9223372036854775808;
 end $$;
 
 -- Returns bits 64 to 127 of a non-negative number.
-create function {schema}.xxh3_high(number numeric)
+create or replace function {schema}.xxh3_high(number numeric)
 returns bigint language plpgsql immutable as $$ begin
     return {schema}.xxh3_low(div(number, 18446744073709551616));
 end $$;
 
 -- Reads 8 little-endian bytes at an offset.
-create function {schema}.xxh3_word(bytes bytea, at integer)
+create or replace function {schema}.xxh3_word(bytes bytea, at integer)
 returns bigint language plpgsql immutable as $$ begin
     return get_byte(bytes, at + 7)::bigint << 8 | get_byte(bytes, at + 6) << 8 | get_byte(bytes,
         at + 5) << 8 | get_byte(bytes, at + 4)
@@ -180,7 +184,7 @@ returns bigint language plpgsql immutable as $$ begin
 end $$;
 
 -- Reads 8 bytes of the default XXH3 secret.
-create function {schema}.xxh3_secret(at integer)
+create or replace function {schema}.xxh3_secret(at integer)
 returns bigint language plpgsql immutable as $$ begin
     return {schema}.xxh3_word(decode(
         'b8fe6c3923a44bbe7c01812cf721ad1cded46de9839097db7240a4a4b7b3671fcb79e64eccc0e578825ad07dccff7221b8084674f743248ee03590e6813a264c'
@@ -190,7 +194,7 @@ returns bigint language plpgsql immutable as $$ begin
 end $$;
 
 -- Combines two 64-bit halves into a UUID.
-create function {schema}.xxh3_id(low bigint, high bigint)
+create or replace function {schema}.xxh3_id(low bigint, high bigint)
 returns uuid language plpgsql immutable as $$ begin
     return lpad(to_hex(high), 16, '0') || lpad(to_hex(low), 16, '0');
 end $$;
