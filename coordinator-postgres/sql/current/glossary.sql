@@ -1,6 +1,6 @@
 -- This directory is the source of every function in the schema, grouped by topic. To change or add
--- one, edit these files and run `cargo xtask sql`, which generates the next migration. Tables, types
--- and views are defined only in the migrations. See `../README.md` for the workflow.
+-- one, edit these files and run `cargo xtask sql`, which generates the next migration. Tables,
+-- types and views are defined only in the migrations. See `../README.md` for the workflow.
 --
 -- `{schema}` stands for the quoted schema name. IDs such as P20 refer to
 -- `docs/internals/protocols.md`.

@@ -2,6 +2,7 @@
 
 use coordinator_harness::{Postgres, Schema};
 use coordinator_integration::postgres::client;
+use coordinator_postgres::Probe;
 
 use crate::fixtures::migration_up_to;
 use crate::store::Store;
@@ -20,7 +21,9 @@ const COMPACT: &str = "select {schema}.compact_table('{schema}.row_lease')";
 /// Creates the schema without connecting a backend, so that cleanup only runs when the test
 /// triggers it.
 async fn create(store: &Store) {
-    store.run(&migration_up_to(&store.config(), 3)).await;
+    store
+        .run(&migration_up_to(&store.config(), Probe::SCHEMA_VERSION))
+        .await;
     store
         .run("update {schema}.identity set since = '-infinity'; insert into {schema}.name_sweep default values")
         .await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use coordinator_core::{ErrorKind, Renewal};
 use coordinator_harness::{Postgres, Schema};
 use coordinator_integration::postgres::client;
-use coordinator_postgres::{PostgresBackend, migration_sql, role_sql};
+use coordinator_postgres::{PostgresBackend, Probe, migration_sql, role_sql};
 use coordinator_servers::Binaries;
 
 use crate::fixtures::migration_up_to;
@@ -46,7 +46,7 @@ async fn server() -> Option<Postgres> {
 #[tokio::test]
 async fn a_schema_only_dump_starts_with_a_quarantine() {
     let Some(server) = server().await else { return };
-    for version in 1..=3 {
+    for version in 1..=Probe::SCHEMA_VERSION {
         let source = Store::of(Schema::at(server.url())).await;
         source
             .run(&migration_up_to(&source.config(), version))
@@ -66,7 +66,10 @@ async fn a_schema_only_dump_starts_with_a_quarantine() {
             }
             let locks = locks(store.config().migrate(migrate)).await;
             quarantine(&locks).await;
-            assert_eq!(store.scalar::<Vec<i32>>(HISTORY).await, [1, 2, 3]);
+            assert_eq!(
+                store.scalar::<Vec<i32>>(HISTORY).await,
+                Vec::from_iter(1..=Probe::SCHEMA_VERSION)
+            );
             store
                 .run("update {schema}.identity set since = since - interval '1 minute'")
                 .await;
@@ -82,7 +85,9 @@ async fn truncated_tables_start_with_a_quarantine() {
     let Some(server) = server().await else { return };
     let truncated = async || {
         let store = Store::of(Schema::at(server.url())).await;
-        store.run(&migration_up_to(&store.config(), 3)).await;
+        store
+            .run(&migration_up_to(&store.config(), Probe::SCHEMA_VERSION))
+            .await;
         store.run(TRUNCATE).await;
         store
     };
@@ -95,7 +100,10 @@ async fn truncated_tables_start_with_a_quarantine() {
     guest.url = format!("postgres://guest:guest@{}/postgres", server.address());
     quarantine(&locks(guest).await).await;
     quarantine(&store.locks().await).await;
-    assert_eq!(store.scalar::<Vec<i32>>(HISTORY).await, [1, 2, 3]);
+    assert_eq!(
+        store.scalar::<Vec<i32>>(HISTORY).await,
+        Vec::from_iter(1..=Probe::SCHEMA_VERSION)
+    );
 
     let store = truncated().await;
     let trusting = locks(store.config().trust_empty_store(true)).await;
@@ -152,7 +160,9 @@ async fn partial_truncation_and_data_only_restores_start_a_quarantine() {
         &format!("{TRUNCATE}; {{dump}}"),
     ] {
         let store = Store::of(Schema::at(server.url())).await;
-        store.run(&migration_up_to(&store.config(), 3)).await;
+        store
+            .run(&migration_up_to(&store.config(), Probe::SCHEMA_VERSION))
+            .await;
         let data = dump(&store, &["--data-only", "--inserts"]);
         load(&store, &store.sql(statements).replace("{dump}", &data)).await;
         quarantine(&store.locks().await).await;
@@ -165,7 +175,9 @@ async fn partial_truncation_and_data_only_restores_start_a_quarantine() {
 async fn a_restore_in_progress_is_left_alone() {
     let Some(server) = server().await else { return };
     let store = Store::of(Schema::at(server.url())).await;
-    store.run(&migration_up_to(&store.config(), 3)).await;
+    store
+        .run(&migration_up_to(&store.config(), Probe::SCHEMA_VERSION))
+        .await;
     let sections = ["pre-data", "data", "post-data"];
     let [tables, data, keys] =
         sections.map(|section| dump(&store, &["--inserts", "--section", section]));

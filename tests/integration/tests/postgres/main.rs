@@ -36,3 +36,11 @@ mod store_time;
 mod takeovers;
 mod upgrades;
 mod waits;
+
+/// The parts of `cargo xtask sql` that don't touch the file system.
+#[path = "../../../../xtask/src/sql"]
+mod generator {
+    pub(crate) mod catalog;
+    pub(crate) mod lexer;
+    pub(crate) mod migration;
+}

@@ -1,7 +1,7 @@
 //! Migrations applied by an administrator, and upgrades under running clients.
 
 use coordinator_harness::fresh_schema;
-use coordinator_postgres::{PostgresBackend, PostgresConfig, migration_sql};
+use coordinator_postgres::{PostgresBackend, PostgresConfig, Probe, migration_sql};
 
 use crate::fixtures::migration_up_to;
 use crate::store::{Store, claim, granted};
@@ -32,7 +32,7 @@ async fn migration_sql_creates_and_upgrades_a_schema() {
     assert_eq!(steps().await, [1]);
     for _ in 0..2 {
         server.batch_execute(&statements).await.expect("applied");
-        assert_eq!(steps().await, [1, 2, 3]);
+        assert_eq!(steps().await, Vec::from_iter(1..=Probe::SCHEMA_VERSION));
     }
     PostgresBackend::connect(config)
         .await

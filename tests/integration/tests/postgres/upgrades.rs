@@ -8,7 +8,7 @@ use coordinator_core::{
     MemberId, PlannerFence, Position, Release, Renewal, Save, ShardId, Start, Swap, Swapped, Topic,
 };
 use coordinator_harness::{Schema, fresh_schema};
-use coordinator_postgres::{Cursors, Leases, PostgresBackend, PostgresConfig, Spill};
+use coordinator_postgres::{Cursors, Leases, PostgresBackend, PostgresConfig, Probe, Spill};
 use tokio::time::timeout;
 
 use crate::waits::{LONG, LONG_TTL};
@@ -20,16 +20,17 @@ const GROUP: &str = "fleet";
 /// one function.
 const NEWER: &str = "do $do$ declare one text; begin
         for one in select tablename from pg_catalog.pg_tables where schemaname = '{schema}' loop
-            execute format('alter table {schema}.%I add column added_by_4 text not null default ''four''', one);
+            execute format('alter table {schema}.%I add column added_later text not null default ''later''', one);
         end loop;
     end $do$;
-    create table {schema}.of_version_4 (id uuid primary key, note text);
+    create table {schema}.of_next_version (id uuid primary key, note text);
     create function {schema}.fence(the_key text, its_token bigint, its_note text) returns text
         language sql volatile as $$ select its_note $$;
     create or replace function {schema}.wall() returns bigint language sql volatile as $$
         select floor(extract(epoch from clock_timestamp()) * 1000)::bigint
     $$;
-    insert into {schema}.history (version, program) values (4, 'a newer build');";
+    insert into {schema}.history (version, program)
+        select max(version) + 1, 'a newer build' from {schema}.history;";
 
 /// Starts one backend for each bus mode.
 async fn processes(schema: &Schema, leases: Leases, migrate: bool) -> Vec<Backend> {
@@ -216,7 +217,7 @@ async fn check_newer_schema(leases: Leases) {
         .expect("statement failed");
     let versions = format!("select max(version) from {}.history", schema.name());
     let newest = other.query_one(&versions, &[]).await.expect("query failed");
-    assert_eq!(newest.get::<_, i32>(0), 4);
+    assert_eq!(newest.get::<_, i32>(0), Probe::SCHEMA_VERSION + 1);
 }
 
 #[tokio::test]
