@@ -1,12 +1,17 @@
-//! Writes a recording to a store. `record.sh` builds this program in a checkout of a release.
+//! Writes a recording of a store. `record.sh` builds this program in a checkout of a release.
 //!
-//! `record nodes URL` runs two nodes and exits without shutting them down. `record rest URL` waits
-//! until those nodes have expired, writes the remaining data, and prints the manifest.
+//! `record STORE DIRECTORY` starts a server, runs the two commands below, and dumps the data.
+//!
+//! `record nodes URL` runs nodes and exits without shutting them down. `record rest URL` writes the
+//! remaining data, waits until those nodes have expired, and prints the manifest.
 
 mod inventory;
+mod plant;
+mod stores;
 
 use std::collections::BTreeMap;
-use std::time::{Duration, UNIX_EPOCH};
+use std::mem::forget;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use coordinator_core::{
     Acquisition, Backend, BoxError, Checkpoint, Claim, ClaimId, Document, Epoch, FencingToken,
@@ -15,6 +20,7 @@ use coordinator_core::{
 };
 use coordinator_node::{Incoming, Node, ScheduleState, ShardConfig, connect};
 use serde_json::{Value, json};
+use tokio::runtime::Runtime;
 use tokio::time::sleep;
 
 use inventory::{FLEET, SHOP, history, inventory};
@@ -25,23 +31,29 @@ const NODE_TTL: Duration = Duration::from_secs(5);
 /// Longer than the test timeout, so that live leases and members don't expire during a test.
 const LONG_TTL: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_millis(100);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-#[tokio::main]
-async fn main() -> Result {
+fn main() -> Result {
     let arguments: Vec<_> = std::env::args().collect();
-    let backend = connect(&arguments[2]).await?;
-    if arguments[1] == "nodes" {
-        run_nodes(backend).await?;
-    } else {
-        println!("{:#}", write_rest(backend).await?);
+    let [_, command, argument] = &arguments[..] else {
+        return Err("usage: record STORE DIRECTORY".into());
+    };
+    let runtime = Runtime::new()?;
+    match command.as_str() {
+        "nodes" => runtime.block_on(run_nodes(argument))?,
+        "rest" => println!("{:#}", runtime.block_on(write_rest(argument))?),
+        store => return stores::record(store, argument.as_ref()),
     }
-    Ok(())
+    // Skip the destructors, which would release leases.
+    std::process::exit(0)
 }
 
-async fn run_nodes(backend: Backend) -> Result {
+async fn run_nodes(url: &str) -> Result {
+    let backend = connect(url).await?;
+    plant::run_nodes(&backend).await?;
     let ann = start(&backend, "ann").await?;
     ann.lock("import").acquire().await?.release().await?;
-    let _leadership = ann.election("leader").campaign().await?;
+    forget(ann.election("leader").campaign().await?);
     until(&backend, &["position [order 3]"]).await?;
     let bob = start(&backend, "bob").await?;
     let schedule = bob.schedule("report", "* * * * * *");
@@ -52,8 +64,7 @@ async fn run_nodes(backend: Backend) -> Result {
     until(&backend, &["shards orders", "from ann to bob"]).await?;
     // Let the remaining handoffs and history entries reach the store.
     sleep(NODE_TTL).await;
-    until(&backend, &["printer is offline"]).await?;
-    std::process::exit(0)
+    until(&backend, &["printer is offline"]).await
 }
 
 async fn start(backend: &Backend, name: &str) -> Result<Node> {
@@ -82,49 +93,73 @@ async fn start(backend: &Backend, name: &str) -> Result<Node> {
 /// Waits for an inventory line that contains all of `texts`.
 async fn until(backend: &Backend, texts: &[&str]) -> Result {
     let matches = |line: &String| texts.iter().all(|text| line.contains(text));
-    while !inventory(backend).await?.iter().any(matches) {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        // The inventory fails while a keyspace has a planner but no assignment yet.
+        let lines = inventory(backend).await;
+        if lines.iter().flatten().any(matches) {
+            return Ok(());
+        }
+        if Instant::now() > deadline {
+            return Err(format!("no line has {texts:?}: {lines:#?}").into());
+        }
         sleep(POLL).await;
     }
-    Ok(())
 }
 
-async fn write_rest(backend: Backend) -> Result<Value> {
-    sleep(2 * NODE_TTL).await;
+/// Returns the inventory once a new process reads the same one. On Kubernetes, a new process
+/// considers expired holders alive until cleanup has marked their Leases as free.
+async fn settled_inventory(backend: &Backend, url: &str) -> Result<Vec<String>> {
+    loop {
+        sleep(2 * NODE_TTL).await;
+        let lines = inventory(backend).await?;
+        if lines == inventory(&connect(url).await?).await? {
+            return Ok(lines);
+        }
+    }
+}
+
+async fn write_rest(url: &str) -> Result<Value> {
+    // The leases must outlive this process.
+    coordinator_node::sqlite::__private::withhold_liveness_proofs();
+    let backend = connect(url).await?;
+    let key = |name| Key::scoped(&FLEET.into(), "lock", name);
     // Tokens, epochs and incarnations normally follow the clock. Setting floors makes them
     // recognizable to the test.
     let floor = u64::try_from(UNIX_EPOCH.elapsed()?.as_millis())? + 3_600_000;
     let numbers = json!({
-        "held": lease(&backend, "held", LONG_TTL, floor, false).await?,
-        "released": lease(&backend, "released", LONG_TTL, floor + 1_000, true).await?,
-        "expired": lease(&backend, "expired", 5 * POLL, floor + 2_000, false).await?,
+        "held": lease(&backend, key("held"), LONG_TTL, floor, false).await?,
+        "released": lease(&backend, key("released"), LONG_TTL, floor + 1_000, true).await?,
+        "expired": lease(&backend, key("expired"), NODE_TTL, floor + 2_000, false).await?,
         "living": living_member(&backend, floor + 3_000).await?,
         "left": ended_members(&backend, floor + 4_000).await?,
         "epoch": assignment(&backend, floor + 5_000).await?,
     });
     checkpoints(&backend).await?;
     let cursor = messages(&backend).await?;
-    sleep(20 * POLL).await;
+    let plant = plant::write_rest(&backend, floor + 6_000).await?;
+    let inventory = settled_inventory(&backend, url).await?;
     let schedule = ScheduleState::read(&backend, &SHOP.into(), "report").await?;
     let last_run = schedule.and_then(|state| state.last).ok_or("no run")?;
-    assert!(!history(&backend).await?.is_empty());
+    assert!(!history(&backend, SHOP).await?.is_empty());
     Ok(json!({
         "numbers": numbers,
         "cursor": cursor,
         "last_due_millis": last_run.due.as_millisecond(),
-        "inventory": inventory(&backend).await?,
+        "plant": plant,
+        "inventory": inventory,
         "recorded_at_micros": u64::try_from(UNIX_EPOCH.elapsed()?.as_micros())?,
     }))
 }
 
 async fn lease(
     backend: &Backend,
-    name: &str,
+    key: Key,
     ttl: Duration,
     floor: u64,
     release: bool,
 ) -> Result<u64> {
     let locks = backend.locks.as_ref().ok_or("no locks")?;
-    let key = Key::scoped(&FLEET.into(), "lock", name);
     let claim = Claim::new(
         key,
         "ann".into(),
@@ -180,7 +215,7 @@ async fn living_member(backend: &Backend, floor: u64) -> Result<u64> {
 async fn ended_members(backend: &Backend, floor: u64) -> Result<u64> {
     let members = backend.members.as_ref().ok_or("no members")?;
     let group = Group::from(FLEET);
-    join(backend, "expired", |join| join.ttl = 5 * POLL).await?;
+    join(backend, "expired", |join| join.ttl = NODE_TTL).await?;
     let evicted = join(backend, "evicted", |_| {}).await?;
     members.evict(&group, &"evicted".into(), evicted).await?;
     let left = join(backend, "left", |join| {
@@ -221,15 +256,18 @@ async fn checkpoints(backend: &Backend) -> Result {
     Ok(())
 }
 
-/// Publishes three messages. Returns the cursor after the first, if the bus is durable.
+/// Publishes three messages if there is a bus. Returns the cursor after the first, if it is durable.
 async fn messages(backend: &Backend) -> Result<Option<String>> {
+    let Some(bus) = &backend.bus else {
+        return Ok(None);
+    };
     let operator = Node::builder(SHOP).backend(backend.clone());
     let operator = operator.operator().await?;
     let topic = Topic::<String>::new("events");
     for text in ["first event", "second event", "third event"] {
         operator.bus().publish(&topic, &text.to_owned()).await?;
     }
-    if !backend.bus.as_ref().ok_or("no bus")?.capabilities().durable {
+    if !bus.capabilities().durable {
         return Ok(None);
     }
     let mut events = operator

@@ -9,7 +9,7 @@ use coordinator_core::{
     LockError, PlannerFence, Position, Release, Renewal, Save, ShardId, Start, Swap, Swapped,
     Topic,
 };
-use coordinator_node::{Incoming, Node, RunError, ShardConfig};
+use coordinator_node::{Incoming, Node, Operator, RunError, ShardConfig};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -86,7 +86,11 @@ pub(crate) async fn numbers_keep_rising(backend: &Backend, manifest: &Manifest) 
     let numbers = manifest.numbers;
     is_granted_above(backend, "released", numbers.released).await;
     is_granted_above(backend, "expired", numbers.expired).await;
+    rejoins_above(backend, numbers.left).await;
+    swaps_above(backend, numbers.epoch).await;
+}
 
+pub(crate) async fn rejoins_above(backend: &Backend, recorded: u64) {
     let members = backend.members.as_ref().expect("members");
     let join = Join::new(
         FLEET.into(),
@@ -95,10 +99,12 @@ pub(crate) async fn numbers_keep_rising(backend: &Backend, manifest: &Manifest) 
         MAX_TTL,
     );
     match members.join(&join).await.expect("join failed") {
-        Joined::Member { incarnation, .. } => is_above(incarnation.get(), numbers.left),
+        Joined::Member { incarnation, .. } => is_above(incarnation.get(), recorded),
         Joined::Taken(member) => panic!("the name is taken by {member:?}"),
     }
+}
 
+pub(crate) async fn swaps_above(backend: &Backend, recorded: u64) {
     let assignments = backend.assignments.as_ref().expect("assignments");
     let (group, keyspace) = (Group::from(FLEET), Keyspace::from("invoices"));
     let stored = assignments.load(&group, &keyspace).await;
@@ -108,7 +114,7 @@ pub(crate) async fn numbers_keep_rising(backend: &Backend, manifest: &Manifest) 
     let mut swap = Swap::new(group, keyspace, FencingToken::new(5), stored.document);
     swap.expected = Some(stored.epoch);
     match assignments.swap(&swap).await.expect("swap failed") {
-        Swapped::Stored(epoch) => is_above(epoch.get(), numbers.epoch),
+        Swapped::Stored(epoch) => is_above(epoch.get(), recorded),
         other => panic!("the swap failed: {other:?}"),
     }
 }
@@ -139,11 +145,7 @@ pub(crate) async fn old_tokens_stay_fenced(backend: &Backend) {
 /// Asserts that a reader receives the messages after its cursor, followed by new ones. After a
 /// restore, it first sees a log reset and may receive older messages again.
 pub(crate) async fn a_reader_resumes(backend: &Backend, cursor: Cursor, server: Server) {
-    let operator = Node::builder(SHOP).backend(backend.clone());
-    let operator = operator
-        .operator()
-        .await
-        .expect("the operator should connect");
+    let operator = operator(backend, SHOP).await;
     let topic = Topic::<String>::new("events");
     let events = operator.bus().subscribe(&topic).start(Start::After(cursor));
     let mut events = events.await.expect("the cursor should be accepted");
@@ -168,6 +170,19 @@ pub(crate) async fn a_reader_resumes(backend: &Backend, cursor: Cursor, server: 
     assert_eq!(received, expected);
 }
 
+/// Asserts that a bus without cursors delivers a new message, and none of the recorded ones.
+pub(crate) async fn a_new_message_arrives(backend: &Backend) {
+    let operator = operator(backend, SHOP).await;
+    let (bus, topic) = (operator.bus(), Topic::<String>::new("events"));
+    let mut events = bus.subscribe(&topic).await.expect("subscribe failed");
+    let published = bus.publish(&topic, &"new event".to_owned()).await;
+    published.expect("publish failed");
+    match in_time(events.next()).await {
+        Some(Incoming::Message(message)) => assert_eq!(message.payload, "new event"),
+        other => panic!("unexpected {other:?}"),
+    }
+}
+
 /// Asserts that a node from this build takes over the expired nodes' election and shards, and
 /// appends to their history.
 pub(crate) async fn a_node_takes_over(backend: &Backend, manifest: &Manifest) {
@@ -189,7 +204,7 @@ pub(crate) async fn a_node_takes_over(backend: &Backend, manifest: &Manifest) {
         .expect("the task panicked")
         .expect("`run_shards` failed");
 
-    let history = history(backend)
+    let history = history(backend, SHOP)
         .await
         .expect("the history should be readable");
     let is_recorded = |line: &&String| manifest.inventory.contains(line);
@@ -230,6 +245,11 @@ pub(crate) async fn owns_the_recorded_orders(node: &Node) -> JoinHandle<Result<(
     running
 }
 
+pub(crate) async fn operator(backend: &Backend, group: &str) -> Operator {
+    let operator = Node::builder(group).backend(backend.clone()).operator();
+    operator.await.expect("the operator should connect")
+}
+
 fn claim(name: &str) -> Claim {
     let key = Key::scoped(&FLEET.into(), "lock", name);
     Claim::new(
@@ -241,7 +261,7 @@ fn claim(name: &str) -> Claim {
     )
 }
 
-async fn is_granted_above(backend: &Backend, name: &str, recorded: u64) {
+pub(crate) async fn is_granted_above(backend: &Backend, name: &str, recorded: u64) {
     let locks = backend.locks.as_ref().expect("locks");
     match locks.acquire(&claim(name)).await.expect("acquire failed") {
         Acquisition::Granted(token) => is_above(token.get(), recorded),
@@ -250,7 +270,7 @@ async fn is_granted_above(backend: &Backend, name: &str, recorded: u64) {
 }
 
 #[track_caller]
-fn is_above(new: u64, recorded: u64) {
+pub(crate) fn is_above(new: u64, recorded: u64) {
     assert!(new > recorded, "{new} is not above {recorded}");
 }
 

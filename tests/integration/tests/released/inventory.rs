@@ -8,7 +8,7 @@ use std::time::UNIX_EPOCH;
 use coordinator_core::{
     Backend, BoxError, Document, EndReason, Group, Key, Layout, MemberId, MemberState, Slot,
 };
-use coordinator_node::{Node, ScheduleState};
+use coordinator_node::{Node, Operator, RunEntry, ScheduleState};
 
 type Lines = Result<Vec<String>, BoxError>;
 
@@ -16,8 +16,13 @@ type Lines = Result<Vec<String>, BoxError>;
 pub(crate) const SHOP: &str = "shop";
 /// The group that was written through the backend traits.
 pub(crate) const FLEET: &str = "fleet";
+/// The group with an item set, controls, more schedules and shared locks. It is empty in 0.1.1.
+pub(crate) const PLANT: &str = "plant";
+/// Every item that has been in the item set `tenants`.
+pub(crate) const TENANTS: [&str; 5] = ["acme", "globex", "hooli", "initech/eu", "Müller & Co"];
 
-/// Returns one line for each lease holder, member, shard, checkpoint, schedule and history entry.
+/// Returns one line for each lease holder, member, shard, item, checkpoint, control, schedule, run
+/// and history entry.
 pub(crate) async fn inventory(backend: &Backend) -> Lines {
     let mut lines = holders(backend).await?;
     for group in [SHOP, FLEET].map(Group::from) {
@@ -26,14 +31,28 @@ pub(crate) async fn inventory(backend: &Backend) -> Lines {
     }
     lines.extend(checkpoints(backend).await?);
     lines.extend(schedule(backend).await?);
-    lines.extend(history(backend).await?);
+    lines.extend(history(backend, SHOP).await?);
+    lines.extend(plant(backend).await?);
+    Ok(lines)
+}
+
+async fn plant(backend: &Backend) -> Lines {
+    let operator = Node::builder(PLANT).backend(backend.clone());
+    let operator = operator.operator().await?;
+    let mut lines = members(backend, operator.group()).await?;
+    lines.extend(assignments(backend, operator.group()).await?);
+    lines.extend(item_checkpoints(&operator).await?);
+    lines.extend(controls(&operator).await?);
+    lines.extend(schedule_reports(&operator).await?);
+    let history = history(backend, PLANT).await?;
+    lines.extend(history.iter().map(|line| format!("{PLANT} {line}")));
     Ok(lines)
 }
 
 async fn holders(backend: &Backend) -> Lines {
     let locks = backend.locks.as_ref().ok_or("no locks")?;
     let mut lines = Vec::new();
-    for group in [SHOP, FLEET] {
+    for group in [SHOP, FLEET, PLANT] {
         for (key, holder) in locks.holders(&Key::from(format!("{group}/"))).await? {
             let (owner, instance, token) = (holder.owner, holder.instance, holder.token);
             lines.push(format!("lease {key}: {owner} {instance}, token {token}"));
@@ -110,6 +129,9 @@ async fn assignments(backend: &Backend, group: &Group) -> Lines {
                 _ => format!("{name}: shard {shard} is not owned"),
             });
         }
+        for (slot, item) in document.items().into_iter().flatten() {
+            lines.push(format!("{name}: shard {slot} is the item `{item}`"));
+        }
     }
     Ok(lines)
 }
@@ -129,6 +151,77 @@ async fn checkpoints(backend: &Backend) -> Lines {
     Ok(lines)
 }
 
+async fn item_checkpoints(operator: &Operator) -> Lines {
+    let store = operator.backend().assignments.as_ref();
+    let keyspaces = store.ok_or("no assignments")?.keyspaces(operator.group());
+    let mut lines = Vec::new();
+    if keyspaces.await?.contains(&"tenants".into()) {
+        for item in TENANTS {
+            let stored = operator.placement().checkpoint("tenants", item).await?;
+            lines.extend(stored.map(|stored| {
+                let (fence, position) = (stored.fence, list(&stored.position));
+                format!("checkpoint of item `{item}`: fence {fence}, position [{position}]")
+            }));
+        }
+    }
+    Ok(lines)
+}
+
+async fn controls(operator: &Operator) -> Lines {
+    let controls = operator.placement().controls().await?;
+    let mut lines = Vec::from_iter(controls.all_frozen.then(|| "freeze all".to_owned()));
+    lines.extend(controls.frozen.iter().map(|it| format!("freeze {it}")));
+    lines.extend(controls.cordons.iter().map(|it| format!("cordon {it}")));
+    for (keyspace, pins) in controls.pins {
+        for (work, target) in pins {
+            lines.push(format!("pin {keyspace} {work} to {target}"));
+        }
+    }
+    Ok(lines)
+}
+
+/// Omits each schedule's status, which depends on the current time.
+async fn schedule_reports(operator: &Operator) -> Lines {
+    let mut lines = Vec::new();
+    for report in operator.schedules().await? {
+        let (state, name) = (&report.state, &report.state.name);
+        lines.push(format!(
+            "schedule {name}: `{}` in {}, next at {}, spread {}, paused {}, run requested {}",
+            state.cron,
+            state.time_zone,
+            list(state.next),
+            report.spread,
+            report.paused,
+            report.run_requested
+        ));
+        lines.push(format!(
+            "schedule {name}: retry at [{}], last success [{}], last outcome [{}]",
+            list(report.retry_at),
+            list(report.last_success),
+            list(report.last_outcome)
+        ));
+        lines.extend(report.runs.iter().map(|entry| run(name, entry)));
+    }
+    Ok(lines)
+}
+
+pub(crate) fn run(schedule: &str, entry: &RunEntry) -> String {
+    format!(
+        "run of {schedule} due {} through [{}], count [{}]: {} on [{}] from [{}] to [{}], \
+         attempt {}, manual {}, detail [{}]",
+        entry.due,
+        list(entry.through),
+        list(entry.count),
+        entry.outcome,
+        list(&entry.member),
+        list(entry.began),
+        list(entry.ended),
+        entry.attempt,
+        entry.manual,
+        list(&entry.detail)
+    )
+}
+
 async fn schedule(backend: &Backend) -> Lines {
     let state = ScheduleState::read(backend, &SHOP.into(), "report").await?;
     let mut lines = Vec::new();
@@ -146,8 +239,8 @@ async fn schedule(backend: &Backend) -> Lines {
     Ok(lines)
 }
 
-pub(crate) async fn history(backend: &Backend) -> Lines {
-    let operator = Node::builder(SHOP).backend(backend.clone());
+pub(crate) async fn history(backend: &Backend, group: &str) -> Lines {
+    let operator = Node::builder(group).backend(backend.clone());
     let mut lines = Vec::new();
     for entry in operator.operator().await?.history().await? {
         let at = entry.at.duration_since(UNIX_EPOCH)?.as_millis();

@@ -1,6 +1,24 @@
 //! Checks that this build can open the data written by each release. `tests/data/README.md`
 //! explains how to add a recording.
 //!
+//! # 0.1.2 (`39d64bfd`)
+//!
+//! All five stores hold the data listed for 0.1.1, except that Kubernetes has no messages. They are
+//! tested in the same way, and also hold the group `plant`:
+//!
+//! | part | contents |
+//! |---|---|
+//! | nodes | `eve` and `fay`, which exited without shutting down, and their history |
+//! | item set `tenants` | Four items with checkpoints, one of which was reset, and the checkpoint of a removed item |
+//! | controls | A cordon, a frozen keyspace, pins by member and by label, and the reset's request for a restart |
+//! | schedule `backup` | Paused, with a manual run pending. Its history has a failure, a retry, skipped runs and a manual run. |
+//! | schedule `cleanup` | Spread. It was paused, resumed and reset, and then a manual run timed out. A retry is pending. |
+//! | schedule `retired` | Removed |
+//! | held locks | Two of the three permits of `gpu`, a reader of `index`, the writer of `catalog`, and a multi-lock. Their holder `kim` is still live. |
+//! | released locks | The third permit, the writer of `archive`, and another multi-lock |
+//!
+//! The MySQL and Kubernetes tests need the features `mysql` and `kubernetes`.
+//!
 //! # 0.1.1 (`855debd`)
 //!
 //! All three stores hold the same data, which `tests/data/record/main.rs` wrote through the public
@@ -20,7 +38,7 @@
 //! message.
 //!
 //! Each recording is opened in place, as in an upgrade, and as a backup restored on a different
-//! server. A third test damages the data and requires the checks to fail. The tests adjust their
+//! server. Other tests damage the data and require the checks to fail. The tests adjust their
 //! copy of the data:
 //!
 //! - Timestamps move forward by the recording's age, so the tests work on any date. `max_ttl` and
@@ -60,11 +78,17 @@
 mod bcb5606;
 mod checks;
 mod inventory;
+mod items;
+#[cfg(feature = "kubernetes")]
+mod kubernetes;
+#[cfg(feature = "mysql")]
+mod mysql;
 mod postgres;
 mod recording;
 mod redis;
 mod scenarios;
 mod schedule;
+mod shared_locks;
 mod sqlite;
 
 /// Runs every scenario on one recording.
@@ -84,12 +108,29 @@ macro_rules! recording {
             }
 
             #[tokio::test]
-            async fn a_damaged_copy_fails_the_checks() {
-                scenarios::a_damaged_copy_fails_the_checks::<$store>($release).await;
+            async fn damaged_text_fails_the_checks() {
+                scenarios::damaged_text_fails_the_checks::<$store>($release).await;
+            }
+
+            #[tokio::test]
+            async fn damaged_numbers_fail_the_checks() {
+                scenarios::damaged_numbers_fail_the_checks::<$store>($release).await;
             }
         }
     };
 }
+
+#[cfg(feature = "kubernetes")]
+recording!(
+    kubernetes_39d64bfd,
+    "39d64bfd",
+    crate::kubernetes::Kubernetes
+);
+#[cfg(feature = "mysql")]
+recording!(mysql_39d64bfd, "39d64bfd", crate::mysql::MySql);
+recording!(postgres_39d64bfd, "39d64bfd", crate::postgres::Postgres);
+recording!(redis_39d64bfd, "39d64bfd", crate::redis::Redis);
+recording!(sqlite_39d64bfd, "39d64bfd", crate::sqlite::Sqlite);
 
 recording!(postgres_855debd, "855debd", crate::postgres::Postgres);
 recording!(redis_855debd, "855debd", crate::redis::Redis);

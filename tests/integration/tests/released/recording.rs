@@ -23,6 +23,9 @@ pub(crate) trait Store: Sized {
     /// The stem of the recording's file names.
     const NAME: &str;
 
+    /// Whether schedules can read the time from the store.
+    const HAS_CLOCK: bool = true;
+
     /// Loads the data as if it had just been written. Returns `None` if there is no server.
     async fn load(recording: &Recording, server: Server) -> Option<Self>;
 
@@ -51,7 +54,25 @@ pub(crate) struct Manifest {
     pub(crate) numbers: Numbers,
     pub(crate) cursor: Option<String>,
     pub(crate) last_due_millis: u64,
-    recorded_at_micros: u64,
+    /// `None` if the release predates the group `plant`.
+    pub(crate) plant: Option<Plant>,
+    pub(crate) recorded_at_micros: u64,
+}
+
+/// The last tokens of the released locks in the group `plant`, which are adjusted like the
+/// [`Numbers`], and the due time of its pending manual run.
+#[derive(Deserialize)]
+pub(crate) struct Plant {
+    pub(crate) permit: u64,
+    pub(crate) writer: u64,
+    pub(crate) account: u64,
+    pub(crate) requested_run: String,
+}
+
+impl Plant {
+    pub(crate) fn tokens(&self) -> [u64; 3] {
+        [self.permit, self.writer, self.account]
+    }
 }
 
 /// Tokens, incarnations and an epoch from the group `fleet`. Each value is unique within the data.
@@ -93,7 +114,10 @@ impl Recording {
             epoch,
         } = manifest.numbers;
         let replacements = [held, released, expired, living, left, epoch]
-            .map(|number| (number.to_string(), (number + AHEAD).to_string()));
+            .into_iter()
+            .chain(manifest.plant.iter().flat_map(Plant::tokens))
+            .map(|number| (number.to_string(), (number + AHEAD).to_string()))
+            .collect();
         let now = UNIX_EPOCH
             .elapsed()
             .expect("the clock is after 1970")
@@ -103,7 +127,7 @@ impl Recording {
             age_micros: now - manifest.recorded_at_micros.cast_signed(),
             manifest,
             folder,
-            replacements: replacements.into(),
+            replacements,
         };
         recording.manifest = parse(&recording.edit(&text));
         recording

@@ -5,9 +5,22 @@ use std::panic::AssertUnwindSafe;
 use coordinator_core::Backend;
 use futures_util::FutureExt;
 
-use crate::checks;
-use crate::recording::{Manifest, Recording, Server, Store};
-use crate::schedule::the_schedule_resumes;
+use crate::items::the_items_resume_under_their_controls;
+use crate::recording::{Manifest, Plant, Recording, Server, Store};
+use crate::schedule::{the_requests_apply, the_schedule_resumes};
+use crate::{checks, shared_locks};
+
+/// Text in a position, a member's metadata, a history entry and a schedule's last run.
+const TEXTS: &[&str] = &["order 2", "192.0.2.7", "released it", "printer"];
+/// Text in an item's name, an item's position, a cordon, a pin, a run's error and a lock's holder.
+const PLANT_TEXTS: &[&str] = &[
+    "initech",
+    "7 of acme",
+    "gustav",
+    "roomy",
+    "disk is full",
+    "(reader)",
+];
 
 /// Tests an upgrade, in which this build replaces all processes on the same store.
 pub(crate) async fn opens_in_place<S: Store>(release: &str) {
@@ -34,92 +47,161 @@ pub(crate) async fn opens_as_a_backup<S: Store>(release: &str) {
     work_continues(&store, &backend, manifest, Server::Other).await;
 }
 
-async fn work_continues(
-    store: &impl Store,
+async fn work_continues<S: Store>(
+    store: &S,
     backend: &Backend,
     manifest: &Manifest,
     server: Server,
 ) {
     checks::numbers_keep_rising(backend, manifest).await;
     checks::old_tokens_stay_fenced(backend).await;
-    if let Some(cursor) = store.cursor() {
-        checks::a_reader_resumes(backend, cursor, server).await;
+    match store.cursor() {
+        Some(cursor) => checks::a_reader_resumes(backend, cursor, server).await,
+        None if backend.bus.is_some() => checks::a_new_message_arrives(backend).await,
+        None => {}
     }
-    the_schedule_resumes(backend, manifest).await;
+    the_schedule_resumes::<S>(backend, manifest).await;
     checks::a_node_takes_over(backend, manifest).await;
+    if let Some(plant) = &manifest.plant {
+        Box::pin(shared_locks_continue(backend, plant)).await;
+        Box::pin(the_items_resume_under_their_controls(backend)).await;
+        Box::pin(the_requests_apply::<S>(backend, manifest, plant)).await;
+    }
 }
 
-/// Corrupts one value at a time, and asserts that the corresponding check fails.
-pub(crate) async fn a_damaged_copy_fails_the_checks<S: Store>(release: &str) {
-    let intact = Recording::open::<S>(release).manifest;
-    let damaged = async |text: &str, replacement: &str| {
-        let mut recording = Recording::open::<S>(release);
-        recording.damage(text, replacement);
-        let store = S::load(&recording, Server::Same).await?;
-        Some((store.connect().await, store))
-    };
-    // Corrupt a position, a member's metadata, a history entry and a schedule's last run.
-    for text in ["order 2", "192.0.2.7", "released it", "printer"] {
-        let Some((backend, _store)) = damaged(text, &"x".repeat(text.len())).await else {
-            return;
-        };
-        fails(
-            "the inventory differs",
-            checks::everything_is_read_back(&backend, &intact),
-        )
-        .await;
+async fn shared_locks_continue(backend: &Backend, plant: &Plant) {
+    let node = shared_locks::start(backend).await;
+    // The tokens come first, because every grant raises them.
+    shared_locks::permit_tokens_keep_rising(&node, plant).await;
+    shared_locks::writer_tokens_keep_rising(&node, plant).await;
+    shared_locks::multi_lock_tokens_keep_rising(&node, plant).await;
+    shared_locks::the_semaphore_keeps_its_limit(&node).await;
+    shared_locks::the_holders_exclude_others(&node).await;
+    node.shutdown().await.expect("shutdown failed");
+}
+
+/// Reverses some text in each kind of data, and asserts that the checks report every change.
+pub(crate) async fn damaged_text_fails_the_checks<S: Store>(release: &str) {
+    let mut recording = Recording::open::<S>(release);
+    let has_plant = recording.manifest.plant.is_some();
+    let texts = TEXTS.iter().chain(PLANT_TEXTS.iter().filter(|_| has_plant));
+    let mut reasons = vec!["the inventory differs".to_owned()];
+    for text in texts {
+        let reversed: String = text.chars().rev().collect();
+        recording.damage(text, &reversed);
+        reasons.push(reversed);
     }
-    let numbers = intact.numbers;
-    for number in [
+    recording.damage("second event", "xxxxxx event");
+    recording.damage("(limit 3)", "(limit 4)");
+    let Some(store) = S::load(&recording, Server::Same).await else {
+        return;
+    };
+    let backend = &store.connect().await;
+    let check = checks::everything_is_read_back(backend, &recording.manifest);
+    fails(&reasons, check).await;
+    if let Some(cursor) = store.cursor() {
+        let check = checks::a_reader_resumes(backend, cursor, Server::Same);
+        fails(&["xxxxxx event"], check).await;
+    }
+    if has_plant {
+        let node = &shared_locks::start(backend).await;
+        let check = shared_locks::the_semaphore_keeps_its_limit(node);
+        fails(&["with a limit of 4, not 3"], check).await;
+        let check = the_items_resume_under_their_controls(backend);
+        fails(&["the wrong position"], check).await;
+    }
+}
+
+/// Lowers each recorded number and changes two times, and asserts that the check for each one fails.
+pub(crate) async fn damaged_numbers_fail_the_checks<S: Store>(release: &str) {
+    let (mut recording, manifest) = (
+        Recording::open::<S>(release),
+        &Recording::open::<S>(release).manifest,
+    );
+    let numbers = manifest.numbers;
+    let tokens = manifest.plant.iter().flat_map(Plant::tokens);
+    for number in tokens.chain([
         numbers.released,
         numbers.expired,
         numbers.left,
         numbers.epoch,
-    ] {
-        let (backend, _store) = damaged(&number.to_string(), "1000000000000")
-            .await
-            .expect("the store should be available");
+    ]) {
+        recording.damage(&number.to_string(), "1000000000000");
+    }
+    let mut lines = manifest.inventory.iter();
+    let last_run =
+        lines.find_map(|line| line.strip_prefix("schedule: bob ran ")?.split(' ').next());
+    let last_run = last_run.expect("the manifest should list a run");
+    recording.damage(last_run, "2001-01-01T00:00:00Z");
+    if let Some(plant) = &manifest.plant {
+        recording.damage(&plant.requested_run, "2999-01-01T00:00:00.001Z");
+    }
+    let Some(store) = S::load(&recording, Server::Same).await else {
+        return;
+    };
+    let backend = &store.connect().await;
+    let below = |number: u64| [format!("is not above {number}")];
+    for (name, token) in [("released", numbers.released), ("expired", numbers.expired)] {
         fails(
-            &format!("is not above {number}"),
-            checks::numbers_keep_rising(&backend, &intact),
+            &below(token),
+            checks::is_granted_above(backend, name, token),
         )
         .await;
     }
-    let mut lines = intact.inventory.iter();
-    let last_run =
-        lines.find_map(|line| line.strip_prefix("schedule: bob ran ")?.split(' ').next());
-    let forgetful = damaged(
-        last_run.expect("the manifest should list a run"),
-        "2001-01-01T00:00:00Z",
-    )
-    .await;
-    let (backend, _store) = forgetful.expect("the store should be available");
     fails(
-        "the first due time",
-        the_schedule_resumes(&backend, &intact),
+        &below(numbers.left),
+        checks::rejoins_above(backend, numbers.left),
     )
     .await;
-    let (backend, store) = damaged("second event", "xxxxxx event")
-        .await
-        .expect("the store should be available");
-    if let Some(cursor) = store.cursor() {
-        fails(
-            "xxxxxx event",
-            checks::a_reader_resumes(&backend, cursor, Server::Same),
-        )
-        .await;
+    fails(
+        &below(numbers.epoch),
+        checks::swaps_above(backend, numbers.epoch),
+    )
+    .await;
+    let check = the_schedule_resumes::<S>(backend, manifest);
+    fails(&["the first due time"], check).await;
+    if let Some(plant) = &manifest.plant {
+        let node = &shared_locks::start(backend).await;
+        let check = shared_locks::permit_tokens_keep_rising(node, plant);
+        fails(&below(plant.permit), check).await;
+        let check = shared_locks::writer_tokens_keep_rising(node, plant);
+        fails(&below(plant.writer), check).await;
+        let check = shared_locks::multi_lock_tokens_keep_rising(node, plant);
+        fails(&below(plant.account), check).await;
+        let check = the_requests_apply::<S>(backend, manifest, plant);
+        fails(&["the wrong run started"], check).await;
     }
 }
 
-/// Asserts that a check panics, with a message that contains `reason`.
-async fn fails(reason: &str, check: impl Future<Output = ()>) {
+/// Renames part of a store's own format in the data, and asserts that reading it back fails. This
+/// has the same effect as renaming that part in the backend.
+#[cfg(any(feature = "kubernetes", feature = "mysql"))]
+pub(crate) async fn a_damaged_copy_is_misread<S: Store>(
+    release: &str,
+    (text, replacement): (&str, &str),
+    reason: &str,
+) {
+    let mut recording = Recording::open::<S>(release);
+    recording.damage(text, replacement);
+    let Some(store) = S::load(&recording, Server::Same).await else {
+        return;
+    };
+    let backend = store.connect().await;
+    let check = checks::everything_is_read_back(&backend, &recording.manifest);
+    fails(&[reason], check).await;
+}
+
+/// Asserts that a check panics, with a message that contains all of `reasons`.
+async fn fails(reasons: &[impl AsRef<str>], check: impl Future<Output = ()>) {
     let outcome = AssertUnwindSafe(Box::pin(check)).catch_unwind().await;
     let panic = outcome.expect_err("the check should detect the damage");
     let message = panic
         .downcast_ref::<String>()
         .expect("the panic payload should be a String");
-    assert!(
-        message.contains(reason),
-        "expected `{reason}` in: {message}"
-    );
+    for reason in reasons.iter().map(AsRef::as_ref) {
+        assert!(
+            message.contains(reason),
+            "expected `{reason}` in: {message}"
+        );
+    }
 }

@@ -1,0 +1,155 @@
+//! Loads a dump into a new database.
+
+use std::fmt::Write as _;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use coordinator_core::{Backend, Cursor, Topic};
+use coordinator_node::Incoming;
+use coordinator_node::mysql::{MySqlBackend, MySqlConfig};
+use coordinator_servers::MySql as MySqlServer;
+use sqlx::{AssertSqlSafe, Connection as _, Executor as _, MySqlConnection, Row as _};
+
+use crate::checks::{self, in_time};
+use crate::inventory::SHOP;
+use crate::recording::{MAX_TTL, Recording, Server, Store};
+use crate::scenarios::a_damaged_copy_is_misread;
+
+/// Reads the uptime between two readings of the clock.
+const UPTIME: &str =
+    "SELECT UNIX_TIMESTAMP(); SHOW GLOBAL STATUS LIKE 'Uptime'; SELECT UNIX_TIMESTAMP()";
+
+/// Replaces the recorded server identity with the one that the release would compute here.
+const ADOPT: &str = "UPDATE coordinator_identity SET boot = {boot},
+    server = CRC32(CONCAT_WS('/', HEX(@@hostname), @@port, @@server_id, HEX(@@datadir))),
+    tables_created = (SELECT SUM(UNIX_TIMESTAMP(create_time)) FROM information_schema.tables
+        WHERE table_schema = DATABASE()
+        AND table_name IN ('coordinator_alias', 'coordinator_record'))";
+
+pub(crate) struct MySql {
+    url: String,
+}
+
+impl MySql {
+    async fn session(&self) -> MySqlConnection {
+        let mut session = connect(&self.url).await;
+        run(&mut session, "SET time_zone = '+00:00'").await;
+        session
+    }
+}
+
+impl Store for MySql {
+    const NAME: &str = "mysql";
+
+    async fn load(recording: &Recording, server: Server) -> Option<Self> {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        let url = MySqlServer::shared()?.url();
+        let suffix = NEXT.fetch_add(1, Ordering::Relaxed);
+        let create = format!("CREATE DATABASE app{suffix}");
+        run(&mut connect(&url).await, &create).await;
+        let url = format!("{url}{suffix}");
+        let store = Self { url };
+        let mut session = store.session().await;
+        run(&mut session, &translate(recording)).await;
+        if server == Server::Same {
+            let boot = start_time(&mut session).await.to_string();
+            run(&mut session, &ADOPT.replace("{boot}", &boot)).await;
+        }
+        Some(store)
+    }
+
+    async fn connect(&self) -> Backend {
+        let config = MySqlConfig::from_url(&self.url).expect("a URL");
+        let backend = MySqlBackend::connect(config.max_ttl(MAX_TTL)).await;
+        backend.expect("this build should open the tables").into()
+    }
+
+    fn cursor(&self) -> Option<Cursor> {
+        None
+    }
+
+    async fn skip_quarantine(&self) {
+        checks::nothing_is_granted(&self.connect().await).await;
+        let backdate = "UPDATE coordinator_identity SET quarantine_ends = intact_since";
+        run(&mut self.session().await, backdate).await;
+    }
+}
+
+/// Returns the adjusted dump. Names and records are hexadecimal literals, which are decoded first.
+fn translate(recording: &Recording) -> String {
+    let adjust = |data: &[u8]| recording.move_times(&recording.edit(data));
+    let text = |text: &str| String::from_utf8(adjust(text.as_bytes())).expect("UTF-8");
+    let dump = String::from_utf8(recording.read("mysql.sql")).expect("UTF-8");
+    let mut pieces = dump.split("0x");
+    let mut sql = text(pieces.next().unwrap_or_default());
+    for piece in pieces {
+        let end = piece.find([',', ')']).expect("the literal should end");
+        let byte = |at| u8::from_str_radix(&piece[at..at + 2], 16).expect("hexadecimal digits");
+        sql += "0x";
+        for byte in adjust(&(0..end).step_by(2).map(byte).collect::<Vec<_>>()) {
+            write!(sql, "{byte:02X}").expect("a string accepts any write");
+        }
+        sql += &text(&piece[end..]);
+    }
+    sql
+}
+
+/// Returns when the server started, in Unix seconds.
+async fn start_time(session: &mut MySqlConnection) -> u64 {
+    loop {
+        let rows = session.fetch_all(UPTIME).await.expect("the query failed");
+        let number = |row: usize, column: usize| -> u64 {
+            rows[row].try_get_unchecked(column).expect("a number")
+        };
+        // The difference is only exact if all three readings are from the same second.
+        if number(0, 0) == number(2, 0) {
+            return number(0, 0) - number(1, 1);
+        }
+    }
+}
+
+async fn connect(url: &str) -> MySqlConnection {
+    MySqlConnection::connect(url).await.expect("connect failed")
+}
+
+async fn run(session: &mut MySqlConnection, sql: &str) {
+    let done = session.execute(AssertSqlSafe(sql)).await;
+    done.expect("the statements failed");
+}
+
+/// A subscriber starts after the last row, so this appends the recorded rows again, as if a process
+/// of that release were still publishing.
+#[tokio::test]
+async fn a_subscriber_decodes_the_messages_of_39d64bfd() {
+    let recording = Recording::open::<MySql>("39d64bfd");
+    let Some(store) = MySql::load(&recording, Server::Same).await else {
+        return;
+    };
+    let operator = checks::operator(&store.connect().await, SHOP).await;
+    let events = operator
+        .bus()
+        .subscribe(&Topic::<String>::new("events"))
+        .await;
+    let mut events = events.expect("subscribe failed");
+    let append = "SELECT MAX(id) - MIN(id) + 1 INTO @rows FROM coordinator_message;
+        INSERT INTO coordinator_message
+            SELECT id + @rows, published, topics, size, frames FROM coordinator_message";
+    run(&mut store.session().await, append).await;
+    for expected in ["first event", "second event", "third event"] {
+        match in_time(events.next()).await {
+            Some(Incoming::Message(message)) => assert_eq!(message.payload, expected),
+            other => panic!("expected `{expected}`, but got {other:?}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_renamed_column_fails_the_checks() {
+    a_damaged_copy_is_misread::<MySql>("39d64bfd", ("`held_until`", "`expires`"), "held_until")
+        .await;
+}
+
+#[tokio::test]
+async fn a_renamed_table_fails_the_checks() {
+    let rename = ("`coordinator_record`", "`coordinator_entry`");
+    a_damaged_copy_is_misread::<MySql>("39d64bfd", rename, "the inventory differs").await;
+}
